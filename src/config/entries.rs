@@ -280,6 +280,12 @@ define_broker_settings! {
             sasl_oauthbearer_expected_issuer: Option<String> = "sasl.oauthbearer.expected.issuer", Text, "";
             /// Whom tokens must be for: one of these (claim `aud`).
             sasl_oauthbearer_expected_audience: Vec<String> = "sasl.oauthbearer.expected.audience", List, "";
+            /// Accepts tokens of any issuer if `sasl.oauthbearer.expected.issuer` is empty.
+            sasl_oauthbearer_allow_unverified_issuer: bool =
+                "sasl.oauthbearer.allow.unverified.issuer", Bool, "false";
+            /// Accepts tokens made for any application if `sasl.oauthbearer.expected.audience` is empty.
+            sasl_oauthbearer_allow_unverified_audience: bool =
+                "sasl.oauthbearer.allow.unverified.audience", Bool, "false";
             /// The claim that has the user's name.
             sasl_oauthbearer_sub_claim_name: String = "sasl.oauthbearer.sub.claim.name", Text, "sub";
             /// By how much the clocks of the provider and the broker may differ.
