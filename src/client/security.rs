@@ -46,6 +46,7 @@ struct Login {
 pub struct Security {
     tls: Option<Arc<ClientConfig>>,
     login: Option<Login>,
+    brokers: Option<String>,
 }
 
 impl std::fmt::Debug for Security {
@@ -87,7 +88,14 @@ impl Security {
         Ok(Self {
             tls: tls.map_err(refused)?,
             login: login.map_err(refused)?,
+            brokers: get(&["bootstrap.servers", "metadata.broker.list"]).filter(|list| !list.is_empty()),
         })
+    }
+
+    /// The brokers that the file names, separated by commas.
+    #[must_use]
+    pub fn brokers(&self) -> Option<&str> {
+        self.brokers.as_deref()
     }
 
     pub(super) fn has_tls(&self) -> bool {
