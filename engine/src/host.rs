@@ -110,6 +110,10 @@ pub trait Host: Clone + 'static {
     /// Monotonic time since some moment before the start of the host: to measure how long something
     /// takes.
     fn uptime(&self) -> Duration;
+    /// Monotonic time that also counts while the machine is suspended: for leases.
+    fn time_since_boot(&self) -> Duration {
+        self.uptime()
+    }
     /// A random id that nobody can guess.
     fn random_id(&self) -> Uuid;
     /// Waits for so long.

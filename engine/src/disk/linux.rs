@@ -255,6 +255,11 @@ impl Host for LinuxHost {
         self.started.elapsed()
     }
 
+    fn time_since_boot(&self) -> Duration {
+        let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        Duration::try_from(now).expect("the time since boot is not negative")
+    }
+
     fn random_id(&self) -> Uuid {
         Uuid::new_v4()
     }
