@@ -193,8 +193,10 @@ pub async fn prepare(
     }
 }
 
-/// Batches of a request that are not in their logs yet, on all shards.
-struct Unappended {
+/// A count of batches that are not in their logs yet, on all shards. One task at a time may wait for
+/// it.
+#[derive(Default, Debug)]
+pub struct Unappended {
     count: AtomicUsize,
     waker: AtomicWaker,
 }
