@@ -3,13 +3,14 @@
 //! Everything here is sans-IO: inputs, time and randomness come in, outputs go out. [`metadata`]
 //! holds the facts and their immutable image, [`controller`] turns `(image, request)` into
 //! `(records, response)`, [`group`] is the group coordinator, [`access`] says who clients are
-//! and what they may do, [`cores`] says which core of a node
-//! has what. The drivers are the node's.
+//! and what they may do, [`cores`] says which core of a node has what, [`lease`] how long a node
+//! may trust its metadata. The drivers are the node's.
 
 pub mod access;
 pub mod controller;
 pub mod cores;
 pub mod group;
+pub mod lease;
 pub mod metadata;
 pub mod peer;
 pub mod raft;

@@ -10,6 +10,7 @@ use millrace_cluster::{
         members::{self, Joining},
         reassign, size,
     },
+    lease,
     metadata::{ACCESS_LEVEL, ConfigResource, Image, MetadataRecord, NodeId, Registration, TopicImage},
     peer::StreamKind,
 };
@@ -370,7 +371,8 @@ pub async fn run(node: &Rc<Node>, registration: Registration) {
         let active: Vec<NodeId> = controller.quorum.with(|q| q.image().active().collect::<Vec<_>>());
         let is_silent = |broker: NodeId| {
             let quorum = &controller.quorum;
-            let is_late = || quorum.silence(broker).is_some_and(|silence| silence > timeout);
+            // The previous leader may have renewed the broker's lease until this node was elected.
+            let is_late = || quorum.silence(broker) > Some(timeout) && quorum.led_for() > Some(lease::length(timeout));
             quorum.is_leader() && (quorum.is_suspected(broker) || is_late())
         };
         for broker in active.into_iter().filter(|n| *n != me && is_silent(*n)) {

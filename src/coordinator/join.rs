@@ -23,7 +23,7 @@ use super::{
     controller::ControllerDriver,
     core_transfer::CoreTransfers,
     groups::GroupsDriver,
-    liveness,
+    lease, liveness,
     node::{Coordinator, Node},
     producer_ids::ProducerIds,
     quorum::{self, QuorumDriver},
@@ -328,6 +328,8 @@ pub fn coordinate(node: &Rc<Node>, registration: Registration, view: &Arc<View>)
         .metadata_changed(node, &view.image, HashSet::new());
     let n = Rc::clone(node);
     millrace_runtime::spawn(async move { n.coordinator().controller.run_installs(&n).await }).detach();
+    let n = Rc::clone(node);
+    millrace_runtime::spawn(async move { lease::run(&n).await }).detach();
     let n = Rc::clone(node);
     millrace_runtime::spawn(async move { n.coordinator().groups.run_clock(&n).await }).detach();
     let n = Rc::clone(node);

@@ -258,6 +258,12 @@ impl QuorumDriver {
         &self.changed
     }
 
+    /// How long this node has led the quorum; `None` unless it does.
+    #[must_use]
+    pub fn led_for(&self) -> Option<Duration> {
+        self.leads.get().map(|since| since.elapsed())
+    }
+
     /// Time since the last message of another node; `None` unless this node leads. While this process
     /// was paused, or its disk did not answer, it could hear nobody, which does not count.
     #[must_use]
@@ -516,6 +522,20 @@ impl QuorumDriver {
             }
         }
         None
+    }
+
+    /// Waits until this member has applied the entries that its log has now. False if they are not
+    /// committed in time.
+    pub async fn apply_log<H: Host>(&self, host: &H) -> bool {
+        let (last, began) = (self.with(|q| q.matched(self.node_id)), Instant::now());
+        // Entries that change no metadata wake nobody.
+        while Some(self.with(Quorum::applied_index)) < last {
+            if began.elapsed() >= CATCH_UP_TIMEOUT {
+                return false;
+            }
+            host.sleep(TICK).await;
+        }
+        true
     }
 
     fn check(&self) -> Result<(), MetadataError> {

@@ -9,8 +9,10 @@ use super::{errors::Failure, service::Service};
 use crate::{coordinator::controller::CaughtUp, shard::view::View};
 
 /// The metadata to answer a request with. If it lacks a topic of the request, this node first
-/// catches up with the quorum: another one may have just created the topic.
+/// catches up with the quorum: another one may have just created the topic. It does so after a
+/// pause, too.
 pub async fn view_for<'a>(node: &Rc<Service>, mut topics: impl Iterator<Item = (&'a str, Uuid)>) -> Arc<View> {
+    node.wait_for_lease().await;
     let view = node.view();
     let is_known = |(name, id): (&str, Uuid)| match id.is_nil() {
         true => view.image.topic(name).is_some(),

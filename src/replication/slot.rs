@@ -10,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use millrace_cluster::{
+    lease,
     metadata::NodeId,
     replica::{Leader, Replica, ReplicaError, Timing, follower::Log, sequence_gap_grace},
 };
@@ -124,6 +125,23 @@ impl Slot {
     /// [`ReplicaError::NotLeader`].
     pub fn check_leads(&self, epoch: LeaderEpoch) -> Result<(), ReplicaError> {
         self.replica().check_leads(epoch)
+    }
+
+    /// Fails if another replica may have been elected without this leader's knowledge. To be asked
+    /// before every response that the other in-sync replicas do not confirm.
+    ///
+    /// # Errors
+    /// [`ReplicaError::NotLeader`].
+    pub fn check_not_deposed<P: Platform>(&self, replication: &Replication<P>) -> Result<(), ReplicaError> {
+        if !self.has_followers() || replication.has_lease() {
+            return Ok(());
+        }
+        let view = replication.view();
+        let (topic, partition) =
+            (view.image.find(&self.key.topic, self.key.partition)).ok_or(ReplicaError::NotLeader)?;
+        let may_be_deposed = lease::has_successor(&view.image, topic, partition, view.me)
+            || self.replica().leader().is_some_and(Leader::has_others_in_sync);
+        (!may_be_deposed).then_some(()).ok_or(ReplicaError::NotLeader)
     }
 
     /// Fails unless consumers may read from this replica under `epoch`; `followers`: also if it

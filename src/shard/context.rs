@@ -1,7 +1,7 @@
 //! The state of one shard that all layers share.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::HashMap,
     path::PathBuf,
     rc::Rc,
@@ -12,7 +12,10 @@ use std::{
     time::Duration,
 };
 
-use millrace_cluster::metadata::{ClientListener, NodeId};
+use millrace_cluster::{
+    lease::Lease,
+    metadata::{ClientListener, NodeId},
+};
 use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::WaitList};
 use uuid::Uuid;
 
@@ -78,6 +81,8 @@ pub struct Context<H: Host = LinuxHost> {
     /// Latest metadata; replaced as a whole.
     pub(super) view: RefCell<Arc<View>>,
     pub(super) view_listeners: RefCell<Vec<ViewListener>>,
+    pub(super) lease: Cell<Lease>,
+    pub(super) lease_changed: WaitList,
     /// Broker settings; replaced as a whole when a dynamic one changes.
     pub(super) settings: RefCell<Rc<BrokerSettings>>,
     /// Settings of the topics that were used since the metadata changed.
@@ -104,6 +109,8 @@ impl<H: Host> Context<H> {
             started_ms,
             view: RefCell::default(),
             view_listeners: RefCell::default(),
+            lease: Cell::default(),
+            lease_changed: WaitList::default(),
             settings: RefCell::new(settings),
             topic_settings: RefCell::default(),
             topic_defaults,

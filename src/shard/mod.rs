@@ -9,6 +9,7 @@
 
 pub mod context;
 pub mod install;
+mod lease;
 pub mod settings;
 pub mod topics;
 pub mod view;

@@ -210,6 +210,17 @@ impl Leader {
         &self.isr
     }
 
+    /// Whether another replica is in the committed ISR, or may be by a proposal.
+    #[must_use]
+    pub fn has_others_in_sync(&self) -> bool {
+        self.maximal_isr().any(|node| *node != self.me)
+    }
+
+    fn maximal_isr(&self) -> impl Iterator<Item = &NodeId> {
+        let proposed = self.proposed.iter().flat_map(|p| &p.proposal.isr);
+        self.isr.iter().chain(proposed.map(|(node, _)| node))
+    }
+
     /// Whether the high watermark would still move if this leader left the ISR: enough others are in
     /// sync, and can take records as far as is known. One without disk space may have joined the ISR
     /// only to delete records.
@@ -302,9 +313,7 @@ impl Leader {
         if self.isr.len() < self.min_insync || !self.isr.contains(&self.me) {
             return None;
         }
-        let proposed = self.proposed.iter().flat_map(|p| &p.proposal.isr);
-        let members = self.isr.iter().chain(proposed.map(|(node, _)| node));
-        members
+        self.maximal_isr()
             .map(|node| match self.followers.get(node) {
                 Some(follower) => of(follower),
                 None if *node == self.me => own,

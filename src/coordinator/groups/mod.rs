@@ -107,6 +107,12 @@ pub fn partition_of(group: &str, partitions: usize) -> u32 {
     (java_hash(group) & i32::MAX) as u32 % partitions.max(1) as u32
 }
 
+/// Fails if another node may coordinate the groups of a partition by now.
+fn check_not_deposed(node: &Node, (key, _): LoadedPartition) -> Result<(), GroupError> {
+    let slot = node.replication.slot(&key).ok_or(GroupError::NotCoordinator)?;
+    (slot.check_not_deposed(&node.replication)).map_err(|_| GroupError::NotCoordinator)
+}
+
 impl GroupsDriver {
     /// A coordinator without groups.
     #[must_use]
@@ -255,19 +261,20 @@ impl GroupsDriver {
 
     /// Waits a while until this node has loaded a group that it coordinates. `create` creates the
     /// offsets topic if it does not exist; without the topic there are no groups, and nothing to
-    /// wait for.
+    /// wait for. Fails if another node may have taken over.
     async fn ready(&self, node: &Rc<Node>, group: &str, create: bool) -> Result<(), GroupError> {
+        node.wait_for_lease().await;
         if node.view().image.topic(OFFSETS_TOPIC).is_none() {
             if !create {
-                return Ok(());
+                return node.has_lease().then_some(()).ok_or(GroupError::NotCoordinator);
             }
             if let Err(failure) = self.create_topic(node).await {
                 tracing::warn!(error = %failure, "cannot create {OFFSETS_TOPIC}");
                 return Err(GroupError::Loading);
             }
         }
-        self.wait_loaded(node, || self.loaded_partition(node, group).map(|_| ()))
-            .await
+        let is_ready = || check_not_deposed(node, self.loaded_partition(node, group)?);
+        self.wait_loaded(node, is_ready).await
     }
 
     /// Waits a while for loads to end.
@@ -386,12 +393,17 @@ impl GroupsDriver {
     /// # Errors
     /// [`GroupError::Loading`], after a while.
     pub async fn look_at_all<T>(&self, node: &Rc<Node>, look: impl FnOnce(&Coordinator) -> T) -> Result<T, GroupError> {
+        node.wait_for_lease().await;
         let are_loaded = || {
             let view = node.view();
             let Some(topic) = view.image.topic(OFFSETS_TOPIC) else {
                 return Ok(());
             };
-            let is_loading = |index| self.loaded_at(node, topic, index) == Err(GroupError::Loading);
+            // ListGroups has no error for a coordinator that may have been deposed.
+            let is_loading = |index| match self.loaded_at(node, topic, index) {
+                Ok(partition) => check_not_deposed(node, partition).is_err(),
+                Err(error) => error == GroupError::Loading,
+            };
             match (0..topic.partitions.len() as u32).any(is_loading) {
                 true => Err(GroupError::Loading),
                 false => Ok(()),

@@ -113,6 +113,7 @@ async fn delete(
 ) -> Result<(Rc<Slot>, Offset), Failure> {
     let slot = node.replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
+    slot.check_not_deposed(&node.replication)?;
     let partition = Rc::clone(&slot.partition);
     let high_watermark = partition.status().high_watermark;
     let to = if to == Offset(-1) { high_watermark } else { to };

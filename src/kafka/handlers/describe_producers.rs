@@ -2,18 +2,23 @@
 
 use std::rc::Rc;
 
+use millrace_engine::{LeaderEpoch, PartitionKey};
 use millrace_net::kafka::messages::{
     DescribeProducersRequest, DescribeProducersResponse,
     describe_producers::{PartitionResponse, ProducerState, TopicRequest, TopicResponse},
 };
 use uuid::Uuid;
 
-use crate::kafka::{repeats, service::Service, topics::find};
+use crate::{
+    error::BrokerError,
+    kafka::{errors::of_partition, repeats, service::Service, topics::find},
+};
 
 /// Handles a request.
 pub async fn handle(node: &Rc<Service>, mut request: DescribeProducersRequest) -> DescribeProducersResponse {
     let named = |t: &TopicRequest, p: &i32| (t.name.clone(), *p);
     repeats::keep_last(&mut request.topics, |t| &mut t.partition_indexes, named);
+    node.wait_for_lease().await;
     let view = node.view();
     let mut work = Vec::new();
     let mut places = Vec::new();
@@ -33,7 +38,7 @@ pub async fn handle(node: &Rc<Service>, mut request: DescribeProducersRequest) -
             match resolved {
                 Ok(r) => {
                     places.push((topics.len(), partitions.len()));
-                    work.push((r.shard, r.key));
+                    work.push((r.shard, (r.key, r.leader_epoch)));
                 }
                 Err(failure) => {
                     response.error_code = failure.code();
@@ -49,37 +54,40 @@ pub async fn handle(node: &Rc<Service>, mut request: DescribeProducersRequest) -
     }
     let results = node
         .router
-        .scatter(node, work, |n, keys| async move {
-            keys.iter()
-                .map(|key| {
-                    n.engine.partition(key).map_or_else(Vec::new, |p| {
-                        p.with_state(|s| {
-                            s.producers
-                                .iter()
-                                .map(|(id, e)| (id, i32::from(e.epoch), e.last_sequence(), e.last_written_ms))
-                                .collect()
-                        })
-                    })
-                })
-                .collect::<Vec<Vec<_>>>()
+        .scatter(node, work, |n, list| async move {
+            list.into_iter().map(|(key, epoch)| producers(&n, key, epoch)).collect()
         })
         .await;
     for ((topic, partition), result) in places.into_iter().zip(results) {
-        topics[topic].partitions[partition].active_producers = result
-            .unwrap_or_default()
-            .into_iter()
-            .map(|(id, epoch, sequence, at)| ProducerState {
-                producer_id: id,
-                producer_epoch: epoch,
-                last_sequence: sequence,
-                last_timestamp: at,
-                current_txn_start_offset: -1,
-                ..Default::default()
-            })
-            .collect();
+        let response = &mut topics[topic].partitions[partition];
+        match of_partition(result) {
+            Ok(producers) => response.active_producers = producers,
+            Err(failure) => {
+                response.error_code = failure.code();
+                response.error_message = failure.text();
+            }
+        }
     }
     DescribeProducersResponse {
         topics,
         ..Default::default()
     }
+}
+
+/// The producers of a partition of this shard, which this node leads under `epoch`.
+fn producers(node: &Service, key: PartitionKey, epoch: LeaderEpoch) -> Result<Vec<ProducerState>, BrokerError> {
+    let slot = node.replication.slot(&key).ok_or(BrokerError::NotLeader)?;
+    slot.check_leads(epoch)?;
+    slot.check_not_deposed(&node.replication)?;
+    Ok(slot.partition.with_state(|log| {
+        let states = log.producers.iter().map(|(producer_id, entry)| ProducerState {
+            producer_id,
+            producer_epoch: entry.epoch.into(),
+            last_sequence: entry.last_sequence(),
+            last_timestamp: entry.last_written_ms,
+            current_txn_start_offset: -1,
+            ..Default::default()
+        });
+        states.collect()
+    }))
 }

@@ -45,6 +45,7 @@ fn end_of_epoch(
 
 /// Handles a request.
 pub async fn handle(node: &Rc<Service>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+    node.wait_for_lease().await;
     let view = node.view();
     let mut work = Vec::new();
     let mut places = Vec::new();
@@ -92,6 +93,7 @@ pub async fn handle(node: &Rc<Service>, request: OffsetForLeaderEpochRequest) ->
                 .map(|(key, epoch, current)| {
                     let slot = n.replication.slot(&key).ok_or(BrokerError::NotLeader)?;
                     slot.check_leads(current)?;
+                    slot.check_not_deposed(&n.replication)?;
                     Ok(slot
                         .partition
                         .with_state(|s| end_of_epoch(&s.epochs, epoch, current, s.log_end())))

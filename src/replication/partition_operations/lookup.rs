@@ -45,6 +45,7 @@ pub async fn lookup<P: Platform>(
 ) -> Result<Looked, BrokerError> {
     let slot = node.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
+    slot.check_not_deposed(node)?;
     let partition = &slot.partition;
     let status = partition.status();
     let at = |offset: Offset| Looked {

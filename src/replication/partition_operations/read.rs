@@ -107,6 +107,7 @@ async fn read_one<P: Platform>(
     let slot = node.slot(&read.key).ok_or(BrokerError::NotLeader)?;
     let partition = Rc::clone(&slot.partition);
     slot.check_readable(read.epoch, read.followers)?;
+    slot.check_not_deposed(node)?;
     let leads = slot.check_leads(read.epoch).is_ok();
     if read.last_fetched_epoch > LeaderEpoch::NONE {
         let end = partition.with_state(|s| s.epochs.end_offset(read.last_fetched_epoch, s.log_end()));

@@ -1,0 +1,36 @@
+//! A shard's copy of the node's lease (`cluster::lease`): whether it may trust its view about what
+//! this node leads.
+
+use std::time::Duration;
+
+use millrace_cluster::lease::Lease;
+use millrace_engine::host::Host;
+
+use super::context::Context;
+
+/// Longest wait of a request for a renewal that is in progress. One attempt takes up to 500 ms.
+const RENEWAL_PATIENCE: Duration = Duration::from_secs(1);
+
+impl<H: Host> Context<H> {
+    /// Replaces the lease. The shard has installed the metadata that it is for.
+    pub fn set_lease(&self, lease: Lease) {
+        self.lease.set(lease);
+        self.lease_changed.wake_all();
+    }
+
+    /// Whether no other node can have been elected in place of this one.
+    #[must_use]
+    pub fn has_lease(&self) -> bool {
+        self.lease.get().holds(|| self.host.time_since_boot())
+    }
+
+    /// If the lease has just ended, waits for the result of its renewal. So requests that arrived
+    /// during a pause are refused only if another node has taken over.
+    pub async fn wait_for_lease(&self) {
+        let is_decided = || self.lease.get() == Lease::Lost || self.has_lease();
+        if !is_decided() {
+            let decided = self.lease_changed.wait(|| is_decided().then_some(()));
+            futures_lite::future::or(decided, self.sleep(RENEWAL_PATIENCE)).await;
+        }
+    }
+}
