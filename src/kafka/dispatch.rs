@@ -135,7 +135,10 @@ async fn respond(node: &Rc<Service>, request: ClientRequest, held: RequestPermit
         RequestBody::Fetch(r) => h::fetch::handle(node, version, id, peer, held, r).await,
         RequestBody::ListOffsets(mut r) => answer!(r, h::list_offsets::handle(node, version, r).await),
         RequestBody::Metadata(mut r) => answer!(r, h::metadata::handle(node, version, peer, r).await),
-        RequestBody::OffsetCommit(mut r) => answer!(r, h::offset_commit::handle(node, version, r).await),
+        RequestBody::OffsetCommit(mut r) => answer!(
+            r,
+            h::offset_commit::handle_as(node, version, peer.access.principal(), r).await
+        ),
         RequestBody::OffsetFetch(mut r) => answer!(r, h::offset_fetch::handle(node, version, r).await),
         RequestBody::FindCoordinator(mut r) => answer!(r, h::find_coordinator::handle(node, version, peer, r).await),
         RequestBody::JoinGroup(mut r) => {

@@ -45,16 +45,15 @@ pub enum GroupError {
     /// `group.max.size` reached.
     #[error("the group is full")]
     GroupFull,
-    /// What members of all groups say of themselves, and are assigned, takes as much memory as it
-    /// may.
+    /// The subscriptions and assignments of a user's groups take all of that user's share of memory.
     #[error(
-        "the members of all groups take as much as they may of `memory`: join again later, or give the broker more"
+        "the members of this user's groups take their whole share of `memory`: join again later, or give the broker more"
     )]
     NoRoom,
-    /// What all groups have committed takes as much memory as it may.
+    /// The committed offsets of a user's groups take all of that user's share of memory.
     #[error(
-        "committed offsets of all groups take as much as they may of `memory`: delete groups that nobody needs, or \
-         give the broker more"
+        "the committed offsets of this user's groups take their whole share of `memory`: delete groups that nobody \
+         needs, or give the broker more"
     )]
     NoRoomForOffsets,
     /// No such group.

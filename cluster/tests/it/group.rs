@@ -1014,3 +1014,65 @@ fn committed_offsets_take_no_more_memory_than_they_may() {
     s.groups.delete("g-2").expect("it has no members");
     assert_eq!(commit(&mut s, "new", 0, 10), Ok(()));
 }
+
+#[test]
+fn a_user_who_takes_all_it_can_leaves_room_for_the_offsets_of_others() {
+    let mut s = Story::new(config());
+    let mut commit = |user: &str, group: &str, partition| {
+        let committed = Committed {
+            offset: Offset(1),
+            leader_epoch: LeaderEpoch(0),
+            metadata: "m".repeat(1 << 10),
+            commit_ms: 1000,
+            topic_id: None,
+        };
+        let offsets = [("t".to_owned(), partition, committed.clone())];
+        s.groups.check_room_of(Some(user), group, &offsets)?;
+        s.groups.committed(group, "t", partition, committed, s.now);
+        s.groups.charge(group, &user.into());
+        s.drain();
+        Ok::<_, GroupError>(s.groups.taken().offsets >> 10)
+    };
+    let with_new_groups = (0..).map_while(|n| commit("greedy", &format!("g-{n}"), 0).ok()).last();
+    assert!(matches!(with_new_groups, Some(760..=770)), "{with_new_groups:?} KiB");
+    let with_growth = (1..).map_while(|n| commit("greedy", "g-0", n).ok()).last();
+    assert!(matches!(with_growth, Some(950..=960)), "{with_growth:?} KiB");
+    for n in 0..10 {
+        assert!(commit("modest", &format!("m-{n}"), 0).is_ok(), "group {n}");
+    }
+    assert_eq!(commit("greedy", "more", 0), Err(GroupError::NoRoomForOffsets));
+    assert!(commit("greedy", "g-0", 0).is_ok(), "it needs no more memory");
+}
+
+#[test]
+fn a_user_who_takes_all_it_can_leaves_room_for_the_members_of_others() {
+    let mut s = Story::new(config());
+    let join = |s: &mut Story, user: &str, group: String| {
+        let join = Join {
+            new_member_id: group.clone(),
+            group,
+            member_id: String::new(),
+            instance_id: None,
+            client_id: String::new(),
+            client_host: String::new(),
+            session_timeout_ms: 10_000,
+            rebalance_timeout_ms: 10_000,
+            protocol_type: "consumer".into(),
+            protocols: vec![("range".to_owned(), Bytes::from_static(SUBSCRIPTION))].into(),
+            require_member_id: false,
+            knows_skip_assignment: true,
+        };
+        s.groups.join_as(&user.into(), 0, join, s.now);
+        s.drain();
+        s.joined.remove(&0).expect("answered at once").is_ok()
+    };
+    let fill = |s: &mut Story, user: &str| (0..).take_while(|n| join(s, user, format!("{user}-{n}"))).count();
+    let (first, second) = (fill(&mut s, "a"), fill(&mut s, "b"));
+    assert!(first > 100 && second.abs_diff(first / 4) <= 1, "{first}, {second}");
+    for n in 0..first {
+        let id = format!("a-{n}");
+        s.groups.leave(&id, &id, None, s.now).expect("a member");
+        s.groups.delete(&id).expect("it is empty");
+    }
+    assert!(fill(&mut s, "a") > first * 3 / 4, "its share is free again");
+}

@@ -7,7 +7,7 @@
 //! state only when it is durable, and holds one permit of [`APPENDS`] until then. Whatever removes
 //! offsets or copies the state takes `turn` first and then all permits of `APPENDS`.
 
-use std::{collections::HashSet, rc::Rc, time::Duration};
+use std::{collections::HashSet, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use millrace_cluster::{
@@ -30,7 +30,7 @@ use millrace_engine::{
 };
 use uuid::Uuid;
 
-use super::{APPENDS, GroupsDriver, partition_of};
+use super::{APPENDS, GroupsDriver, NO_USER, partition_of};
 use crate::{
     config::Alterable,
     coordinator::{
@@ -208,6 +208,21 @@ impl GroupsDriver {
         caller: Caller<'_>,
         offsets: Vec<(String, i32, Committed)>,
     ) -> Result<(), GroupError> {
+        self.commit_as(node, &NO_USER.into(), group, caller, offsets).await
+    }
+
+    /// As [`commit`](Self::commit), within the share of memory of `user`.
+    ///
+    /// # Errors
+    /// As [`commit`](Self::commit).
+    pub async fn commit_as(
+        &self,
+        node: &Rc<Node>,
+        user: &Arc<str>,
+        group: &str,
+        caller: Caller<'_>,
+        offsets: Vec<(String, i32, Committed)>,
+    ) -> Result<(), GroupError> {
         if offsets.is_empty() {
             return Ok(());
         }
@@ -245,7 +260,7 @@ impl GroupsDriver {
             let mut state = self.state.borrow_mut();
             state.check_commit(group, caller, node.monotonic_ms())?;
             state
-                .check_room(group, &offsets)
+                .check_room_of(Some(user), group, &offsets)
                 .inspect_err(|error| self.say_no_room(*error))
         };
         let appended = self.append_if(node, partition, &records, check).await;
@@ -264,6 +279,7 @@ impl GroupsDriver {
             for (topic, partition, committed) in offsets {
                 state.committed(group, &topic, partition, committed, now);
             }
+            state.charge(group, user);
         }
         drop(one);
         if self.long_log(node, partition).is_some() {

@@ -8,6 +8,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::{HashMap, HashSet},
     rc::Rc,
+    sync::Arc,
     time::Duration,
 };
 
@@ -48,6 +49,9 @@ const EXPIRY_PAUSE: Duration = Duration::from_mins(1);
 const LOAD_RETRY: Duration = Duration::from_secs(1);
 /// Time that a request waits for its group to be loaded.
 const LOAD_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Whose share of memory a call takes that names no user. No principal is empty.
+const NO_USER: &str = "";
 
 /// The group coordinator of this node.
 pub struct GroupsDriver {
@@ -325,11 +329,27 @@ impl GroupsDriver {
     /// The error, and the member id for the response. A client that hangs up while it waits stays a
     /// member until its session expires.
     pub async fn join(&self, node: &Rc<Node>, join: Join, hangup: &Hangup) -> Result<Joined, (GroupError, String)> {
+        self.join_as(node, &NO_USER.into(), join, hangup).await
+    }
+
+    /// As [`join`](Self::join), within the share of memory of `user`.
+    ///
+    /// # Errors
+    /// The error, and the member id for the response.
+    pub async fn join_as(
+        &self,
+        node: &Rc<Node>,
+        user: &Arc<str>,
+        join: Join,
+        hangup: &Hangup,
+    ) -> Result<Joined, (GroupError, String)> {
         let ready = self.ready(node, &join.group, !join.group.is_empty()).await;
         ready.map_err(|e| (e, join.member_id.clone()))?;
         let awaited = self.awaited();
         let (group, member_id) = (join.group.clone(), join.member_id.clone());
-        self.state.borrow_mut().join(awaited.reply, join, node.monotonic_ms());
+        self.state
+            .borrow_mut()
+            .join_as(user, awaited.reply, join, node.monotonic_ms());
         self.after_change(node).await;
         match awaited.answer(hangup).await {
             Some(Answer::Joined(answer)) => {

@@ -56,11 +56,11 @@ pub async fn handle(
         new_member_id: format!("{prefix}-{}", Uuid::new_v4()),
     };
     drop((request, held));
-    let hangup = Arc::clone(&peer.hangup);
+    let (hangup, user) = (Arc::clone(&peer.hangup), peer.access.principal());
     let joined = node
         .router
         .call(node, 0, move |n| async move {
-            n.coordinator().groups.join(&n, join, &hangup).await
+            n.coordinator().groups.join_as(&n, &user, join, &hangup).await
         })
         .await;
     match joined {

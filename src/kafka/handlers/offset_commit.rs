@@ -1,7 +1,7 @@
 //! OffsetCommit, versions 2 to 10. The response is sent when the offsets are durable. Each
 //! partition has its own result. From version 10 topics are named by id.
 
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
 use millrace_cluster::group::{coordinator::Caller, offsets::Committed};
 use millrace_engine::{LeaderEpoch, Offset};
@@ -13,14 +13,24 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{errors::Failure, service::Service, topics::view_for};
+use crate::kafka::{access::ANONYMOUS, errors::Failure, service::Service, topics::view_for};
 
-/// Handles a request.
+/// Handles a request of a client that has not logged in.
 pub async fn handle(node: &Rc<Service>, version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse {
+    handle_as(node, version, ANONYMOUS.into(), request).await
+}
+
+/// Handles a request of `user`.
+pub async fn handle_as(
+    node: &Rc<Service>,
+    version: i16,
+    user: Arc<str>,
+    request: OffsetCommitRequest,
+) -> OffsetCommitResponse {
     let asked = request.clone();
     let result = node
         .router
-        .call(node, 0, move |n| async move { commit(&n, version, asked).await })
+        .call(node, 0, move |n| async move { commit(&n, version, &user, asked).await })
         .await;
     let codes = match result.map_err(Failure::coordinator_stopping).and_then(|r| r) {
         Ok(codes) => codes,
@@ -57,7 +67,12 @@ pub async fn handle(node: &Rc<Service>, version: i16, request: OffsetCommitReque
 }
 
 /// Error codes of all partitions, in the order of the request.
-async fn commit(node: &Rc<Service>, version: i16, request: OffsetCommitRequest) -> Result<Vec<i16>, Failure> {
+async fn commit(
+    node: &Rc<Service>,
+    version: i16,
+    user: &Arc<str>,
+    request: OffsetCommitRequest,
+) -> Result<Vec<i16>, Failure> {
     let caller = Caller {
         member_id: &request.member_id,
         instance_id: request.group_instance_id.as_deref(),
@@ -107,6 +122,8 @@ async fn commit(node: &Rc<Service>, version: i16, request: OffsetCommitRequest) 
         })
         .await?;
     let groups = &coordinator.groups;
-    groups.commit(node, &request.group_id, caller, accepted).await?;
+    groups
+        .commit_as(node, user, &request.group_id, caller, accepted)
+        .await?;
     Ok(codes)
 }

@@ -1,6 +1,9 @@
 //! Members come, are given their assignments, and go: joins, rebalances, syncs, heartbeats, leaves.
 
-use std::collections::{HashMap, HashSet};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 
@@ -10,10 +13,17 @@ use super::{
         classic::{Group, GroupState, group_bytes, parse_subscription},
         member::{Member, member_bytes},
     },
-    Caller, Coordinator, Join, Joined, Output, ReplyId, Synced, persist,
+    Caller, Coordinator, Join, Joined, Output, Purpose, ReplyId, Synced, persist,
 };
 
 impl Coordinator {
+    /// As [`join`](Self::join), within the share of memory of `user`.
+    pub fn join_as(&mut self, user: &Arc<str>, reply: ReplyId, join: Join, now: i64) {
+        // If the join makes no group, its end removes the account again.
+        self.accounts.set_user(&join.group, user);
+        self.join(reply, join, now);
+    }
+
     /// Handles a JoinGroup request. [`Output::Joined`] answers it.
     pub fn join(&mut self, reply: ReplyId, join: Join, now: i64) {
         let id = join.group.clone();
@@ -122,10 +132,10 @@ impl Coordinator {
         let assignment = before.map_or(0, |m| m.assignment.len());
         let bytes = member_bytes(names, &join.protocols, assignment);
         match before {
-            Some(member) => self.has_room(bytes, member.bytes()),
+            Some(member) => self.has_room(&join.group, Purpose::Growth, bytes.saturating_sub(member.bytes())),
             None => {
                 let of_group = if group.is_some() { 0 } else { group_bytes(&join.group) };
-                self.has_room_for_new(of_group + bytes)
+                self.has_room(&join.group, Purpose::New, of_group + bytes)
             }
         }
     }
@@ -449,8 +459,9 @@ impl Coordinator {
                 .members
                 .iter()
                 .map(|m| m.bytes_with(assigned.get(m.id.as_str()).copied().unwrap_or(0)));
-            let (before, after) = (group.members.iter().map(Member::bytes).sum(), after.sum());
-            if !self.has_room(after, before) {
+            let before = group.members.iter().map(Member::bytes).sum();
+            let more = after.sum::<usize>().saturating_sub(before);
+            if !self.has_room(id, Purpose::Growth, more) {
                 return Err(GroupError::NoRoom);
             }
         }

@@ -6,12 +6,17 @@
 //! and comes from the caller.
 
 mod members;
+mod memory;
 mod offsets;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::{
+    collections::{BTreeSet, HashMap, VecDeque},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 
+use self::memory::{Accounts, Purpose};
 use super::{
     GroupError,
     classic::{Group, GroupState},
@@ -33,8 +38,8 @@ pub struct GroupConfig {
     pub initial_rebalance_delay_ms: i64,
     /// `group.max.size`
     pub max_size: usize,
-    /// Memory that all groups may take. New members, and groups without committed offsets, get
-    /// three quarters at most; the rest is reserved for existing ones.
+    /// Memory that all groups may take. A user's new members, and groups without committed offsets,
+    /// get three quarters of what other users leave; the rest is reserved for existing ones.
     pub memory_max: GroupMemory,
     /// `offset.metadata.max.bytes`
     pub metadata_max_bytes: usize,
@@ -185,10 +190,7 @@ pub struct Coordinator {
     /// The earliest entry of each group in `deadlines`. Later ones are not needed: the group is
     /// looked at then.
     armed: HashMap<String, i64>,
-    /// Memory of all groups.
-    taken: GroupMemory,
-    /// Memory of each group.
-    taken_by: HashMap<String, GroupMemory>,
+    accounts: Accounts,
     outputs: VecDeque<Output>,
 }
 
@@ -201,8 +203,7 @@ impl Coordinator {
             groups: HashMap::new(),
             deadlines: BTreeSet::new(),
             armed: HashMap::new(),
-            taken: GroupMemory::default(),
-            taken_by: HashMap::new(),
+            accounts: Accounts::default(),
             outputs: VecDeque::new(),
         }
     }
@@ -237,7 +238,14 @@ impl Coordinator {
     /// Memory of all groups.
     #[must_use]
     pub fn taken(&self) -> GroupMemory {
-        self.taken
+        self.accounts.taken()
+    }
+
+    /// Has the memory of a group count for `user`, if the group exists.
+    pub fn charge(&mut self, id: &str, user: &Arc<str>) {
+        if self.groups.contains_key(id) {
+            self.accounts.set_user(id, user);
+        }
     }
 
     /// A group by its id.
@@ -356,41 +364,31 @@ impl Coordinator {
     /// Updates the memory of a group after a change.
     fn count(&mut self, id: &str) {
         let now = self.groups.get(id).map(GroupMemory::of);
-        self.note(id, now);
+        self.accounts.set_memory(id, now);
     }
 
     /// The same after a change of its offsets only, which costs less.
     fn offsets_changed(&mut self, id: &str) {
-        let before = self.taken_by.get(id).filter(|taken| taken.members > 0);
+        let before = self.accounts.of_group(id).filter(|taken| taken.members > 0);
         let now = self.groups.get(id).map(|group| match before {
             Some(before) if !group.members.is_empty() => GroupMemory {
                 offsets: group.offsets.bytes(),
-                ..*before
+                ..before
             },
             _ => GroupMemory::of(group),
         });
-        self.note(id, now);
+        self.accounts.set_memory(id, now);
     }
 
-    fn note(&mut self, id: &str, now: Option<GroupMemory>) {
-        let before = match (now, self.taken_by.get_mut(id)) {
-            (Some(now), Some(taken)) => std::mem::replace(taken, now),
-            (Some(now), None) => self.taken_by.insert(id.to_owned(), now).unwrap_or_default(),
-            (None, _) => self.taken_by.remove(id).unwrap_or_default(),
-        };
-        let now = now.unwrap_or_default();
-        self.taken.members = self.taken.members - before.members + now.members;
-        self.taken.offsets = self.taken.offsets - before.offsets + now.offsets;
-    }
-
-    /// Whether members may take `bytes` in place of the memory that they took `before`.
-    fn has_room(&self, bytes: usize, before: usize) -> bool {
-        bytes <= before || self.taken.members - before + bytes <= self.config.memory_max.members
-    }
-
-    /// Whether there is memory for a new member or group that takes `bytes`.
-    fn has_room_for_new(&self, bytes: usize) -> bool {
-        self.taken.members + bytes <= self.config.memory_max.members / 4 * 3
+    /// Whether the members of a group may take `more` bytes.
+    fn has_room(&self, id: &str, purpose: Purpose, more: usize) -> bool {
+        let members = |memory: GroupMemory| memory.members;
+        (self.accounts).has_room(
+            self.accounts.user_of(id),
+            purpose,
+            more,
+            (members, self.config.memory_max),
+        )
     }
 
     fn arm(&mut self, id: &str) {

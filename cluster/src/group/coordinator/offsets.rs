@@ -11,7 +11,7 @@ use super::{
         offsets::{Committed, TopicIds},
         records,
     },
-    Caller, Coordinator, Output,
+    Caller, Coordinator, GroupMemory, Output, Purpose,
 };
 
 impl Coordinator {
@@ -61,6 +61,20 @@ impl Coordinator {
     /// # Errors
     /// [`GroupError::NoRoomForOffsets`].
     pub fn check_room(&self, id: &str, offsets: &[(String, i32, Committed)]) -> Result<(), GroupError> {
+        self.check_room_of(self.accounts.user_of(id), id, offsets)
+    }
+
+    /// As [`check_room`](Self::check_room), within the share of memory of `user`.
+    /// [`charge`](Self::charge) is called when the commit is stored.
+    ///
+    /// # Errors
+    /// [`GroupError::NoRoomForOffsets`].
+    pub fn check_room_of(
+        &self,
+        user: Option<&str>,
+        id: &str,
+        offsets: &[(String, i32, Committed)],
+    ) -> Result<(), GroupError> {
         let known = self.groups.get(id).filter(|group| !group.offsets.is_empty());
         let before = |topic: &str, partition| known.and_then(|group| group.offsets.get(topic, partition));
         let more: usize = (offsets.iter())
@@ -69,11 +83,9 @@ impl Coordinator {
                 committed.bytes().saturating_sub(before)
             })
             .sum();
-        let most = match known {
-            Some(_) => self.config.memory_max.offsets,
-            None => self.config.memory_max.offsets / 4 * 3,
-        };
-        if more > 0 && self.taken.offsets + more > most {
+        let purpose = known.map_or(Purpose::New, |_| Purpose::Growth);
+        let of_offsets = |memory: GroupMemory| memory.offsets;
+        if !(self.accounts).has_room(user, purpose, more, (of_offsets, self.config.memory_max)) {
             return Err(GroupError::NoRoomForOffsets);
         }
         Ok(())
