@@ -1,7 +1,7 @@
 //! What runs on the shard that owns a partition, for requests that arrived on any shard. Arguments
 //! and results move between shards.
 
-mod append;
+pub mod append;
 mod lookup;
 mod read;
 mod wait;
