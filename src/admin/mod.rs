@@ -1,5 +1,6 @@
 //! What `millrace cluster` does with the nodes of a running cluster.
 
+mod damage;
 pub mod nodes;
 pub mod replicas;
 mod snapshot;

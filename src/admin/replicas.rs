@@ -10,7 +10,10 @@ use std::{
 use bytestring::ByteString;
 use indicatif::{ProgressBar, ProgressStyle};
 use millrace_cluster::{
-    controller::placement::{self, Place},
+    controller::{
+        placement::{self, Place},
+        racks::Racks,
+    },
     metadata::NodeId,
 };
 use millrace_net::kafka::{
@@ -19,11 +22,11 @@ use millrace_net::kafka::{
         AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest, MetadataResponse,
         alter_partition_reassignments::{ReassignablePartition, ReassignableTopic},
         elect_leaders::TopicPartitions,
-        metadata::{MetadataResponseBroker, MetadataResponsePartition},
+        metadata::MetadataResponsePartition,
     },
 };
 
-use super::snapshot::{Snapshot, listed, names};
+use super::snapshot::{Snapshot, listed, names, nodes};
 use crate::client::{ClientError, Cluster, Connection, Target, tell};
 
 /// How often the replicas that are left are looked at.
@@ -68,11 +71,18 @@ pub fn reassign(target: &Target, topic: &str, partition: i32, replicas: Vec<i32>
             ids(&now)
         )));
     }
+    let snapshot = Snapshot::take(cluster.any())?;
+    if Racks::of(&places(cluster.any(), &snapshot)?).are_too_few(&nodes(&now)) {
+        tell(format_args!(
+            "{} spans fewer racks than it could: `millrace cluster rebalance` would move it again",
+            wanted.name()
+        ));
+    }
     Ok(format!("{} is on nodes {}\n", wanted.name(), ids(&wanted.replicas)))
 }
 
-/// Moves replicas from nodes that have more than others, of a topic or in all, and waits until they
-/// are in sync. With `dry_run` it only says which.
+/// Moves replicas to racks that their partitions lack, and from nodes that have more than others, of
+/// a topic or in all, and waits until they are in sync. With `dry_run` it only says which.
 ///
 /// # Errors
 /// [`ClientError`].
@@ -158,28 +168,10 @@ pub fn set_count(target: &Target, topic: &str, count: usize) -> Result<String, C
     let mut load = snapshot.load();
     let mut wanted = Vec::new();
     for (_, partition) in snapshot.partitions().filter(|(name, _)| *name == topic) {
-        let before = &partition.replica_nodes;
-        let is_in_sync = |n: NodeId| partition.isr_nodes.contains(&n.0) && !partition.offline_replicas.contains(&n.0);
-        let mut replicas: Vec<NodeId> = before.iter().copied().map(NodeId).collect();
-        while replicas.len() > count {
-            // The preferred leader stays if it is in sync, and so does who has less.
-            let last_to_stay = |i: &usize| (!is_in_sync(replicas[*i]), *i > 0, load.get(&replicas[*i]).copied());
-            let gone = (0..replicas.len()).max_by_key(last_to_stay);
-            let node = replicas.remove(gone.expect("it has more than count"));
-            load.entry(node).and_modify(|n| *n -= 1);
-        }
-        while replicas.len() < count {
-            let next = placement::substitute(&places, &replicas, None, |n| load.get(&n).copied().unwrap_or(0));
-            let next = next.ok_or_else(|| {
-                ClientError::Refused(format!(
-                    "{count} replicas need {count} nodes that are up: add nodes first"
-                ))
-            })?;
-            *load.entry(next).or_default() += 1;
-            replicas.push(next);
-        }
+        let replicas = with_count(&places, partition, count, &mut load)
+            .map_err(|reason| ClientError::Refused(format!("{topic}-{}: {reason}", partition.partition_index)))?;
         let replicas: Vec<i32> = replicas.iter().map(|n| n.0).collect();
-        if replicas != *before {
+        if replicas != partition.replica_nodes {
             wanted.push(Reassignment {
                 topic: topic.to_owned(),
                 partition: partition.partition_index,
@@ -193,31 +185,88 @@ pub fn set_count(target: &Target, topic: &str, count: usize) -> Result<String, C
     Ok(format!("each partition of topic {topic} has {count} replicas\n"))
 }
 
+/// Why a partition cannot get another replica, or lose one.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum Obstacle {
+    #[error("{count} replicas need {count} nodes that are up: add nodes first")]
+    TooFewNodes { count: usize },
+    #[error(
+        "it needs a replica on node {node} to span as many racks as it can, and that node is down or not in sync. \
+         Start it and try again, or choose the nodes with `millrace cluster reassign`"
+    )]
+    RackIsDown { node: NodeId },
+}
+
+impl Obstacle {
+    /// Why a partition that is to have `count` replicas finds no substitute.
+    fn of(places: &[Place], replicas: &[NodeId], leaving: Option<NodeId>, count: usize) -> Self {
+        let has_other = places.iter().any(|p| p.active && !replicas.contains(&p.node));
+        match placement::best_place(places, replicas, leaving, |_| 0) {
+            Some(best) if has_other => Self::RackIsDown { node: best.node },
+            _ => Self::TooFewNodes { count },
+        }
+    }
+}
+
+/// The replicas that a partition is to have if it gets `count` of them. Keeps `load` up to date.
+fn with_count(
+    places: &[Place],
+    partition: &MetadataResponsePartition,
+    count: usize,
+    load: &mut BTreeMap<NodeId, usize>,
+) -> Result<Vec<NodeId>, Obstacle> {
+    let racks = Racks::of(places);
+    let is_in_sync = |n: NodeId| partition.isr_nodes.contains(&n.0) && !partition.offline_replicas.contains(&n.0);
+    let mut replicas = nodes(&partition.replica_nodes);
+    while replicas.len() > count {
+        // Who is alone in a rack stays, then who is in sync, the preferred leader, and who has less.
+        let last_to_stay = |i: &usize| {
+            let node = replicas[*i];
+            (
+                racks.is_shared(&replicas, node),
+                !is_in_sync(node),
+                *i > 0,
+                load.get(&node).copied(),
+            )
+        };
+        let gone = (0..replicas.len()).max_by_key(last_to_stay);
+        let gone = replicas.remove(gone.expect("it has more than count"));
+        load.entry(gone).and_modify(|n| *n -= 1);
+        if let Some(node) = replicas.iter().copied().find(|n| is_in_sync(gone) && !is_in_sync(*n))
+            && replicas.len() == count
+        {
+            return Err(Obstacle::RackIsDown { node });
+        }
+    }
+    while replicas.len() < count {
+        let next = placement::substitute(places, &replicas, None, |n| load.get(&n).copied().unwrap_or(0));
+        let next = next.ok_or_else(|| Obstacle::of(places, &replicas, None, count))?;
+        *load.entry(next).or_default() += 1;
+        replicas.push(next);
+    }
+    placement::spread_over_racks(places, &mut replicas, load);
+    match racks.are_too_few(&replicas) {
+        true => Err(Obstacle::of(places, &replicas, None, count)),
+        false => Ok(replicas),
+    }
+}
+
 /// Node ids, separated by commas.
 #[must_use]
 pub fn ids(all: &[i32]) -> String {
     all.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// The nodes that take new replicas: those that are up and are not being drained.
+/// The nodes that take new replicas when they are up: those that are not being drained.
 fn places(client: &mut Connection, cluster: &Snapshot) -> Result<Vec<Place>, ClientError> {
     let draining = cluster.quorum.draining(client)?;
-    let brokers = cluster
-        .metadata
-        .brokers
-        .iter()
-        .filter(|b| !draining.contains(&b.node_id));
-    let place = |b: &MetadataResponseBroker| Place {
-        node: NodeId(b.node_id),
-        rack: b.rack.as_ref().map(|r| r.to_string()),
-        active: true,
-    };
-    Ok(brokers.map(place).collect())
+    let mut places = cluster.places(client)?;
+    places.retain(|place| !draining.contains(&place.node.0));
+    Ok(places)
 }
 
 /// The partitions whose replicas are to change, each with the present ones.
 fn evened_out<'a>(metadata: &'a MetadataResponse, places: &[Place]) -> Vec<(&'a Vec<i32>, Reassignment)> {
-    let nodes = |ids: &Vec<i32>| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
     let topics = metadata.topics.iter();
     let mut replicas: Vec<Vec<Vec<NodeId>>> = topics
         .map(|t| t.partitions.iter().map(|p| nodes(&p.replica_nodes)).collect())
@@ -384,7 +433,8 @@ fn plan(
     node: i32,
     is_down: impl Fn(i32) -> bool,
 ) -> Result<Vec<Reassignment>, ClientError> {
-    places.retain(|p| p.node.0 != node);
+    // The replicas of a node that is down are copied at once, even if its whole rack is lost.
+    places.retain(|p| p.node.0 != node && (p.active || cluster.is_up(node)));
     let mut load = cluster.load();
     let mut wanted = Vec::new();
     for (topic, partition) in cluster.held_by(node) {
@@ -395,7 +445,7 @@ fn plan(
         if running.is_some() && !aim.iter().any(|n| is_stuck(*n)) {
             continue;
         }
-        let mut replicas: Vec<NodeId> = aim.iter().copied().map(NodeId).collect();
+        let mut replicas = nodes(aim);
         for place in 0..replicas.len() {
             let leaving = replicas[place];
             if leaving.0 != node && !is_stuck(leaving.0) {
@@ -410,10 +460,15 @@ fn plan(
                     replicas[place] = instead;
                 }
                 None if leaving.0 == node => {
-                    return Err(ClientError::Refused(format!(
-                        "{topic}-{index} has a replica on every node that is up: add a node first, or give the topic \
-                         fewer replicas"
-                    )));
+                    return Err(ClientError::Refused(
+                        match Obstacle::of(&places, &replicas, Some(leaving), replicas.len()) {
+                            Obstacle::TooFewNodes { .. } => format!(
+                                "{topic}-{index} has a replica on every node that is up: add a node first, or give the \
+                             topic fewer replicas"
+                            ),
+                            obstacle @ Obstacle::RackIsDown { .. } => format!("{topic}-{index}: {obstacle}"),
+                        },
+                    ));
                 }
                 // The node that is down may return.
                 None => {}
@@ -464,7 +519,7 @@ fn begin_some(client: &mut Connection, wanted: &[Reassignment]) -> Result<(), Cl
 
 #[cfg(test)]
 mod tests {
-    use millrace_net::kafka::messages::metadata::MetadataResponseTopic;
+    use millrace_net::kafka::messages::metadata::{MetadataResponseBroker, MetadataResponseTopic};
 
     use super::*;
     use crate::admin::snapshot::Quorum;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
-use millrace_cluster::metadata::NodeId;
+use millrace_cluster::{controller::placement::Place, metadata::NodeId};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
-        DescribeConfigsRequest, DescribeQuorumRequest, MetadataRequest, MetadataResponse,
+        DescribeClusterRequest, DescribeConfigsRequest, DescribeQuorumRequest, MetadataRequest, MetadataResponse,
         describe_configs::DescribeConfigsResource,
         describe_quorum::{QuorumPartition, QuorumTopic, ReplicaState},
         metadata::MetadataResponsePartition,
@@ -53,6 +53,33 @@ impl Snapshot {
             partition.offline_replicas.iter_mut().for_each(to_node);
         }
         Ok(Self { quorum, metadata })
+    }
+
+    /// All registered nodes with their racks, also those that are down.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub(super) fn places(&self, client: &mut Connection) -> Result<Vec<Place>, ClientError> {
+        let request = DescribeClusterRequest {
+            include_fenced_brokers: true,
+            ..Default::default()
+        };
+        let answer = match client.call(2, &request) {
+            // Kafka before 4.0 does not name fenced brokers.
+            Err(ClientError::Refused(_)) => client.call(1, &DescribeClusterRequest::default()),
+            other => other,
+        }?;
+        ClientError::check(answer.error_code, answer.error_message.as_ref())?;
+        let racks = answer
+            .brokers
+            .iter()
+            .map(|b| (node_of(b.broker_id, |n| self.quorum.has(n.0)), &b.rack));
+        let place = |(node, rack): (NodeId, &Option<ByteString>)| Place {
+            node,
+            rack: rack.as_ref().map(ToString::to_string),
+            active: self.is_up(node.0),
+        };
+        Ok(racks.collect::<BTreeMap<_, _>>().into_iter().map(place).collect())
     }
 
     /// Number of replicas of each node.
@@ -103,6 +130,11 @@ impl Snapshot {
             listed(&lost)
         )))
     }
+}
+
+/// Node ids as the protocol has them.
+pub(super) fn nodes(ids: &[i32]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
 }
 
 /// The names of partitions, such as orders-3.

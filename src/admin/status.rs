@@ -2,13 +2,18 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use millrace_cluster::controller::racks::Racks;
 use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 use serde::Serialize;
 
-use super::snapshot::Snapshot;
+use super::{
+    damage::{self, DamagedReplica, UncheckedNode},
+    replicas::ids,
+    snapshot::{self, Snapshot},
+};
 use crate::client::{ClientError, Connection, Target};
 
-/// Maximum number of offline, and of under-replicated partitions that the text names.
+/// Maximum number of partitions that the text names for each kind of problem.
 const NAMED_MAX: usize = 20;
 
 /// State of a cluster.
@@ -26,6 +31,18 @@ pub struct Status {
     offline: usize,
     /// The partitions that are offline or under-replicated.
     degraded: Vec<DegradedPartition>,
+    /// The partitions that span fewer racks than they could.
+    too_few_racks: Vec<NarrowPartition>,
+    damaged: Vec<DamagedReplica>,
+    /// Nodes that are up, and did not say whether they have damaged replicas.
+    unchecked: Vec<UncheckedNode>,
+}
+
+#[derive(Serialize)]
+struct NarrowPartition {
+    topic: String,
+    partition: i32,
+    replicas: Vec<i32>,
 }
 
 #[derive(Serialize)]
@@ -96,20 +113,32 @@ impl Status {
     pub fn of(target: &Target) -> Result<Self, ClientError> {
         let mut client = Connection::to_any(target)?;
         let snapshot = Snapshot::take(&mut client)?;
+        // Who may not see settings sees the rest.
+        let draining = snapshot.quorum.draining(&mut client).unwrap_or_default();
+        let places = snapshot.places(&mut client)?;
+        let staying = places.iter().filter(|place| !draining.contains(&place.node.0));
+        let racks = Racks::of(&staying.cloned().collect::<Vec<_>>());
+        let mut too_few_racks = Vec::new();
         let mut counts: BTreeMap<i32, (usize, usize)> = BTreeMap::new();
         let mut partitions = 0;
         let mut degraded = Vec::new();
         for (topic, partition) in snapshot.partitions() {
             partitions += 1;
             degraded.extend(DegradedPartition::of(topic, partition));
+            if racks.are_too_few(&snapshot::nodes(&partition.replica_nodes)) {
+                too_few_racks.push(NarrowPartition {
+                    topic: topic.to_owned(),
+                    partition: partition.partition_index,
+                    replicas: partition.replica_nodes.clone(),
+                });
+            }
             counts.entry(partition.leader_id).or_default().0 += 1;
             for replica in &partition.replica_nodes {
                 counts.entry(*replica).or_default().1 += 1;
             }
         }
         let Snapshot { quorum, metadata } = snapshot;
-        // Who may not see settings sees the rest.
-        let draining = quorum.draining(&mut client).unwrap_or_default();
+        let (damaged, unchecked) = damage::find(target, &metadata.brokers);
         let mut nodes: Vec<i32> = quorum.voters.iter().chain(&quorum.learners).copied().collect();
         nodes.sort_unstable();
         let status_of = |node: i32| {
@@ -124,7 +153,7 @@ impl Status {
                     _ => "learner",
                 },
                 draining: draining.contains(&node),
-                rack: broker.and_then(|b| b.rack.as_ref()).map(ToString::to_string),
+                rack: places.iter().find(|p| p.node.0 == node).and_then(|p| p.rack.clone()),
                 leaderships,
                 replicas,
             }
@@ -137,13 +166,20 @@ impl Status {
             under_replicated: degraded.iter().filter(|p| !p.lagging.is_empty()).count(),
             offline: degraded.iter().filter(|p| p.leader.is_none()).count(),
             degraded,
+            too_few_racks,
+            damaged,
+            unchecked,
         })
     }
 
-    /// Whether the quorum has no leader, a node is down, or a partition is offline.
+    /// Whether the quorum has no leader, a node is down, a partition is offline, or a replica is
+    /// damaged.
     #[must_use]
     pub fn is_degraded(&self) -> bool {
-        !self.has_quorum || self.offline > 0 || self.nodes.iter().any(|n| n.address.is_none())
+        !self.has_quorum
+            || self.offline > 0
+            || !self.damaged.is_empty()
+            || self.nodes.iter().any(|n| n.address.is_none())
     }
 }
 
@@ -184,14 +220,31 @@ impl fmt::Display for Status {
             self.partitions, self.under_replicated, self.offline
         )?;
         let (offline, lagging): (Vec<_>, Vec<_>) = self.degraded.iter().partition(|p| p.leader.is_none());
-        let mut named = 0;
-        for partition in offline.iter().take(NAMED_MAX).chain(lagging.iter().take(NAMED_MAX)) {
-            writeln!(f, "{}", partition.describe(self.has_quorum))?;
-            named += 1;
+        let damaged = self.damaged.iter().map(|DamagedReplica { topic, partition, node }| {
+            format!("damaged: {topic}-{partition} on node {node}, whose log says why")
+        });
+        let narrow = self.too_few_racks.iter().map(|p| {
+            let (name, on) = (format!("{}-{}", p.topic, p.partition), ids(&p.replicas));
+            format!("in too few racks: {name} on nodes {on}; `millrace cluster rebalance` spreads it")
+        });
+        let describe = |p: &&DegradedPartition| p.describe(self.has_quorum);
+        let left_out = first_lines(f, offline.iter().map(describe))?
+            + first_lines(f, damaged)?
+            + first_lines(f, lagging.iter().map(describe))?
+            + first_lines(f, narrow)?;
+        if left_out > 0 {
+            writeln!(f, "and {left_out} more: --output json lists all")?;
         }
-        if named < self.degraded.len() {
-            writeln!(f, "and {} more: --output json lists all", self.degraded.len() - named)?;
+        for UncheckedNode { node, reason } in &self.unchecked {
+            writeln!(f, "node {node} was not checked for damaged replicas: {reason}")?;
         }
         Ok(())
     }
+}
+
+/// Writes the first [`NAMED_MAX`] lines. Returns how many more there are.
+fn first_lines(f: &mut fmt::Formatter<'_>, lines: impl ExactSizeIterator<Item = String>) -> Result<usize, fmt::Error> {
+    let left_out = lines.len().saturating_sub(NAMED_MAX);
+    lines.take(NAMED_MAX).try_for_each(|line| writeln!(f, "{line}"))?;
+    Ok(left_out)
 }

@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// Exit code of `cluster status` if a node is down or a partition is offline.
+/// Exit code of `cluster status` if a node is down, or a partition is offline or damaged.
 const DEGRADED: u8 = 3;
 
 /// How often `cluster status --watch` asks the cluster.
@@ -66,8 +66,9 @@ pub enum Cluster {
         #[arg(value_name = "NODE.PEM")]
         certificate: PathBuf,
     },
-    /// Shows the nodes, their roles and replicas, and partitions that are offline or
-    /// under-replicated. The exit code is 3 if a node is down or a partition is offline.
+    /// Shows the nodes, their roles and replicas, and partitions that are offline, damaged,
+    /// under-replicated or in too few racks. The exit code is 3 if a node is down, or a partition is
+    /// offline or damaged.
     Status {
         /// Form of the output.
         #[arg(long, value_enum, default_value_t)]
@@ -100,8 +101,8 @@ pub enum Cluster {
         #[command(flatten)]
         at: At,
     },
-    /// Moves replicas to the nodes that have fewer than others, for example after a node was added.
-    /// Partitions stay available.
+    /// Moves replicas to the nodes that have fewer than others, for example after a node was added,
+    /// and to racks that a partition lacks. Partitions stay available.
     Rebalance {
         /// Only print what would be moved.
         #[arg(long)]

@@ -10,3 +10,7 @@ pub fn core_dir(data: &Path, core: usize, cores: usize) -> String {
         _ => format!("{}#core-{core}", data.display()),
     }
 }
+
+/// End of the name of the log directory that has a broker's damaged replicas. It is listed only
+/// while there are any, with KAFKA_STORAGE_ERROR.
+pub const DAMAGED_DIR_SUFFIX: &str = "#damaged";

@@ -14,6 +14,7 @@ pub mod failed_replicas;
 pub mod leadership;
 pub mod members;
 pub mod placement;
+pub mod racks;
 pub mod reassign;
 pub mod size;
 pub mod topics;

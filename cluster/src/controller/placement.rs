@@ -1,10 +1,11 @@
 //! Which brokers hold the replicas of new partitions: leaders and followers spread over brokers,
-//! and the replicas of a partition over racks (KIP-36). As in Kafka, a broker that is registered
-//! but fenced takes replicas too where those that take part are too few: it is expected back, and
-//! catches up then.
+//! and the replicas of a partition over [`Racks`]. As in Kafka, a broker that is registered but
+//! fenced takes replicas too, where its rack has no other or those that take part are too few: it
+//! is expected back, and catches up then.
 
 use std::collections::BTreeMap;
 
+use super::racks::Racks;
 use crate::metadata::NodeId;
 
 /// A broker that can take replicas.
@@ -32,7 +33,8 @@ fn alternating(places: &[Place], active: bool) -> Vec<&Place> {
 
 /// Replicas of `count` partitions, `factor` of each, preferred leaders first; the first partition's
 /// leader is the `first`-th broker. `factor` is at most the number of brokers, and one at least
-/// takes part. Fenced brokers come last, and only where the active ones do not suffice.
+/// takes part. Fenced brokers come last, and only where the active ones do not suffice or a rack has
+/// no active one.
 #[must_use]
 pub fn spread(places: &[Place], first: usize, count: usize, factor: usize) -> Vec<Vec<NodeId>> {
     let order = alternating(places, true);
@@ -44,27 +46,44 @@ pub fn spread(places: &[Place], first: usize, count: usize, factor: usize) -> Ve
         // falls to many.
         let shift = partition / n;
         let others = (0..n.saturating_sub(1)).map(|i| (leader + 1 + (shift + i) % (n - 1)) % n);
-        let active: Vec<&Place> = others.map(|i| order[i]).collect();
-        let absent: Vec<&Place> = (0..fenced.len())
-            .map(|i| fenced[(partition + i) % fenced.len()])
-            .collect();
+        let absent = (0..fenced.len()).map(|i| fenced[(partition + i) % fenced.len()]);
+        let mut rest: Vec<&Place> = others.map(|i| order[i]).chain(absent).collect();
         let mut chosen = vec![order[leader]];
-        for mut rest in [active, absent] {
-            while chosen.len() < factor && !rest.is_empty() {
-                let in_its_rack = |p: &Place| chosen.iter().any(|c| c.rack.is_some() && c.rack == p.rack);
-                let elsewhere = rest.iter().position(|p| !in_its_rack(p));
-                chosen.push(rest.remove(elsewhere.unwrap_or(0)));
-            }
+        while chosen.len() < factor && !rest.is_empty() {
+            let in_its_rack = |p: &Place| chosen.iter().any(|c| c.rack.is_some() && c.rack == p.rack);
+            let elsewhere = rest.iter().position(|p| !in_its_rack(p));
+            chosen.push(rest.remove(elsewhere.unwrap_or(0)));
         }
+        chosen.sort_by_key(|p| !p.active);
         chosen.iter().map(|p| p.node).collect()
     };
     (first..first + count).map(one).collect()
 }
 
 /// The broker that should hold one more replica of a partition of `replicas`, in the stead of
-/// `leaving` if that is given: one that takes part, in a rack that has none of the others if there
-/// is one, and among those the one that `load` says has the least. `None` if every active broker
-/// has a replica already.
+/// `leaving` if that is given: one in a rack that has none of the others if there is one, among
+/// those one that takes part, and then the one that `load` says has the least. `None` if every
+/// broker has a replica already.
+#[must_use]
+pub fn best_place<'a>(
+    places: &'a [Place],
+    replicas: &[NodeId],
+    leaving: Option<NodeId>,
+    load: impl Fn(NodeId) -> usize,
+) -> Option<&'a Place> {
+    let stays = |n: NodeId| replicas.contains(&n) && leaving != Some(n);
+    let racks: Vec<&String> = (places.iter())
+        .filter(|p| stays(p.node))
+        .filter_map(|p| p.rack.as_ref())
+        .collect();
+    let shares_rack = |p: &Place| p.rack.as_ref().is_some_and(|r| racks.contains(&r));
+    (places.iter())
+        .filter(|p| !replicas.contains(&p.node))
+        .min_by_key(|p| (shares_rack(p), !p.active, load(p.node), p.node))
+}
+
+/// The [`best_place`], if it takes part. A fenced one is waited for, since any other would leave
+/// its rack without a replica.
 #[must_use]
 pub fn substitute(
     places: &[Place],
@@ -72,31 +91,51 @@ pub fn substitute(
     leaving: Option<NodeId>,
     load: impl Fn(NodeId) -> usize,
 ) -> Option<NodeId> {
-    let stays = |n: NodeId| replicas.contains(&n) && leaving != Some(n);
-    let racks: Vec<&String> = (places.iter())
-        .filter(|p| stays(p.node))
-        .filter_map(|p| p.rack.as_ref())
-        .collect();
-    (places.iter())
-        .filter(|p| p.active && !replicas.contains(&p.node))
-        .min_by_key(|p| {
-            (
-                p.rack.as_ref().is_some_and(|r| racks.contains(&r)),
-                load(p.node),
-                p.node,
-            )
-        })
-        .map(|p| p.node)
+    let best = best_place(places, replicas, leaving, load)?;
+    best.active.then_some(best.node)
+}
+
+/// Moves replicas that share a rack to active brokers in the racks that their partition lacks.
+/// `load` has the number of replicas of each broker, and is kept up to date.
+pub fn spread_over_racks(places: &[Place], replicas: &mut [NodeId], load: &mut BTreeMap<NodeId, usize>) {
+    let racks = Racks::of(places);
+    loop {
+        let load_of = |node: NodeId| load.get(&node).copied().unwrap_or(0);
+        // Of those that share a rack a fenced one goes first, and the preferred leader last.
+        let is_fenced = |node| places.iter().any(|p| p.node == node && !p.active);
+        let spare = (0..replicas.len()).filter(|at| racks.is_shared(replicas, replicas[*at]));
+        let Some(at) = spare.max_by_key(|at| (is_fenced(replicas[*at]), *at > 0, load_of(replicas[*at]))) else {
+            return;
+        };
+        let elsewhere = substitute(places, replicas, None, load_of).filter(|to| !racks.is_shared(replicas, *to));
+        let Some(to) = elsewhere else { return };
+        let from = std::mem::replace(&mut replicas[at], to);
+        load.entry(from).and_modify(|count| *count -= 1);
+        *load.entry(to).or_default() += 1;
+    }
 }
 
 /// Evens out the replicas of brokers, and then their preferred leaderships, with few moves: first
 /// those of each topic, then those of all topics together. `topics` has the replicas of each
-/// partition, preferred leaders first. Replicas on brokers that are not in `places` stay there, and
-/// no partition gets into fewer racks.
+/// partition, preferred leaders first. Before that, partitions are spread over the racks that they
+/// lack. Otherwise replicas stay on brokers that are fenced or not in `places`, and no partition
+/// gets into fewer racks.
 pub fn even_out(places: &[Place], topics: &mut [Vec<Vec<NodeId>>]) {
+    let mut load = BTreeMap::new();
+    for node in topics.iter().flatten().flatten() {
+        *load.entry(*node).or_default() += 1;
+    }
+    let racks = Racks::of(places);
+    for replicas in topics
+        .iter_mut()
+        .flatten()
+        .filter(|replicas| racks.are_too_few(replicas))
+    {
+        spread_over_racks(places, replicas, &mut load);
+    }
     even_out_by(topics, Vec::len, |replicas, at, counts| {
         let from = replicas[at];
-        let to = better_place(places, replicas, from, counts)?;
+        let to = better_place(places, &racks, replicas, from, counts)?;
         replicas[at] = to;
         Some((from, to))
     });
@@ -114,17 +153,15 @@ pub fn even_out(places: &[Place], topics: &mut [Vec<Vec<NodeId>>]) {
 }
 
 /// The broker that should have the replica of `from` in its stead, if there is one.
-fn better_place(places: &[Place], replicas: &[NodeId], from: NodeId, counts: &Counts) -> Option<NodeId> {
-    if !places.iter().any(|p| p.node == from) {
+fn better_place(places: &[Place], racks: &Racks, replicas: &[NodeId], from: NodeId, counts: &Counts) -> Option<NodeId> {
+    let active = || places.iter().filter(|p| p.active).map(|p| p.node);
+    if !active().any(|node| node == from) {
         return None;
     }
-    let rack = |node| places.iter().find(|p| p.node == node).and_then(|p| p.rack.as_deref());
-    let shares_rack = |node| {
-        let mut others = replicas.iter().filter(|n| **n != from);
-        rack(node).is_some_and(|r| others.any(|n| rack(*n) == Some(r)))
-    };
-    let to = (places.iter().map(|p| p.node))
-        .filter(|n| !replicas.contains(n) && (shares_rack(from) || !shares_rack(*n)))
+    let keeps_racks =
+        |to| racks.is_shared(replicas, from) || !racks.is_shared(replicas, to) || racks.are_together(from, to);
+    let to = active()
+        .filter(|n| !replicas.contains(n) && keeps_racks(*n))
         .min_by_key(|n| (counts.of(*n), *n))?;
     counts.is_worth_a_move(from, to).then_some(to)
 }
@@ -260,6 +297,49 @@ mod tests {
             2,
             "both absent ones are expected back"
         );
+    }
+
+    /// Whether the partition is in min(replicas, racks) racks, counted without [`Racks`].
+    fn spans_racks(places: &[Place], replicas: &[NodeId]) -> bool {
+        let racks_of = |has: &dyn Fn(NodeId) -> bool| {
+            let racks = places.iter().filter(|p| has(p.node)).map(|p| &p.rack);
+            racks.collect::<std::collections::BTreeSet<_>>().len()
+        };
+        racks_of(&|node| replicas.contains(&node)) == replicas.len().min(racks_of(&|_| true))
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn partitions_span_as_many_racks_as_they_can(
+            brokers in proptest::collection::vec((0..4_u8, proptest::bool::weighted(0.7)), 1..9),
+            factor in 1..5_usize,
+        ) {
+            let place = |(node, (rack, active)): (i32, &(u8, bool))| Place {
+                node: NodeId(node),
+                rack: Some(rack.to_string()),
+                active: *active || node == 1,
+            };
+            let some: Vec<Place> = (1..).zip(&brokers).map(place).collect();
+            let factor = factor.min(some.len());
+            let mut created = vec![spread(&some, 0, 12, factor)];
+            assert!(created[0].iter().all(|r| r.len() == factor && spans_racks(&some, r)), "{created:?}");
+            even_out(&some, &mut created);
+            assert!(created[0].iter().all(|r| spans_racks(&some, r)), "{created:?}");
+
+            // Placed without regard to racks, and repaired when all brokers are up.
+            let up: Vec<Place> = some.iter().map(|p| Place { active: true, ..p.clone() }).collect();
+            let mut repaired = vec![spread(&places(&vec![None; up.len()]), 0, 12, factor)];
+            even_out(&up, &mut repaired);
+            assert!(repaired[0].iter().all(|r| spans_racks(&up, r)), "{repaired:?}");
+        }
+    }
+
+    #[test]
+    fn a_rack_whose_brokers_are_fenced_is_waited_for() {
+        let mut brokers = places(&[Some("east"), Some("east"), Some("west")]);
+        brokers[2].active = false;
+        assert_eq!(substitute(&brokers, &nodes([1]), None, |_| 0), None);
+        assert_eq!(substitute(&brokers, &nodes([1, 3]), None, |_| 0), Some(NodeId(2)));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! DescribeLogDirs, versions 1 to 5. Each core is a log directory ([`core_dir`]); all have the same
 //! free space (KIP-827). A partition that is to be transferred to another core is a future replica
-//! there (KIP-113).
+//! there (KIP-113). Damaged replicas are listed once more, in a directory that has failed.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -9,12 +9,19 @@ use std::{
 
 use bytestring::ByteString;
 use millrace_engine::{PartitionKey, host::Host};
-use millrace_net::kafka::messages::{
-    DescribeLogDirsRequest, DescribeLogDirsResponse,
-    describe_log_dirs::{DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic},
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{
+        DescribeLogDirsRequest, DescribeLogDirsResponse,
+        describe_log_dirs::{DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic},
+    },
 };
 
-use crate::kafka::{connection::Peer, core_dirs::core_dir, service::Service};
+use crate::kafka::{
+    connection::Peer,
+    core_dirs::{DAMAGED_DIR_SUFFIX, core_dir},
+    service::Service,
+};
 
 type Topics = BTreeMap<String, Vec<DescribeLogDirsPartition>>;
 
@@ -60,23 +67,35 @@ pub async fn handle(
     });
     let targets = targets.await.unwrap_or_default();
     let work = found.iter().map(|(_, _, core, key)| (*core, *key)).collect();
-    let sizes = node
+    let logs = node
         .router
         .scatter(node, work, |n, keys| async move {
             keys.iter()
-                .map(|k| n.engine.partition(k).map_or(0, |p| p.size_bytes() as i64))
+                .map(|k| n.engine.partition(k))
+                .map(|log| log.map_or((0, false), |p| (p.size_bytes() as i64, p.check_healthy().is_err())))
                 .collect()
         })
         .await;
     let mut dirs: Vec<Topics> = (0..cores).map(|_| Topics::new()).collect();
-    for (at, ((name, partition, home, _), size)) in found.into_iter().zip(sizes).enumerate() {
+    let mut damaged = Topics::new();
+    for (at, ((name, partition, home, _), log)) in found.into_iter().zip(logs).enumerate() {
+        let (size, is_damaged) = log.unwrap_or_default();
+        if is_damaged {
+            damaged
+                .entry(name.to_owned())
+                .or_default()
+                .push(DescribeLogDirsPartition {
+                    partition_index: partition,
+                    ..Default::default()
+                });
+        }
         let mut show = |core: usize, future: bool| {
             dirs[core]
                 .entry(name.to_owned())
                 .or_default()
                 .push(DescribeLogDirsPartition {
                     partition_index: partition,
-                    partition_size: *size.as_ref().unwrap_or(&0),
+                    partition_size: size,
                     is_future_key: future,
                     ..Default::default()
                 });
@@ -101,8 +120,14 @@ pub async fn handle(
         }
         result
     });
+    let damaged = (!damaged.is_empty()).then(|| DescribeLogDirsResult {
+        error_code: ResponseError::KafkaStorageError.code(),
+        log_dir: ByteString::from(format!("{}{DAMAGED_DIR_SUFFIX}", data.display())),
+        topics: damaged.into_iter().map(topic).collect(),
+        ..Default::default()
+    });
     DescribeLogDirsResponse {
-        results: results.collect(),
+        results: results.chain(damaged).collect(),
         ..Default::default()
     }
 }
