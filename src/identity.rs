@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File, Metadata, OpenOptions, TryLockError},
     io::{self, Write},
-    os::unix::fs::MetadataExt,
+    os::unix::fs::{FileExt, MetadataExt},
     path::{Path, PathBuf},
     process,
     sync::{
@@ -15,7 +15,7 @@ use std::{
 };
 
 use millrace_cluster::metadata::NodeId;
-use millrace_engine::layout;
+use millrace_engine::{checkpoint, layout};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -27,7 +27,8 @@ const LAYOUT: i64 = 1;
 const FILE: &str = "millrace.identity";
 /// Name of the identity file while it is written.
 const HALF_WRITTEN: &str = "millrace.new";
-/// File whose lock says that a broker uses the folder.
+/// File whose lock says that a broker uses the folder. It holds the last incarnation that marked the
+/// files that it wrote ([`Identity::note_start`]), or nothing.
 const LOCK: &str = "LOCK";
 /// Time between two checks that the folder is still at its path.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
@@ -325,6 +326,13 @@ impl Identity {
         Ok(())
     }
 
+    /// Notes that this incarnation marks the files that it writes, so that the next start need not look
+    /// at all of them for writes in flight.
+    pub fn note_start(&self, incarnation: u64) {
+        // Without it the next start only takes longer.
+        _ = self.lock.write_all_at(format!("{incarnation:020}\n").as_bytes(), 0);
+    }
+
     /// Starts a thread that ends the process if the folder is no longer at its path. Writes to
     /// removed files succeed, but the next start would not find what they acknowledged.
     ///
@@ -419,10 +427,24 @@ fn take_lock(dir: &Path) -> Result<File, IdentityError> {
             source,
         })?;
     match leftovers::take(|| lock.try_lock(), |error| matches!(error, TryLockError::WouldBlock)) {
-        Ok(()) => Ok(lock),
-        Err(TryLockError::WouldBlock) => Err(IdentityError::Locked { path: dir.to_owned() }),
-        Err(TryLockError::Error(source)) => Err(IdentityError::Io { path, source }),
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => return Err(IdentityError::Locked { path: dir.to_owned() }),
+        Err(TryLockError::Error(source)) => return Err(IdentityError::Io { path, source }),
     }
+    if !has_marked_writes(dir) {
+        leftovers::wait_for_unmarked_writes(dir).map_err(|(path, source)| IdentityError::Io { path, source })?;
+    }
+    Ok(lock)
+}
+
+/// Whether the last broker on a folder marked the files that it wrote. Each start removes the
+/// checkpoints of earlier ones, so the note of a start is void once an older release has run.
+fn has_marked_writes(dir: &Path) -> bool {
+    let noted = fs::read_to_string(dir.join(LOCK))
+        .ok()
+        .and_then(|text| text.trim().parse().ok());
+    let base = noted.map(|incarnation| checkpoint::Name::Base { incarnation }.file());
+    base.is_some_and(|base| layout::checkpoint_dir(dir).join(base).exists())
 }
 
 /// Replaces a file of the data folder as a whole, durably.

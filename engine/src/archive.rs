@@ -8,6 +8,7 @@ use rkyv::{Serialize, api::high::HighSerializer, rancor, ser::allocator::ArenaHa
 use crate::{
     error::StorageError,
     host::{Host, HostFile, OpenMode},
+    late_writes,
     layout::{BLOCK, FileHeader, FileKind},
     types::align_up,
 };
@@ -61,8 +62,7 @@ pub(crate) async fn write<H: Host>(
     header: FileHeader,
     archive: &Packed,
 ) -> Result<H::File, StorageError> {
-    let file = host
-        .open(path, OpenMode::Create)
+    let file = late_writes::open(host, path, OpenMode::Create)
         .await
         .map_err(StorageError::io("create", path))?;
     let mut front = vec![0; BLOCK as usize + PREFIX];
@@ -102,7 +102,7 @@ fn overlap(piece: &mut [u8], at: usize, part: &[u8], start: usize) {
 /// [`StorageError::Corrupt`] if length or checksum fail, [`StorageError::Incompatible`] for another
 /// format.
 pub(crate) async fn load<H: Host>(host: &H, path: &Path, kind: FileKind) -> Result<Option<AlignedVec>, StorageError> {
-    let file = match host.open(path, OpenMode::Existing).await {
+    let file = match late_writes::open(host, path, OpenMode::Existing).await {
         Ok(file) => file,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(StorageError::io("open", path)(e)),

@@ -180,7 +180,9 @@ pub enum Name {
 }
 
 impl Name {
-    fn file(self) -> String {
+    /// Name of the file.
+    #[must_use]
+    pub fn file(self) -> String {
         match self {
             Self::Base { incarnation } => format!("{incarnation:010}-base.checkpoint"),
             Self::Shard { incarnation, shard } => format!("{incarnation:010}-{shard:04}.checkpoint"),

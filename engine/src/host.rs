@@ -50,6 +50,10 @@ pub trait HostFile: 'static {
     fn truncate(&self, len: u64) -> impl Future<Output = io::Result<()>>;
     /// Length in bytes.
     fn size(&self) -> impl Future<Output = io::Result<u64>>;
+    /// Whether writes of an earlier process may still reach the file.
+    fn has_late_writes(&self) -> bool {
+        false
+    }
 }
 
 /// Empty memory for direct reads: aligned to [`BLOCK`], with room for `len` bytes.
@@ -82,7 +86,8 @@ pub trait Host: Clone + 'static {
     fn buffer(&self, len: usize) -> <Self::File as HostFile>::Buf;
     /// Runs work that takes long, or blocks, on a helper thread.
     fn spawn_blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T>;
-    /// Opens a file; a folder is [`io::ErrorKind::IsADirectory`].
+    /// Opens a file; a folder is [`io::ErrorKind::IsADirectory`]. The engine calls it through
+    /// [`late_writes`](crate::late_writes) only.
     fn open(&self, path: &Path, mode: OpenMode) -> impl Future<Output = io::Result<Self::File>>;
     /// Creates a folder and its parents, without blocking this thread.
     fn create_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;

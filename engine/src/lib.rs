@@ -25,6 +25,7 @@ pub mod index;
 pub mod index_cache;
 pub mod journal;
 pub mod kafka_batch;
+pub mod late_writes;
 pub mod latencies;
 pub mod layout;
 pub mod log;

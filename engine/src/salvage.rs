@@ -28,6 +28,7 @@ use crate::{
         Position, pending_extents,
         replay::{self, Salvaged},
     },
+    late_writes,
     layout::{self, BLOCK},
     log::{LogState, Truncation},
     recovery,
@@ -390,7 +391,7 @@ impl<H: Host> Salvage<H> {
     /// Opens a segment's file; `None` if it has none yet.
     async fn scan(&self, key: PartitionKey, base: Offset) -> Result<Option<Scan<H>>, StorageError> {
         let path = segment_path(&self.dir, &key, base);
-        let file = match self.host.open(&path, OpenMode::Existing).await {
+        let file = match late_writes::open(&self.host, &path, OpenMode::Existing).await {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(StorageError::io("open", &path)(error)),

@@ -209,6 +209,7 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
         );
     }
     let incarnation = recovered.incarnation;
+    identity.note_start(incarnation);
     let engine = Shard::open(host.clone(), shard_config(&setup, 0, incarnation)).await?;
     spawn_commits(&engine, &setup.shared, 0);
     let mut logs: HashMap<PartitionKey, LogState> = recovered.partitions.into_iter().map(|s| (s.key, s)).collect();

@@ -13,6 +13,7 @@ pub mod net;
 mod on_glommio;
 mod remote;
 mod timers;
+pub mod writers;
 
 pub use buffer::AlignedBuffer;
 pub use executor::{

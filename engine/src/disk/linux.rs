@@ -8,14 +8,15 @@ use std::{
     cell::Cell,
     future::Future,
     io,
+    os::fd::AsFd,
     path::Path,
     rc::Rc,
-    sync::Arc,
+    sync::{Arc, Once},
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use bytes::BytesMut;
-use millrace_runtime::{AlignedBuffer, fs::File};
+use millrace_runtime::{AlignedBuffer, fs::File, writers};
 use uuid::Uuid;
 
 use crate::{
@@ -44,11 +45,16 @@ pub struct DiskCounts {
 /// A file opened with `O_DIRECT`.
 pub struct LinuxFile {
     file: File,
+    /// The next process can tell that this one has written to it.
+    is_marked: Cell<bool>,
     counts: Rc<Cell<DiskCounts>>,
 }
 
 impl LinuxFile {
     async fn write(&self, buf: AlignedBuffer, position: u64, is_durable: bool) -> io::Result<()> {
+        if !self.is_marked.replace(true) {
+            self.mark();
+        }
         let len = buf.len();
         self.count(|counts| {
             counts.writes += 1;
@@ -58,6 +64,19 @@ impl LinuxFile {
         let written = self.file.write_at(buf, position, is_durable).await?;
         // A direct write is short only if the device is full.
         (written == len).then_some(()).ok_or(io::ErrorKind::StorageFull.into())
+    }
+
+    fn mark(&self) {
+        static LOGGED: Once = Once::new();
+        if let Err(error) = writers::mark(self.file.as_fd()) {
+            LOGGED.call_once(|| {
+                tracing::warn!(
+                    %error,
+                    "files in the data folder cannot be locked: if this process is killed, the next one cannot wait \
+                     for its last writes; use a local file system"
+                );
+            });
+        }
     }
 
     fn count(&self, add: impl FnOnce(&mut DiskCounts)) {
@@ -114,6 +133,10 @@ impl HostFile for LinuxFile {
 
     async fn size(&self) -> io::Result<u64> {
         Ok(rustix::fs::fstat(&self.file)?.st_size.max(0) as u64)
+    }
+
+    fn has_late_writes(&self) -> bool {
+        writers::is_marked_by_another(self.file.as_fd())
     }
 }
 
@@ -181,6 +204,7 @@ impl Host for LinuxHost {
         };
         Ok(LinuxFile {
             file,
+            is_marked: Cell::new(false),
             counts: Rc::clone(&self.counts),
         })
     }

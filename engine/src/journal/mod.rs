@@ -31,6 +31,7 @@ use crate::{
     error::StorageError,
     host::{Host, HostFile, OpenMode},
     journal::{format::GroupHeader, ring::Ring},
+    late_writes,
     layout::{BLOCK, FileHeader, FileKind},
     sync::{Budget, Permit, WaitList},
     types::ShardId,
@@ -235,7 +236,9 @@ impl<H: Host, C> Journal<H, C> {
             let path = path.clone();
             move |e| io_error(operation, path, e)
         };
-        let file = self.host.open(&path, OpenMode::Durable).await.map_err(fail("open"))?;
+        let file = late_writes::open(&self.host, &path, OpenMode::Durable)
+            .await
+            .map_err(fail("open"))?;
         let mut header = FileHeader {
             kind: FileKind::Journal,
             id: self.host.random_id(),

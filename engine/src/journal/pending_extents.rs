@@ -12,6 +12,7 @@ use crate::{
     batch::{Batch, BatchHeader, HEADER_LEN, RecordKind},
     error::{StorageError, is_unreadable},
     host::{Host, HostFile, OpenMode},
+    late_writes,
     layout::BLOCK,
     log::Truncation,
     segment::segment_path,
@@ -155,7 +156,7 @@ fn settle_by_later_records(records: Vec<Batch>) -> Vec<Batch> {
 /// Whether a batch stands in its segment.
 async fn is_written<H: Host>(host: &H, logs: &Path, header: &BatchHeader) -> Result<bool, StorageError> {
     let path = segment_path(logs, &header.key, header.segment_base);
-    let segment = match host.open(&path, OpenMode::Existing).await {
+    let segment = match late_writes::open(host, &path, OpenMode::Existing).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         opened => opened.map_err(StorageError::io("open", &path))?,
     };

@@ -23,6 +23,7 @@ use crate::{
         format::{self, GroupHeader},
         parse_slot_name, slot_path,
     },
+    late_writes,
     layout::{BLOCK, FileHeader, FileKind},
     log::Truncation,
     salvage::{self, Damage},
@@ -227,7 +228,7 @@ pub async fn empty_unneeded<H: Host>(
             continue;
         }
         let path = &slot.path;
-        let file = (host.open(path, OpenMode::Existing).await).map_err(StorageError::io("open", path))?;
+        let file = (late_writes::open(host, path, OpenMode::Existing).await).map_err(StorageError::io("open", path))?;
         file.truncate(0).await.map_err(StorageError::io("truncate", path))?;
         file.flush().await.map_err(StorageError::io("flush", path))?;
         emptied += 1;
@@ -293,8 +294,7 @@ async fn read_slots<H: Host>(host: &H, dir: &Path, prefix: &str, purpose: Purpos
             continue;
         }
         let path = dir.join(name);
-        let file = host
-            .open(&path, OpenMode::Existing)
+        let file = late_writes::open(host, &path, OpenMode::Existing)
             .await
             .map_err(StorageError::io("open", &path))?;
         let len = file.size().await.map_err(StorageError::io("stat", &path))?;

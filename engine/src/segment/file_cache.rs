@@ -13,6 +13,7 @@ use rustc_hash::FxHashSet;
 use crate::{
     error::StorageError,
     host::{Host, HostFile, OpenMode},
+    late_writes,
     layout::BLOCK,
     lru::Lru,
     segment::{partition_dir, segment_path, topic_dir},
@@ -163,7 +164,7 @@ impl<H: Host> FileCache<H> {
         let path = segment_path(&self.logs, &key, base);
         let file = match known {
             Some(file) => file,
-            None => match self.host.open(&path, OpenMode::Existing).await {
+            None => match late_writes::open(&self.host, &path, OpenMode::Existing).await {
                 Ok(file) => Rc::new(SegmentFile::new(file)),
                 Err(e) if missing != Missing::Refuse && e.kind() == std::io::ErrorKind::NotFound => {
                     Rc::new(SegmentFile::new(self.create(key, base, &path).await?))
@@ -209,7 +210,7 @@ impl<H: Host> FileCache<H> {
                 return Err(StorageError::Removed);
             }
             self.unsynced.borrow_mut().insert((key, base));
-            match self.host.open(path, OpenMode::Create).await {
+            match late_writes::open(&self.host, path, OpenMode::Create).await {
                 // A late task of a removed replica has removed the folder, as empty.
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound && again => again = false,
                 made => return made.map_err(StorageError::io("create", path)),

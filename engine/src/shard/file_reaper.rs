@@ -17,6 +17,7 @@ use std::{
 use crate::{
     error::StorageError,
     host::{Host, HostFile, OpenMode},
+    late_writes,
     sync::WaitList,
     types::ShardId,
 };
@@ -179,7 +180,7 @@ impl<H: Host> FileReaper<H> {
 
     /// Deletes a file in pieces, unless the shard closes meanwhile.
     async fn remove_file_in_steps(&self, path: &Path, closing: &impl Fn() -> bool) -> io::Result<()> {
-        let file = self.host.open(path, OpenMode::Existing).await?;
+        let file = late_writes::open(&self.host, path, OpenMode::Existing).await?;
         let mut left = file.size().await?;
         while left > STEP && !closing() {
             left -= STEP;

@@ -5,20 +5,22 @@
 //!
 //! Repeat one case with `MILLRACE_SEED=n cargo test -p millrace-engine --test it lives`.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, io, rc::Rc, time::Duration};
 
 use crate::common::{
-    LOG, after_cut, config,
+    LOG, after_cut, append_one, append_some, config,
     history::{Model, end_of, payload, verify},
     key, recover, seeds,
 };
 use futures_lite::future;
 use millrace_engine::{
-    Offset,
+    Offset, StorageError,
     disk::sim::{Fault, SimHost, SimRng},
     host::Host,
+    late_writes::WAIT_MAX,
     log::{LogConfig, LogState},
     recovery,
+    salvage::Salvage,
     shard::{Shard, ShardConfig},
 };
 
@@ -163,4 +165,61 @@ fn what_was_acknowledged_in_any_life_is_there_after_each() {
                 .unwrap_or_else(|| panic!("{context}: stuck"));
         }
     }
+}
+
+#[test]
+fn late_writes_of_a_killed_process_damage_nothing_that_the_next_has_acknowledged() {
+    let delay = Duration::from_secs(5);
+    let mut late_writes = 0;
+    for seed in seeds(60) {
+        let (mut rng, model) = (SimRng::new(seed), Rc::new(RefCell::new(Model::default())));
+        let mut host = SimHost::new();
+        for life in 0..3 {
+            let context = format!("seed {seed}, life {life}");
+            host.inject(Fault::CutAfter(30 + rng.below(200)));
+            let shards = 1 + rng.below(2) as u32;
+            let lived = SimRng::new(rng.next_u64());
+            host.run(live(host.clone(), Rc::clone(&model), lived, (life, shards), LOG));
+            // What the life before has left in flight lands now at the latest.
+            host.advance(delay);
+            let copy = host.after_kill();
+            let recovered = recover(&copy, shards, &context);
+            copy.run(verify(copy.clone(), recovered, &model.borrow(), shards, &context))
+                .unwrap_or_else(|| panic!("{context}: stuck"));
+            host = host.after_kill_with_late_writes(delay);
+            late_writes += host.late_writes();
+        }
+    }
+    assert!(late_writes > 0, "no life ended with a write in flight");
+}
+
+#[test]
+fn a_start_and_a_salvage_wait_for_a_late_write_but_not_for_ever() {
+    let host = SimHost::new();
+    host.run(async {
+        let shard = append_some(&host, 3).await;
+        host.inject(Fault::CutAfter(0));
+        append_one(&shard, 3).await
+    });
+    let slow = host.after_kill_with_late_writes(WAIT_MAX / 2);
+    assert_eq!(slow.late_writes(), 1);
+    assert_eq!(recover(&slow, 1, "slow").partitions[0].log_end(), Offset(4));
+
+    let check = |error: Option<StorageError>| {
+        let error = error.expect("it is refused");
+        assert!(matches!(&error, StorageError::Io { source, .. } if source.kind() == io::ErrorKind::TimedOut));
+        let text = error.to_string();
+        assert!(
+            text.contains("0000-0000.journal") && text.contains("after 60 s"),
+            "{text}"
+        );
+    };
+    let (stuck, config) = (host.after_kill_with_late_writes(10 * WAIT_MAX), config(0, 0));
+    check(stuck.run(recovery::recover(&stuck, &config, 1)).expect("ends").err());
+    check(
+        stuck
+            .run(Salvage::open(stuck.clone(), &config.dir))
+            .expect("ends")
+            .err(),
+    );
 }

@@ -95,6 +95,7 @@ impl Inode {
 pub(super) struct Flush(Vec<(u64, Vec<u8>, usize)>);
 
 /// A write in flight.
+#[derive(Clone)]
 pub(super) struct Submitted {
     pub inode: u64,
     pub position: u64,

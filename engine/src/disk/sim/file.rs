@@ -126,6 +126,10 @@ impl HostFile for SimFile {
     async fn size(&self) -> io::Result<u64> {
         Ok(self.host.0.borrow().inodes[&self.inode].current.len() as u64)
     }
+
+    fn has_late_writes(&self) -> bool {
+        (self.host.0.borrow().late.iter()).any(|(_, write)| write.inode == self.inode)
+    }
 }
 
 impl SimFile {

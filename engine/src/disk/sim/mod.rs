@@ -6,7 +6,8 @@
 //! written, not written, or torn (in part old, in part new). Flushed writes are there. Creations,
 //! removals and renames are durable once their folder is synced; before that a power cut keeps or
 //! undoes each. Operations in flight may complete in any order. Writes and flushes can be made to
-//! fail with EIO or ENOSPC, and bits of durable bytes can be flipped.
+//! fail with EIO or ENOSPC, and bits of durable bytes can be flipped. The writes in flight of a
+//! killed process can land while the next one runs.
 
 mod contents;
 mod executor;
@@ -54,6 +55,8 @@ struct State {
     /// Writes in flight, by number. A power cut keeps each of their blocks or not.
     submitted: BTreeMap<u64, Submitted>,
     next_write: u64,
+    /// Writes of killed processes, each with the time at which it lands, ms.
+    late: Vec<(i64, Submitted)>,
     /// Files by path, as the running process sees them.
     names: BTreeMap<PathBuf, u64>,
     /// Files by path after a power cut.
@@ -84,6 +87,15 @@ struct State {
 impl State {
     fn used(&self) -> u64 {
         self.inodes.values().map(|i| i.current.len() as u64).sum()
+    }
+
+    /// Carries out the late writes that are due, over whatever was written meanwhile.
+    fn land_late_writes(&mut self) {
+        for (_, write) in self.late.extract_if(.., |(at, _)| *at <= self.now_ms) {
+            self.next_write += 1;
+            let inode = self.inodes.get_mut(&write.inode).expect("written files have an inode");
+            inode.put(self.next_write, &write.bytes, write.position);
+        }
     }
 
     /// Ends a sync of a folder: the names that it had when the sync began are durable.
@@ -118,6 +130,7 @@ impl SimHost {
             next_inode: 0,
             submitted: BTreeMap::new(),
             next_write: 0,
+            late: Vec::new(),
             names: BTreeMap::new(),
             durable_names: BTreeMap::new(),
             syncs: 0,
@@ -209,7 +222,8 @@ impl SimHost {
             ids.sort_unstable();
             ids.dedup();
             for id in ids {
-                let submitted = old.submitted.values().filter(|w| w.inode == id);
+                let submitted =
+                    (old.submitted.values().chain(old.late.iter().map(|(_, w)| w))).filter(|w| w.inode == id);
                 new.inodes.insert(id, old.inodes[&id].after_power_cut(submitted, rng));
             }
             new.durable_names = names.clone();
@@ -221,21 +235,50 @@ impl SimHost {
     /// The machine after the process was killed. Its completed writes are there, durable or not.
     #[must_use]
     pub fn after_kill(&self) -> Self {
-        let (old, host) = (self.0.borrow(), self.restarted());
+        let (old, host) = (self.0.borrow(), self.killed());
         {
             let mut new = host.0.borrow_mut();
-            new.names = old.names.clone();
-            new.durable_names = old.durable_names.clone();
-            new.inodes = old.inodes.clone();
             // The kernel may still carry out writes in flight: here every other one.
             for (number, write) in old.submitted.iter().filter(|(number, _)| *number % 2 == 0) {
                 if let Some(inode) = new.inodes.get_mut(&write.inode) {
                     inode.put(*number, &write.bytes, write.position);
                 }
             }
-            new.next_write = old.next_write;
         }
         host
+    }
+
+    /// The machine after the process was killed, on a disk that carries out the writes in flight only
+    /// after `delay`.
+    #[must_use]
+    pub fn after_kill_with_late_writes(&self, delay: Duration) -> Self {
+        let (old, host) = (self.0.borrow(), self.killed());
+        {
+            let mut new = host.0.borrow_mut();
+            let at = new.now_ms + delay.as_millis() as i64;
+            new.late.extend(old.submitted.values().map(|write| (at, write.clone())));
+        }
+        host
+    }
+
+    /// The machine after the process was killed, without its writes in flight.
+    fn killed(&self) -> Self {
+        let (old, host) = (self.0.borrow(), self.restarted());
+        {
+            let mut new = host.0.borrow_mut();
+            new.names = old.names.clone();
+            new.durable_names = old.durable_names.clone();
+            new.inodes = old.inodes.clone();
+            new.next_write = old.next_write;
+            new.late = old.late.clone();
+        }
+        host
+    }
+
+    /// Number of writes of killed processes that have yet to land.
+    #[must_use]
+    pub fn late_writes(&self) -> usize {
+        self.0.borrow().late.len()
     }
 
     /// Paths of all files.
@@ -278,6 +321,7 @@ impl SimHost {
         let due: Vec<Waker> = {
             let mut s = self.0.borrow_mut();
             s.now_ms += by.as_millis() as i64;
+            s.land_late_writes();
             let now = s.now_ms;
             let (due, rest): (Vec<_>, Vec<_>) = s.timers.drain(..).partition(|(at, _)| *at <= now);
             s.timers = rest;
