@@ -18,23 +18,50 @@ use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use crate::{
     driver::{Completion, Memory},
     executor,
+    timers::{Sleep, sleep},
 };
+
+/// First pause between two checks whether a half-closed connection has room. Each further one is
+/// twice as long.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+/// Longest such pause.
+const PAUSE_MAX: Duration = Duration::from_millis(256);
 
 /// A wait until a descriptor is ready. Given up on drop: an operation in flight would keep the
 /// socket open.
 #[derive(Default)]
-pub struct Readiness(Option<Completion>);
+pub struct Readiness {
+    polling: Option<Completion>,
+    /// Comes before the next poll.
+    pause: Option<Sleep>,
+    /// Length of the last pause of this wait.
+    paused: Duration,
+}
 
 impl Readiness {
+    /// Waits for `events`, an error, or the end of the connection.
     fn poll(&mut self, fd: RawFd, events: libc::c_short, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let polling = self.0.get_or_insert_with(|| {
-            // Without its socket: whoever drops that cancels the wait, too.
-            let entry = opcode::PollAdd::new(types::Fd(fd), events as u32).build();
-            executor::with_current(|executor| executor.driver.begin(entry, Memory::None, None))
-        });
-        let polled = ready!(Pin::new(polling).poll(cx));
-        self.0 = None;
-        Poll::Ready(polled.0.map(drop))
+        loop {
+            if let Some(pause) = &mut self.pause {
+                ready!(Pin::new(pause).poll(cx));
+                self.pause = None;
+            }
+            let polling = self.polling.get_or_insert_with(|| {
+                // Without its socket: whoever drops that cancels the wait, too.
+                let entry = opcode::PollAdd::new(types::Fd(fd), events as u32).build();
+                executor::with_current(|executor| executor.driver.begin(entry, Memory::None, None))
+            });
+            let (polled, _) = ready!(Pin::new(polling).poll(cx));
+            self.polling = None;
+            // Once the peer has closed its sending side, every poll of an io_uring ends at once with
+            // POLLRDHUP, whatever it asked for (kernel-notes.md#half-closed-connections).
+            if !matches!(polled, Ok(found) if found == libc::POLLRDHUP as usize && events == libc::POLLOUT) {
+                self.paused = Duration::ZERO;
+                return Poll::Ready(polled.map(drop));
+            }
+            self.paused = (2 * self.paused).clamp(PAUSE_MIN, PAUSE_MAX);
+            self.pause = Some(sleep(self.paused));
+        }
     }
 
     /// Waits until something can be received. To be called with the same socket each time.
@@ -56,7 +83,7 @@ impl Readiness {
 
 impl Drop for Readiness {
     fn drop(&mut self) {
-        if let Some(polling) = self.0.take() {
+        if let Some(polling) = self.polling.take() {
             polling.cancel();
         }
     }

@@ -198,6 +198,35 @@ fn bytes_come_whole_through_sockets_that_are_full() {
 }
 
 #[test]
+fn a_write_to_a_half_closed_connection_sleeps_until_there_is_room() {
+    const SENT: usize = 1 << 20;
+    on_each(|| async {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
+        let mut client = StdStream::connect(listener.local_addr().expect("bound")).expect("it listens");
+        client.shutdown(std::net::Shutdown::Write).expect("open");
+        let mut stream = net::TcpListener::from(listener).accept().await.expect("a client");
+        rustix::net::sockopt::set_socket_send_buffer_size(&stream, 64 << 10).expect("open");
+        assert_eq!(stream.read(&mut [0]).await.expect("the end"), 0);
+        let polls = Rc::new(Cell::new(0));
+        let counted = Rc::clone(&polls);
+        let writing = spawn(async move {
+            let bytes = vec![7; SENT];
+            let mut write = stream.write_all(&bytes);
+            let counting = future::poll_fn(|cx| {
+                counted.set(counted.get() + 1);
+                std::pin::Pin::new(&mut write).poll(cx)
+            });
+            counting.await.expect("sent");
+        });
+        sleep(Duration::from_millis(500)).await;
+        assert!((1..100).contains(&polls.get()), "woken {} times", polls.get());
+        let reading = std::thread::spawn(move || client.read_to_end(&mut Vec::new()).expect("received"));
+        writing.await;
+        assert_eq!(reading.join().expect("it ends"), SENT);
+    });
+}
+
+#[test]
 fn a_connection_that_is_refused_is_an_error() {
     on_each(|| async {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
