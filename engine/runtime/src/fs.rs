@@ -2,7 +2,10 @@
 
 use std::{
     ffi::CString,
-    io,
+    io::{
+        self,
+        ErrorKind::{Interrupted, WouldBlock},
+    },
     os::{
         fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
         unix::ffi::OsStrExt,
@@ -14,18 +17,35 @@ use std::{
 use bytes::BytesMut;
 use io_uring::{opcode, squeue, types};
 
-use crate::{
-    buffer::AlignedBuffer,
-    driver::{Completion, Memory},
-    executor,
-};
+use crate::{buffer::AlignedBuffer, driver::Memory, executor};
 
 /// `RWF_DSYNC` of pwritev2(2): the write is durable when it has completed.
 const RWF_DSYNC: i32 = 2;
 
-fn begin(entry: squeue::Entry, memory: Memory, file: Option<&File>) -> Completion {
-    let file = file.map(|file| Arc::clone(&file.0));
-    executor::with_current(|executor| executor.driver.begin(entry, memory, file))
+/// Attempts at an operation that is interrupted again and again.
+const ATTEMPTS_MAX: usize = 100;
+/// A direct write begins at a multiple of this.
+const BLOCK: usize = 4096;
+
+/// Carries out an operation, again if the kernel has done nothing of it for a passing reason. Neither
+/// reason says that a write has failed, so this holds for flushes, too.
+async fn run(mut entry: squeue::Entry, mut memory: Memory, file: Option<&File>) -> io::Result<(usize, Memory)> {
+    let mut attempts = 0;
+    loop {
+        let file = file.map(|file| Arc::clone(&file.0));
+        let done;
+        (done, memory) = executor::with_current(|executor| executor.driver.begin(entry.clone(), memory, file)).await;
+        attempts += 1;
+        match done {
+            // EINTR: a signal has reached the thread, or the ring has work for it. EAGAIN: XFS says so
+            // where a part of a transfer would have to wait for a lock, and the kernel notices it too
+            // late to wait itself. One of its worker threads can wait.
+            Err(error) if matches!(error.kind(), Interrupted | WouldBlock) && attempts < ATTEMPTS_MAX => {
+                entry = entry.flags(squeue::Flags::ASYNC);
+            }
+            done => return Ok((done?, memory)),
+        }
+    }
 }
 
 /// An open file; clones are the same. It is closed when all of them are dropped and its operations
@@ -51,7 +71,7 @@ impl File {
             .flags(flags | libc::O_CLOEXEC)
             .mode(mode)
             .build();
-        let fd = begin(entry, Memory::Path(path), None).await.0?;
+        let (fd, _) = run(entry, Memory::Path(path), None).await?;
         // SAFETY: the kernel has just made this descriptor, for nobody but us.
         Ok(Self(Arc::new(unsafe { OwnedFd::from_raw_fd(fd as i32) })))
     }
@@ -60,34 +80,31 @@ impl File {
         types::Fd(self.0.as_raw_fd())
     }
 
-    /// Reads or writes.
-    async fn transfer(&self, entry: squeue::Entry, memory: Memory) -> io::Result<(usize, Memory)> {
-        match begin(entry.clone(), memory, Some(self)).await {
-            // XFS says so where a part of a transfer would have to wait for a lock, and the kernel
-            // notices it too late to wait itself. One of its worker threads can.
-            (Err(error), memory) if error.kind() == io::ErrorKind::WouldBlock => {
-                let (done, memory) = begin(entry.flags(squeue::Flags::ASYNC), memory, Some(self)).await;
-                Ok((done?, memory))
-            }
-            (done, memory) => Ok((done?, memory)),
-        }
-    }
-
-    /// Writes a buffer at `position`, durably if `is_durable`. Returns how many bytes were written.
+    /// Writes a buffer at `position`, durably if `is_durable`. Returns how many bytes were written:
+    /// all, unless the file takes no further block.
     ///
     /// # Errors
     /// The system's.
-    pub async fn write_at(&self, buffer: AlignedBuffer, position: u64, is_durable: bool) -> io::Result<usize> {
-        let len = u32::try_from(buffer.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
-        let entry = opcode::Write::new(self.fd(), buffer.as_ptr(), len)
-            .offset(position)
-            .rw_flags(if is_durable { RWF_DSYNC } else { 0 })
-            .build();
-        let (written, memory) = self.transfer(entry, Memory::Buffer(buffer)).await?;
-        if let Memory::Buffer(buffer) = memory {
-            buffer.recycle();
+    pub async fn write_at(&self, mut buffer: AlignedBuffer, position: u64, is_durable: bool) -> io::Result<usize> {
+        let mut from = 0;
+        loop {
+            let rest = &buffer[from..];
+            let len = u32::try_from(rest.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
+            let entry = opcode::Write::new(self.fd(), rest.as_ptr(), len)
+                .offset(position + from as u64)
+                .rw_flags(if is_durable { RWF_DSYNC } else { 0 })
+                .build();
+            let (written, Memory::Buffer(back)) = run(entry, Memory::Buffer(buffer), Some(self)).await? else {
+                unreachable!("an operation gives back its memory");
+            };
+            buffer = back;
+            if from + written == buffer.len() || written < BLOCK {
+                buffer.recycle();
+                return Ok(from + written);
+            }
+            // A short write does not say why. The next one succeeds, or has the error.
+            from += written / BLOCK * BLOCK;
         }
-        Ok(written)
     }
 
     /// Reads up to `len` bytes at `position` behind those in `memory`, which has room for them.
@@ -104,7 +121,7 @@ impl File {
         let entry = opcode::Read::new(self.fd(), room.as_mut_ptr().cast(), asked)
             .offset(position)
             .build();
-        let (read, memory) = self.transfer(entry, Memory::Bytes(memory)).await?;
+        let (read, memory) = run(entry, Memory::Bytes(memory), Some(self)).await?;
         let Memory::Bytes(mut memory) = memory else {
             unreachable!("an operation gives back its memory");
         };
@@ -120,7 +137,7 @@ impl File {
     /// The system's.
     pub async fn sync_data(&self) -> io::Result<()> {
         let entry = opcode::Fsync::new(self.fd()).flags(types::FsyncFlags::DATASYNC).build();
-        begin(entry, Memory::None, Some(self)).await.0.map(drop)
+        run(entry, Memory::None, Some(self)).await.map(drop)
     }
 
     /// As [`sync_data`](Self::sync_data), with all that is known of the file or folder.
@@ -129,7 +146,7 @@ impl File {
     /// The system's.
     pub async fn sync_all(&self) -> io::Result<()> {
         let entry = opcode::Fsync::new(self.fd()).build();
-        begin(entry, Memory::None, Some(self)).await.0.map(drop)
+        run(entry, Memory::None, Some(self)).await.map(drop)
     }
 
     /// Allocates disk space up to byte `len`, and makes the file at least so long.
@@ -138,6 +155,6 @@ impl File {
     /// The system's.
     pub async fn allocate(&self, len: u64) -> io::Result<()> {
         let entry = opcode::Fallocate::new(self.fd(), len).build();
-        begin(entry, Memory::None, Some(self)).await.0.map(drop)
+        run(entry, Memory::None, Some(self)).await.map(drop)
     }
 }

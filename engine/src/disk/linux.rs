@@ -27,6 +27,21 @@ use crate::{
 /// Permissions of a new file, less the umask.
 const CREATED_MODE: u32 = 0o666;
 
+/// Makes a system call, again if a signal interrupts it: on network file systems and FUSE one may.
+fn uninterrupted<T, E: Into<io::Error>>(call: impl Fn() -> Result<T, E>) -> io::Result<T> {
+    loop {
+        match call().map_err(Into::into) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            done => return done,
+        }
+    }
+}
+
+/// The same on a helper thread.
+async fn disk_call<E: Into<io::Error>>(call: impl Fn() -> Result<(), E> + Send + 'static) -> io::Result<()> {
+    millrace_runtime::spawn_disk_call(move || uninterrupted(call)).await
+}
+
 /// I/O of a shard on its files since its start.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct DiskCounts {
@@ -62,7 +77,7 @@ impl LinuxFile {
             counts.flushes += u64::from(is_durable);
         });
         let written = self.file.write_at(buf, position, is_durable).await?;
-        // A direct write is short only if the device is full.
+        // A write stays short only if the device is full.
         (written == len).then_some(()).ok_or(io::ErrorKind::StorageFull.into())
     }
 
@@ -127,12 +142,11 @@ impl HostFile for LinuxFile {
 
     async fn truncate(&self, len: u64) -> io::Result<()> {
         let file = self.file.clone();
-        let truncated = millrace_runtime::spawn_disk_call(move || rustix::fs::ftruncate(file, len));
-        Ok(truncated.await?)
+        disk_call(move || rustix::fs::ftruncate(&file, len)).await
     }
 
     async fn size(&self) -> io::Result<u64> {
-        Ok(rustix::fs::fstat(&self.file)?.st_size.max(0) as u64)
+        Ok(uninterrupted(|| rustix::fs::fstat(&self.file))?.st_size.max(0) as u64)
     }
 
     fn has_late_writes(&self) -> bool {
@@ -162,7 +176,7 @@ impl LinuxHost {
     /// # Errors
     /// `path` does not exist, or cannot be examined.
     pub fn total_space(&self, path: &Path) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(path)?;
+        let stat = uninterrupted(|| rustix::fs::statvfs(path))?;
         Ok(stat.f_blocks * stat.f_frsize)
     }
 
@@ -211,7 +225,7 @@ impl Host for LinuxHost {
 
     async fn create_dir(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        millrace_runtime::spawn_disk_call(move || {
+        disk_call(move || {
             // Another task may remove the parent, as empty, before the child is created.
             match std::fs::create_dir_all(&path) {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => std::fs::create_dir_all(&path),
@@ -222,35 +236,32 @@ impl Host for LinuxHost {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        let entries = match std::fs::read_dir(path) {
-            Ok(entries) => entries,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(e) => return Err(e),
+        let name = |entry: io::Result<std::fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+        let mut names = match uninterrupted(|| std::fs::read_dir(path)?.map(name).collect::<io::Result<Vec<_>>>()) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
+            names => names?,
         };
-        let mut names = entries
-            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
-            .collect::<io::Result<Vec<_>>>()?;
         names.sort_unstable();
         Ok(names)
     }
 
     async fn remove_file(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        millrace_runtime::spawn_disk_call(move || std::fs::remove_file(path)).await
+        disk_call(move || std::fs::remove_file(&path)).await
     }
 
     async fn remove_dir(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        millrace_runtime::spawn_disk_call(move || std::fs::remove_dir(path)).await
+        disk_call(move || std::fs::remove_dir(&path)).await
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        std::fs::rename(from, to)
+        uninterrupted(|| std::fs::rename(from, to))
     }
 
     async fn replace(&self, from: &Path, to: &Path) -> io::Result<()> {
         let (from, to) = (from.to_owned(), to.to_owned());
-        millrace_runtime::spawn_disk_call(move || std::fs::rename(from, to)).await
+        disk_call(move || std::fs::rename(&from, &to)).await
     }
 
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -260,12 +271,11 @@ impl Host for LinuxHost {
 
     async fn sync_all(&self) -> io::Result<()> {
         let dir = Arc::clone(&self.dir);
-        millrace_runtime::spawn_disk_call(move || rustix::fs::syncfs(&*dir)).await?;
-        Ok(())
+        disk_call(move || rustix::fs::syncfs(&*dir)).await
     }
 
     fn free_space(&self, path: &Path) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(path)?;
+        let stat = uninterrupted(|| rustix::fs::statvfs(path))?;
         Ok(stat.f_bavail * stat.f_frsize)
     }
 
