@@ -106,6 +106,10 @@ pub async fn append_if<P: Platform>(
     let permit = node.engine.admit(bytes).await;
     let slot = node.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
+    // Otherwise the in-sync replicas confirm that this node still leads.
+    if min_insync == 0 {
+        slot.check_not_deposed(node)?;
+    }
     check()?;
     let now = node.monotonic_ms();
     slot.check_in_sync(now, min_insync)?;
