@@ -2,18 +2,22 @@
 //!
 //! [`kafka`] frames, versions and codes of the Kafka protocol, without I/O; [`listener`] the
 //! sockets that carry them, [`tls`] their encryption, and [`traffic`] what is to be seen of
-//! that; [`quic`] what nodes say to each other. [`reloaded`] loads certificates and keys again when
-//! their files change. Records are opaque bytes here.
+//! that; [`quic`] what nodes say to each other. [`certificates`] reads keys and certificates and
+//! judges them, [`reloaded`] loads them again when their files change, and [`text`] decodes such
+//! files. Records are opaque bytes here.
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 
+#[cfg(feature = "runtime")]
+pub mod certificates;
 pub mod kafka;
 #[cfg(feature = "runtime")]
 pub mod listener;
 #[cfg(feature = "runtime")]
 pub mod quic;
 pub mod reloaded;
+pub mod text;
 #[cfg(feature = "runtime")]
 pub mod tls;
 #[cfg(feature = "runtime")]

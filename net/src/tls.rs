@@ -6,7 +6,7 @@
 
 use std::{
     cell::RefCell,
-    fs, io,
+    io,
     ops::Range,
     path::{Path, PathBuf},
     pin::Pin,
@@ -17,15 +17,17 @@ use std::{
 
 use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use rustls::{
-    RootCertStore, ServerConfig, ServerConnection, SupportedProtocolVersion,
+    RootCertStore, ServerConfig, ServerConnection,
     crypto::ring,
-    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
-    server::{ProducesTickets, WebPkiClientVerifier},
-    version::{TLS12, TLS13},
+    pki_types::{CertificateDer, PrivateKeyDer},
+    sign::SingleCertAndKey,
 };
-use thiserror::Error;
 
-use crate::reloaded::Reloaded;
+pub use crate::certificates::TlsFileError;
+use crate::{
+    certificates::{Contents, KeyStore, Policy, Source, TrustStore, explain},
+    reloaded::Reloaded,
+};
 
 /// Bytes read from the socket at once while little comes.
 const READ_BYTES_MIN: usize = 4 << 10;
@@ -47,7 +49,7 @@ pub enum ClientAuth {
     Required,
 }
 
-/// Files and rules of a listener with TLS.
+/// [`TlsSettings`] for files without passwords.
 #[derive(Clone, Debug)]
 pub struct TlsFiles {
     /// Private key and certificate chain (PEM).
@@ -60,28 +62,40 @@ pub struct TlsFiles {
     pub allows_tls12: bool,
 }
 
-/// Why a listener cannot use TLS.
-#[derive(Debug, Error)]
-pub enum TlsFileError {
-    /// A file cannot be read.
-    #[error("{path}: {source}", path = path.display())]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// A file does not hold what it should.
-    #[error("{path}: {reason}", path = path.display())]
-    Content {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong, and what to do.
-        reason: String,
-    },
-    /// Client certificates are to be checked, and no CA is given.
-    #[error("ssl.client.auth needs ssl.truststore.location, the CAs of the clients' certificates (PEM)")]
-    NoTruststore,
+/// Stores and rules of a listener with TLS.
+#[derive(Clone, Debug)]
+pub struct TlsSettings {
+    /// What clients are shown.
+    pub keystore: KeyStore,
+    /// Whose certificates clients may show.
+    pub truststore: Option<TrustStore>,
+    /// Whether clients show certificates.
+    pub client_auth: ClientAuth,
+    /// Versions and cipher suites.
+    pub policy: Policy,
+}
+
+impl From<TlsFiles> for TlsSettings {
+    fn from(files: TlsFiles) -> Self {
+        Self {
+            keystore: KeyStore {
+                certificates: Source::File(files.keystore),
+                key: None,
+                password: None,
+                key_password: None,
+            },
+            truststore: files.truststore.map(|path| TrustStore {
+                certificates: Source::File(path),
+                password: None,
+            }),
+            client_auth: files.client_auth,
+            policy: Policy {
+                allows_tls12: files.allows_tls12,
+                allows_tls13: true,
+                cipher_suites: Vec::new(),
+            },
+        }
+    }
 }
 
 fn content(path: &Path, reason: impl ToString) -> TlsFileError {
@@ -91,29 +105,13 @@ fn content(path: &Path, reason: impl ToString) -> TlsFileError {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
-    fs::read(path).map_err(|source| TlsFileError::Io {
-        path: path.to_owned(),
-        source,
-    })
-}
-
-fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match all {
-        Ok(all) if all.is_empty() => Err(content(path, "it holds no certificate in PEM form")),
-        Ok(all) => Ok(all),
-        Err(error) => Err(content(path, error)),
-    }
-}
-
 /// Roots from a file of certificates (PEM).
 ///
 /// # Errors
 /// [`TlsFileError`].
 pub fn roots(path: &Path) -> Result<Arc<RootCertStore>, TlsFileError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(path, &read(path)?)? {
+    for certificate in chain(path)? {
         roots.add(certificate).map_err(|e| content(path, e))?;
     }
     Ok(Arc::new(roots))
@@ -133,7 +131,7 @@ pub fn keystore(path: &Path) -> Result<(Vec<CertificateDer<'static>>, PrivateKey
 /// # Errors
 /// [`TlsFileError`].
 pub fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-    certificates(path, &read(path)?)
+    Source::File(path.to_owned()).take(Contents::certificates)
 }
 
 /// The private key in a file (PEM), which may hold certificates, too.
@@ -141,55 +139,40 @@ pub fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> 
 /// # Errors
 /// [`TlsFileError`].
 pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileError> {
-    PrivateKeyDer::from_pem_slice(&read(path)?).map_err(|_| {
-        content(
-            path,
-            "it holds no private key: put the key (PEM, not encrypted) and the certificate chain into this file",
-        )
-    })
+    Source::File(path.to_owned()).take(Contents::key)
 }
 
-fn load(files: &TlsFiles) -> Result<ServerConfig, TlsFileError> {
-    let provider = Arc::new(ring::default_provider());
-    let versions: &[&SupportedProtocolVersion] = if files.allows_tls12 {
-        &[&TLS13, &TLS12]
-    } else {
-        &[&TLS13]
-    };
-    let at_keystore = |e: rustls::Error| content(&files.keystore, e);
+fn load(settings: &TlsSettings) -> Result<ServerConfig, TlsFileError> {
+    let identity = settings.keystore.load()?;
+    let provider = settings.policy.provider(Some(identity.key.algorithm()))?;
+    let at_keystore = |e: rustls::Error| content(settings.keystore.certificates.name(), e);
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
-    let builder = builder.with_protocol_versions(versions).map_err(at_keystore)?;
-    let builder = match (files.client_auth, &files.truststore) {
+    let builder = builder.with_protocol_versions(&Policy::versions(&provider));
+    let builder = builder.map_err(at_keystore)?;
+    let builder = match (settings.client_auth, &settings.truststore) {
         (ClientAuth::None, _) => builder.with_no_client_auth(),
         (_, None) => return Err(TlsFileError::NoTruststore),
-        (auth, Some(path)) => {
-            let verifier = WebPkiClientVerifier::builder_with_provider(roots(path)?, provider);
-            let verifier = match auth {
-                ClientAuth::Requested => verifier.allow_unauthenticated(),
-                _ => verifier,
-            };
-            builder.with_client_cert_verifier(verifier.build().map_err(|e| content(path, e))?)
+        (auth, Some(store)) => {
+            builder.with_client_cert_verifier(store.load()?.of_clients(provider, auth == ClientAuth::Required))
         }
     };
-    let (chain, key) = keystore(&files.keystore)?;
-    let mut config = builder.with_single_cert(chain, key).map_err(at_keystore)?;
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
     // Clients resume their sessions on any core. Keys for tickets are not kept when certificates
     // change: a ticket stands for the certificate that its client has shown.
-    let tickets: Arc<dyn ProducesTickets> = ring::Ticketer::new().map_err(at_keystore)?;
-    config.ticketer = tickets;
+    config.ticketer = ring::Ticketer::new().map_err(at_keystore)?;
     Ok(config)
 }
 
 /// The certificates of a listener. They are loaded again when their files change.
 pub struct TlsAcceptor {
-    files: TlsFiles,
+    settings: TlsSettings,
     config: Reloaded<ServerConfig>,
 }
 
 impl std::fmt::Debug for TlsAcceptor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("TlsAcceptor")
-            .field("files", &self.files)
+            .field("settings", &self.settings)
             .finish_non_exhaustive()
     }
 }
@@ -200,16 +183,29 @@ impl TlsAcceptor {
     /// # Errors
     /// [`TlsFileError`].
     pub fn new(files: TlsFiles) -> Result<Self, TlsFileError> {
-        let paths = [Some(&files.keystore), files.truststore.as_ref()];
-        let paths = paths.into_iter().flatten().cloned().collect();
-        let config = Reloaded::new("certificates for clients", paths, || load(&files))?;
-        Ok(Self { files, config })
+        Self::with_settings(files.into())
+    }
+
+    /// Loads the stores.
+    ///
+    /// # Errors
+    /// [`TlsFileError`].
+    pub fn with_settings(settings: TlsSettings) -> Result<Self, TlsFileError> {
+        let sources = [
+            Some(&settings.keystore.certificates),
+            settings.keystore.key.as_ref(),
+            settings.truststore.as_ref().map(|store| &store.certificates),
+        ];
+        let paths = sources.into_iter().flatten().filter_map(Source::path);
+        let paths = paths.map(Path::to_owned).collect();
+        let config = Reloaded::new("certificates for clients", paths, || load(&settings))?;
+        Ok(Self { settings, config })
     }
 
     /// What rustls needs for a new connection. It may read files, and is for threads that are no
     /// shards.
     pub fn config(&self) -> Arc<ServerConfig> {
-        self.config.current(|| load(&self.files))
+        self.config.current(|| load(&self.settings))
     }
 
     /// Gives bytes of the client to the handshake.
@@ -229,7 +225,7 @@ impl TlsAcceptor {
             failed = match session.read_tls(&mut received) {
                 // The rest is not read, either.
                 Ok(0) => Some("the client ended the session".to_owned()),
-                Ok(_) => session.process_new_packets().err().map(|e| e.to_string()),
+                Ok(_) => session.process_new_packets().err().map(|e| explain(&e)),
                 Err(error) => Some(error.to_string()),
             };
         }
@@ -433,6 +429,8 @@ impl Encrypting {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use rustls::{ClientConfig, ClientConnection};
 
     use super::*;

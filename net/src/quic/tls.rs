@@ -8,11 +8,14 @@ use quinn::{
     rustls::{
         self, ClientConfig, RootCertStore, ServerConfig,
         client::{WebPkiServerVerifier, verify_server_name},
-        pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, pem::PemObject},
+        pki_types::{CertificateDer, CertificateRevocationListDer, ServerName},
         server::{ParsedCertificate, WebPkiClientVerifier},
+        sign::{CertifiedKey, SingleCertAndKey},
     },
 };
 use thiserror::Error;
+
+use crate::certificates::{Contents, Problem, identity, revocation_lists};
 
 /// Protocol name in the handshake; a change that no version range can bridge would take another.
 const ALPN: &[u8] = b"millrace/1";
@@ -45,8 +48,7 @@ pub struct Credentials {
 
 struct Certificates {
     ca: Vec<CertificateDer<'static>>,
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
+    own: Arc<CertifiedKey>,
     /// Lists of revoked certificates; with any, a certificate of an issuer without a list is
     /// refused.
     revoked: Vec<CertificateRevocationListDer<'static>>,
@@ -59,52 +61,47 @@ pub fn node_name(node: i32) -> String {
 }
 
 impl Credentials {
-    /// From PEM texts: the CA's certificate, this node's chain, its key, and the CA's list of
-    /// revoked certificates.
+    /// From PEM texts: the CA's certificate, this node's chain in any order, its key, and the CA's
+    /// list of revoked certificates.
     ///
     /// # Errors
     /// [`TlsError::Pem`] naming the text; the others if they do not fit together.
     pub fn from_pem(ca: &[u8], chain: &[u8], key: &[u8], revoked: Option<&[u8]>) -> Result<Self, TlsError> {
-        let certificates = |what: &'static str, pem: &[u8]| {
-            let list: Vec<_> = CertificateDer::pem_slice_iter(pem)
-                .collect::<Result<_, _>>()
-                .map_err(|e| TlsError::Pem {
-                    what,
-                    reason: e.to_string(),
-                })?;
-            if list.is_empty() {
-                return Err(TlsError::Pem {
-                    what,
-                    reason: "it holds no certificate".into(),
-                });
+        const LIST: &str = "the list of revoked certificates";
+        let of = |what| {
+            move |problem: Problem| TlsError::Pem {
+                what,
+                reason: problem.to_string(),
             }
-            Ok(list)
         };
-        let lists = |pem: &[u8]| {
-            let bad = |reason: String| TlsError::Pem {
-                what: "the list of revoked certificates",
-                reason,
-            };
-            let list: Vec<_> = CertificateRevocationListDer::pem_slice_iter(pem)
-                .collect::<Result<_, _>>()
-                .map_err(|e| bad(e.to_string()))?;
-            if list.is_empty() {
-                return Err(bad("it holds no list".into()));
-            }
-            Ok(list)
-        };
+        let certificates = |pem| Contents::read(pem)?.certificates();
+        let key = Contents::read(key).and_then(|contents| contents.key());
+        let key = key.map_err(of("the node's key"))?;
+        let own = certificates(chain).and_then(|chain| identity(&chain, key));
+        let revoked = revoked.map(revocation_lists).transpose().map_err(of(LIST))?;
+        if revoked.as_ref().is_some_and(Vec::is_empty) {
+            let reason = "it holds no list".into();
+            return Err(TlsError::Pem { what: LIST, reason });
+        }
         let certificates = Certificates {
-            ca: certificates("the cluster CA", ca)?,
-            chain: certificates("the node's certificate", chain)?,
-            key: PrivateKeyDer::from_pem_slice(key).map_err(|e| TlsError::Pem {
-                what: "the node's key",
-                reason: e.to_string(),
-            })?,
-            revoked: match revoked {
-                Some(pem) => lists(pem)?,
-                None => Vec::new(),
-            },
+            ca: certificates(ca).map_err(of("the cluster CA"))?,
+            own: Arc::new(own.map_err(of("the node's certificate"))?),
+            revoked: revoked.unwrap_or_default(),
         };
+        // Other nodes verify with webpki and ring alone.
+        certificates.own.keys_match()?;
+        let schemes = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        if certificates
+            .own
+            .key
+            .choose_scheme(&schemes.supported_schemes())
+            .is_none()
+        {
+            return Err(TlsError::Pem {
+                what: "the node's key",
+                reason: "P-521 is not supported between nodes: use `millrace cluster issue`".into(),
+            });
+        }
         Ok(Self {
             server: certificates.server()?,
             client: certificates.client()?,
@@ -132,7 +129,7 @@ impl Certificates {
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(verifier)
-            .with_single_cert(self.chain.clone(), self.key.clone_key())?;
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&self.own))));
         config.alpn_protocols = vec![ALPN.to_vec()];
         let config = QuicServerConfig::try_from(config).map_err(|e| TlsError::Verifier(e.to_string()))?;
         Ok(quinn::ServerConfig::with_crypto(Arc::new(config)))
@@ -149,7 +146,7 @@ impl Certificates {
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_webpki_verifier(verifier)
-            .with_client_auth_cert(self.chain.clone(), self.key.clone_key())?;
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&self.own))));
         config.alpn_protocols = vec![ALPN.to_vec()];
         let config = QuicClientConfig::try_from(config).map_err(|e| TlsError::Verifier(e.to_string()))?;
         Ok(quinn::ClientConfig::new(Arc::new(config)))
