@@ -61,7 +61,8 @@ pub fn check(image: &Image, settings: &StaticSettings) {
 }
 
 fn records(value: &OsStr) -> Option<Vec<MetadataRecord>> {
-    let (user, rest) = value.to_str()?.split_once(':')?;
+    // The value often comes from a file, with the end of its line.
+    let (user, rest) = value.to_str()?.trim_end_matches(['\r', '\n']).split_once(':')?;
     let named = |m: &ScramMechanism| rest.ends_with(&format!(":{}", m.name()));
     let mechanism = ScramMechanism::ALL.into_iter().find(named);
     let password = mechanism.map_or(rest, |m| &rest[..rest.len() - m.name().len() - 1]);
@@ -93,6 +94,7 @@ mod tests {
             ("a:b", Some(("a", "b", ScramMechanism::Sha256))),
             ("a:b:c", Some(("a", "b:c", ScramMechanism::Sha256))),
             ("a:b:SCRAM-SHA-512", Some(("a", "b", ScramMechanism::Sha512))),
+            ("a:b:SCRAM-SHA-512\r\n", Some(("a", "b", ScramMechanism::Sha512))),
             ("a:", None),
             (":b", None),
             ("a", None),

@@ -1,16 +1,15 @@
 //! `millrace cert`: certificates for the connections of clients.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use x509_parser::pem::Pem;
+use millrace_cluster::access::principal::distinguished_name;
+use millrace_net::certificates::Contents;
+use x509_parser::parse_x509_certificate;
 
 use crate::peers::{
     ca::{Ca, NODE_DAYS, Usage},
-    credentials::{CredentialsError, write_issued},
+    credentials::{CredentialsError, read_part, write_issued},
 };
 
 /// `millrace cert …`
@@ -41,7 +40,7 @@ pub enum Cert {
     },
     /// Shows whose a certificate is, and until when it is valid.
     Show {
-        /// Files with certificates (PEM).
+        /// Files with certificates (PEM or DER).
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },
@@ -76,22 +75,19 @@ impl Issue {
     }
 }
 
-/// The name in the first certificate of a file, and until when it is valid.
-fn look(path: &Path) -> Result<(String, String), CredentialsError> {
-    let content = |reason: String| CredentialsError::Content {
+/// Whose the certificate at the end of a file's chain is, and until when it is valid.
+fn describe(path: &Path) -> Result<String, CredentialsError> {
+    let der = read_part(path, Contents::leaf)?;
+    let (_, certificate) = parse_x509_certificate(&der).map_err(|e| CredentialsError::Content {
         path: path.to_owned(),
-        reason,
-    };
-    let text = fs::read(path).map_err(|source| CredentialsError::Io {
-        path: path.to_owned(),
-        source,
+        reason: e.to_string(),
     })?;
-    let all = Pem::iter_from_buffer(&text).filter_map(Result::ok);
-    let first = all.into_iter().find(|pem| pem.label == "CERTIFICATE");
-    let first = first.ok_or_else(|| content("it holds no certificate in PEM form".into()))?;
-    let certificate = first.parse_x509().map_err(|e| content(e.to_string()))?;
-    let until = certificate.validity().not_after.to_string();
-    Ok((certificate.subject().to_string(), until))
+    let (name, until) = (certificate.subject(), certificate.validity().not_after);
+    let mut text = format!("{}: {name}, valid until {until}\n", path.display());
+    if let Some(user) = distinguished_name(&der) {
+        text += &format!("  as a client: User:{user}, before ssl.principal.mapping.rules\n");
+    }
+    Ok(text)
 }
 
 impl Cert {
@@ -118,13 +114,7 @@ impl Cert {
                 let path = issue.write(&format!("{name}.pem"), &name, Vec::new(), Usage::Client)?;
                 Ok(format!("{}: for the client that is User:CN={name}\n", path.display()))
             }
-            Self::Show { files } => {
-                let lines = files.iter().map(|path| {
-                    let (name, until) = look(path)?;
-                    Ok(format!("{}: {name}, valid until {until}\n", path.display()))
-                });
-                lines.collect()
-            }
+            Self::Show { files } => files.iter().map(|path| describe(path)).collect(),
         }
     }
 }

@@ -1,8 +1,7 @@
 //! `millrace user`: who may log in.
 
 use std::{
-    fs,
-    io::{self, BufRead, IsTerminal},
+    io::{self, BufRead, IsTerminal, Read},
     path::PathBuf,
 };
 
@@ -16,6 +15,7 @@ use millrace_net::kafka::{
         alter_user_scram_credentials::{ScramCredentialDeletion, ScramCredentialUpsertion},
     },
 };
+use millrace_net::text::{FILE_BYTES_MAX, first_line, read_file};
 use serde::Serialize;
 
 use super::{
@@ -167,19 +167,16 @@ impl User {
 fn read_password(file: Option<PathBuf>, user: &str) -> Result<String, ClientError> {
     let failed = |what: &str, e: io::Error| ClientError::Refused(format!("cannot read the password from {what}: {e}"));
     let password = match file {
-        Some(path) => {
-            let text = fs::read_to_string(&path).map_err(|e| failed(&path.display().to_string(), e))?;
-            text.lines().next().unwrap_or_default().to_owned()
-        }
+        Some(path) => first_line(&read_file(&path).map_err(|e| failed(&path.display().to_string(), e))?),
         None if io::stdin().is_terminal() => {
             let asked = rpassword::prompt_password(format!("password of {user}: "));
             asked.map_err(|e| failed("the terminal", e))?
         }
         None => {
-            let mut line = String::new();
-            let read = io::stdin().lock().read_line(&mut line);
+            let mut line = Vec::new();
+            let read = io::stdin().lock().take(FILE_BYTES_MAX).read_until(b'\n', &mut line);
             read.map_err(|e| failed("standard input", e))?;
-            line.trim_end_matches(['\r', '\n']).to_owned()
+            first_line(&line)
         }
     };
     if password.is_empty() {

@@ -1,45 +1,83 @@
 //! Settings in files: TOML, or Java properties as in Kafka's `server.properties`.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
+use millrace_net::text;
 use toml::de::{DeTable, DeValue};
 
-use super::{errors::ConfigError, properties};
+use super::{
+    errors::ConfigError,
+    kafka_names::of_listener,
+    properties::{self, Line},
+    registry::find_broker_setting,
+    value::Kind,
+};
 
 /// What to do about two names of which TOML takes one only.
 const NAME_HINT: &str = "Remove the line if the setting is there twice. If the name continues that of another \
                          setting, put it in quotes: \"max.connections.per.ip\" = 100";
+/// What to do about a file that is no TOML, though it has lines that look so.
+const FORMAT_HINT: &str = "If the file has Java properties, call it ….properties";
+const QUOTES: [char; 2] = ['"', '\''];
 
-/// A setting in a file.
-#[derive(PartialEq, Eq, Debug)]
-pub(super) struct Line {
-    /// Where it is, counted from 1.
-    pub(super) number: usize,
-    pub(super) name: String,
-    pub(super) value: String,
+fn failed(path: &Path, reason: impl ToString) -> ConfigError {
+    ConfigError::File {
+        path: path.to_owned(),
+        reason: reason.to_string(),
+    }
 }
 
-/// Reads a file: one called `….properties` as Java properties, any other as TOML, where `[log]
-/// retention.ms` is `log.retention.ms`.
+fn read_text(path: &Path) -> Result<String, ConfigError> {
+    Ok(text::decode(&text::read_file(path).map_err(|e| failed(path, e))?))
+}
+
+/// Reads a file as TOML, where `[log] retention.ms` is `log.retention.ms`, or as Java properties.
+///
+/// The content says which. The extension counts only where both readings are possible: quotes
+/// belong to the value in `….properties`, and a name must not be there twice in `….toml`.
 pub(super) fn read(path: &Path) -> Result<Vec<Line>, ConfigError> {
-    let failed = |reason: String| ConfigError::File {
-        path: path.to_owned(),
-        reason,
-    };
-    let text = fs::read_to_string(path).map_err(|e| failed(e.to_string()))?;
-    if path.extension().is_some_and(|e| e == "properties") {
-        return Ok(properties::read(&text));
+    let text = read_text(path)?;
+    let is_called = |extension| path.extension().is_some_and(|e| e.eq_ignore_ascii_case(extension));
+    let as_properties = properties::read(&text);
+    let has = |sign: fn(&Line) -> bool| as_properties.as_ref().is_ok_and(|lines| lines.iter().any(sign));
+    match DeTable::parse(&text) {
+        Ok(_) if is_called("properties") && !has(has_structure) => {}
+        Ok(table) => {
+            let mut lines = Vec::new();
+            flatten("", table.get_ref(), &text, &mut lines).map_err(|reason| failed(path, reason))?;
+            return Ok(lines);
+        }
+        Err(_) if is_called("properties") => {}
+        Err(error) => {
+            let is_about_names = ["dotted key", "duplicate key"].map(|part| error.message().contains(part));
+            let is_about_names = is_about_names.contains(&true);
+            // As properties, TOML with a mistake would give values with quotes or comments in them.
+            if has(has_structure) || has(has_quote_or_comment) || is_about_names && is_called("toml") {
+                // The error's own text shows the line, which may have a password.
+                let line = line_at(&text, error.span().map_or(0, |span| span.start));
+                let hint = if is_about_names { NAME_HINT } else { FORMAT_HINT };
+                let reason = format!("TOML parse error at line {line}: {}. {hint}", error.message());
+                return Err(failed(path, reason));
+            }
+        }
     }
-    let table = DeTable::parse(&text).map_err(|e| {
-        let is_about_names = ["dotted key", "duplicate key"]
-            .iter()
-            .any(|part| e.message().contains(part));
-        let hint = if is_about_names { NAME_HINT } else { "" };
-        failed(format!("{e}{hint}"))
-    })?;
-    let mut lines = Vec::new();
-    flatten("", table.get_ref(), &text, &mut lines);
-    Ok(lines)
+    as_properties.map_err(|e| failed(path, e))
+}
+
+/// Whether a line, read as properties, is a table, a quoted name or an array of TOML.
+fn has_structure(line: &Line) -> bool {
+    // An IPv6 address begins with a bracket, too.
+    let is_array = line.value.starts_with('[') && !line.value.contains("]:");
+    let is_array_of_texts = (line.value.strip_prefix('[')).is_some_and(|rest| rest.trim_start().starts_with(QUOTES));
+    line.name.starts_with('[') || line.name.starts_with(QUOTES) || is_array || is_array_of_texts
+}
+
+fn has_quote_or_comment(line: &Line) -> bool {
+    line.value.starts_with(QUOTES) || line.value.contains(" #")
+}
+
+fn line_at(text: &str, position: usize) -> usize {
+    text.bytes().take(position).filter(|byte| *byte == b'\n').count() + 1
 }
 
 /// Reads a file of Java properties, whatever it is called: names and values.
@@ -47,34 +85,43 @@ pub(super) fn read(path: &Path) -> Result<Vec<Line>, ConfigError> {
 /// # Errors
 /// [`ConfigError::File`].
 pub fn read_properties(path: &Path) -> Result<Vec<(String, String)>, ConfigError> {
-    let text = fs::read_to_string(path).map_err(|e| ConfigError::File {
-        path: path.to_owned(),
-        reason: e.to_string(),
-    })?;
-    let lines = properties::read(&text).into_iter();
-    Ok(lines.map(|line| (line.name, line.value.trim().to_owned())).collect())
+    let lines = properties::read(&read_text(path)?).map_err(|e| failed(path, e))?;
+    let trimmed = |line: Line| (line.name, line.value.trim().to_owned());
+    Ok(lines.into_iter().map(trimmed).collect())
 }
 
-fn flatten(prefix: &str, table: &DeTable<'_>, text: &str, lines: &mut Vec<Line>) {
+fn flatten(prefix: &str, table: &DeTable<'_>, text: &str, lines: &mut Vec<Line>) -> Result<(), String> {
     for (key, value) in table {
         let name = match prefix {
             "" => key.get_ref().to_string(),
             _ => format!("{prefix}.{}", key.get_ref()),
         };
-        match value.get_ref() {
-            DeValue::Table(inner) => flatten(&name, inner, text, lines),
-            other => lines.push(Line {
-                number: text[..key.span().start].matches('\n').count() + 1,
-                name,
-                value: to_text(other),
-            }),
+        if let DeValue::Table(inner) = value.get_ref() {
+            flatten(&name, inner, text, lines)?;
+            continue;
         }
+        let number = line_at(text, key.span().start);
+        let value = to_text(value.get_ref(), separator(&name));
+        let value = value.ok_or_else(|| format!("line {number}: {name} does not take this array: give one value"))?;
+        lines.push(Line { number, name, value });
+    }
+    Ok(())
+}
+
+/// What is between the elements of a setting's list; `None` if it takes one value.
+fn separator(name: &str) -> Option<&'static str> {
+    let name = of_listener(name).map_or(name, |(_, setting)| setting);
+    match (name, find_broker_setting(name).map(|entry| entry.kind)) {
+        ("super.users", _) => Some(";"),
+        ("ssl.keystore.certificate.chain" | "ssl.truststore.certificates", _) => Some("\n"),
+        ("ssl.principal.mapping.rules", _) | (_, None | Some(Kind::Levels)) => Some(","),
+        (_, Some(kind)) => kind.is_list().then_some(","),
     }
 }
 
-/// A value as it is written in properties.
-fn to_text(value: &DeValue<'_>) -> String {
-    match value {
+/// A value as it is written in properties; `None` for an array that cannot be.
+fn to_text(value: &DeValue<'_>, separator: Option<&str>) -> Option<String> {
+    Some(match value {
         DeValue::String(text) => text.to_string(),
         DeValue::Integer(integer) => match i64::from_str_radix(integer.as_str(), integer.radix()) {
             Ok(number) => number.to_string(),
@@ -83,17 +130,20 @@ fn to_text(value: &DeValue<'_>) -> String {
         DeValue::Float(float) => float.to_string(),
         DeValue::Boolean(boolean) => boolean.to_string(),
         DeValue::Datetime(time) => time.to_string(),
-        DeValue::Array(list) => {
-            let elements: Vec<String> = list.iter().map(|element| to_text(element.get_ref())).collect();
-            elements.join(",")
+        DeValue::Array(list) if separator.is_some() || list.len() <= 1 => {
+            let elements = list.iter().map(|element| to_text(element.get_ref(), separator));
+            elements
+                .collect::<Option<Vec<_>>>()?
+                .join(separator.unwrap_or_default())
         }
-        // Only in an array: no setting takes that.
-        DeValue::Table(_) => "{…}".into(),
-    }
+        DeValue::Array(_) | DeValue::Table(_) => return None,
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn read_as(name: &str, text: &str) -> Result<Vec<(usize, String, String)>, ConfigError> {
@@ -123,19 +173,50 @@ mod tests {
     }
 
     #[test]
-    fn the_extension_says_which_format_a_file_has() {
-        let expected = [line(2, "log.retention.ms", "5")];
-        assert_eq!(
-            read_as("server.properties", "\nlog.retention.ms 5").expect("valid"),
-            expected
-        );
-        let refused = read_as("server.toml", "\nlog.retention.ms 5")
-            .expect_err("not TOML")
-            .to_string();
-        assert!(
-            refused.contains("server.toml") && refused.contains("line 2"),
-            "{refused}"
-        );
+    fn the_content_says_which_format_a_file_has() {
+        for name in ["a.properties", "A.PROPERTIES", "a.toml", "a.conf", "a"] {
+            for text in [
+                "\nlog.retention.ms 5",
+                "\nlog.retention.ms=5",
+                "[log]\nretention.ms = '5'",
+            ] {
+                let expected = [line(2, "log.retention.ms", "5")];
+                assert_eq!(read_as(name, text).expect(text), expected, "{name}");
+            }
+            let expected = [line(1, "advertise", "[::1]:9092")];
+            assert_eq!(read_as(name, "advertise=[::1]:9092").expect(name), expected);
+        }
+        for (name, value) in [("a.properties", "\"b\""), ("a.conf", "b")] {
+            assert_eq!(read_as(name, "a=\"b\"").expect(name), [line(1, "a", value)]);
+        }
+    }
+
+    #[test]
+    fn toml_with_a_mistake_is_refused_without_its_text() {
+        for text in [
+            "\nssl.key.password = \"secret",
+            "data.dir = 'a'\nssl.key.password = secret",
+            "[ssl]\nkey.password = secret",
+            "\nssl.key.password = secret # a comment",
+        ] {
+            let refused = read_as("server.conf", text).expect_err(text).to_string();
+            assert!(refused.contains("server.conf: TOML parse error at line 2"), "{refused}");
+            assert!(!refused.contains("secret"), "{refused}");
+        }
+    }
+
+    #[test]
+    fn an_array_is_the_list_of_its_setting() {
+        for (name, value) in [
+            ("super.users", Some("a;b")),
+            ("ssl.cipher.suites", Some("a,b")),
+            ("listeners", Some("a,b")),
+            ("listener.name.x.ssl.truststore.certificates", Some("a\nb")),
+            ("data.dir", None),
+        ] {
+            let read = read_as("millrace.toml", &format!("{name} = ['a', 'b']"));
+            assert_eq!(read.ok(), value.map(|value| vec![line(1, name, value)]), "{name}");
+        }
     }
 
     #[test]

@@ -1,63 +1,83 @@
 //! Java properties, as in Kafka's `server.properties`.
 
-use super::files::Line;
+use thiserror::Error;
 
-/// Reads them in order, as `java.util.Properties` does, but in UTF-8.
-pub(super) fn read(text: &str) -> Vec<Line> {
+/// Java's white space in these files.
+const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
+
+/// A setting in a file.
+#[cfg_attr(test, derive(Debug))]
+pub(super) struct Line {
+    /// Where it is, counted from 1.
+    pub(super) number: usize,
+    pub(super) name: String,
+    pub(super) value: String,
+}
+
+/// An escape that stands for no character.
+#[derive(PartialEq, Eq, Debug, Error)]
+#[error("line {line}: \\u must be followed by the four hexadecimal digits of a character; write a backslash as \\\\")]
+pub(super) struct BadEscape {
+    line: usize,
+}
+
+/// Reads them in order, as `java.util.Properties` does, from decoded text whose lines end with `\n`.
+pub(super) fn read(text: &str) -> Result<Vec<Line>, BadEscape> {
     let mut found = Vec::new();
-    let mut lines = text.lines().enumerate();
-    while let Some((index, line)) = lines.next() {
-        let mut line = line.trim_start().to_owned();
-        if line.is_empty() || line.starts_with(['#', '!']) {
+    let mut lines = text.lines().map(|line| line.trim_start_matches(BLANKS)).zip(1..);
+    while let Some((line, number)) = lines.next() {
+        // A lone backslash continues nothing, so the next line may be a comment.
+        if line.is_empty() || line == "\\" || line.starts_with(['#', '!']) {
             continue;
         }
+        let mut line = line.to_owned();
         // An odd number of backslashes at the end continues the line.
         while (line.len() - line.trim_end_matches('\\').len()) % 2 == 1 {
             line.pop();
-            line.push_str(lines.next().map_or("", |(_, next)| next).trim_start());
+            line.push_str(lines.next().map_or("", |(next, _)| next));
         }
         let (name, value) = split(&line);
-        found.push(Line {
-            number: index + 1,
-            name: unescape(name),
-            value: unescape(value),
-        });
+        let (name, value) = unescape(name).zip(unescape(value)).ok_or(BadEscape { line: number })?;
+        found.push(Line { number, name, value });
     }
-    found
+    Ok(found)
 }
 
 /// A name ends at the first `=`, `:` or white space that is not escaped by a backslash.
 fn split(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let end = line.find(|c: char| {
-        let ends = !escaped && (matches!(c, '=' | ':') || c.is_whitespace());
+        let ends = !escaped && (matches!(c, '=' | ':') || BLANKS.contains(&c));
         escaped = c == '\\' && !escaped;
         ends
     });
     let (name, rest) = line.split_at(end.unwrap_or(line.len()));
-    let rest = rest.trim_start();
-    (name, rest.strip_prefix(['=', ':']).unwrap_or(rest).trim())
+    let rest = rest.trim_start_matches(BLANKS);
+    let value = rest.strip_prefix(['=', ':']).unwrap_or(rest);
+    (name, value.trim_start_matches(BLANKS))
 }
 
-fn unescape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
+fn unescape(text: &str) -> Option<String> {
+    // In UTF-16, because two escapes may be the halves of one character.
+    let mut units = Vec::with_capacity(text.len());
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
-        match (c, if c == '\\' { chars.next() } else { None }) {
-            (_, None) => out.push(c),
-            (_, Some('n')) => out.push('\n'),
-            (_, Some('t')) => out.push('\t'),
-            (_, Some('r')) => out.push('\r'),
-            (_, Some('f')) => out.push('\u{c}'),
+        let c = match (c, if c == '\\' { chars.next() } else { None }) {
+            (c, None) => c,
+            (_, Some('n')) => '\n',
+            (_, Some('t')) => '\t',
+            (_, Some('r')) => '\r',
+            (_, Some('f')) => '\u{c}',
             (_, Some('u')) => {
-                let digits: String = chars.by_ref().take(4).collect();
-                let code = u32::from_str_radix(&digits, 16).ok().and_then(char::from_u32);
-                out.push(code.unwrap_or(char::REPLACEMENT_CHARACTER));
+                let unit = (0..4).try_fold(0, |unit, _| Some(unit * 16 + chars.next()?.to_digit(16)?))?;
+                units.push(u16::try_from(unit).ok()?);
+                continue;
             }
-            (_, Some(other)) => out.push(other),
-        }
+            (_, Some(other)) => other,
+        };
+        units.extend_from_slice(c.encode_utf16(&mut [0; 2]));
     }
-    out
+    String::from_utf16(&units).ok()
 }
 
 #[cfg(test)]
@@ -67,10 +87,10 @@ mod tests {
     #[test]
     fn files_are_read_as_java_reads_them() {
         let text = "# comment\n  ! another\n\na=1\n b : two words \nc 3\nd\ne=\\\n  x,\\\n  y\nf=\\u00e9\\t\\\\\ng\\ \
-            h\\=i=j\nk==l\nm=n\\\\\r\no=p";
+            h\\=i=j\nk==l\nm=n\\\\\r\no=p\nq=\\ud83d\\ude00\\ \n\\\n#r=s\nt\u{a0}u=v\\";
         let expected = [
             (4, "a", "1"),
-            (5, "b", "two words"),
+            (5, "b", "two words "),
             (6, "c", "3"),
             (7, "d", ""),
             (8, "e", "x,y"),
@@ -79,12 +99,25 @@ mod tests {
             (13, "k", "=l"),
             (14, "m", "n\\"),
             (15, "o", "p"),
+            (16, "q", "😀 "),
+            (19, "t\u{a0}u", "v"),
         ];
-        let read = read(text);
+        let read = read(text).expect("valid");
         let read: Vec<_> = read
             .iter()
             .map(|l| (l.number, l.name.as_str(), l.value.as_str()))
             .collect();
         assert_eq!(read, expected);
+    }
+
+    #[test]
+    fn an_escape_that_is_no_character_is_refused() {
+        for value in [r"C:\users", r"\u12", r"\u+123", r"\ud83d"] {
+            assert_eq!(
+                read(&format!("\na={value}")).err(),
+                Some(BadEscape { line: 2 }),
+                "{value}"
+            );
+        }
     }
 }

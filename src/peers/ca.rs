@@ -10,16 +10,20 @@ use std::{
 };
 
 use millrace_cluster::metadata::NodeId;
-use millrace_net::quic::tls::node_name;
+use millrace_net::{
+    certificates::{Contents, Problem, revocation_lists},
+    quic::tls::node_name,
+    text,
+};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
 };
 use time::OffsetDateTime;
 use uuid::Uuid;
-use x509_parser::{parse_x509_certificate, parse_x509_crl, pem::parse_x509_pem};
+use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
-use super::credentials::{CredentialsError, io, replace, write_new};
+use super::credentials::{CredentialsError, io, part, read_part, replace, write_new};
 
 /// Validity of a CA certificate, days.
 const CA_DAYS: u32 = 3_650;
@@ -80,8 +84,10 @@ impl Ca {
     }
 
     fn issuer(&self) -> Result<Issuer<'_, KeyPair>, CredentialsError> {
-        let key = KeyPair::from_pem(&self.key).map_err(make)?;
-        Issuer::from_ca_cert_pem(&self.certificate, key).map_err(make)
+        let key = part(Path::new("ca.key"), self.key.as_bytes(), Contents::key)?;
+        let key = KeyPair::try_from(&key).map_err(make)?;
+        let certificate = part(Path::new("ca.pem"), self.certificate.as_bytes(), Contents::leaf)?;
+        Issuer::from_ca_cert_der(&certificate, key).map_err(make)
     }
 
     /// Issues a certificate for a node, valid for `days`, and its private key.
@@ -133,13 +139,9 @@ impl Ca {
             path: path.to_owned(),
             reason,
         };
-        let der = |path: &Path, pem: &[u8]| -> Result<Vec<u8>, CredentialsError> {
-            let (_, pem) = parse_x509_pem(pem).map_err(|e| content(path, e.to_string()))?;
-            Ok(pem.contents)
-        };
-        let bytes = der(certificate, &fs::read(certificate).map_err(io(certificate))?)?;
+        let bytes = read_part(certificate, Contents::leaf)?;
         let (_, revoked) = parse_x509_certificate(&bytes).map_err(|e| content(certificate, e.to_string()))?;
-        let own = der(dir, self.certificate.as_bytes())?;
+        let own = part(dir, self.certificate.as_bytes(), Contents::leaf)?;
         let (_, own) = parse_x509_certificate(&own).map_err(|e| content(dir, e.to_string()))?;
         if revoked.verify_signature(Some(own.public_key())).is_err() {
             let reason = format!("the CA in {} did not issue it", dir.display());
@@ -149,8 +151,10 @@ impl Ca {
         let mut serials: BTreeSet<Vec<u8>> = BTreeSet::new();
         let (mut number, now) = (1, OffsetDateTime::now_utc());
         if list.exists() {
-            let bytes = der(&list, &fs::read(&list).map_err(io(&list))?)?;
-            let (_, known) = parse_x509_crl(&bytes).map_err(|e| content(&list, e.to_string()))?;
+            let lists = revocation_lists(&text::read_file(&list).map_err(io(&list))?);
+            let lists = lists.map_err(|problem| content(&list, problem.about(&list)))?;
+            let bytes = lists.first().ok_or_else(|| content(&list, "it holds no list".into()))?;
+            let (_, known) = parse_x509_crl(bytes).map_err(|e| content(&list, e.to_string()))?;
             serials.extend(known.iter_revoked_certificates().map(|r| r.raw_serial().to_vec()));
             let last = known.crl_number().and_then(|n| u64::try_from(n).ok());
             number = last.unwrap_or(0) + 1;
@@ -216,18 +220,19 @@ impl Ca {
     /// Reads a stored CA.
     ///
     /// # Errors
-    /// A file cannot be read.
+    /// A file cannot be read, or does not hold what it should.
     pub fn load(dir: &Path) -> Result<Self, CredentialsError> {
-        let read = |name: &str| {
+        let read = |name: &str, check: fn(&Contents) -> Result<(), Problem>| {
             let path = dir.join(name);
-            fs::read_to_string(&path).map_err(|source| match source.kind() {
-                ErrorKind::NotFound => CredentialsError::NoCa { path },
-                _ => CredentialsError::Io { path, source },
-            })
+            let bytes = text::read_file(&path).map_err(|source| match source.kind() {
+                ErrorKind::NotFound => CredentialsError::NoCa { path: path.clone() },
+                _ => io(&path)(source),
+            })?;
+            part(&path, &bytes, check).map(|()| text::decode(&bytes))
         };
         Ok(Self {
-            certificate: read("ca.pem")?,
-            key: read("ca.key")?,
+            certificate: read("ca.pem", |contents| contents.leaf().map(drop))?,
+            key: read("ca.key", |contents| contents.key().map(drop))?,
         })
     }
 }

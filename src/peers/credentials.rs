@@ -14,11 +14,13 @@ use std::{
 
 use millrace_cluster::metadata::NodeId;
 use millrace_net::{
+    certificates::{Contents, KeyStore, Problem, Source},
     quic::{Credentials, Endpoint},
     reloaded::Reloaded,
+    text,
 };
 use thiserror::Error;
-use x509_parser::{parse_x509_certificate, pem::Pem, time::ASN1Time};
+use x509_parser::{parse_x509_certificate, time::ASN1Time};
 
 use super::{
     Members,
@@ -123,6 +125,24 @@ pub(super) fn io(path: &Path) -> impl FnOnce(std::io::Error) -> CredentialsError
         path: path.to_owned(),
         source,
     }
+}
+
+/// Takes certificates or a key from what was read at `path`.
+pub(super) fn part<T>(
+    path: &Path,
+    bytes: &[u8],
+    take: impl FnOnce(&Contents) -> Result<T, Problem>,
+) -> Result<T, CredentialsError> {
+    let taken = Contents::read(bytes).and_then(|contents| take(&contents));
+    taken.map_err(|problem| CredentialsError::Content {
+        path: path.to_owned(),
+        reason: problem.about(path),
+    })
+}
+
+/// Takes certificates or a key from a file.
+pub(crate) fn read_part<T>(path: &Path, take: fn(&Contents) -> Result<T, Problem>) -> Result<T, CredentialsError> {
+    part(path, &text::read_file(path).map_err(io(path))?, take)
 }
 
 /// Writes a new file that only this user can read.
@@ -278,14 +298,29 @@ impl Expiry {
     }
 }
 
-/// Warns once a day when a certificate that clients are shown expires soon or is not valid, as long
-/// as `sleep` returns. The files are read each time, because they are replaced while the broker runs.
+/// [`remind_of_certificates`] for files without passwords.
 pub async fn remind_of_keystores(paths: BTreeSet<PathBuf>, sleep: impl AsyncFn(Duration)) {
-    let advice = "clients refuse it: `millrace cert broker` with --renew replaces it";
+    let store = |path| KeyStore {
+        certificates: Source::File(path),
+        key: None,
+        password: None,
+        key_password: None,
+    };
+    remind_of_certificates(paths.into_iter().map(store).collect(), sleep).await;
+}
+
+/// Warns once a day when a certificate that clients are shown expires soon or is not valid, as long
+/// as `sleep` returns. The stores are read each time, because they are replaced while the broker runs.
+pub async fn remind_of_certificates(stores: Vec<KeyStore>, sleep: impl AsyncFn(Duration)) {
     loop {
-        for path in &paths {
-            let pem = fs::read(path).map_err(io(path));
-            match pem.and_then(|pem| check_validity(path, &pem, advice)) {
+        // Listeners may share a store.
+        for (_, store) in stores
+            .iter()
+            .enumerate()
+            .filter(|(at, store)| !stores[..*at].contains(store))
+        {
+            let store = store.clone();
+            match millrace_runtime::spawn_blocking(move || expiry_of_store(&store)).await {
                 Ok(expiry) => {
                     expiry.warn("clients will then refuse it: `millrace cert broker` with --renew replaces it")
                 }
@@ -296,36 +331,32 @@ pub async fn remind_of_keystores(paths: BTreeSet<PathBuf>, sleep: impl AsyncFn(D
     }
 }
 
-/// When the first certificate of a PEM file expires.
+fn expiry_of_store(store: &KeyStore) -> Result<Expiry, Box<dyn std::error::Error + Send + Sync>> {
+    let advice = "clients refuse it: `millrace cert broker` with --renew replaces it";
+    Ok(expiry(
+        store.certificates.name(),
+        store.load()?.end_entity_cert()?,
+        advice,
+    )?)
+}
+
+/// When the certificate at the end of a file's chain expires.
 ///
 /// # Errors
 /// It is no certificate, or not valid now.
 fn check_validity(path: &Path, pem: &[u8], advice: &'static str) -> Result<Expiry, CredentialsError> {
-    let mut each = expiries(path, pem, advice);
-    each.next().unwrap_or_else(|| Err(no_certificate(path)))
+    expiry(path, &part(path, pem, Contents::leaf)?, advice)
 }
 
-/// When the last CA of a PEM file expires.
+/// When the last CA of a file expires.
 ///
 /// # Errors
 /// None of them is valid now.
 fn check_cas(path: &Path, pem: &[u8], advice: &'static str) -> Result<Expiry, CredentialsError> {
-    let best = expiries(path, pem, advice).max_by_key(|expiry| expiry.as_ref().ok().map(|e| e.at));
-    best.unwrap_or_else(|| Err(no_certificate(path)))
-}
-
-fn no_certificate(path: &Path) -> CredentialsError {
-    CredentialsError::Content {
-        path: path.to_owned(),
-        reason: "it holds no certificate in PEM form".into(),
-    }
-}
-
-/// When each certificate of a PEM file expires.
-fn expiries(path: &Path, pem: &[u8], advice: &'static str) -> impl Iterator<Item = Result<Expiry, CredentialsError>> {
-    let found = Pem::iter_from_buffer(pem).filter_map(Result::ok);
-    let certificates = found.filter(|pem| pem.label == "CERTIFICATE");
-    certificates.map(move |pem| expiry(path, &pem.contents, advice))
+    let cas = part(path, pem, Contents::certificates)?;
+    let each = cas.iter().map(|ca| expiry(path, ca, advice));
+    let best = each.max_by_key(|expiry| expiry.as_ref().ok().map(|e| e.at));
+    best.expect("a file without certificates was refused")
 }
 
 fn expiry(path: &Path, der: &[u8], advice: &'static str) -> Result<Expiry, CredentialsError> {
@@ -378,11 +409,13 @@ fn load(settings: &BrokerSettings, members: &Members, node: NodeId) -> Result<Lo
     let [Some(ca_path), Some(certificate_path), Some(key_path)] = files else {
         return Err(CredentialsError::Missing);
     };
-    let read = |path: &Path| fs::read(path).map_err(io(path));
+    let read = |path: &Path| text::read_file(path).map_err(io(path));
     let [ca, certificate, key] = [read(ca_path)?, read(certificate_path)?, read(key_path)?];
     let of_ca = check_cas(ca_path, &ca, "the cluster needs another CA")?;
     let advice = "issue another with `millrace cluster issue`, or set the clock right";
     let of_node = check_validity(certificate_path, &certificate, advice)?;
+    // Here the error can name the file.
+    part(key_path, &key, Contents::key)?;
     let revoked = settings.cluster_tls_crl.as_deref().map(read).transpose()?;
     Ok(Loaded {
         credentials: Credentials::from_pem(&ca, &certificate, &key, revoked.as_deref())?,
