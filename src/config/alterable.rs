@@ -36,6 +36,7 @@ impl Registry for Alterable {
     fn read_broker(&self, name: &str, value: &str) -> Result<String, ControllerError> {
         let entry = find_broker_setting(name).ok_or_else(|| unknown("broker", name, suggestions::for_broker(name)))?;
         if !entry.is_dynamic() {
+            let value = entry.kind.shown(value);
             return Err(invalid(format!(
                 "{name} cannot be changed while the broker runs: restart it with --set {name}={value}"
             )));

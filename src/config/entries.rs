@@ -6,6 +6,8 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use millrace_net::text::Secret;
+
 use super::{
     registry::{Entry, Scope, define_broker_settings, define_topic_settings, is_dynamic, optional, settings_struct},
     value::{ByteSize, Kind::*, words},
@@ -108,6 +110,10 @@ words! {
         Tls12 = "TLSv1.2",
         /// TLS 1.3
         Tls13 = "TLSv1.3",
+        /// TLS 1.1, which older files name and which is never served.
+        Tls11 = "TLSv1.1",
+        /// TLS 1.0, which older files name and which is never served.
+        Tls10 = "TLSv1",
     }
 }
 
@@ -251,22 +257,38 @@ define_broker_settings! {
             /// Whether clients use TLS (`SSL`) and log in (`SASL_…`). `listeners` sets it, too.
             security_protocol: SecurityProtocol =
                 "security.protocol", OneOf(SecurityProtocol::WORDS), "PLAINTEXT";
-            /// File with the private key and the certificate chain that clients are shown (PEM). It
-            /// is loaded again when it changes.
+            /// File with the private key and the certificate chain that clients are shown: PEM,
+            /// PKCS#12 or JKS, whatever `ssl.keystore.type` says. It is loaded again when it changes.
             ssl_keystore_location: Option<PathBuf> = "ssl.keystore.location", Text, "";
-            /// File with the certificates of the CAs that clients' certificates are from (PEM).
+            /// Password of a key store in PKCS#12 or JKS.
+            ssl_keystore_password: Option<Secret> = "ssl.keystore.password", Password, "";
+            /// Password of a private key in PEM or JKS, if it is not that of the key store.
+            ssl_key_password: Option<Secret> = "ssl.key.password", Password, "";
+            /// The private key as PEM text, in place of `ssl.keystore.location`.
+            ssl_keystore_key: Option<Secret> = "ssl.keystore.key", Password, "";
+            /// The certificates of `ssl.keystore.key` as PEM text.
+            ssl_keystore_certificate_chain: Option<Secret> = "ssl.keystore.certificate.chain", Password, "";
+            /// File with the CAs that clients' certificates are from, or with those certificates
+            /// themselves: PEM, PKCS#12 or JKS. It is loaded again when it changes.
             ssl_truststore_location: Option<PathBuf> = "ssl.truststore.location", Text, "";
+            /// Password of a trust store in PKCS#12 or JKS.
+            ssl_truststore_password: Option<Secret> = "ssl.truststore.password", Password, "";
+            /// The trusted certificates as PEM text, in place of `ssl.truststore.location`.
+            ssl_truststore_certificates: Option<Secret> = "ssl.truststore.certificates", Password, "";
             /// Whether clients show certificates.
             ssl_client_auth: SslClientAuth = "ssl.client.auth", OneOf(SslClientAuth::WORDS), "none";
-            /// Versions of TLS that clients can use. TLS 1.3 is always among them.
+            /// Versions of TLS that clients can use. Those before 1.2 are never served.
             ssl_enabled_protocols: Vec<TlsVersion> =
                 "ssl.enabled.protocols", ListOf(TlsVersion::WORDS), "TLSv1.2,TLSv1.3";
+            /// Cipher suites that clients can use, by Java's names; empty for all. Only those with
+            /// AES-GCM or ChaCha20 are supported, in TLS 1.2 with ECDHE.
+            ssl_cipher_suites: Vec<String> = "ssl.cipher.suites", List, "";
             /// Rules that make a user's name of the distinguished name in its certificate (KIP-371).
             ssl_principal_mapping_rules: String = "ssl.principal.mapping.rules", Text, "DEFAULT";
             /// Mechanisms by which clients can log in. `millrace user` sets their passwords.
             sasl_enabled_mechanisms: Vec<SaslMechanism> =
                 "sasl.enabled.mechanisms", ListOf(SaslMechanism::WORDS), "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN";
-            /// Allows PLAIN without TLS, which sends passwords readably.
+            /// Allows PLAIN and OAUTHBEARER without TLS, which send passwords and tokens readably.
             sasl_plain_without_tls: bool = "sasl.plain.without.tls", Bool, "false";
             /// Where the keys are by which tokens of OAUTHBEARER are checked, a JWKS: the
             /// `https://` address of the identity provider, or `file:///PATH`. A file is loaded
@@ -293,6 +315,9 @@ define_broker_settings! {
                 "sasl.oauthbearer.clock.skew.seconds", Int(0, 3_600), "30";
             /// Time after which clients must log in again; 0 for never (KIP-368).
             connections_max_reauth: Duration = "connections.max.reauth.ms", Long(0, MAX), "0";
+            /// Mechanisms with another such time, for example `OAUTHBEARER:3600000`. Kafka's
+            /// `listener.name.LISTENER.MECHANISM.connections.max.reauth.ms` adds to it.
+            connections_max_reauth_overrides: Vec<String> = "connections.max.reauth.ms.overrides", List, "";
             /// Time until a failed log-in is answered.
             connection_failed_authentication_delay: Duration =
                 "connection.failed.authentication.delay.ms", Int(0, 10_000), "100";

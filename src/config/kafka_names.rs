@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use super::restrictions;
 use crate::address;
 
 /// What a setting of Kafka does here.
@@ -86,40 +87,6 @@ pub(super) const LISTENERS: &[(&str, Option<&str>)] = &[
     ("listeners", Some("kafka.listen")),
 ];
 
-const NO_JAVA: &str = "Java classes cannot be loaded, so the policy would not be enforced";
-
-/// Settings without effect that are refused with other values than these: name, values, reason.
-const RESTRICTED: &[(&str, &[&str], &str)] = &[
-    ("alter.config.policy.class.name", &[], NO_JAVA),
-    ("client.quota.callback.class", &[], NO_JAVA),
-    (
-        "config.providers",
-        &[],
-        "references in values are not resolved: write the values themselves",
-    ),
-    (
-        "cordoned.log.dirs",
-        &[],
-        "use `millrace cluster drain` to keep new replicas away from a node",
-    ),
-    ("create.topic.policy.class.name", &[], NO_JAVA),
-    (
-        "remote.log.storage.system.enable",
-        &["false"],
-        "tiered storage is not supported yet",
-    ),
-    (
-        "security.inter.broker.protocol",
-        &["PLAINTEXT"],
-        "nodes use QUIC with TLS between each other: set cluster.tls.ca, cluster.tls.cert and cluster.tls.key",
-    ),
-    (
-        "unclean.leader.election.enable",
-        &["false"],
-        "set it on the topics for which availability matters more than acknowledged records",
-    ),
-];
-
 /// What a setting of Kafka does here; `None` if Kafka has no setting of this name.
 pub(super) fn meaning(name: &str) -> Option<Meaning> {
     if let Some(alias) = ALIASES.iter().find(|a| a.name == name) {
@@ -133,8 +100,9 @@ pub(super) fn meaning(name: &str) -> Option<Meaning> {
     }
     match name {
         "process.roles" => Some(Meaning::Ignored(check_roles)),
-        _ if name.ends_with("sasl.jaas.config") => Some(Meaning::Ignored(|_, value| check_jaas(value))),
-        _ if RESTRICTED.iter().any(|(restricted, ..)| *restricted == name) => Some(Meaning::Ignored(check_restricted)),
+        "sasl.server.max.receive.size" => Some(Meaning::Ignored(restrictions::check_receive_size)),
+        _ if name.ends_with("sasl.jaas.config") => Some(Meaning::Ignored(restrictions::check_jaas)),
+        _ if restrictions::is_of_broker(name) => Some(Meaning::Ignored(restrictions::check_broker)),
         _ if IGNORED.contains(&name) || IGNORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => {
             Some(Meaning::Ignored(|_, _| Ok(())))
         }
@@ -218,23 +186,6 @@ fn is_loopback(server: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Fails for users in a JAAS configuration: they are kept by the cluster here.
-pub(super) fn check_jaas(value: &str) -> Result<(), String> {
-    if value.contains("user_") {
-        return Err("users are kept by the cluster: add them with `millrace user add`".into());
-    }
-    Ok(())
-}
-
-fn check_restricted(name: &str, value: &str) -> Result<(), String> {
-    let restricted = RESTRICTED.iter().find(|(restricted, ..)| *restricted == name);
-    let allows = |allowed: &[&str]| value.is_empty() || allowed.iter().any(|a| value.eq_ignore_ascii_case(a));
-    match restricted {
-        Some((_, allowed, reason)) if !allows(allowed) => Err((*reason).into()),
-        _ => Ok(()),
-    }
-}
-
 /// The elements of a list that are not empty.
 pub(super) fn elements(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|e| !e.is_empty())
@@ -244,12 +195,14 @@ pub(super) fn elements(list: &str) -> impl Iterator<Item = &str> {
 /// transactions, which are not supported yet; ZooKeeper; threads and buffers that Millrace does not
 /// have.
 const IGNORED_PREFIXES: &[&str] = &[
+    "controller.performance.",
     "delegation.token.",
     "errors.deadletterqueue.",
     "group.consumer.",
     "group.coordinator.",
     "group.share.",
     "group.streams.",
+    "internal.metadata.",
     "kafka.metrics.",
     "log.cleaner.",
     "log.local.",
@@ -269,7 +222,8 @@ const IGNORED_PREFIXES: &[&str] = &[
     "zookeeper.",
 ];
 
-/// Further names without effect.
+/// Further names without effect. None of them restricts or identifies clients in Kafka, or
+/// `restrictions.rs` checks its value first.
 pub(super) const IGNORED: &[&str] = &[
     "add.partitions.to.txn.retry.backoff.max.ms",
     "add.partitions.to.txn.retry.backoff.ms",
@@ -370,24 +324,19 @@ pub(super) const IGNORED: &[&str] = &[
     "socket.send.buffer.bytes",
     "ssl.allow.dn.changes",
     "ssl.allow.san.changes",
-    "ssl.cipher.suites",
     "ssl.endpoint.identification.algorithm",
     "ssl.engine.factory.class",
-    "ssl.key.password",
     "ssl.keymanager.algorithm",
-    "ssl.keystore.certificate.chain",
-    "ssl.keystore.key",
-    "ssl.keystore.password",
     "ssl.keystore.type",
+    // It limits the version for Java's clients only: a Kafka broker serves all enabled ones.
     "ssl.protocol",
     "ssl.provider",
     "ssl.secure.random.implementation",
     "ssl.trustmanager.algorithm",
-    "ssl.truststore.certificates",
-    "ssl.truststore.password",
     "ssl.truststore.type",
     "telemetry.max.bytes",
     "transactional.id.expiration.ms",
+    "unclean.leader.election.interval.ms",
 ];
 
 #[cfg(test)]

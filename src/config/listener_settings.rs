@@ -1,9 +1,10 @@
 //! Settings that belong to listeners, as Kafka names them: `listeners` and its like, and
-//! `listener.name.LISTENER.SETTING`.
+//! `listener.name.LISTENER.SETTING`, which may have a mechanism before the setting.
 
 use std::collections::BTreeMap;
 
 use super::{
+    entries::SaslMechanism,
     errors::ConfigError,
     kafka_names::{Meaning, elements, meaning, of_listener},
     listeners::{self, Addresses},
@@ -15,6 +16,8 @@ pub(super) const LISTENERS: &str = "listeners";
 pub(super) const ADVERTISED: &str = "advertised.listeners";
 const PROTOCOLS: &str = "listener.security.protocol.map";
 const OF_CONTROLLERS: &str = "controller.listener.names";
+const REAUTH: &str = "connections.max.reauth.ms";
+const REAUTH_OVERRIDES: &str = "connections.max.reauth.ms.overrides";
 
 /// The listeners that Kafka's settings name.
 pub(super) fn read_listeners(of_kafka: &BTreeMap<String, Given>) -> Result<Vec<Addresses>, ConfigError> {
@@ -35,33 +38,66 @@ pub(super) fn read_listeners(of_kafka: &BTreeMap<String, Given>) -> Result<Vec<A
     })
 }
 
-/// Values of `listener.name.LISTENER.SETTING`, which count before those of `SETTING`.
+/// The mechanism and the setting in `MECHANISM.SETTING`. Variables of the environment have dots for
+/// the dashes of SCRAM.
+fn of_mechanism(name: &str) -> Option<(&'static str, &str)> {
+    SaslMechanism::WORDS.iter().chain(&["GSSAPI"]).find_map(|mechanism| {
+        let (start, rest) = name.split_at_checked(mechanism.len())?;
+        let is_named = start.replace('.', "-").eq_ignore_ascii_case(mechanism);
+        Some((*mechanism, rest.strip_prefix('.').filter(|_| is_named)?))
+    })
+}
+
+/// Values of `listener.name.LISTENER.SETTING`, which count before those of `SETTING`, and those of
+/// `listener.name.LISTENER.MECHANISM.SETTING`, which count before both. `broker` has the values for
+/// all listeners. Names without effect are added to `ignored`.
 pub(super) fn settings_of(
     listener: &str,
+    broker: &BTreeMap<&'static str, String>,
     of_kafka: &BTreeMap<String, Given>,
+    ignored: &mut Vec<String>,
 ) -> Result<BTreeMap<&'static str, String>, ConfigError> {
-    let mut found = BTreeMap::new();
+    let (mut found, mut of_tokens, mut reauth) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for (name, given) in of_kafka {
         let Some((_, setting)) = of_listener(name).filter(|(of, _)| of.eq_ignore_ascii_case(listener)) else {
             continue;
         };
+        let (mechanism, setting) = of_mechanism(setting).map_or((None, setting), |(m, setting)| (Some(m), setting));
         let invalid = |reason| ConfigError::Invalid {
             origin: given.origin.clone(),
             reason: format!("{name}: {reason}"),
         };
-        match (find_broker_setting(setting), meaning(setting)) {
-            (Some(entry), _) if listeners::can_differ(entry.name) => {
-                found.insert(entry.name, check(entry, given.origin.clone(), &given.value)?.value);
+        let Some(entry) = find_broker_setting(setting) else {
+            match meaning(setting) {
+                Some(Meaning::Ignored(check)) => check(setting, &given.value).map_err(invalid)?,
+                _ => return Err(invalid("there is no such setting".into())),
             }
-            (Some(_), _) => {
+            ignored.push(name.clone());
+            continue;
+        };
+        if !listeners::can_differ(entry.name) {
+            return Err(invalid(format!(
+                "{setting} is for the whole broker. A listener can have its own ssl.…, sasl.… and {REAUTH}"
+            )));
+        }
+        let value = check(entry, given.origin.clone(), &given.value)?.value;
+        match mechanism {
+            None => _ = found.insert(entry.name, value),
+            Some("GSSAPI") if setting == REAUTH => ignored.push(name.clone()),
+            Some(mechanism) if setting == REAUTH => reauth.push(format!("{mechanism}:{value}")),
+            Some("OAUTHBEARER") if setting.starts_with("sasl.oauthbearer.") => _ = of_tokens.insert(entry.name, value),
+            Some(mechanism) => {
                 return Err(invalid(format!(
-                    "{setting} is for the whole broker. A listener can have its own ssl.…, sasl.… and \
-                     connections.max.reauth.ms"
+                    "{setting} cannot be set for {mechanism} alone: leave the mechanism out of the name"
                 )));
             }
-            (None, Some(Meaning::Ignored(check))) => check(setting, &given.value).map_err(invalid)?,
-            _ => return Err(invalid("there is no such setting".into())),
         }
+    }
+    found.append(&mut of_tokens);
+    if !reauth.is_empty() {
+        let others = found.get(REAUTH_OVERRIDES).or(broker.get(REAUTH_OVERRIDES));
+        reauth.extend(others.filter(|others| !others.is_empty()).cloned());
+        found.insert(REAUTH_OVERRIDES, reauth.join(","));
     }
     Ok(found)
 }

@@ -120,7 +120,7 @@ pub(super) fn read(given: &Given<'_>) -> Result<Vec<Addresses>, ListenerError> {
 
 /// Whether a setting of ours can differ between listeners: it is about TLS or log-in.
 pub(super) fn can_differ(setting: &str) -> bool {
-    setting.starts_with("ssl.") || setting.starts_with("sasl.") || setting == "connections.max.reauth.ms"
+    setting.starts_with("ssl.") || setting.starts_with("sasl.") || setting.starts_with("connections.max.reauth.ms")
 }
 
 /// How connections to a listener are secured.

@@ -77,7 +77,7 @@ fn as_markdown() -> String {
     let introduction = "Settings have Kafka's names where Kafka has them. [Operations](operations.md#settings) says \
                         where broker settings are given; topic settings are set with the topic, or later with Kafka's \
                         admin tools. Kafka's other broker settings are accepted without effect, and a broker logs \
-                        their names when it starts.";
+                        their names when it starts; a value that would restrict or identify clients stops the start.";
     _ = writeln!(out, "{}", textwrap::fill(introduction, COLUMNS));
     for (title, entries) in sections() {
         _ = writeln!(out, "\n## {}{}", title[..1].to_uppercase(), &title[1..]);
@@ -150,6 +150,7 @@ fn type_of(entry: &Entry) -> Option<String> {
         Kind::IntOr(other, min, max) => format!("{number}, {min} to {max} or {other}"),
         Kind::Bool => "true or false".into(),
         Kind::Text => return None,
+        Kind::Password => "text that is never shown".into(),
         Kind::Size(min) => format!("size such as 512MiB or 2GiB, at least {}", ByteSize(min)),
         Kind::Ratio => "number from 0 to 1".into(),
         Kind::List => "comma-separated list".into(),

@@ -1,12 +1,12 @@
 //! The sources of broker settings: file, environment and command line. The command line has
 //! precedence over the environment, the environment over the file.
 
-use std::{cmp::Reverse, collections::BTreeMap, path::Path};
+use std::{cmp::Reverse, collections::BTreeMap, fmt, path::Path};
 
 use super::{
     errors::{ConfigError, Origin},
     files,
-    kafka_names::{Meaning, elements, meaning, names_other_nodes},
+    kafka_names::{Meaning, elements, meaning, names_other_nodes, of_listener},
     listener_settings::{ADVERTISED, LISTENERS, check_names, read_listeners, settings_of},
     listeners::Addresses,
     registry::{Entry, find_broker_setting},
@@ -15,10 +15,17 @@ use super::{
 };
 
 /// A value with its origin.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Given {
     pub(super) origin: Origin,
     pub(super) value: String,
+}
+
+/// Without the value, which may be a password.
+impl fmt::Debug for Given {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.origin.fmt(f)
+    }
 }
 
 /// Collects settings from all sources; [`finish`](Self::finish) decides which count.
@@ -53,7 +60,7 @@ impl Sources {
         self.put(Origin::Option(option), name, value)
     }
 
-    /// Takes the settings in a file: TOML, or Java properties if it is called `….properties`.
+    /// Takes the settings in a file: TOML or Java properties, whatever it is called.
     ///
     /// # Errors
     /// [`ConfigError::Unknown`], [`ConfigError::Invalid`], [`ConfigError::File`].
@@ -102,11 +109,7 @@ impl Sources {
             let value = value.trim().to_owned();
             self.of_kafka.insert(name.into(), Given { origin, value });
         } else {
-            return Err(ConfigError::Unknown {
-                origin,
-                name: name.into(),
-                suggestion: suggestions::for_broker(name).map(Into::into),
-            });
+            return Err(unknown(origin, name, value));
         }
         Ok(())
     }
@@ -159,7 +162,7 @@ impl Sources {
             .collect();
         let mut listeners = Vec::new();
         for (index, listener) in named.into_iter().enumerate() {
-            let mut own = settings_of(&listener.name, &of_kafka)?;
+            let mut own = settings_of(&listener.name, &set, &of_kafka, &mut ignored)?;
             let overridden = set.get("security.protocol").filter(|_| index == 0);
             if overridden.unwrap_or(&listener.protocol) == "SASL_SSL" {
                 // As in Kafka, where the setting of the broker is for SSL listeners.
@@ -180,9 +183,12 @@ impl Sources {
         }
         if listeners.is_empty() {
             let name = set.get("security.protocol").map_or("PLAINTEXT", String::as_str);
-            listeners.push((name.to_owned(), settings_of(name, &of_kafka)?));
+            listeners.push((name.to_owned(), settings_of(name, &set, &of_kafka, &mut ignored)?));
         }
         check_names(listeners.iter().map(|(name, _)| name.as_str()), &of_kafka)?;
+        let is_served = |listener: &str| listeners.iter().any(|(name, _)| name.eq_ignore_ascii_case(listener));
+        let of_others = |name: &&String| of_listener(name).is_some_and(|(listener, _)| !is_served(listener));
+        ignored.extend(of_kafka.keys().filter(of_others).cloned());
         let settings = StaticSettings::new(set, ignored, listeners);
         check_other_nodes(&settings, &of_kafka)?;
         Ok(settings)
@@ -242,6 +248,27 @@ impl Sources {
         }
         self.ours.insert(name, strongest.given);
         Ok(())
+    }
+}
+
+/// The error for a name that no setting has. A line of a file that does not look like a setting may
+/// be the rest of a password or key, and is not quoted.
+fn unknown(origin: Origin, name: &str, value: &str) -> ConfigError {
+    let suggestion = suggestions::for_broker(name).map(Into::into);
+    let is_name = name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
+    // Base64 may end with `=`.
+    let looks_like_setting = is_name && name.contains('.') && !value.trim_matches('=').is_empty();
+    if matches!(origin, Origin::File { .. }) && suggestion.is_none() && !looks_like_setting {
+        let reason = "unknown setting; `millrace settings` lists all. If this line continues the one before, end \
+                      that one with a backslash";
+        let reason = reason.into();
+        return ConfigError::Invalid { origin, reason };
+    }
+    let name = name.into();
+    ConfigError::Unknown {
+        origin,
+        name,
+        suggestion,
     }
 }
 
@@ -580,6 +607,46 @@ mod tests {
         );
         assert_eq!(second.kafka_listen, "0.0.0.0:9093");
         assert_eq!(first.ssl_keystore_location, second.ssl_keystore_location);
+    }
+
+    #[test]
+    fn a_setting_of_a_mechanism_counts_before_that_of_the_listener() {
+        let file: &[(&str, &str)] = &[
+            ("listeners", "SASL_SSL://:9093"),
+            ("connections.max.reauth.ms.overrides", "PLAIN:1,OAUTHBEARER:2"),
+            ("listener.name.sasl_ssl.oauthbearer.connections.max.reauth.ms", "3"),
+            ("listener.name.sasl_ssl.scram-sha-256.connections.max.reauth.ms", "4"),
+            (
+                "listener.name.sasl_ssl.oauthbearer.sasl.oauthbearer.expected.audience",
+                "a",
+            ),
+            ("listener.name.sasl_ssl.sasl.oauthbearer.expected.audience", "b"),
+        ];
+        let (_, own) = finish([file, &[], &[]]).expect("valid").listeners().remove(0);
+        assert_eq!(own.sasl_oauthbearer_expected_audience, ["a"]);
+        let reauth = ["OAUTHBEARER:3", "SCRAM-SHA-256:4", "PLAIN:1", "OAUTHBEARER:2"];
+        assert_eq!(own.connections_max_reauth_overrides, reauth);
+        for (setting, why) in [
+            ("plain.ssl.client.auth", "cannot be set for PLAIN alone"),
+            ("plain.sasl.server.callback.handler.class", "Java classes"),
+            ("plane.connections.max.reauth.ms", "no such setting"),
+        ] {
+            let name = format!("listener.name.plaintext.{setting}");
+            let refused = finish([&[(&name, "required")], &[], &[]]).expect_err(why).to_string();
+            assert!(refused.contains(why), "{refused}");
+        }
+    }
+
+    #[test]
+    fn passwords_are_in_no_debug_output() {
+        let mut sources = Sources::default();
+        for name in ["ssl.key.password", "listener.name.plaintext.ssl.keystore.key"] {
+            sources.set("--set", name, "wonderland").expect("valid");
+        }
+        let before = format!("{sources:?}");
+        let settings = sources.finish().expect("valid");
+        assert!(!format!("{before} {settings:?} {:?}", settings.listeners()).contains("wonderland"));
+        assert_eq!(settings.broker(|_| None).ssl_key_password, Some("wonderland".into()));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Broker settings as they are after the start, and the typed settings that the broker's code
 //! reads.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use super::{
     entries::{AdminProtocol, BrokerSettings, SecurityProtocol, TopicSettings},
@@ -9,8 +9,9 @@ use super::{
 };
 
 /// Broker settings from file, environment and command line, as checked text. DescribeConfigs
-/// reports it; everything else reads [`BrokerSettings`] and [`TopicSettings`].
-#[derive(Clone, Default, Debug)]
+/// reports it; everything else reads [`BrokerSettings`] and [`TopicSettings`]. Passwords and keys
+/// leave it only in those, where they are secrets.
+#[derive(Clone, Default)]
 pub struct StaticSettings {
     set: BTreeMap<&'static str, String>,
     /// Defaults that depend on this host.
@@ -18,6 +19,12 @@ pub struct StaticSettings {
     ignored: Vec<String>,
     /// The listeners for clients by name, each with the settings in which it differs.
     listeners: Vec<(String, BTreeMap<&'static str, String>)>,
+}
+
+impl fmt::Debug for StaticSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.given()).finish()
+    }
 }
 
 impl StaticSettings {
@@ -38,7 +45,7 @@ impl StaticSettings {
     #[must_use]
     pub fn listeners(&self) -> Vec<(String, BrokerSettings)> {
         let listeners = self.listeners.iter().map(|(name, own)| {
-            let value = |name| own.get(name).map_or_else(|| self.get(name), String::as_str);
+            let value = |name| own.get(name).map_or_else(|| self.value(name), String::as_str);
             (name.clone(), BrokerSettings::read(value))
         });
         listeners.collect()
@@ -70,9 +77,9 @@ impl StaticSettings {
         &self.ignored
     }
 
-    /// The settings that were given, with their values.
+    /// The settings that were given, with their values, or `[hidden]` for passwords and keys.
     pub fn given(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        self.set.iter().map(|(name, value)| (*name, value.as_str()))
+        self.set.keys().map(|name| (*name, self.get(name)))
     }
 
     /// Replaces the default of a setting on this host.
@@ -87,12 +94,16 @@ impl StaticSettings {
         self.host_defaults.insert(entry.name, value);
     }
 
-    /// Value of a setting.
+    /// Value of a setting, or `[hidden]` for a password or key.
     ///
     /// # Panics
     /// If there is no such broker setting.
     #[must_use]
     pub fn get(&self, name: &str) -> &str {
+        entry(name).kind.shown(self.value(name))
+    }
+
+    fn value(&self, name: &str) -> &str {
         self.set.get(name).map_or_else(|| self.default_of(name), String::as_str)
     }
 
@@ -118,7 +129,7 @@ impl StaticSettings {
         BrokerSettings::read(|name| {
             let of_run_time =
                 dynamic(name).filter(|value| entry(name).is_dynamic() && entry(name).check(value).is_ok());
-            of_run_time.unwrap_or_else(|| self.get(name))
+            of_run_time.unwrap_or_else(|| self.value(name))
         })
     }
 

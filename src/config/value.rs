@@ -3,6 +3,7 @@
 
 use std::{fmt, path::PathBuf, str::FromStr, time::Duration};
 
+use millrace_net::text::Secret;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
 /// Type and bounds of a value.
@@ -32,6 +33,8 @@ pub enum Kind {
     Replicas,
     /// A level of the log, or levels by module.
     Levels,
+    /// Any text, which is never shown.
+    Password,
 }
 
 impl Kind {
@@ -45,6 +48,7 @@ impl Kind {
             Self::Long(..) => 5,
             Self::Ratio => 6,
             Self::List | Self::ListOf(_) | Self::Replicas => 7,
+            Self::Password => 9,
         }
     }
 
@@ -52,6 +56,21 @@ impl Kind {
     #[must_use]
     pub fn is_list(self) -> bool {
         matches!(self, Self::List | Self::ListOf(_) | Self::Replicas)
+    }
+
+    /// Whether values must not be shown.
+    #[must_use]
+    pub fn is_secret(self) -> bool {
+        matches!(self, Self::Password)
+    }
+
+    /// A value as users may see it.
+    pub(super) fn shown(self, value: &str) -> &str {
+        if self.is_secret() && !value.is_empty() {
+            Secret::HIDDEN
+        } else {
+            value
+        }
     }
 
     /// Checks a value as Kafka's `ConfigDef` does. Returns it in canonical form: trimmed, numbers
@@ -84,7 +103,7 @@ impl Kind {
                 _ => invalid("expected a number from 0 to 1".into()),
             },
             Self::OneOf(allowed) if !allowed.contains(&text) => invalid(one_of(allowed)),
-            Self::Text | Self::OneOf(_) => Ok(text.into()),
+            Self::Text | Self::Password | Self::OneOf(_) => Ok(text.into()),
             Self::Levels => {
                 // `Targets` takes an unknown word for a module, and none for `error`.
                 let is_level = |word: &str| !word.is_empty() && word.parse::<LevelFilter>().is_ok();
@@ -241,6 +260,12 @@ macro_rules! parsed {
 
 parsed!(bool, i16, i32, i64, u64, usize, String, PathBuf, ByteSize);
 
+impl Value for Secret {
+    fn read(text: &str, _: Option<Unit>) -> Option<Self> {
+        Some(text.into())
+    }
+}
+
 impl Value for Duration {
     fn read(text: &str, unit: Option<Unit>) -> Option<Self> {
         unit?.duration(text.parse().ok()?)
@@ -271,7 +296,7 @@ macro_rules! unset_if_empty {
     )+};
 }
 
-unset_if_empty!(String, PathBuf);
+unset_if_empty!(String, PathBuf, Secret);
 
 impl<V: Value> Value for Vec<V> {
     fn read(text: &str, unit: Option<Unit>) -> Option<Self> {

@@ -3,19 +3,19 @@
 use std::{sync::Arc, time::Duration};
 
 use millrace_cluster::access::principal::MappingRules;
-use millrace_net::tls::{ClientAuth, TlsAcceptor, TlsFileError, TlsFiles};
+use millrace_net::tls::{ClientAuth, TlsAcceptor, TlsFileError, TlsSettings};
 use thiserror::Error;
 
 use super::{access::Authorizer, connection_counts::LimitsByAddress, token_keys::TokenKeys};
-use crate::config::{AuthorizerClass, BrokerSettings, SaslMechanism, SecurityProtocol, SslClientAuth, TlsVersion};
+use crate::config::{AuthorizerClass, BrokerSettings, SaslMechanism, SecurityProtocol, SslClientAuth, StoreError};
 
 /// Settings for the security of clients that cannot be used.
 #[derive(Debug, Error)]
 pub enum SecurityError {
     /// TLS without a certificate.
     #[error(
-        "security.protocol={0} needs a certificate: set ssl.keystore.location to a PEM file with the private key and \
-         the certificate chain"
+        "security.protocol={0} needs a certificate: set ssl.keystore.location to a file with the private key and the \
+         certificate chain (PEM, PKCS#12 or JKS)"
     )]
     NoKeystore(&'static str),
     /// The files cannot be used.
@@ -45,6 +45,18 @@ pub enum SecurityError {
          SCRAM-SHA-256, or set sasl.plain.without.tls=true if the network is trusted"
     )]
     NoMechanism,
+    /// No client could log in with its token.
+    #[error(
+        "sasl.enabled.mechanisms has nothing that can be used without TLS: OAUTHBEARER would send tokens readably; \
+         use SASL_SSL, or set sasl.plain.without.tls=true, which also allows OAUTHBEARER, if the network is trusted"
+    )]
+    ReadableTokens,
+    /// The settings name no one key store or trust store.
+    #[error(transparent)]
+    Stores(#[from] StoreError),
+    /// An exception to `connections.max.reauth.ms` cannot be read.
+    #[error("connections.max.reauth.ms.overrides: {0:?} is not MECHANISM:MILLISECONDS, as OAUTHBEARER:3600000 is")]
+    ReauthOverride(String),
 }
 
 /// The rules for what clients may do.
@@ -89,6 +101,8 @@ pub struct Security {
     pub mapping: MappingRules,
     /// Time after which clients must log in again; zero for never.
     pub max_reauth: Duration,
+    /// Mechanisms with another such time, by name. The first for a mechanism counts.
+    pub max_reauth_overrides: Vec<(&'static str, Duration)>,
 }
 
 impl Security {
@@ -103,20 +117,7 @@ impl Security {
             SecurityProtocol::SaslPlaintext => (false, true, "SASL_PLAINTEXT"),
             SecurityProtocol::SaslSsl => (true, true, "SASL_SSL"),
         };
-        let tls = match (has_tls, &settings.ssl_keystore_location) {
-            (false, _) => None,
-            (true, None) => return Err(SecurityError::NoKeystore(name)),
-            (true, Some(keystore)) => Some(Arc::new(TlsAcceptor::new(TlsFiles {
-                keystore: keystore.clone(),
-                truststore: settings.ssl_truststore_location.clone(),
-                client_auth: match settings.ssl_client_auth {
-                    SslClientAuth::None => ClientAuth::None,
-                    SslClientAuth::Requested => ClientAuth::Requested,
-                    SslClientAuth::Required => ClientAuth::Required,
-                },
-                allows_tls12: settings.ssl_enabled_protocols.contains(&TlsVersion::Tls12),
-            })?)),
-        };
+        let tls = has_tls.then(|| acceptor(settings, name).map(Arc::new)).transpose()?;
         let mut mechanisms = Vec::new();
         if has_sasl {
             let is_safe = has_tls || settings.sasl_plain_without_tls;
@@ -125,7 +126,12 @@ impl Security {
             let is_secret = |m: &SaslMechanism| matches!(m, SaslMechanism::Plain | SaslMechanism::OauthBearer);
             mechanisms.extend(all.filter(|m| is_safe || !is_secret(m)));
             if mechanisms.is_empty() {
-                return Err(SecurityError::NoMechanism);
+                let wants_tokens = settings.sasl_enabled_mechanisms.contains(&SaslMechanism::OauthBearer);
+                return Err(if wants_tokens {
+                    SecurityError::ReadableTokens
+                } else {
+                    SecurityError::NoMechanism
+                });
             }
         }
         let has_tokens = mechanisms.contains(&SaslMechanism::OauthBearer);
@@ -136,6 +142,42 @@ impl Security {
             mechanisms,
             mapping: MappingRules::parse(&settings.ssl_principal_mapping_rules).map_err(SecurityError::MappingRules)?,
             max_reauth: settings.connections_max_reauth,
+            max_reauth_overrides: (settings.connections_max_reauth_overrides.iter())
+                .map(|text| reauth_override(text).ok_or_else(|| SecurityError::ReauthOverride(text.clone())))
+                .collect::<Result<_, _>>()?,
         })
     }
+
+    /// Time after which clients must log in again with this mechanism; zero for never.
+    #[must_use]
+    pub fn max_reauth_of(&self, mechanism: SaslMechanism) -> Duration {
+        let found = self
+            .max_reauth_overrides
+            .iter()
+            .find(|(name, _)| *name == mechanism.name());
+        found.map_or(self.max_reauth, |(_, time)| *time)
+    }
+}
+
+fn acceptor(settings: &BrokerSettings, protocol: &'static str) -> Result<TlsAcceptor, SecurityError> {
+    Ok(TlsAcceptor::with_settings(TlsSettings {
+        keystore: settings.key_store()?.ok_or(SecurityError::NoKeystore(protocol))?,
+        truststore: settings.trust_store()?,
+        client_auth: match settings.ssl_client_auth {
+            SslClientAuth::None => ClientAuth::None,
+            SslClientAuth::Requested => ClientAuth::Requested,
+            SslClientAuth::Required => ClientAuth::Required,
+        },
+        policy: settings.tls_policy(),
+    })?)
+}
+
+/// Reads `MECHANISM:MILLISECONDS`.
+fn reauth_override(text: &str) -> Option<(&'static str, Duration)> {
+    let (name, time_ms) = text.split_once(':')?;
+    let name = SaslMechanism::WORDS
+        .iter()
+        .find(|known| known.eq_ignore_ascii_case(name.trim()))?;
+    let time_ms: i64 = time_ms.trim().parse().ok()?;
+    Some((name, Duration::from_millis(time_ms.try_into().ok()?)))
 }

@@ -1,0 +1,198 @@
+//! The value of `sasl.jaas.config`: `MODULE FLAG NAME=VALUE …;`, in the tokens that Kafka has Java's
+//! `StreamTokenizer` make of it.
+
+use std::{iter::Peekable, str::Chars};
+
+use millrace_net::text::Secret;
+use thiserror::Error;
+
+/// Why a JAAS configuration cannot be read. No text quotes it, because it has passwords.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub(crate) enum JaasError {
+    #[error("it must begin with a login module and `required`")]
+    Start,
+    #[error("option {number} is not NAME=\"VALUE\"; in a properties file, write a quote in a value as \\\\\"")]
+    Option { number: usize },
+    #[error("it must end with a semicolon; a value with a slash needs quotes")]
+    End,
+}
+
+/// One entry of a JAAS configuration.
+#[derive(Debug)]
+pub(crate) struct LoginModule {
+    class: String,
+    options: Vec<(String, Secret)>,
+}
+
+impl LoginModule {
+    /// Whether it is one of Kafka's. Any other is Java code that decides who somebody is.
+    pub(crate) fn is_of_kafka(&self) -> bool {
+        let name = self.class.rsplit('.').next().unwrap_or_default();
+        // Libraries that shade Kafka's client put a prefix before its packages.
+        let is_in_package = self.class == name || self.class.contains("org.apache.kafka.common.security.");
+        is_in_package && ["PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule"].contains(&name)
+            || self.class == "com.sun.security.auth.module.Krb5LoginModule"
+    }
+
+    /// The value of an option; the last one if it is there twice.
+    pub(crate) fn option(&self, name: &str) -> Option<&str> {
+        let found = self.options.iter().rfind(|(option, _)| option == name);
+        found.map(|(_, value)| value.expose())
+    }
+
+    pub(super) fn has_option_with_prefix(&self, prefix: &str) -> bool {
+        self.options.iter().any(|(name, _)| name.starts_with(prefix))
+    }
+}
+
+/// Reads all entries. Unlike in Kafka, a word may begin with a digit, and the last semicolon may be
+/// missing after a quote.
+pub(crate) fn read(text: &str) -> Result<Vec<LoginModule>, JaasError> {
+    let mut tokens = Tokens(text.chars().peekable());
+    let mut modules = Vec::new();
+    while let Some(first) = tokens.next() {
+        let (Token::Text(class), Some(Token::Text(flag))) = (first, tokens.next()) else {
+            return Err(JaasError::Start);
+        };
+        if !["required", "requisite", "sufficient", "optional"].contains(&flag.to_ascii_lowercase().as_str()) {
+            return Err(JaasError::Start);
+        }
+        let mut options = Vec::new();
+        loop {
+            let name = match tokens.next() {
+                Some(Token::Semicolon) => break,
+                Some(name) => name,
+                None if text.trim_end().ends_with(['"', '\'']) => break,
+                None => return Err(JaasError::End),
+            };
+            let (Token::Text(name), Some(Token::Equals), Some(Token::Text(value))) =
+                (name, tokens.next(), tokens.next())
+            else {
+                let number = options.len() + 1;
+                return Err(JaasError::Option { number });
+            };
+            options.push((name, Secret::from(value.as_str())));
+        }
+        modules.push(LoginModule { class, options });
+    }
+    Ok(modules)
+}
+
+enum Token {
+    /// A word, or what is between quotes.
+    Text(String),
+    Equals,
+    Semicolon,
+    /// A quote that its line does not close.
+    Unclosed,
+}
+
+struct Tokens<'a>(Peekable<Chars<'a>>);
+
+impl Iterator for Tokens<'_> {
+    type Item = Token;
+
+    fn next(&mut self) -> Option<Token> {
+        loop {
+            match self.0.next()? {
+                '\0'..=' ' => {}
+                '=' => return Some(Token::Equals),
+                ';' => return Some(Token::Semicolon),
+                quote @ ('"' | '\'') => return Some(self.quoted(quote).map_or(Token::Unclosed, Token::Text)),
+                '/' if self.0.next_if_eq(&'*').is_some() => {
+                    while self.0.next()? != '*' || self.0.next_if_eq(&'/').is_none() {}
+                }
+                // One slash begins a comment, too.
+                '/' => while self.0.next_if(|c| !matches!(c, '\n' | '\r')).is_some() {},
+                first => {
+                    let mut word = String::from(first);
+                    while let Some(c) = self
+                        .0
+                        .next_if(|c| !matches!(c, '\0'..=' ' | '=' | ';' | '"' | '\'' | '/'))
+                    {
+                        word.push(c);
+                    }
+                    return Some(Token::Text(word));
+                }
+            }
+        }
+    }
+}
+
+impl Tokens<'_> {
+    fn quoted(&mut self, quote: char) -> Option<String> {
+        let mut text = String::new();
+        loop {
+            match self.0.next()? {
+                c if c == quote => return Some(text),
+                '\n' | '\r' => return None,
+                '\\' => text.push(self.escaped()?),
+                c => text.push(c),
+            }
+        }
+    }
+
+    /// The character that follows a backslash, with C's escapes.
+    fn escaped(&mut self) -> Option<char> {
+        Some(match self.0.next()? {
+            'a' => '\x07',
+            'b' => '\x08',
+            'f' => '\x0c',
+            'n' => '\n',
+            'r' => '\r',
+            't' => '\t',
+            'v' => '\x0b',
+            first @ '0'..='7' => {
+                let mut code = first.to_digit(8)?;
+                // At most \377.
+                for _ in 0..if first <= '3' { 2 } else { 1 } {
+                    if let Some(digit) = self.0.next_if(|c| c.is_digit(8)) {
+                        code = code * 8 + digit.to_digit(8)?;
+                    }
+                }
+                char::from_u32(code)?
+            }
+            other => other,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_are_read_as_kafka_reads_them() {
+        for (options, password) in [
+            (r#"password="a b";"#, "a b"),
+            ("password = 'a\"b' ;", "a\"b"),
+            (r#"password="a\"b\\c\td\101\477\q";"#, "a\"b\\c\tdA'7q"),
+            ("password=pä$$-1.x;", "pä$$-1.x"),
+            (r#"username="password='x'" password="y;=//";"#, "y;=//"),
+            (r#"old_password="x" password="y";"#, "y"),
+            (r#"/* password="x" **/ password="y"; // password="z""#, "y"),
+            (r#"password="x" password="y";"#, "y"),
+        ] {
+            let modules = read(&format!("PlainLoginModule REQUIRED {options}")).expect(options);
+            assert_eq!(modules.len(), 1, "{options}");
+            assert_eq!(modules[0].option("password"), Some(password), "{options}");
+        }
+    }
+
+    #[test]
+    fn what_kafka_refuses_is_refused() {
+        for (text, error) in [
+            (r#"username="a" password="b";"#, JaasError::Start),
+            ("M needed;", JaasError::Start),
+            ("M required password=a/b;", JaasError::End),
+            (
+                r#"M required username="a" password="b;"#,
+                JaasError::Option { number: 2 },
+            ),
+            (r#"M required password="b"c";"#, JaasError::Option { number: 2 }),
+            ("M required password=;", JaasError::Option { number: 1 }),
+        ] {
+            assert_eq!(read(text).err(), Some(error), "{text}");
+        }
+    }
+}

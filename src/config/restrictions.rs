@@ -1,0 +1,155 @@
+//! Settings of Kafka that have no effect here, though some of their values would restrict or
+//! identify somebody, or change what is kept. Those values are refused.
+
+use super::jaas;
+
+/// A setting, the values that can be ignored besides the empty one, and why others cannot.
+type Restriction = (&'static str, &'static [&'static str], &'static str);
+
+const NO_POLICY: &str = "Java classes cannot be loaded, so the policy would not be enforced";
+const NO_LOGIN: &str = "Java classes cannot be loaded, so log-ins would not work as this class has them: remove the \
+                        setting to use Kafka's own mechanisms";
+const NO_TLS: &str = "Java classes and providers cannot be loaded, so their rules for TLS would not be enforced: \
+                      remove the setting to use rustls";
+
+/// For brokers and clients.
+const OF_BOTH: &[Restriction] = &[
+    (
+        "config.providers",
+        &[],
+        "references in values are not resolved: write the values themselves",
+    ),
+    ("security.providers", &[], NO_TLS),
+    (
+        "ssl.engine.factory.class",
+        &["org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"],
+        NO_TLS,
+    ),
+    ("ssl.keymanager.algorithm", &["SunX509", "NewSunX509", "PKIX"], NO_TLS),
+    ("ssl.provider", &["SunJSSE"], NO_TLS),
+    (
+        "ssl.trustmanager.algorithm",
+        &["PKIX", "SunPKIX", "SunX509", "X509", "X.509"],
+        NO_TLS,
+    ),
+];
+
+const OF_BROKERS: &[Restriction] = &[
+    ("alter.config.policy.class.name", &[], NO_POLICY),
+    ("client.quota.callback.class", &[], NO_POLICY),
+    (
+        "cordoned.log.dirs",
+        &[],
+        "use `millrace cluster drain` to keep new replicas away from a node",
+    ),
+    ("create.topic.policy.class.name", &[], NO_POLICY),
+    (
+        "max.connection.creation.rate",
+        &["2147483647"],
+        "new connections are limited by address only: remove it, and see --ip and --connections of `millrace quota set`",
+    ),
+    (
+        "principal.builder.class",
+        &["org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"],
+        "Java classes cannot be loaded, so ACLs would meet other names than it makes: use ssl.principal.mapping.rules",
+    ),
+    (
+        "remote.log.storage.system.enable",
+        &["false"],
+        "tiered storage is not supported yet",
+    ),
+    (
+        "sasl.oauthbearer.jwt.validator.class",
+        &[
+            "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
+            "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
+        ],
+        NO_LOGIN,
+    ),
+    (
+        "sasl.server.callback.handler.class",
+        &[
+            "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
+            "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+            "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
+            "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler",
+        ],
+        NO_LOGIN,
+    ),
+    (
+        "security.inter.broker.protocol",
+        &["PLAINTEXT"],
+        "nodes use QUIC with TLS between each other: set cluster.tls.ca, cluster.tls.cert and cluster.tls.key",
+    ),
+    (
+        "unclean.leader.election.enable",
+        &["false"],
+        "set it on the topics for which availability matters more than acknowledged records",
+    ),
+];
+
+const NOT_ENFORCED: &str = "it would not be enforced: remove it from the file for this program";
+
+/// Names of Kafka's clients, and of librdkafka.
+const OF_CLIENTS: &[Restriction] = &[
+    ("sasl.client.callback.handler.class", &[], NO_LOGIN),
+    ("sasl.login.callback.handler.class", &[], NO_LOGIN),
+    ("sasl.login.class", &[], NO_LOGIN),
+    ("ssl.crl.location", &[], NOT_ENFORCED),
+    ("ssl.curves.list", &[], NOT_ENFORCED),
+    ("ssl.engine.location", &[], NOT_ENFORCED),
+    ("ssl.providers", &["default"], NOT_ENFORCED),
+    ("ssl.sigalgs.list", &[], NOT_ENFORCED),
+];
+
+/// Longest request that a broker takes before the log-in.
+pub(crate) const LOGIN_REQUEST_BYTES_MAX: usize = 64 << 10;
+
+/// Whether [`check_broker`] knows a name.
+pub(super) fn is_of_broker(name: &str) -> bool {
+    OF_BROKERS.iter().chain(OF_BOTH).any(|(known, ..)| *known == name)
+}
+
+/// Fails with the reason if a broker must not ignore this value.
+pub(super) fn check_broker(name: &str, value: &str) -> Result<(), String> {
+    check(OF_BROKERS, name, value)
+}
+
+/// Fails with the reason if a client must not ignore this value.
+pub(crate) fn check_client(name: &str, value: &str) -> Result<(), String> {
+    check(OF_CLIENTS, name, value)
+}
+
+fn check(own: &[Restriction], name: &str, value: &str) -> Result<(), String> {
+    let allows = |allowed: &[&str]| value.is_empty() || allowed.iter().any(|a| value.eq_ignore_ascii_case(a));
+    match own.iter().chain(OF_BOTH).find(|(known, ..)| *known == name) {
+        Some((_, allowed, reason)) if !allows(allowed) => Err((*reason).into()),
+        _ => Ok(()),
+    }
+}
+
+/// Fails for a `sasl.server.max.receive.size` below the fixed limit.
+pub(super) fn check_receive_size(_: &str, value: &str) -> Result<(), String> {
+    match value.parse::<usize>() {
+        Ok(bytes) if bytes < LOGIN_REQUEST_BYTES_MAX => Err(format!(
+            "requests before the log-in may always have {LOGIN_REQUEST_BYTES_MAX} bytes: remove it"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Fails for a broker's JAAS configuration that says who may log in.
+pub(super) fn check_jaas(_: &str, value: &str) -> Result<(), String> {
+    for module in jaas::read(value).map_err(|error| error.to_string())? {
+        if module.has_option_with_prefix("user_") {
+            return Err("users are kept by the cluster: add them with `millrace user add`".into());
+        }
+        if module.has_option_with_prefix("unsecuredValidator") {
+            return Err("its rules are for tokens without a signature, which are not accepted: remove them".into());
+        }
+        if !module.is_of_kafka() {
+            return Err(NO_LOGIN.into());
+        }
+    }
+    Ok(())
+}
