@@ -5,7 +5,7 @@ use std::{
     ffi::OsString,
     fmt::Display,
     fs::{self, OpenOptions},
-    io::{self, Write},
+    io,
     os::unix::fs::OpenOptionsExt,
     panic,
     path::{Path, PathBuf},
@@ -14,7 +14,7 @@ use std::{
 
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use millrace::{
-    client::tell,
+    client::{tell, terminal},
     command_line::{
         acl::Acl, cert::Cert, cluster::Cluster, config::Config, consume::Consume, core::Core, group::Group,
         name_and_value, produce::Produce, quota::Quota, support_bundle::SupportBundle, topic::Topic, user::User,
@@ -340,8 +340,7 @@ fn abort_on_panic() {
 /// Prints the output of a command. Returns `exit_code` if that succeeds, or if the reader has
 /// closed the pipe.
 fn print(text: &str, exit_code: ExitCode) -> ExitCode {
-    let mut out = io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+    match terminal::write(io::stdout(), text) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => fail(format_args!("cannot print: {error}")),
         _ => exit_code,
     }

@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use millrace_net::kafka::errors::ResponseError;
 use thiserror::Error;
 
-use super::records::RecordsError;
+use super::{records::RecordsError, terminal::escaped};
 use crate::address::AddressError;
 
 /// Why a command failed.
@@ -212,7 +212,7 @@ pub fn is_passing(code: i16) -> bool {
 pub fn explain(code: i16, text: Option<&ByteString>) -> String {
     use ResponseError as E;
     if let Some(text) = text.filter(|t| !t.is_empty()) {
-        return text.to_string();
+        return escaped(text).into_owned();
     }
     let Some(error) = E::from_code(code) else {
         return format!("error {code}");

@@ -5,7 +5,7 @@
 //! says; [`cluster`] finds the broker that a request is for. On these stand [`offsets`],
 //! [`committed`], [`producer`], [`consumer`] and [`member`], which joins a consumer group.
 //! [`records`], [`partitioner`] and [`assignors`] do no I/O; [`attempts`] says how often something is
-//! tried.
+//! tried; [`terminal`] prints for people.
 
 pub mod assignors;
 pub mod attempts;
@@ -20,19 +20,10 @@ pub mod partitioner;
 pub mod producer;
 pub mod records;
 pub mod security;
-
-use std::{
-    fmt::Display,
-    io::{self, Write},
-};
+pub mod terminal;
 
 pub use cluster::Cluster;
 pub use connection::Connection;
 pub use error::ClientError;
 pub use security::{Security, Target};
-
-/// Tells the user on standard error what is no failure of the command. If nobody can read it, the
-/// command goes on.
-pub fn tell(what: impl Display) {
-    _ = writeln!(io::stderr(), "{what}");
-}
+pub use terminal::tell;

@@ -23,6 +23,8 @@ use crate::client::{
     cluster::{PATIENCE, is_coordinator_elsewhere},
     committed::{self, code},
     offsets::{self, LATEST, Place},
+    tell,
+    terminal::escaped,
 };
 
 /// `millrace group …`
@@ -256,7 +258,7 @@ impl Described {
     fn to_text(&self) -> String {
         let mut text = format!(
             "group {}: {}, members: {}\n",
-            self.group,
+            escaped(&self.group),
             self.state,
             self.members.len()
         );

@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::Output;
+use crate::client::terminal::escaped;
 
 /// The text of something that a command shows.
 pub(crate) fn show<T: Serialize>(output: Output, shown: &T, as_text: impl FnOnce(&T) -> String) -> String {
@@ -15,8 +16,12 @@ pub(crate) fn show<T: Serialize>(output: Output, shown: &T, as_text: impl FnOnce
     }
 }
 
-/// A table with a head. Columns of numbers are aligned to the right.
+/// A table with a head, and a line for each row whatever its cells hold. Columns of numbers are
+/// aligned to the right.
 pub(crate) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
+    let rows: Vec<_> = (rows.iter())
+        .map(|row| row.each_ref().map(|cell| escaped(cell)))
+        .collect();
     let width = |column: usize| {
         let cells = rows.iter().map(|row| row[column].chars().count());
         cells.max().unwrap_or(0).max(head[column].len())
@@ -36,7 +41,7 @@ pub(crate) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> St
         });
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
     };
-    let rows = rows.iter().map(|row| line(row.each_ref().map(String::as_str)));
+    let rows = rows.iter().map(|row| line(row.each_ref().map(AsRef::as_ref)));
     line(head) + &rows.collect::<String>()
 }
 

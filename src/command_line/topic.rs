@@ -26,6 +26,7 @@ use crate::{
         cluster::PATIENCE,
         error::is_passing,
         offsets::{self, EARLIEST, LATEST},
+        terminal::escaped,
     },
 };
 
@@ -321,8 +322,9 @@ impl Described {
             "start offset",
             "end offset",
         ];
-        let setting =
-            |(name, value): (&String, &Option<String>)| format!("{name}={}\n", value.as_deref().unwrap_or("-"));
+        let setting = |(name, value): (&String, &Option<String>)| {
+            format!("{}={}\n", escaped(name), escaped(value.as_deref().unwrap_or("-")))
+        };
         table(head, &rows) + &self.settings.iter().map(setting).collect::<String>()
     }
 }
