@@ -22,7 +22,7 @@ use millrace::{
     config::{self, BrokerSettings, ConfigError, LogFormat, Sources, StaticSettings},
     doctor, exposure,
     logging::{self, AuditFile},
-    offline::Log,
+    offline::{Log, Stored},
     server, tune,
 };
 
@@ -62,6 +62,15 @@ enum Command {
     /// Verifies, prints and exports the records of a stopped broker.
     #[command(subcommand)]
     Log(Log),
+    /// The same as `log export`, with the exit code 2 if any record was damaged or missing.
+    Export {
+        /// What is read.
+        #[command(flatten)]
+        stored: Stored,
+        /// Folder to create, with a folder for each partition.
+        #[arg(long, value_name = "DIR")]
+        to: PathBuf,
+    },
     /// Manages topics and their partitions.
     #[command(subcommand)]
     Topic(Topic),
@@ -242,19 +251,8 @@ fn main() -> ExitCode {
             Ok((text, exit_code)) => print(&text, exit_code),
             Err(error) => fail(error),
         },
-        Command::Log(log) => match log.run() {
-            Ok(read) => {
-                for damage in &read.damage {
-                    tell(format_args!("damage: {damage}"));
-                }
-                if let Some(note) = &read.note {
-                    tell(note);
-                }
-                let is_whole = read.damage.is_empty();
-                print(&read.text, if is_whole { ExitCode::SUCCESS } else { ExitCode::from(3) })
-            }
-            Err(error) => fail(error),
-        },
+        Command::Log(log) => read_offline(log, 3),
+        Command::Export { stored, to } => read_offline(Log::Export { stored, to }, 2),
         Command::Topic(topic) => finish(topic.run()),
         Command::Produce(produce) => finish(produce.run().map(|()| String::new())),
         Command::Consume(consume) => finish(consume.run().map(|()| String::new())),
@@ -281,6 +279,24 @@ fn main() -> ExitCode {
         Command::Settings { toml: true } => print(&config::as_toml(), ExitCode::SUCCESS),
         Command::Completions { shell } => print(&completions(shell), ExitCode::SUCCESS),
     }
+}
+
+/// Runs a command that reads a data folder. `damaged` is the exit code if it finds damage.
+fn read_offline(log: Log, damaged: u8) -> ExitCode {
+    let read = match log.run() {
+        Ok(read) => read,
+        Err(error) => return fail(error),
+    };
+    for damage in &read.damage {
+        tell(format_args!("damage: {}", read.describe(damage)));
+    }
+    if let Some(note) = &read.note {
+        tell(note);
+    }
+    print(
+        &read.text,
+        ExitCode::from(if read.damage.is_empty() { 0 } else { damaged }),
+    )
 }
 
 fn serve(options: &Serve) -> ExitCode {

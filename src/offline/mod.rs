@@ -15,6 +15,7 @@ use millrace_engine::{
     batch::{Batch, PayloadFormat},
     disk::linux::LinuxHost,
     salvage::{Damage, Salvage},
+    segment::partition_dir,
 };
 use serde::Serialize;
 use thiserror::Error;
@@ -121,6 +122,28 @@ pub struct Read {
     pub damage: Vec<Damage>,
     /// What else was left out, or may be there without belonging to the node.
     pub note: Option<String>,
+    /// Names of the partitions, such as `orders-3`, as far as the metadata has them.
+    pub names: Vec<(String, PartitionKey)>,
+}
+
+impl Read {
+    /// Says what is damaged, with the name of its partition: files know topics by their ids alone.
+    #[must_use]
+    pub fn describe(&self, damage: &Damage) -> String {
+        let is_damaged = |key: &PartitionKey| match damage {
+            Damage::Offsets { key: damaged, .. } => damaged == key,
+            Damage::Bytes { path, .. } | Damage::Missing { path, .. } => {
+                let folder = partition_dir(Path::new(""), key);
+                path.ancestors().any(|above| above.ends_with(&folder))
+            }
+        };
+        let text = damage.to_string();
+        match (self.names.iter().find(|(_, key)| is_damaged(key)), damage) {
+            (None, _) => text,
+            (Some((name, key)), Damage::Offsets { .. }) => text.replace(&key.to_string(), name),
+            (Some((name, _)), _) => format!("partition {name}: {text}"),
+        }
+    }
 }
 
 /// The records of a partition that were read.
@@ -228,6 +251,7 @@ where
         let text = work(&mut reader).await?;
         Ok(Read {
             text,
+            names: reader.partitions(),
             damage: reader.damage,
             note: reader.note,
         })
