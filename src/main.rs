@@ -1,6 +1,7 @@
 //! The command line.
 
 use std::{
+    collections::BTreeMap,
     env,
     ffi::OsString,
     fmt::Display,
@@ -219,7 +220,12 @@ fn settings_of(file: Option<&Path>, sets: &[(String, String)]) -> Result<Sources
         sources.load_file(file)?;
     }
     let text = |text: OsString| text.to_string_lossy().into_owned();
-    sources.load_environment(env::vars_os().map(|(name, value)| (text(name), text(value))))?;
+    let mut variables: BTreeMap<_, _> = env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
+    // A short name for the setting `logging.level`.
+    if let Some(levels) = variables.remove("MILLRACE_LOG") {
+        variables.entry("MILLRACE_LOGGING_LEVEL".to_owned()).or_insert(levels);
+    }
+    sources.load_environment(variables.into_iter())?;
     for (name, value) in sets {
         sources.set("--set", name, value)?;
     }
