@@ -10,6 +10,7 @@ use std::{
 };
 
 use millrace_runtime::Reactor;
+use rustix::io::Errno;
 
 use crate::{
     container::{self, MEMORY_MIN},
@@ -124,30 +125,40 @@ fn try_io_uring() -> Result<(), (&'static str, io::Error)> {
 }
 
 fn io_uring() -> Finding {
-    match try_io_uring() {
-        Ok(()) => finding("io_uring", Level::Good, "available"),
-        Err((call, error)) => {
-            let disabled = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
-            let text = match (error.raw_os_error(), disabled.trim()) {
-                (_, "1" | "2") => format!(
-                    "disabled by kernel.io_uring_disabled={}: run `sysctl -w kernel.io_uring_disabled=0` as root",
-                    disabled.trim()
-                ),
-                (Some(1 | 13), _) => format!(
-                    "{call} is refused ({error}), which is the default of container runtimes: run the container with \
-                     a seccomp profile that allows io_uring_setup, io_uring_enter and io_uring_register (docker run \
-                     --security-opt seccomp=PROFILE.json)"
-                ),
-                (Some(38), _) if call == "io_uring_setup" => {
-                    "this kernel has no io_uring (ENOSYS): use a kernel built with CONFIG_IO_URING".into()
-                }
-                (Some(12), _) => {
-                    "not enough locked memory (ENOMEM): raise the limit with `ulimit -l` or LimitMEMLOCK=".into()
-                }
-                _ => format!("{call} failed: {error}; a seccomp profile or a sandbox may deny it"),
-            };
-            finding("io_uring", Level::Fatal, text)
+    let Err((call, error)) = try_io_uring() else {
+        return finding("io_uring", Level::Good, "available");
+    };
+    let disabled = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok();
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let has_filter = status.lines().any(|line| line.split_whitespace().eq(["Seccomp:", "2"]));
+    let text = why_no_io_uring(call, &error, disabled.as_deref().map(str::trim), has_filter);
+    finding("io_uring", Level::Fatal, text)
+}
+
+/// What to do about a failed system call. `disabled` is `kernel.io_uring_disabled`, which kernels
+/// with io_uring have since 6.6; `has_filter` says whether a seccomp filter applies to this process.
+fn why_no_io_uring(call: &str, error: &io::Error, disabled: Option<&str>, has_filter: bool) -> String {
+    let refused = format!(
+        "{call} is refused ({error}), which is the default of container runtimes: run the container with a seccomp \
+         profile that allows io_uring_setup, io_uring_enter and io_uring_register (docker or podman run --security-opt \
+         seccomp=PROFILE.json)"
+    );
+    match (Errno::from_io_error(error), disabled) {
+        (_, Some(value @ ("1" | "2"))) => {
+            format!("disabled by kernel.io_uring_disabled={value}: run `sysctl -w kernel.io_uring_disabled=0` as root")
         }
+        // Podman's default profile answers as if the kernel did not have the call.
+        (Some(Errno::PERM | Errno::ACCESS), _) | (Some(Errno::NOSYS), Some(_)) => refused,
+        (Some(Errno::NOSYS), None) if has_filter => {
+            format!("{refused}; if the profile allows them already, use a kernel built with CONFIG_IO_URING")
+        }
+        (Some(Errno::NOSYS), None) if call == "io_uring_setup" => {
+            "this kernel has no io_uring (ENOSYS): use a kernel built with CONFIG_IO_URING".into()
+        }
+        (Some(Errno::NOMEM), _) => {
+            "not enough locked memory (ENOMEM): raise the limit with `ulimit -l` or LimitMEMLOCK=".into()
+        }
+        _ => format!("{call} failed: {error}; a seccomp profile or a sandbox may deny it"),
     }
 }
 
@@ -307,6 +318,20 @@ mod tests {
         let found = direct_io(Path::new("/proc/no-such-folder"));
         assert_eq!(found.level, Level::Fatal);
         assert!(found.text.contains("--data-dir"), "{}", found.text);
+    }
+
+    #[test]
+    fn a_missing_system_call_is_blamed_on_the_kernel_only_where_it_may_lack_io_uring() {
+        for (disabled, has_filter, names_profile, names_kernel) in [
+            (Some("0"), true, true, false),
+            (Some("0"), false, true, false),
+            (None, true, true, true),
+            (None, false, false, true),
+        ] {
+            let text = why_no_io_uring("io_uring_setup", &Errno::NOSYS.into(), disabled, has_filter);
+            let named = (text.contains("seccomp profile"), text.contains("kernel"));
+            assert_eq!(named, (names_profile, names_kernel), "{text}");
+        }
     }
 
     #[test]

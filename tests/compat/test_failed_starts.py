@@ -1,6 +1,7 @@
 """A failed start gives a readable reason and leaves the data folder unchanged."""
 
 import ctypes
+import errno
 import platform
 import signal
 import socket
@@ -21,12 +22,12 @@ SYSTEM_CALLS = {
 }
 
 
-def deny(number):
-    """Makes a system call fail with EPERM in this process, as container runtimes do
-    (seccomp(2))."""
+def deny(number, error=errno.EPERM):
+    """Makes a system call fail in this process, as container runtimes do: Docker with EPERM, Podman
+    with ENOSYS (seccomp(2))."""
     no_new_privileges, set_seccomp, filter_mode = 38, 22, 2
     load, jump_if_equal, answer = 0x20, 0x15, 0x06
-    allow, refuse = 0x7FFF0000, 0x00050000 | 1
+    allow, refuse = 0x7FFF0000, 0x00050000 | error
     steps = [(load, 0, 0, 0), (jump_if_equal, 0, 1, number), (answer, 0, 0, refuse), (answer, 0, 0, allow)]
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
 
@@ -45,10 +46,11 @@ def run(*arguments, **options):
 
 
 @pytest.mark.parametrize("call", SYSTEM_CALLS)
-def test_a_system_call_that_is_denied_is_named(tmp_path, call):
+@pytest.mark.parametrize("error", [errno.EPERM, errno.ENOSYS], ids=errno.errorcode.get)
+def test_a_system_call_that_is_denied_is_named(tmp_path, call, error):
     if SYSTEM_CALLS[call] is None:
         pytest.skip("not known on this architecture")
-    denied = {"preexec_fn": lambda: deny(SYSTEM_CALLS[call])}
+    denied = {"preexec_fn": lambda: deny(SYSTEM_CALLS[call], error)}
     data = tmp_path / "data"
     doctor = run("doctor", "--data-dir", data, **denied)
     assert doctor.returncode == 1
@@ -56,6 +58,8 @@ def test_a_system_call_that_is_denied_is_named(tmp_path, call):
     served = run("serve", "--data-dir", data, "--kafka-listen", "127.0.0.1:0", **denied)
     assert served.returncode == 1
     assert f"{call} is refused" in served.stderr and "panicked" not in served.stderr, served.stderr
+    assert "seccomp profile" in doctor.stdout and "seccomp profile" in served.stderr
+    assert doctor.stdout.count("FAIL") == 1, doctor.stdout
     assert not data.exists()
 
 
