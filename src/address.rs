@@ -57,6 +57,21 @@ pub fn split_told(address: &str) -> Result<(&str, u16), AddressError> {
     }
 }
 
+/// The addresses in a client's list of brokers, each with the protocol that stands before it, as in
+/// `PLAINTEXT://host:9092`. Empty items are left out, unless there are no others.
+#[must_use]
+pub fn of_brokers(list: &str) -> Vec<(Option<&str>, &str)> {
+    let list = list.trim_matches(|c: char| c == ',' || c.is_whitespace());
+    let items = list.split(',').map(str::trim);
+    let items = items.filter(|item| !item.is_empty() || list.is_empty());
+    items
+        .map(|item| match item.split_once("://") {
+            Some((protocol, address)) => (Some(protocol), address),
+            None => (None, item),
+        })
+        .collect()
+}
+
 /// Joins host and port.
 #[must_use]
 pub fn join(host: &str, port: u16) -> String {
@@ -70,6 +85,15 @@ pub fn join(host: &str, port: u16) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn brokers_may_have_a_protocol_and_stray_commas() {
+        assert_eq!(
+            of_brokers(" a:1,, SASL_SSL://[::1]:2 ,"),
+            [(None, "a:1"), (Some("SASL_SSL"), "[::1]:2")]
+        );
+        assert_eq!(of_brokers(" , "), [(None, "")]);
+    }
 
     #[test]
     fn an_address_has_a_host_and_a_port() {

@@ -63,15 +63,22 @@ impl Connection {
     /// # Errors
     /// [`ClientError::Address`]; the failure of the last address.
     pub fn to_any(target: &Target) -> Result<Self, ClientError> {
-        let addresses = || target.bootstrap.split(',').map(str::trim);
-        for address in addresses() {
+        let addresses = address::of_brokers(&target.bootstrap);
+        for (protocol, address) in &addresses {
             address::split_told(address).map_err(|reason| ClientError::Address {
-                address: address.to_owned(),
+                address: (*address).to_owned(),
                 reason,
             })?;
+            // Any other word may be the name of a listener, which says nothing about its protocol.
+            let tls = protocol.filter(|p| p.eq_ignore_ascii_case("SSL") || p.eq_ignore_ascii_case("SASL_SSL"));
+            if let Some(protocol) = tls.filter(|_| !target.security.has_tls()) {
+                return Err(ClientError::Refused(format!(
+                    "{protocol}://{address} asks for TLS: set security.protocol={protocol} in a file for --command-config"
+                )));
+            }
         }
         let mut last = None;
-        for address in addresses() {
+        for (_, address) in addresses {
             match Self::open(address, &target.security) {
                 Ok(connection) => return Ok(connection),
                 Err(error) => last = Some(error),

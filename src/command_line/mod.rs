@@ -3,9 +3,12 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use clap::ValueEnum;
+use clap::{ValueEnum, builder::ArgPredicate};
 
-use crate::client::{ClientError, Security, Target};
+use crate::{
+    address,
+    client::{ClientError, Security, Target},
+};
 
 pub mod acl;
 pub mod cert;
@@ -23,15 +26,22 @@ pub mod text;
 pub mod topic;
 pub mod user;
 
+/// The broker that is asked if none is named.
+const LOCAL_BROKER: &str = "127.0.0.1:9092";
+/// Stands for `--bootstrap` where only `--command-config` is given. It is no address.
+const FROM_FILE: &str = "bootstrap.servers";
+
 /// The cluster that a command is for.
 #[derive(clap::Args)]
 pub struct At {
-    /// Brokers of the cluster, separated by commas. The first that can be reached is used.
+    /// Brokers of the cluster, separated by commas. The first that can be reached is used. Without
+    /// this option, bootstrap.servers of --command-config counts.
     #[arg(
         long,
         alias = "bootstrap-server",
         value_name = "HOST:PORT",
-        default_value = "127.0.0.1:9092"
+        default_value = LOCAL_BROKER,
+        default_value_if("command_config", ArgPredicate::IsPresent, FROM_FILE)
     )]
     pub bootstrap: String,
     /// File that says how to connect: security.protocol, sasl.username, ssl.ca.location and others,
@@ -47,9 +57,22 @@ impl At {
     /// [`ClientError::Refused`] if the file cannot be used.
     pub fn target(&self) -> Result<Target, ClientError> {
         let security = self.command_config.as_deref().map(Security::load).transpose()?;
+        let security = security.unwrap_or_default();
+        let bootstrap = match &self.command_config {
+            Some(file) if self.bootstrap == FROM_FILE => {
+                let brokers = security.brokers().unwrap_or(LOCAL_BROKER);
+                for (_, address) in address::of_brokers(brokers) {
+                    address::split_told(address).map_err(|reason| {
+                        ClientError::Refused(format!("{}: bootstrap.servers {address:?}: {reason}", file.display()))
+                    })?;
+                }
+                brokers
+            }
+            _ => &self.bootstrap,
+        };
         Ok(Target {
-            bootstrap: self.bootstrap.clone(),
-            security: Arc::new(security.unwrap_or_default()),
+            bootstrap: bootstrap.to_owned(),
+            security: Arc::new(security),
         })
     }
 }
