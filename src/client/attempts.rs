@@ -1,12 +1,17 @@
 //! How long a command tries again what fails only for a moment, such as during an election.
 
 use std::{
+    fmt::Display,
     thread,
     time::{Duration, Instant},
 };
 
+use super::tell;
+
 /// Time between two attempts.
 pub const PAUSE: Duration = Duration::from_millis(100);
+/// Failures for less time than this are not worth telling: longer than an election.
+const QUIET: Duration = Duration::from_secs(3);
 
 /// Attempts at something. One with a silent broker takes long, and one more follows it, which the next
 /// leader or coordinator can answer: so the time counts at which the last one began.
@@ -14,6 +19,7 @@ pub struct Attempts {
     first: Instant,
     last: Instant,
     patience: Duration,
+    is_told: bool,
 }
 
 impl Attempts {
@@ -25,6 +31,7 @@ impl Attempts {
             first: now,
             last: now,
             patience,
+            is_told: false,
         }
     }
 
@@ -36,5 +43,15 @@ impl Attempts {
         thread::sleep(PAUSE);
         self.last = Instant::now();
         true
+    }
+
+    /// As [`Self::wait_next`]. If failures last, tells the user once what they are.
+    pub fn wait_next_after(&mut self, failure: impl Display) -> bool {
+        let failing = self.first.elapsed();
+        if (QUIET..self.patience).contains(&failing) && !std::mem::replace(&mut self.is_told, true) {
+            let left = (self.patience - failing).as_secs() + 1;
+            tell(format_args!("millrace: {failure}; trying again for {left} s"));
+        }
+        self.wait_next()
     }
 }

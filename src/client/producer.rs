@@ -43,13 +43,19 @@ pub struct Producer {
     sequences: Vec<i32>,
     /// Where records without a key go until a batch is full.
     sticky: usize,
+    /// Records that were given to [`Self::write`].
+    taken: u64,
     acknowledged: u64,
+    refused: Option<u64>,
 }
 
 /// Records of one partition that are sent together.
+#[derive(Default)]
 struct Batch {
     sequence: i32,
     records: Vec<Record>,
+    /// Which of the producer's records each is, from 1.
+    numbers: Vec<u64>,
 }
 
 /// Batches that are not acknowledged, by partition.
@@ -76,9 +82,10 @@ impl Producer {
         let id = loop {
             let answer = cluster.any().call(4, &request)?;
             let may_pass = super::cluster::is_coordinator_elsewhere(answer.error_code) || is_passing(answer.error_code);
-            if !may_pass || !attempts.wait_next() {
-                ClientError::check_about("no producer id", answer.error_code, None)?;
-                break (answer.producer_id, answer.producer_epoch);
+            match ClientError::check_about("no producer id", answer.error_code, None) {
+                Ok(()) => break (answer.producer_id, answer.producer_epoch),
+                Err(error) if may_pass && attempts.wait_next_after(&error) => {}
+                Err(error) => return Err(error),
             }
         };
         Ok(Self {
@@ -89,7 +96,9 @@ impl Producer {
             leaders,
             refreshed: Instant::now(),
             id,
+            taken: 0,
             acknowledged: 0,
+            refused: None,
         })
     }
 
@@ -97,6 +106,13 @@ impl Producer {
     #[must_use]
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged
+    }
+
+    /// Which of all records, from 1, a write has failed at, if a broker refused just that one for its
+    /// size or content.
+    #[must_use]
+    pub fn refused(&self) -> Option<u64> {
+        self.refused
     }
 
     /// Writes records, to the partition `to` or each to that of its key, and waits until all are
@@ -117,7 +133,7 @@ impl Producer {
                 (attempts, before) = (Attempts::new(PATIENCE), self.acknowledged);
             }
             let Some(error) = failed else { continue };
-            if !attempts.wait_next() {
+            if !attempts.wait_next_after(&error) {
                 return Err(error);
             }
             self.find_leaders();
@@ -137,7 +153,7 @@ impl Producer {
     }
 
     fn batches(&mut self, records: Vec<Record>, to: Option<i32>) -> Queues {
-        let mut open: BTreeMap<usize, (usize, Vec<Record>)> = BTreeMap::new();
+        let mut open: BTreeMap<usize, (usize, Batch)> = BTreeMap::new();
         let mut queues = Queues::new();
         self.stick_to_next();
         for record in records {
@@ -148,7 +164,9 @@ impl Producer {
             };
             let (size, batch) = open.entry(partition).or_default();
             *size += record.size();
-            batch.push(record);
+            self.taken += 1;
+            batch.records.push(record);
+            batch.numbers.push(self.taken);
             if *size >= BATCH_BYTES {
                 let (_, full) = open.remove(&partition).expect("it was just filled");
                 self.close(&mut queues, partition, full);
@@ -163,11 +181,10 @@ impl Producer {
         queues
     }
 
-    fn close(&mut self, queues: &mut Queues, partition: usize, records: Vec<Record>) {
-        let sequence = self.sequences[partition];
-        self.sequences[partition] = sequence_after(sequence, records.len());
-        let queue = queues.entry(partition as i32).or_default();
-        queue.push_back(Batch { sequence, records });
+    fn close(&mut self, queues: &mut Queues, partition: usize, mut batch: Batch) {
+        batch.sequence = self.sequences[partition];
+        self.sequences[partition] = sequence_after(batch.sequence, batch.records.len());
+        queues.entry(partition as i32).or_default().push_back(batch);
     }
 
     /// Chooses the next partition that has a leader for records without a key.
@@ -214,6 +231,8 @@ impl Producer {
                 Err(error) => failed = Some(self.lost(leader, error)?),
             }
         }
+        // All responses are read before a refusal is returned, so that their records are counted.
+        let mut refusal = None;
         for (leader, one) in sent {
             match self.cluster.broker(leader).and_then(|c| c.receive(one)) {
                 Ok(response) => {
@@ -221,13 +240,16 @@ impl Producer {
                         let queue = queues.get_mut(&partition.index);
                         let queue =
                             queue.ok_or_else(|| ClientError::Response("it has another partition".to_owned()))?;
-                        failed = self.settle(queue, partition)?.or(failed);
+                        match self.settle(queue, partition) {
+                            Ok(passing) => failed = passing.or(failed),
+                            Err(error) => refusal = refusal.or(Some(error)),
+                        }
                     }
                 }
                 Err(error) => failed = Some(self.lost(leader, error)?),
             }
         }
-        Ok(failed)
+        refusal.map_or(Ok(failed), Err)
     }
 
     /// Closes the connection to a broker, and fails if another attempt would fail, too.
@@ -242,7 +264,7 @@ impl Producer {
         queue: &mut VecDeque<Batch>,
         response: &PartitionProduceResponse,
     ) -> Result<Option<ClientError>, ClientError> {
-        use ResponseError::{DuplicateSequenceNumber, MessageTooLarge, RecordListTooLarge};
+        use ResponseError::{DuplicateSequenceNumber, InvalidRecord, MessageTooLarge, RecordListTooLarge};
         let code = response.error_code;
         let batch = queue
             .front_mut()
@@ -254,14 +276,19 @@ impl Producer {
                 queue.pop_front();
                 return Ok(None);
             }
-            Some(MessageTooLarge | RecordListTooLarge) if batch.records.len() > 1 => {
+            // Halves fit, or lead to the record that is at fault.
+            Some(MessageTooLarge | RecordListTooLarge | InvalidRecord) if batch.records.len() > 1 => {
                 let first = batch.records.len() / 2;
                 let rest = Batch {
                     sequence: sequence_after(batch.sequence, first),
                     records: batch.records.split_off(first),
+                    numbers: batch.numbers.split_off(first),
                 };
                 queue.insert(1, rest);
                 return Ok(None);
+            }
+            Some(MessageTooLarge | RecordListTooLarge | InvalidRecord) => {
+                self.refused = self.refused.or(batch.numbers.first().copied());
             }
             _ => {}
         }

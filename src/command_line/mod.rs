@@ -17,6 +17,7 @@ pub mod config;
 pub mod consume;
 pub mod core;
 pub mod group;
+mod lines;
 pub mod output;
 pub mod produce;
 pub mod quota;

@@ -1,7 +1,7 @@
 //! `millrace produce`: a record for each line of standard input.
 
 use std::{
-    io::{self, BufRead, BufReader, IsTerminal, Read},
+    io::{self, IsTerminal},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -14,15 +14,17 @@ use std::{
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::{At, name_and_value, signals::stop_on_signals, text::unescape};
+use super::{
+    At,
+    lines::{Block, Lines},
+    name_and_value,
+    signals::stop_on_signals,
+    text::unescape,
+};
 use crate::client::{ClientError, Cluster, producer::Producer, records::Record, tell};
 
-/// Bytes of lines that are handed over together.
-const BLOCK_BYTES: usize = 64 << 10;
 /// Blocks that are read ahead.
 const BLOCKS: usize = 16;
-/// Maximum length of a line, bytes.
-const LINE_MAX: u64 = 64 << 20;
 /// Bytes that are written before the next ones are taken.
 const ROUND_BYTES: usize = 4 << 20;
 /// How long the first line of a round waits for more.
@@ -48,6 +50,10 @@ pub struct Produce {
     /// Value that stands for null.
     #[arg(long, value_name = "TEXT")]
     null_as: Option<String>,
+    /// Keep every byte but the line feed. Otherwise a carriage return at the end of a line and a byte
+    /// order mark at its start are left out.
+    #[arg(long)]
+    raw: bool,
     /// The cluster.
     #[command(flatten)]
     at: At,
@@ -76,9 +82,15 @@ impl Produce {
         let (sender, blocks) = mpsc::sync_channel(BLOCKS);
         // It may wait for input when this command ends.
         let stop = stop_on_signals().map_err(failed)?;
-        let is_stopped = Arc::clone(&stop);
-        let reading = thread::spawn(move || read_blocks(&sender, &is_stopped));
-        let written = self.write_all(&mut producer, &blocks, &stop);
+        let (is_stopped, input) = (Arc::clone(&stop), Lines::new(io::stdin(), self.raw));
+        let reading = thread::spawn(move || read_blocks(input, &sender, &is_stopped));
+        let mut has_keys = false;
+        let written = self.write_all(&mut producer, &blocks, &stop, &mut has_keys);
+        // Each line is a record.
+        let written = written.map_err(|error| match producer.refused() {
+            Some(line) => ClientError::Refused(format!("line {line} is refused: {error}")),
+            None => error,
+        });
         let count = producer.acknowledged();
         match written {
             Err(error) if count > 0 => Err(ClientError::Refused(format!(
@@ -93,6 +105,9 @@ impl Produce {
                         "a signal came before the end of the input; {count} records were acknowledged"
                     )));
                 }
+                if self.key_separator.is_some() && count > 0 && !has_keys {
+                    tell("millrace: no line has the key separator, so the records have no keys");
+                }
                 if io::stderr().is_terminal() {
                     tell(format_args!("{count} records were acknowledged"));
                 }
@@ -102,11 +117,13 @@ impl Produce {
     }
 
     /// Writes all blocks; after a signal those that were read before it. False if more may come.
+    /// Sets `has_keys` at the first record with a key.
     fn write_all(
         &self,
         producer: &mut Producer,
-        blocks: &Receiver<io::Result<Bytes>>,
+        blocks: &Receiver<Block>,
         stop: &AtomicBool,
+        has_keys: &mut bool,
     ) -> Result<bool, ClientError> {
         let headers: Vec<(Bytes, Option<Bytes>)> = (self.headers.iter().cloned())
             .map(|(name, value)| (name.into(), Some(value.into())))
@@ -120,9 +137,12 @@ impl Produce {
             let until = Instant::now() + LINGER;
             let (mut records, mut size, mut next) = (Vec::new(), 0, Some(first));
             while let Some(block) = next {
-                let block = block.map_err(failed)?;
-                size += block.len();
+                size += block.bytes.len();
                 self.add_records(&block, &headers, &mut records);
+                if let Some(error) = block.error {
+                    producer.write(records, self.partition)?;
+                    return Err(ClientError::Refused(error.to_string()));
+                }
                 next = None;
                 if size < ROUND_BYTES {
                     next = blocks
@@ -130,25 +150,25 @@ impl Produce {
                         .ok();
                 }
             }
+            *has_keys |= records.iter().any(|record| record.key.is_some());
             producer.write(records, self.partition)?;
         }
     }
 
-    fn add_records(&self, block: &Bytes, headers: &[(Bytes, Option<Bytes>)], records: &mut Vec<Record>) {
+    fn add_records(&self, block: &Block, headers: &[(Bytes, Option<Bytes>)], records: &mut Vec<Record>) {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let lines = block.strip_suffix(b"\n").unwrap_or(block).split(|byte| *byte == b'\n');
-        records.extend(lines.map(|line| {
+        records.extend(block.lines().map(|line| {
             let separator = self.key_separator.as_deref();
             let found = separator.and_then(|s| Some((line.windows(s.len()).position(|part| part == s)?, s.len())));
             let (key, value) = match found {
-                Some((at, len)) => (Some(block.slice_ref(&line[..at])), &line[at + len..]),
+                Some((at, len)) => (Some(block.bytes.slice_ref(&line[..at])), &line[at + len..]),
                 None => (None, line),
             };
             let is_null = self.null_as.as_ref().is_some_and(|null| null.as_bytes() == value);
             Record {
                 timestamp: since_1970.as_millis() as i64,
                 key,
-                value: (!is_null).then(|| block.slice_ref(value)),
+                value: (!is_null).then(|| block.bytes.slice_ref(value)),
                 headers: headers.to_vec(),
             }
         }));
@@ -162,32 +182,12 @@ fn failed(source: io::Error) -> ClientError {
     }
 }
 
-/// Reads whole lines, as many at a time as there are without waiting, until a signal comes. Returns
-/// whether the input has ended before.
-fn read_blocks(to: &SyncSender<io::Result<Bytes>>, stop: &AtomicBool) -> bool {
-    let mut input = BufReader::with_capacity(BLOCK_BYTES, io::stdin().lock());
-    while !stop.load(Ordering::Relaxed) {
-        let mut block = Vec::new();
-        let read = loop {
-            match input.by_ref().take(LINE_MAX).read_until(b'\n', &mut block) {
-                Ok(len) if len as u64 == LINE_MAX => {
-                    let text = format!("a line is longer than {} MiB", LINE_MAX >> 20);
-                    break Err(io::Error::new(io::ErrorKind::InvalidData, text));
-                }
-                Ok(0) => break Ok(()),
-                Ok(_) if block.len() >= BLOCK_BYTES || !input.buffer().contains(&b'\n') => break Ok(()),
-                Ok(_) => {}
-                Err(error) => break Err(error),
-            }
-        };
-        if let Err(error) = read {
-            _ = to.send(Err(error));
+/// Reads lines until a signal comes. Returns whether the input has ended before.
+fn read_blocks(mut input: Lines<io::Stdin>, to: &SyncSender<Block>, stop: &AtomicBool) -> bool {
+    while !input.has_ended() && !stop.load(Ordering::Relaxed) {
+        if to.send(input.read_block()).is_err() {
             return false;
         }
-        let is_last = !block.ends_with(b"\n");
-        if !block.is_empty() && to.send(Ok(block.into())).is_err() || is_last {
-            return is_last;
-        }
     }
-    false
+    input.has_ended()
 }
