@@ -161,6 +161,44 @@ pub fn resolve(
     })
 }
 
+/// Refuses an offset that no partition has reached and that reads as a time since 1970. It would
+/// mean the end, and all records would be skipped.
+///
+/// # Errors
+/// [`ClientError::Refused`] with the time to write instead; as [`resolve`].
+pub fn refuse_time_as_offset(
+    cluster: &mut Cluster,
+    topic: &ByteString,
+    partitions: &BTreeSet<i32>,
+    place: Place,
+) -> Result<(), ClientError> {
+    let Place::Offset(offset) = place else { return Ok(()) };
+    let Some(time) = as_time(offset, OffsetDateTime::now_utc()) else {
+        return Ok(());
+    };
+    if resolve(cluster, topic, partitions, Place::End)?
+        .values()
+        .any(|end| *end >= offset)
+    {
+        return Ok(());
+    }
+    let (hour, minute, second, ms) = time.to_hms_milli();
+    Err(ClientError::Refused(format!(
+        "{offset} is beyond the last offset of topic {topic} and looks like a time: write \
+         {}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z for that time, or end for the end",
+        time.date()
+    )))
+}
+
+/// The time that a number stands for in s, ms, µs or ns since 1970, if records can have it: from
+/// 2010, before Kafka, until next year.
+fn as_time(number: i64, now: OffsetDateTime) -> Option<OffsetDateTime> {
+    let units_ns = [1_000_000_000, 1_000_000, 1_000, 1].into_iter();
+    units_ns
+        .filter_map(|unit| OffsetDateTime::from_unix_timestamp_nanos(i128::from(number) * unit).ok())
+        .find(|time| (2010..=now.year() + 1).contains(&time.year()))
+}
+
 /// As [`resolve`]; `all` returns what [`list`] does, for all partitions.
 fn locate(
     place: Place,
@@ -204,6 +242,17 @@ mod tests {
             Ok(BTreeMap::from([(0, offset)]))
         });
         assert_eq!(found.expect("answered"), BTreeMap::from([(0, 0)]));
+    }
+
+    #[test]
+    fn times_are_known_in_any_unit_and_other_large_numbers_are_none() {
+        let now = OffsetDateTime::from_unix_timestamp(1_700_000_000).expect("in 2023");
+        for unit in [1, 1_000, 1_000_000, 1_000_000_000] {
+            assert_eq!(as_time(1_700_000_000 * unit, now), Some(now));
+        }
+        for number in [0, 42, 1_000_000_000, i32::MAX.into(), 999_999_999_999, i64::MAX] {
+            assert_eq!(as_time(number, now), None, "{number}");
+        }
     }
 
     #[test]

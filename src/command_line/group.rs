@@ -50,7 +50,8 @@ pub enum Group {
         #[command(flatten)]
         at: At,
     },
-    /// Sets where a group goes on to read a topic. Its consumers have to be stopped.
+    /// Sets where a group goes on to read a topic, and prints the new and the old offsets. Its
+    /// consumers have to be stopped.
     Seek {
         /// Name of the group.
         group: String,
@@ -289,6 +290,8 @@ impl Described {
 fn seek(cluster: &mut Cluster, group: &ByteString, topic: &ByteString, to: Place) -> Result<String, ClientError> {
     let partitions = cluster.topic(topic)?.partitions;
     let numbers = partitions.iter().map(|p| p.partition_index).collect();
+    offsets::refuse_time_as_offset(cluster, topic, &numbers, to)?;
+    let before = committed::fetch(cluster, group)?.remove(topic).unwrap_or_default();
     let offsets = offsets::resolve(cluster, topic, &numbers, to)?;
     let request = committed::request(group, (&ByteString::new(), -1), topic, &offsets);
     let answer = cluster.ask_coordinator(group, 9, &request, code)?;
@@ -300,9 +303,17 @@ fn seek(cluster: &mut Cluster, group: &ByteString, topic: &ByteString, to: Place
         _ => code(&answer),
     };
     ClientError::check_about(&format!("group {group}"), refused, None)?;
+    if let Place::Offset(wanted) = to
+        && offsets.values().all(|offset| *offset < wanted)
+    {
+        tell(format_args!(
+            "millrace: no partition has reached offset {wanted}, so the group goes on at their ends; a time is written \
+             as 2026-01-31T12:00:00Z"
+        ));
+    }
     let rows: Vec<_> = offsets
         .iter()
-        .map(|(p, offset)| [p.to_string(), offset.to_string()])
+        .map(|(p, offset)| [p.to_string(), offset.to_string(), or_dash(before.get(p))])
         .collect();
-    Ok(table(["partition", "offset"], &rows))
+    Ok(table(["partition", "offset", "old offset"], &rows))
 }
