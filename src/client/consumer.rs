@@ -33,8 +33,9 @@ use super::{
 
 /// How long a broker waits for records, and this client for a broker, ms.
 const WAIT_MS: i32 = 500;
-/// Time after which a broker that does not answer a fetch is given up.
-const SILENCE: Duration = Duration::from_secs(10);
+/// Time after which a broker that does not answer a fetch is given up. It may pause for 10 s
+/// because of a quota.
+const SILENCE: Duration = Duration::from_secs(12);
 /// Time after which a topic that is not found counts as deleted; before, a broker may not have
 /// learnt of it.
 const DELETED: Duration = Duration::from_secs(2);
@@ -56,7 +57,11 @@ pub struct Consumer {
     /// go on to answer, as any replica does.
     leaders: BTreeMap<i32, (i32, i32)>,
     fetches: BTreeMap<i32, Fetch>,
-    failing_since: Option<Instant>,
+    /// Time in polls since failures began. The time between polls is that of the output, and says
+    /// nothing about the brokers.
+    failing_for: Option<Duration>,
+    /// Since when the topic is not found.
+    missing_since: Option<Instant>,
     /// Whether it was told that something fails for long.
     is_told: bool,
     /// Turns, so that each partition is asked for first once in a while.
@@ -93,7 +98,8 @@ impl Consumer {
             reads: BTreeMap::new(),
             leaders: BTreeMap::new(),
             fetches: BTreeMap::new(),
-            failing_since: None,
+            failing_for: None,
+            missing_since: None,
             is_told: false,
             turn: 0,
         }
@@ -122,6 +128,17 @@ impl Consumer {
             .collect()
     }
 
+    /// Id of the topic when its leaders were last found; nil if the brokers say none.
+    #[must_use]
+    pub fn topic_id(&self) -> Uuid {
+        self.topic_id
+    }
+
+    /// All partitions of the topic when its leaders were last found.
+    pub fn partitions(&self) -> impl Iterator<Item = i32> {
+        self.leaders.keys().copied()
+    }
+
     /// Whether all partitions were read to their ends.
     #[must_use]
     pub fn is_done(&self) -> bool {
@@ -147,6 +164,7 @@ impl Consumer {
     /// # Errors
     /// [`ClientError`].
     pub fn poll(&mut self, output: BorrowedFd<'_>) -> Result<Option<Vec<(i32, Bytes)>>, ClientError> {
+        let began = Instant::now();
         let mut failed = self.send_fetches()?;
         let waiting: Vec<(i32, &Connection)> = (self.fetches.iter())
             .filter(|(_, f)| f.sent.is_some())
@@ -188,14 +206,19 @@ impl Consumer {
                 Err(error) => failed = Some(self.lost(broker, error)?),
             }
         }
-        let silent = |f: &Fetch| f.sent.as_ref().is_some_and(|(_, since)| since.elapsed() > SILENCE);
-        self.fetches.retain(|_, fetch| !silent(fetch));
+        let is_silent = |f: &Fetch| f.sent.as_ref().is_some_and(|(_, since)| since.elapsed() > SILENCE);
+        for (broker, _) in self.fetches.extract_if(.., |_, fetch| is_silent(fetch)) {
+            failed = Some(ClientError::Refused(format!("broker {broker} does not answer fetches")));
+        }
+        if let Some(failing) = &mut self.failing_for {
+            *failing += began.elapsed();
+        }
         if let Some(error) = failed {
             if self.recover(error)? {
                 found.clear();
             }
         } else if has_answer {
-            (self.failing_since, self.is_told) = (None, false);
+            (self.failing_for, self.is_told) = (None, false);
         }
         Ok(Some(found))
     }
@@ -270,7 +293,10 @@ impl Consumer {
         for partition in response.responses.into_iter().flat_map(|t| t.partitions) {
             let (index, code) = (partition.partition_index, partition.error_code);
             if code == 0 {
-                found.extend(partition.records.filter(|r| !r.is_empty()).map(|r| (index, r)));
+                match partition.records.filter(|r| !r.is_empty()) {
+                    Some(records) => found.push((index, records)),
+                    None => self.end_with_log(index, partition.high_watermark)?,
+                }
                 continue;
             }
             let text = format!("partition {index} of topic {}: {}", self.topic, explain(code, None));
@@ -285,24 +311,46 @@ impl Consumer {
         Ok(failed)
     }
 
-    /// Goes on at the nearest offset that a partition still has.
-    fn return_to_log(&mut self, partition: i32) -> Result<(), ClientError> {
-        let Some(read) = self.reads.get_mut(&partition) else {
+    /// Reads a partition only to its end if it has become shorter, as after an unclean election: the
+    /// records that are waited for may never come.
+    fn end_with_log(&mut self, partition: i32, high_watermark: i64) -> Result<(), ClientError> {
+        let until = self.reads.get(&partition).and_then(|read| read.until);
+        let Some(until) = until.filter(|until| high_watermark < *until) else {
             return Ok(());
         };
-        let place = Place::Offset(read.next);
-        let found = match offsets::resolve(&mut self.cluster, &self.topic, &[partition].into(), place) {
-            Err(error) if error.passes() => return Ok(()),
-            found => found?[&partition],
-        };
-        if found != read.next {
+        // A new leader's high watermark may be behind; ListOffsets waits for it (KIP-207).
+        if let Some(end) = self.look_up(partition, Place::End)?.filter(|end| *end < until) {
             tell(format_args!(
-                "millrace: partition {partition} does not have offset {} any more and is read from {found} on",
-                read.next
+                "millrace: partition {partition} has lost records: it ends at offset {end} instead of {until}"
             ));
-            read.next = found;
+            self.reads.entry(partition).and_modify(|read| read.until = Some(end));
         }
         Ok(())
+    }
+
+    /// Goes on at the nearest offset that a partition still has.
+    fn return_to_log(&mut self, partition: i32) -> Result<(), ClientError> {
+        let Some(next) = self.reads.get(&partition).map(|read| read.next) else {
+            return Ok(());
+        };
+        if let Some(found) = self
+            .look_up(partition, Place::Offset(next))?
+            .filter(|found| *found != next)
+        {
+            tell(format_args!(
+                "millrace: partition {partition} does not have offset {next} any more and is read from {found} on"
+            ));
+            self.reads.entry(partition).and_modify(|read| read.next = found);
+        }
+        Ok(())
+    }
+
+    /// The offset of a place in a partition; `None` after a failure that the next fetch meets, too.
+    fn look_up(&mut self, partition: i32, place: Place) -> Result<Option<i64>, ClientError> {
+        match offsets::resolve(&mut self.cluster, &self.topic, &[partition].into(), place) {
+            Err(error) if error.passes() || matches!(error, ClientError::UnknownTopic(_)) => Ok(None),
+            found => Ok(Some(found?[&partition])),
+        }
     }
 
     /// Closes the connection to a broker, and fails if another attempt would fail, too.
@@ -320,6 +368,9 @@ impl Consumer {
         let topic = self.cluster.topic(&self.topic)?;
         let leaders = (topic.partitions.iter()).map(|p| (p.partition_index, (p.leader_id, p.leader_epoch)));
         self.leaders = leaders.collect();
+        if self.missing_since.take().is_some() {
+            (self.failing_for, self.is_told) = (None, false);
+        }
         let before = std::mem::replace(&mut self.topic_id, topic.topic_id);
         let is_another = !before.is_nil() && before != topic.topic_id;
         if is_another {
@@ -336,10 +387,24 @@ impl Consumer {
         Ok(is_another)
     }
 
+    /// Whether to look again for the topic, which was just not found. A patient consumer waits some
+    /// time for another one of its name.
+    pub fn awaits_topic(&mut self) -> bool {
+        let missing = self.missing_since.get_or_insert_with(Instant::now).elapsed();
+        if self.is_patient && missing > DELETED && !std::mem::replace(&mut self.is_told, true) {
+            tell(format_args!(
+                "millrace: topic {} was deleted; waiting {} s for it to be created again",
+                self.topic,
+                PATIENCE.as_secs()
+            ));
+        }
+        missing <= if self.is_patient { PATIENCE } else { DELETED }
+    }
+
     /// After a failure: waits a moment, and [finds the leaders](Self::find_leaders) again.
     fn recover(&mut self, error: ClientError) -> Result<bool, ClientError> {
-        let since = *self.failing_since.get_or_insert_with(Instant::now);
-        if since.elapsed() > PATIENCE {
+        let (failing, began) = (self.failing_for.unwrap_or_default(), Instant::now());
+        if failing > PATIENCE {
             if !self.is_patient {
                 return Err(error);
             }
@@ -348,8 +413,13 @@ impl Consumer {
             }
         }
         thread::sleep(PAUSE);
-        match self.find_leaders() {
-            Err(error @ ClientError::UnknownTopic(_)) if since.elapsed() > DELETED => Err(error),
+        self.failing_for = Some(failing);
+        let found = self.find_leaders();
+        if let Some(failing) = &mut self.failing_for {
+            *failing += began.elapsed();
+        }
+        match found {
+            Err(error @ ClientError::UnknownTopic(_)) if !self.awaits_topic() => Err(error),
             // If no broker answers, the next attempt fails, too.
             found => Ok(found.unwrap_or(false)),
         }

@@ -10,10 +10,11 @@ use bytestring::ByteString;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
-        HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
+        HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, Request, SyncGroupRequest,
         join_group::JoinGroupRequestProtocol, leave_group::MemberIdentity, sync_group::SyncGroupRequestAssignment,
     },
 };
+use uuid::Uuid;
 
 use super::{
     assignors::{self, Assignor},
@@ -29,8 +30,8 @@ const SESSION_TIMEOUT_MS: i32 = 45_000;
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Longest wait for the other members: Java's default for `max.poll.interval.ms` and a little more.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(330);
-/// How often a member that waits for the others asks who coordinates the group: a coordinator that is
-/// paused or cut off keeps its connections.
+/// How often a member that waits for the others asks who coordinates the group, and whether that
+/// broker answers: a coordinator that is paused or cut off keeps its connections.
 const LOOK: Duration = Duration::from_secs(5);
 /// How often a wait looks whether it is to end.
 const TICK: Duration = Duration::from_millis(500);
@@ -41,6 +42,8 @@ const CONSUMER: ByteString = ByteString::from_static("consumer");
 pub struct Member {
     group: ByteString,
     topic: ByteString,
+    /// The topic that offsets are committed for; nil for whichever has the name.
+    topic_id: Uuid,
     /// Empty until the coordinator gives one.
     id: ByteString,
     generation: i32,
@@ -54,10 +57,17 @@ impl Member {
         Self {
             group,
             topic,
+            topic_id: Uuid::nil(),
             id: ByteString::new(),
             generation: -1,
             last_heartbeat: Instant::now(),
         }
+    }
+
+    /// Commits for the topic with this id from now on, so that offsets of a deleted topic do not count
+    /// for the next one of its name. Brokers without OffsetCommit 10 go by the name.
+    pub fn set_topic_id(&mut self, id: Uuid) {
+        self.topic_id = id;
     }
 
     /// Joins the group, or joins again after a rebalance, and returns the partitions of this member.
@@ -112,7 +122,12 @@ impl Member {
                 },
                 ..Default::default()
             };
-            let synced = cluster.ask_coordinator(&self.group, 5, &request, |r| r.error_code)?;
+            let Some(synced) = self.ask_and_wait(cluster, 5, &request, is_stopped)? else {
+                return Ok(None);
+            };
+            if is_coordinator_elsewhere(synced.error_code) {
+                return Err(ClientError::NoCoordinator(self.group.clone()));
+            }
             self.last_heartbeat = Instant::now();
             if self.stays(synced.error_code)? {
                 let share = assignors::read_assignment(synced.assignment)
@@ -140,10 +155,21 @@ impl Member {
             protocols: Assignor::ALL.map(protocol).into(),
             ..Default::default()
         };
+        self.ask_and_wait(cluster, 9, &request, is_stopped)
+    }
+
+    /// Asks the coordinator what it answers only when the other members have asked, too. `None` if
+    /// `is_stopped` says so first.
+    fn ask_and_wait<Q: Request>(
+        &self,
+        cluster: &mut Cluster,
+        highest: i16,
+        request: &Q,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<Option<Q::Response>, ClientError> {
         let broker = cluster.find_coordinator(&self.group)?;
-        // The response comes when all members have joined.
         let mut connection = cluster.open(broker)?;
-        let sent = connection.send(9, &request)?;
+        let sent = connection.send(highest, request)?;
         let since = Instant::now();
         let mut looked = since;
         while !connection.is_ready(TICK)? && since.elapsed() < JOIN_TIMEOUT {
@@ -154,6 +180,8 @@ impl Member {
                 if cluster.find_coordinator(&self.group)? != broker {
                     return Err(ClientError::NoCoordinator(self.group.clone()));
                 }
+                // It may be cut off from this client alone.
+                cluster.open(broker)?;
                 looked = Instant::now();
             }
         }
@@ -180,8 +208,8 @@ impl Member {
         self.stays(answer.error_code)
     }
 
-    /// Commits offsets. False if this member has to join again; then nothing may have been
-    /// committed.
+    /// Commits offsets. False if this member has to join again, or the topic is gone; then nothing
+    /// may have been committed.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -189,9 +217,14 @@ impl Member {
         if offsets.is_empty() {
             return Ok(true);
         }
-        let request = committed::request(&self.group, (&self.id, self.generation), &self.topic, offsets);
-        let answer = cluster.try_coordinator(&self.group, 9, &request, committed::code)?;
-        self.stays(committed::code(&answer))
+        let mut request = committed::request(&self.group, (&self.id, self.generation), &self.topic, offsets);
+        request.topics[0].topic_id = self.topic_id;
+        let highest = if self.topic_id.is_nil() { 9 } else { 10 };
+        let code = committed::code(&cluster.try_coordinator(&self.group, highest, &request, committed::code)?);
+        match ResponseError::from_code(code) {
+            Some(ResponseError::UnknownTopicId | ResponseError::UnknownTopicOrPartition) => Ok(false),
+            _ => self.stays(code),
+        }
     }
 
     /// Leaves the group, so that others get the partitions at once.

@@ -21,6 +21,7 @@ use rustix::{
     io::Errno,
 };
 use serde::Serialize;
+use uuid::Uuid;
 
 use super::{At, Output, signals::stop_on_signals, text::Format};
 use crate::client::{
@@ -106,10 +107,19 @@ impl Consume {
                 .map(|p| p.partition_index)
                 .collect(),
         };
+        offsets::refuse_time_as_offset(&mut cluster, &topic, &partitions, self.from)?;
+        let mut consumer = Consumer::new(cluster, topic.clone(), self.follow);
+        // Before the ends are asked for, so that they are not taken for those of a later topic.
+        consumer.find_leaders()?;
         let ends = if self.follow {
             None
         } else {
-            Some(offsets::resolve(&mut cluster, &topic, &partitions, Place::End)?)
+            Some(offsets::resolve(
+                &mut consumer.cluster,
+                &topic,
+                &partitions,
+                Place::End,
+            )?)
         };
         let printer = Printer {
             stdout: io::stdout().as_fd().try_clone_to_owned().map_err(failed)?.into(),
@@ -121,11 +131,13 @@ impl Consume {
         };
         let group = self.group.as_ref().map(|g| ByteString::from(g.as_str()));
         let mut reading = Reading {
-            consumer: Consumer::new(cluster, topic.clone(), self.follow),
+            topic_id: consumer.topic_id(),
+            consumer,
             member: group.clone().map(|g| Member::new(g, topic.clone())),
             group: group.unwrap_or_default(),
             topic,
             from: self.from,
+            only: self.partition,
             partitions,
             late: BTreeSet::new(),
             ends,
@@ -138,7 +150,7 @@ impl Consume {
             is_patient: self.follow,
             stop,
         };
-        let ended = reading.run(self.follow && self.partition.is_none());
+        let ended = reading.run();
         let left = reading.leave();
         ended.and(left)
     }
@@ -150,7 +162,11 @@ struct Reading {
     member: Option<Member>,
     group: ByteString,
     topic: ByteString,
+    /// Id of the topic that all offsets here belong to.
+    topic_id: Uuid,
     from: Place,
+    /// The partition that was asked for, if not all were.
+    only: Option<i32>,
     /// Those to read; with a group, those that members share.
     partitions: BTreeSet<i32>,
     /// Those of them that were added after the start. All their records are new.
@@ -173,7 +189,7 @@ struct Reading {
 }
 
 impl Reading {
-    fn run(&mut self, finds_partitions: bool) -> Result<(), ClientError> {
+    fn run(&mut self) -> Result<(), ClientError> {
         let mut refreshed = Instant::now();
         if !self.begin()? {
             return Ok(());
@@ -182,13 +198,22 @@ impl Reading {
             let Some(found) = self.consumer.poll(self.printer.stdout.as_fd())? else {
                 return Ok(());
             };
-            let mut stays = match self.print(found) {
+            let printed = if self.note_topic()? {
+                Ok(false)
+            } else {
+                self.print(found)
+            };
+            let mut stays = match printed {
                 Err(ClientError::Stream { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
                 printed => printed?,
             };
-            if finds_partitions && refreshed.elapsed() > REFRESH {
+            if self.ends.is_none() && refreshed.elapsed() > REFRESH {
                 refreshed = Instant::now();
-                stays &= !self.has_new_partitions()?;
+                stays &= match self.consumer.find_leaders() {
+                    Ok(_) => !self.note_topic()?,
+                    // A failure that lasts is met again by `begin`.
+                    Err(error) => error.passes(),
+                };
             }
             if !stays && !self.is_done() && !self.begin()? {
                 return Ok(());
@@ -208,21 +233,6 @@ impl Reading {
     /// Begins to read the partitions, or this member's share of them. False if a signal came before.
     /// A failure at the start is told at once; later it may be a broker that is restarted.
     fn begin(&mut self) -> Result<bool, ClientError> {
-        // Before a commit: offsets of a deleted topic would count for the new one.
-        if self.begun.is_some() {
-            match self.consumer.find_leaders() {
-                Ok(true) => {
-                    // What was there at the start is gone, and all others are new.
-                    self.printed.clear();
-                    self.ends = self.ends.take().map(|_| BTreeMap::new());
-                    self.late.clone_from(&self.partitions);
-                }
-                Err(error) if !error.passes() => return Err(error),
-                _ => {}
-            }
-        }
-        // Refused if the coordinator has given this member up.
-        later(self.commit())?;
         let (mut attempts, stop) = (Attempts::new(PATIENCE), Arc::clone(&self.stop));
         loop {
             match self.try_begin(&|| stop.load(Ordering::Relaxed)) {
@@ -239,6 +249,7 @@ impl Reading {
                         attempts = Attempts::new(PATIENCE);
                     }
                 }
+                Err(ClientError::UnknownTopic(_)) if self.consumer.awaits_topic() => thread::sleep(PAUSE),
                 begun => return begun,
             }
             if stop.load(Ordering::Relaxed) {
@@ -248,6 +259,11 @@ impl Reading {
     }
 
     fn try_begin(&mut self, is_stopped: &dyn Fn() -> bool) -> Result<bool, ClientError> {
+        // Before a commit: offsets of a deleted topic may count for the new one.
+        self.consumer.find_leaders()?;
+        self.note_topic()?;
+        // Refused if the coordinator has given this member up.
+        later(self.commit())?;
         let mut share = self.partitions.clone();
         if let Some(member) = &mut self.member {
             let Some(assigned) = member.join(&mut self.consumer.cluster, is_stopped)? else {
@@ -285,31 +301,45 @@ impl Reading {
         self.printed.clone_from(&starts);
         self.begun = Some(Instant::now());
         self.consumer.assign(starts, self.ends.as_ref())?;
-        // The topic may have been made again.
-        self.printed = self.consumer.positions();
         Ok(true)
     }
 
-    fn has_new_partitions(&mut self) -> Result<bool, ClientError> {
-        let found = match self.consumer.cluster.topic(&self.topic) {
-            Err(error) if error.passes() => return Ok(false),
-            found => found?.partitions,
-        };
-        self.partitions
-            .retain(|p| found.iter().any(|f| f.partition_index == *p));
-        let before = self.late.len();
-        for partition in found.iter().map(|p| p.partition_index) {
-            if self.partitions.insert(partition) {
-                self.late.insert(partition);
+    /// Takes over what the consumer has last learnt about the topic. True if the partitions have to be
+    /// assigned anew, because it is another topic of the same name or has more of them.
+    fn note_topic(&mut self) -> Result<bool, ClientError> {
+        let before = std::mem::replace(&mut self.topic_id, self.consumer.topic_id());
+        let mut has_changed = !before.is_nil() && before != self.topic_id;
+        if has_changed {
+            // What was there at the start is gone, and all other records are new.
+            self.printed.clear();
+            self.committed.clear();
+            self.partitions.clear();
+            match (&mut self.ends, self.only) {
+                (Some(ends), _) => ends.clear(),
+                (None, Some(only)) if self.consumer.partitions().all(|p| p != only) => {
+                    return Err(ClientError::UnknownPartition {
+                        topic: self.topic.clone(),
+                        partition: only,
+                        count: self.consumer.partitions().count(),
+                    });
+                }
+                (None, _) => {}
             }
         }
-        Ok(self.late.len() > before)
+        let is_followed = |partition: &i32| self.ends.is_none() && self.only.is_none_or(|only| only == *partition);
+        for partition in self.consumer.partitions().filter(is_followed) {
+            if self.partitions.insert(partition) {
+                self.late.insert(partition);
+                has_changed = true;
+            }
+        }
+        Ok(has_changed)
     }
 
     /// Prints records. False if this member has to join again: the rest is left out then, and
     /// fetched again by whoever has the partition.
     fn print(&mut self, found: Vec<(i32, Bytes)>) -> Result<bool, ClientError> {
-        // The topic may have been made again.
+        // A partition may have gone on at another offset than the one that it has lost.
         self.printed = self.consumer.positions();
         'all: for (partition, mut bytes) in found {
             loop {
@@ -402,6 +432,7 @@ impl Reading {
         let Some(member) = self.member.as_mut().filter(|_| self.printed != self.committed) else {
             return Ok(true);
         };
+        member.set_topic_id(self.topic_id);
         let is_committed = member.commit(&mut self.consumer.cluster, &self.printed)?;
         if is_committed {
             self.committed.clone_from(&self.printed);
