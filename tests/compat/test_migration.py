@@ -1,5 +1,6 @@
 """docs/migration.md: a topic moves from Apache Kafka to a broker of this checkout."""
 
+import os
 import re
 import socket
 import subprocess
@@ -34,6 +35,9 @@ listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}
 controller.listener.names=CONTROLLER
 log.dirs={tmp_path}/kafka
 offsets.topic.replication.factor=1
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+transaction.state.log.num.partitions=1
 """)
     form = ["kafka.tools.StorageTool", "format", "-t", uuid.uuid4().hex[:22], "-c", settings]
     subprocess.run([*JAVA, *form], check=True, capture_output=True, timeout=90)
@@ -115,3 +119,34 @@ def test_a_topic_moves_from_kafka(kafka, make_broker, tmp_path):
     read = ["consume", "orders", "--group", "billing", "--bootstrap", broker.bootstrap]
     rest = subprocess.run([BINARY, *read], check=True, capture_output=True, text=True, env=clean_environment()).stdout
     assert sorted(map(int, rest.split())) == list(range(500, 2 * COUNT))
+
+
+def test_large_records_are_copied_and_aborted_ones_are_not(kafka, make_broker, tmp_path):
+    admin = AdminClient({"bootstrap.servers": kafka})
+    admin.create_topics([NewTopic("orders", 1, 1, config={"max.message.bytes": "3000000"})])["orders"].result(60)
+    producer = Producer({"bootstrap.servers": kafka, "transactional.id": "shop", "message.max.bytes": 20_000_000,
+                         "compression.type": "lz4"})
+    producer.init_transactions(60)
+    # The second is within the topic's limit only while it is compressed.
+    committed = [os.urandom(2_500_000), b"long " * 2_000_000, b"last"]
+    for values, end in [([b"aborted"], producer.abort_transaction), (committed, producer.commit_transaction)]:
+        producer.begin_transaction()
+        for value in values:
+            producer.produce("orders", value)
+            assert producer.flush(60) == 0
+        end(60)
+    broker = make_broker()
+    connector = mirror(tmp_path / "to", kafka, broker.bootstrap)
+    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "g", "auto.offset.reset": "earliest",
+                         "topic.metadata.refresh.interval.ms": 500})
+    try:
+        consumer.subscribe(["orders"])
+        found, deadline = [], time.monotonic() + limit(60)
+        while len(found) < len(committed) and time.monotonic() < deadline:
+            found += [m.value() for m in consumer.consume(10, 0.5) if not m.error()]
+    finally:
+        consumer.close()
+        connector.kill()
+        connector.wait(30)
+    assert [len(value) for value in found] == [len(value) for value in committed]
+    assert found == committed
