@@ -399,7 +399,6 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
             .changed
             .wait(|| (answers.in_flight.get() < below || answers.closed.get()).then_some(()))
             .await;
-        stages.admit();
         let api = request.api;
         let slot = answers.reserve();
         match login.step(node, &request, &peer.access).await {
@@ -413,7 +412,11 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
                 return refuse(peer, reason);
             }
         }
-        peer.quotas.update(node, peer, request.client_id.as_ref()).await;
+        if let Err(over) = peer.quotas.admit(node, peer, &request).await {
+            answers.fill(&slot, Reply::Close);
+            return Err(io::Error::new(io::ErrorKind::QuotaExceeded, over));
+        }
+        stages.admit();
         let learns_leaders = matches!(request.api, ApiKey::Produce | ApiKey::Metadata);
         let (version, id, frame_len) = (request.version, request.correlation_id, request.frame_len);
         match request {

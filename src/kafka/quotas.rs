@@ -1,6 +1,10 @@
 //! Quotas of clients: how fast they may produce, fetch and change partitions, and how much of the
 //! shards' time they may use. A client that is too fast is answered at once, with the time for which
 //! it should pause, and the broker does not read its connection for that time (KIP-219).
+//!
+//! A pause is capped, because clients do not wait for ever; the debt is not. A connection that owes
+//! more than one pause pays gets a *turn*: the time when its last request is paid for. Until then
+//! its fetches return no records, and other requests that count are held or refused.
 
 use std::{
     cell::{Cell, RefCell},
@@ -17,6 +21,8 @@ use std::{
 
 use bytestring::ByteString;
 use millrace_cluster::access::quota::{QuotaEntity, QuotaKey, Quotas};
+use millrace_net::kafka::{codec::ClientRequest, messages::RequestBody, versions::ApiKey};
+use thiserror::Error;
 
 use super::{connection::Peer, service::Service};
 
@@ -31,7 +37,7 @@ pub struct Tolerance {
 /// For bytes and the time of requests.
 const STEADY: Tolerance = Tolerance {
     burst: Duration::from_millis(250),
-    debt_max: PAUSE_MAX,
+    debt_max: Duration::MAX,
 };
 /// For changes of partitions, which come seldom and many at once (KIP-599).
 const SELDOM: Tolerance = Tolerance {
@@ -43,8 +49,30 @@ pub const TOO_MANY_CHANGES: &str = "The controller mutation quota is exceeded: t
 
 /// One percent of a second, µs.
 const PERCENT_US: u64 = 10_000;
-/// Longest pause after one request: clients wait 30 s for a response.
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Longest pause that a client is told, and what the fetches of all who share a quota may return at
+/// once.
+const TOLD_MAX: Duration = Duration::from_secs(10);
+/// Longest time for which a connection is not read.
+const PAUSE_MAX: Duration = Duration::from_secs(20);
+/// Longest time for which a request then waits for its turn. With [`PAUSE_MAX`] it is less than the
+/// 30 s after which clients send a request again, which would then be served twice.
+const HOLD_MAX: Duration = Duration::from_secs(8);
+/// How often a held request looks whether its quota has changed, or its memory is needed.
+const HOLD_STEP: Duration = Duration::from_millis(100);
+
+/// A request came long before its turn, and is not served.
+#[derive(Debug, Error)]
+#[error(
+    "the quota {} of {principal} with client.id {client_id:?} is used up for the next {wait_s} s: raise it \
+     (millrace quota set), or let the clients that share it send smaller requests",
+    key.name()
+)]
+pub struct OverQuota {
+    key: QuotaKey,
+    principal: Arc<str>,
+    client_id: String,
+    wait_s: u64,
+}
 
 /// The rate of all clients that share a quota, on all shards: when they will have been within it
 /// again, µs on the shards' monotonic clock.
@@ -70,6 +98,11 @@ impl Bucket {
         Duration::from_micros(due.saturating_sub(micros(now)))
     }
 
+    /// The time until the rate is within the limit.
+    fn debt(&self, now: Duration) -> Duration {
+        Duration::from_micros(self.0.load(Ordering::Relaxed)).saturating_sub(now)
+    }
+
     /// Whether the rate is within the limit.
     #[must_use]
     pub fn is_paid(&self, now: Duration) -> bool {
@@ -79,13 +112,18 @@ impl Bucket {
 
 /// Buckets that are kept in any case.
 const SWEEP_MIN: usize = 64;
+/// Debts of clients without a connection that a sweep keeps: the largest ones.
+const ABSENT_MAX: usize = 10_000;
+
+/// Buckets by what they limit, for whom, and to which rate.
+type BucketMap = HashMap<(QuotaKey, QuotaEntity, u64), Arc<Bucket>>;
 
 /// The buckets, on the first shard: those in use, and those of clients that have left without having
 /// kept to their rates. Another rate has another bucket: what a client owes at the old one does not
 /// count there.
 #[derive(Default, Debug)]
 pub struct Buckets {
-    all: RefCell<HashMap<(QuotaKey, QuotaEntity, u64), Arc<Bucket>>>,
+    all: RefCell<BucketMap>,
     /// With so many, those that are not needed any more are removed.
     sweep_at: Cell<usize>,
 }
@@ -98,6 +136,7 @@ impl Buckets {
         }
         if all.len() >= self.sweep_at.get() {
             all.retain(|_, bucket| Arc::strong_count(bucket) > 1 || !bucket.is_paid(now));
+            forget_smallest_debts(&mut all, now);
             // A look at all of them for each new client would cost more with each.
             self.sweep_at.set(all.len() * 2 + SWEEP_MIN);
         }
@@ -107,12 +146,56 @@ impl Buckets {
     }
 }
 
-/// A limit that a client shares with others.
+/// Keeps to [`ABSENT_MAX`]: under a default quota, each new client id may leave a debt behind.
+fn forget_smallest_debts(all: &mut BucketMap, now: Duration) {
+    let is_absent = |bucket: &Arc<Bucket>| Arc::strong_count(bucket) == 1;
+    let mut debts: Vec<_> = all.values().filter(|b| is_absent(b)).map(|b| b.debt(now)).collect();
+    let Some(last) = debts.len().checked_sub(ABSENT_MAX + 1) else {
+        return;
+    };
+    let (largest, before) = (*debts.select_nth_unstable(last).1, all.len());
+    all.retain(|_, bucket| !is_absent(bucket) || bucket.debt(now) > largest);
+    tracing::warn!(
+        forgotten = before - all.len(),
+        largest_debt_s = largest.as_secs(),
+        "more than {ABSENT_MAX} clients have left with a used-up quota, and the smallest debts are forgotten: \
+         set quotas for users instead of client ids"
+    );
+}
+
+/// One connection's part in a limit that it shares with others. It has at most one request that is
+/// not paid for, so the debt of a bucket is bounded by the number of connections.
 #[derive(Clone, Debug)]
 struct Limit {
     bucket: Arc<Bucket>,
     /// What is allowed a second.
     rate: u64,
+    /// From when on the connection is served again, on the clock of the buckets. `None` before its
+    /// first request.
+    turn: Cell<Option<Duration>>,
+}
+
+impl Limit {
+    fn new(bucket: Arc<Bucket>, rate: u64) -> Self {
+        let turn = Cell::new(None);
+        Self { bucket, rate, turn }
+    }
+
+    /// Time until the connection's turn. A new connection queues up behind what is owed beyond one
+    /// pause: to connect again gains nothing.
+    fn until_turn(&self, now: Duration) -> Duration {
+        let behind_others = || now + self.bucket.debt(now).saturating_sub(PAUSE_MAX);
+        let turn = self.turn.get().unwrap_or_else(behind_others);
+        self.turn.set(Some(turn));
+        turn.saturating_sub(now)
+    }
+
+    /// Counts what a request has used. Returns the connection's pause.
+    fn take(&self, now: Duration, amount: u64, tolerance: &Tolerance) -> Duration {
+        let debt = self.bucket.take(now, amount, self.rate, tolerance);
+        self.turn.set(Some(if debt > PAUSE_MAX { now + debt } else { now }));
+        debt.min(PAUSE_MAX)
+    }
 }
 
 /// Quotas of one connection.
@@ -135,6 +218,26 @@ struct Limits {
     requests: Option<Limit>,
     /// Partitions that are created and deleted.
     changes: Option<Limit>,
+}
+
+impl Limits {
+    /// The limit whose turn a request has to wait for longest, and that time; `None` if there is
+    /// none.
+    fn awaited(&self, node: &Service, request: &ClientRequest) -> Option<(QuotaKey, Duration)> {
+        let of_api = match (request.api, request.version) {
+            (ApiKey::Produce, _) => Some((QuotaKey::ProducerByteRate, &self.produce)),
+            // Later versions have an error for it (KIP-599).
+            (ApiKey::CreateTopics, ..6) | (ApiKey::DeleteTopics, ..5) | (ApiKey::CreatePartitions, ..3) => {
+                Some((QuotaKey::ControllerMutationRate, &self.changes))
+            }
+            _ => None,
+        };
+        let all = of_api
+            .into_iter()
+            .chain([(QuotaKey::RequestPercentage, &self.requests)]);
+        let waits = all.filter_map(|(key, limit)| Some((key, limit.as_ref()?.until_turn(now(node)))));
+        waits.filter(|(_, wait)| !wait.is_zero()).max_by_key(|(_, wait)| *wait)
+    }
 }
 
 /// What a client may not change at the moment.
@@ -175,34 +278,85 @@ impl ClientQuotas {
         let found = keys.map(|key| find(key).map(|(entity, rate)| (key, entity, rate)));
         let buckets = node.router.call(node, 0, move |n| async move {
             found.map(|found| {
-                found.map(|(key, entity, rate)| Limit {
-                    bucket: n.buckets.get(now(&n), key, entity, rate),
-                    rate: match key {
-                        QuotaKey::RequestPercentage => rate.saturating_mul(PERCENT_US),
-                        _ => rate,
-                    },
+                found.map(|(key, entity, rate)| {
+                    let bucket = n.buckets.get(now(&n), key, entity, rate);
+                    match key {
+                        QuotaKey::RequestPercentage => Limit::new(bucket, rate.saturating_mul(PERCENT_US)),
+                        _ => Limit::new(bucket, rate),
+                    }
                 })
             })
         });
         // A broker that is stopping limits nobody.
         let [produce, fetch, requests, changes] = buckets.await.unwrap_or_default();
+        let before = self.limits.take();
+        // The connection keeps its turn when somebody else's quota changes.
+        let renew = |old: Option<Limit>, new: Option<Limit>| match (old, new) {
+            (Some(old), Some(new)) if Arc::ptr_eq(&old.bucket, &new.bucket) => Some(old),
+            (_, new) => new,
+        };
         *self.limits.borrow_mut() = Limits {
             found_in: Arc::clone(quotas),
             // Its own text: the client id of the request keeps the memory of all of it.
             client: (client.0, ByteString::from(client.1.to_string())),
-            produce,
-            fetch,
-            requests,
-            changes,
+            produce: renew(before.produce, produce),
+            fetch: renew(before.fetch, fetch),
+            requests: renew(before.requests, requests),
+            changes: renew(before.changes, changes),
         };
     }
 
-    /// Bytes that one fetch may return: more could not be paid for by the longest pause.
+    /// Finds the limits of a request's client, and holds the request until its turn.
+    ///
+    /// # Errors
+    /// The turn has not come in time, or other requests need the memory. The connection is to be
+    /// closed: its client then sends this request and those behind it again, in their order.
+    pub async fn admit(&self, node: &Rc<Service>, peer: &Peer, request: &ClientRequest) -> Result<(), OverQuota> {
+        let mut deadline = None;
+        loop {
+            self.update(node, peer, request.client_id.as_ref()).await;
+            let Some((key, wait)) = self.limits.borrow().awaited(node, request) else {
+                return Ok(());
+            };
+            // At random, or the same clients would come back at the right moment each time.
+            let latest = || now(node) + HOLD_MAX.mul_f64(0.5 + fastrand::f64() / 2.0);
+            let deadline = *deadline.get_or_insert_with(latest);
+            node.sleep(wait.min(HOLD_STEP)).await;
+            // Nobody waits for it, and nobody would send it again.
+            let is_unanswered = matches!(&request.body, RequestBody::Produce(produce) if produce.acks == 0);
+            let is_late = now(node) >= deadline && !is_unanswered;
+            if wait > HOLD_STEP && (is_late || node.requests.is_waited_for() || node.is_stopping()) {
+                let (principal, client_id) = &self.limits.borrow().client;
+                return Err(OverQuota {
+                    key,
+                    principal: Arc::clone(principal),
+                    client_id: client_id.to_string(),
+                    wait_s: wait.as_secs().max(1),
+                });
+            }
+        }
+    }
+
+    /// If a fetch comes before the connection's turn, and must return no records: the pause that the
+    /// client is told, ms.
+    pub fn defer_fetch(&self, node: &Service) -> Option<i32> {
+        let wait = self.limits.borrow().fetch.as_ref()?.until_turn(now(node));
+        // Clients know such a response by a pause above 0.
+        (!wait.is_zero()).then(|| self.pause(wait.min(PAUSE_MAX)).max(1))
+    }
+
+    /// Bytes that one fetch may return: the connection's share of what the quota allows in the
+    /// longest pause that clients are told. Many connections then get little and often.
     #[must_use]
     pub fn fetch_bytes_max(&self) -> usize {
-        let rate = self.limits.borrow().fetch.as_ref().map(|limit| limit.rate);
-        let most = rate.map(|rate| rate.saturating_mul(PAUSE_MAX.as_secs()));
-        most.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
+        let most = self.limits.borrow().fetch.as_ref().map(|limit| {
+            // One reference is that of `Buckets`.
+            let connections = (Arc::strong_count(&limit.bucket) as u32).saturating_sub(1).max(1);
+            let share = (TOLD_MAX / connections).max(STEADY.burst);
+            u128::from(limit.rate) * share.as_millis() / 1_000
+        });
+        most.and_then(|bytes| usize::try_from(bytes.max(1)).ok())
+            .unwrap_or(usize::MAX)
     }
 
     /// Counts produced bytes. Returns the pause that the client is told, ms.
@@ -268,16 +422,18 @@ impl ClientQuotas {
 
     fn count(&self, node: &Service, limit: Option<&Limit>, amount: u64, tolerance: &Tolerance) -> i32 {
         let Some(limit) = limit else { return 0 };
-        let pause = limit
-            .bucket
-            .take(now(node), amount, limit.rate, tolerance)
-            .min(PAUSE_MAX);
+        self.pause(limit.take(now(node), amount, tolerance))
+    }
+
+    /// Notes that the connection is not to be read for some time. Returns what the client is told,
+    /// ms.
+    fn pause(&self, pause: Duration) -> i32 {
         if pause.is_zero() {
             return 0;
         }
         let until = Instant::now() + pause;
         self.paused_until.set(self.paused_until.get().max(Some(until)));
-        i32::try_from(pause.as_millis()).unwrap_or(i32::MAX)
+        i32::try_from(pause.min(TOLD_MAX).as_millis()).unwrap_or(i32::MAX)
     }
 
     /// Takes the rest of the pause for which the connection is not to be read.
@@ -295,6 +451,8 @@ pub fn now(node: &Service) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use millrace_cluster::access::quota::QuotaName;
+
     use super::*;
 
     #[test]
@@ -308,14 +466,67 @@ mod tests {
         assert!((9_900_000..10_400_000).contains(&bytes), "{bytes} in 10 s");
     }
 
-    #[test]
-    fn what_is_owed_is_bounded() {
-        let (bucket, now) = (Bucket::default(), Duration::from_secs(5));
-        for _ in 0..1_000 {
-            assert!(bucket.take(now, 20_000_000, 1_000_000, &STEADY) <= PAUSE_MAX);
+    /// Requests that each client gets served in 100,000 s, when all ask again as soon as their
+    /// pauses end. Each request costs `cost_s` seconds of the quota. Clients that `reconnect` do so
+    /// after each request, served or not.
+    fn served(clients: usize, cost_s: u64, reconnect: bool) -> Vec<u64> {
+        let bucket = Arc::default();
+        let connect = || Limit::new(Arc::clone(&bucket), 1);
+        let mut all: Vec<_> = (0..clients).map(|_| (Duration::from_secs(1), connect(), 0)).collect();
+        let mut random = fastrand::Rng::with_seed(1);
+        loop {
+            let (now, limit, served) = all.iter_mut().min_by_key(|(now, ..)| *now).expect("clients");
+            if now.as_secs() > 100_000 {
+                return all.into_iter().map(|(.., served)| served).collect();
+            }
+            let mut pause = limit.until_turn(*now).min(PAUSE_MAX);
+            if pause.is_zero() {
+                pause = limit.take(*now, cost_s, &STEADY);
+                *served += 1;
+            }
+            assert!(pause <= PAUSE_MAX);
+            *now += pause;
+            if reconnect {
+                *limit = connect();
+                *now += Duration::from_millis(random.u64(1..100));
+            }
         }
-        assert!(bucket.is_paid(now + PAUSE_MAX));
-        assert_eq!(bucket.take(now + PAUSE_MAX, 100, 1, &SELDOM), Duration::from_secs(100));
+    }
+
+    #[test]
+    fn clients_that_share_a_quota_get_it_once_and_in_turn() {
+        for (clients, cost_s) in [(1, 100), (8, 1), (8, 10), (50, 30)] {
+            let served = served(clients, cost_s, false);
+            let share = 100_000 / cost_s / clients as u64;
+            assert!(served.iter().all(|n| n.abs_diff(share) <= 2), "{share}: {served:?}");
+        }
+    }
+
+    #[test]
+    fn new_connections_gain_nothing() {
+        for (clients, cost_s) in [(1, 100), (8, 10), (50, 30)] {
+            let used_s = served(clients, cost_s, true).iter().sum::<u64>() * cost_s;
+            assert!((95_000..=100_200).contains(&used_s), "{clients} clients: {used_s} s");
+        }
+    }
+
+    #[test]
+    fn the_largest_debts_of_absent_clients_are_kept() {
+        let (buckets, now) = (Buckets::default(), Duration::from_secs(5));
+        let of = |client: u64| {
+            let entity = QuotaEntity {
+                client_id: Some(QuotaName::Is(client.to_string())),
+                ..QuotaEntity::default()
+            };
+            buckets.get(now, QuotaKey::ProducerByteRate, entity, 1)
+        };
+        let connected = of(0);
+        for client in 1..50_000 {
+            of(client).take(now, 100_000 - client, 1, &STEADY);
+        }
+        assert!(buckets.all.borrow().len() <= 2 * (ABSENT_MAX + 1) + SWEEP_MIN);
+        assert!(!of(1).is_paid(now) && !of(ABSENT_MAX as u64).is_paid(now));
+        assert!(Arc::ptr_eq(&connected, &of(0)));
     }
 
     #[test]

@@ -78,6 +78,7 @@ pub async fn handle(
     view_for(node, request.topics.iter().map(|t| (t.topic.as_str(), t.topic_id))).await;
     let changed = wanted(&request);
     let incremental = epoch > 0;
+    let deferred_ms = peer.quotas.defer_fetch(node);
     let (session_id, partitions) = if incremental {
         let forgotten = request
             .forgotten_topics_data
@@ -117,7 +118,7 @@ pub async fn handle(
         let mut sessions = node.sessions.borrow_mut();
         sessions.remove(session_id);
         let mut partitions = Partitions::new(changed);
-        let begins = epoch == 0 && !partitions.is_empty() && correct.is_none();
+        let begins = epoch == 0 && !partitions.is_empty() && correct.is_none() && deferred_ms.is_none();
         let id = match begins {
             true => sessions.create(owner.clone(), Rc::clone(&partitions), Instant::now()),
             false => 0,
@@ -134,6 +135,15 @@ pub async fn handle(
     };
 
     drop((request, held));
+    if let Some(throttle_time_ms) = deferred_ms {
+        // As Kafka's: no partitions at all. A session goes on, and none begins.
+        let response = FetchResponse {
+            throttle_time_ms,
+            session_id,
+            ..Default::default()
+        };
+        return encode(&response, node.answers.nothing());
+    }
     let mut reads = Reads::new(node, Rc::clone(&partitions), asked);
     let (mut outcomes, mut permit) = reads.read_within(max_bytes).await;
     // Some clients go on asking for a topic that was deleted, or that they may not read: the others
