@@ -72,6 +72,14 @@ impl ProviderKeys {
     }
 }
 
+/// Says which keys of a new set check no tokens. Many providers list a key for encryption, so it is
+/// no warning.
+pub(super) fn log_left_out(keys: &KeySet) {
+    for reason in keys.left_out() {
+        tracing::info!("OAUTHBEARER: {reason}");
+    }
+}
+
 /// TLS for requests to servers whose CAs the host trusts.
 ///
 /// # Errors
@@ -117,7 +125,7 @@ impl Fetcher {
             let at = Instant::now();
             let next = match fetched {
                 Ok(keys) => {
-                    *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(keys);
+                    self.replace(Arc::new(keys));
                     at + self.refresh
                 }
                 Err(error) => {
@@ -136,6 +144,15 @@ impl Fetcher {
                     Err(RecvTimeoutError::Disconnected) => return,
                 }
             }
+        }
+    }
+
+    fn replace(&self, keys: Arc<KeySet>) {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = std::mem::replace(&mut *known, Arc::clone(&keys));
+        drop(known);
+        if before != keys {
+            log_left_out(&keys);
         }
     }
 

@@ -8,13 +8,15 @@ use std::{
 use millrace_cluster::access::token::{self, Bearer, Expected, KeySet, TokenError};
 use millrace_net::reloaded::Reloaded;
 
-use super::provider_keys::ProviderKeys;
+use super::provider_keys::{ProviderKeys, log_left_out};
 use crate::config::BrokerSettings;
 
 /// Checks tokens.
 #[derive(Debug)]
 pub struct TokenKeys {
     expected: Expected,
+    /// Tokens for other applications are taken, too.
+    takes_any_audience: bool,
     source: Source,
 }
 
@@ -27,7 +29,36 @@ enum Source {
 
 fn read(path: &Path) -> Result<KeySet, String> {
     let text = fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
-    KeySet::parse(&text).map_err(|e| format!("{}: {e}", path.display()))
+    let keys = KeySet::parse(&text).map_err(|e| format!("{}: {e}", path.display()))?;
+    log_left_out(&keys);
+    Ok(keys)
+}
+
+/// The path of `file:/PATH`, `file:///PATH` or `file://localhost/PATH`. As in Kafka, `%` is no
+/// escape.
+fn path_of(url: &str) -> Option<&str> {
+    let (_, rest) = url
+        .split_once(':')
+        .filter(|(kind, _)| kind.eq_ignore_ascii_case("file"))?;
+    let at_localhost = rest.strip_prefix("//localhost").filter(|path| path.starts_with('/'));
+    Some(at_localhost.or(rest.strip_prefix("//")).unwrap_or(rest))
+}
+
+/// What is to be set so that tokens are checked in full. Kafka does not start without.
+fn missing_settings(settings: &BrokerSettings) -> impl Iterator<Item = &'static str> {
+    let audience = match settings.sasl_oauthbearer_allow_unverified_audience {
+        false => {
+            "tokens that name an audience (aud) are refused: set sasl.oauthbearer.expected.audience to the one that \
+             means this cluster, or sasl.oauthbearer.allow.unverified.audience=true to accept tokens of any application"
+        }
+        true => "tokens of any application are accepted: set sasl.oauthbearer.expected.audience to prevent that",
+    };
+    let issuer = "tokens of any issuer (iss) that has the provider's keys are accepted: set \
+                  sasl.oauthbearer.expected.issuer, or sasl.oauthbearer.allow.unverified.issuer=true if that is intended";
+    let lacks_audience = settings.sasl_oauthbearer_expected_audience.is_empty();
+    let lacks_issuer =
+        settings.sasl_oauthbearer_expected_issuer.is_none() && !settings.sasl_oauthbearer_allow_unverified_issuer;
+    (lacks_audience.then_some(audience).into_iter()).chain(lacks_issuer.then_some(issuer))
 }
 
 impl TokenKeys {
@@ -37,7 +68,7 @@ impl TokenKeys {
     /// What is wrong, for users.
     pub fn load(settings: &BrokerSettings) -> Result<Self, String> {
         let url = settings.sasl_oauthbearer_jwks_endpoint_url.as_str();
-        let source = if let Some(path) = url.strip_prefix("file://") {
+        let source = if let Some(path) = path_of(url) {
             let path = PathBuf::from(path);
             let keys = Reloaded::new("keys of the identity provider", vec![path.clone()], || read(&path))?;
             Source::File(path, keys)
@@ -49,8 +80,13 @@ impl TokenKeys {
                         sasl.oauthbearer.jwks.endpoint.url to the https:// address of its JWKS, or to file:///PATH"
                 .into());
         };
+        for missing in missing_settings(settings) {
+            tracing::warn!("OAUTHBEARER: {missing}");
+        }
         Ok(Self {
             source,
+            takes_any_audience: settings.sasl_oauthbearer_allow_unverified_audience
+                && settings.sasl_oauthbearer_expected_audience.is_empty(),
             expected: Expected {
                 issuer: settings.sasl_oauthbearer_expected_issuer.clone(),
                 audience: settings.sasl_oauthbearer_expected_audience.clone(),
@@ -70,7 +106,10 @@ impl TokenKeys {
             Source::File(path, keys) => keys.current(|| read(path)),
             Source::Provider(keys) => keys.known(),
         };
-        token::check(token, &keys, &self.expected, now_s)
+        match self.takes_any_audience {
+            true => token::check_for_any_audience(token, &keys, &self.expected, now_s),
+            false => token::check(token, &keys, &self.expected, now_s),
+        }
     }
 
     /// Waits until the provider was asked for new keys, for a token that was signed with an unknown

@@ -1,10 +1,25 @@
 //! Tokens of OAUTHBEARER (RFC 7628): JSON web tokens (RFC 7519) that an identity provider has signed
-//! with one of its keys (RFC 7517).
+//! with one of its keys, judged as Kafka's `BrokerJwtValidator` judges them.
+//!
+//! No JWT library is used: Kafka takes ES512, which `jsonwebtoken`, `jwt-simple` and `biscuit` cannot
+//! check, and `josekit` needs OpenSSL.
 
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
-use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
+mod keys;
+
+use base64::{
+    Engine, alphabet,
+    engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
+};
 use serde_json::Value;
 use thiserror::Error;
+
+pub use self::keys::KeySet;
+
+/// Base64 for URLs, with or without padding.
+const LENIENT: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::URL_SAFE,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
 
 /// Longest token, bytes.
 const TOKEN_MAX: usize = 32 << 10;
@@ -33,94 +48,12 @@ pub enum TokenError {
     },
 }
 
-/// A public key of the provider.
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Key {
-    Rsa {
-        modulus: Vec<u8>,
-        exponent: Vec<u8>,
-    },
-    /// An uncompressed point on P-256 or P-384.
-    Ec(Vec<u8>),
-}
-
-/// The keys that a provider signs with, by their ids.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct KeySet(Vec<(String, Key)>);
-
-fn bytes(value: &Value, name: &str) -> Option<Vec<u8>> {
-    BASE64.decode(value.get(name)?.as_str()?).ok()
-}
-
-impl KeySet {
-    /// Reads a JSON web key set. Keys of other kinds are left out.
-    ///
-    /// # Errors
-    /// What is wrong with it.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let all: Value = serde_json::from_str(text).map_err(|e| format!("it is no JSON: {e}"))?;
-        let keys = all
-            .get("keys")
-            .and_then(Value::as_array)
-            .ok_or("it has no array \"keys\"")?;
-        let read = |key: &Value| {
-            let id = key.get("kid").and_then(Value::as_str).unwrap_or_default().to_owned();
-            let key = match key.get("kty")?.as_str()? {
-                "RSA" => Key::Rsa {
-                    modulus: bytes(key, "n")?,
-                    exponent: bytes(key, "e")?,
-                },
-                "EC" => Key::Ec([vec![4], bytes(key, "x")?, bytes(key, "y")?].concat()),
-                _ => return None,
-            };
-            Some((id, key))
-        };
-        let known: Vec<_> = keys.iter().filter_map(read).collect();
-        if known.is_empty() {
-            return Err("it has no RSA or EC key".into());
-        }
-        Ok(Self(known))
-    }
-}
-
-impl Key {
-    /// Whether this key has made the signature by an algorithm that fits it. An algorithm with a
-    /// shared secret never fits.
-    fn has_signed(&self, algorithm: &str, signed: &[u8], signature: &[u8]) -> bool {
-        let rsa = |parameters: &'static RsaParameters| match self {
-            Self::Rsa { modulus, exponent } => {
-                let key = RsaPublicKeyComponents {
-                    n: modulus,
-                    e: exponent,
-                };
-                key.verify(parameters, signed, signature).is_ok()
-            }
-            Self::Ec(_) => false,
-        };
-        let ec = |kind: &'static dyn signature::VerificationAlgorithm| match self {
-            Self::Ec(point) => UnparsedPublicKey::new(kind, point).verify(signed, signature).is_ok(),
-            Self::Rsa { .. } => false,
-        };
-        match algorithm {
-            "RS256" => rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
-            "RS384" => rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
-            "RS512" => rsa(&signature::RSA_PKCS1_2048_8192_SHA512),
-            "PS256" => rsa(&signature::RSA_PSS_2048_8192_SHA256),
-            "PS384" => rsa(&signature::RSA_PSS_2048_8192_SHA384),
-            "PS512" => rsa(&signature::RSA_PSS_2048_8192_SHA512),
-            "ES256" => ec(&signature::ECDSA_P256_SHA256_FIXED),
-            "ES384" => ec(&signature::ECDSA_P384_SHA384_FIXED),
-            _ => false,
-        }
-    }
-}
-
 /// What tokens must say.
 #[derive(Clone, Default, Debug)]
 pub struct Expected {
     /// Who has issued them.
     pub issuer: Option<String>,
-    /// Whom they are for: one of these, if there are any.
+    /// Whom they are for: one of these. Without any, they must not be for anybody.
     pub audience: Vec<String>,
     /// The claim that has the user's name.
     pub subject_claim: String,
@@ -137,11 +70,19 @@ pub struct Bearer {
     pub expires_s: i64,
 }
 
+/// Reads base64 in either alphabet: providers write both, and Kafka takes both.
+fn decode(text: &str) -> Option<Vec<u8>> {
+    LENIENT.decode(text.trim().replace('+', "-").replace('/', "_")).ok()
+}
+
+fn text<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
+    object.get(name)?.as_str()
+}
+
 fn part(text: &str) -> Result<Value, TokenError> {
-    let json = BASE64
-        .decode(text)
-        .map_err(|_| TokenError::Malformed("it is no base64"))?;
-    serde_json::from_slice(&json).map_err(|_| TokenError::Malformed("it is no JSON"))
+    let json = decode(text).ok_or(TokenError::Malformed("it is no base64"))?;
+    let value = serde_json::from_slice(&json).ok().filter(Value::is_object);
+    value.ok_or(TokenError::Malformed("it is no JSON"))
 }
 
 /// Checks a token at the time `now_s`, seconds since 1970.
@@ -149,58 +90,115 @@ fn part(text: &str) -> Result<Value, TokenError> {
 /// # Errors
 /// [`TokenError`].
 pub fn check(token: &str, keys: &KeySet, expected: &Expected, now_s: i64) -> Result<Bearer, TokenError> {
+    let claims = signed_claims(token, keys)?;
+    check_audience(&claims, &expected.audience)?;
+    bearer(&claims, expected, now_s)
+}
+
+/// As [`check`], but takes tokens that were made for other applications, too.
+///
+/// # Errors
+/// [`TokenError`].
+pub fn check_for_any_audience(
+    token: &str,
+    keys: &KeySet,
+    expected: &Expected,
+    now_s: i64,
+) -> Result<Bearer, TokenError> {
+    bearer(&signed_claims(token, keys)?, expected, now_s)
+}
+
+/// The claims of a token that one of the keys has signed.
+fn signed_claims(token: &str, keys: &KeySet) -> Result<Value, TokenError> {
     if token.len() > TOKEN_MAX {
         return Err(TokenError::Malformed("it is too long"));
     }
     let parts: Vec<&str> = token.split('.').collect();
-    let &[head, claims, signature] = parts.as_slice() else {
+    let &[header, claims, signature] = parts.as_slice() else {
         return Err(TokenError::Malformed("it does not have three parts"));
     };
-    let signed = &token.as_bytes()[..head.len() + 1 + claims.len()];
-    let (head, claims) = (part(head)?, part(claims)?);
-    let signature = BASE64
-        .decode(signature)
-        .map_err(|_| TokenError::Malformed("the signature is no base64"))?;
-    let text = |value: &Value, name: &str| value.get(name).and_then(Value::as_str).map(str::to_owned);
-    let algorithm = text(&head, "alg").ok_or(TokenError::Malformed("it has no algorithm"))?;
-    let id = text(&head, "kid");
-    let is_named = |known: &String| id.as_ref().is_none_or(|id| id == known);
-    let mut named = keys.0.iter().filter(|(known, _)| is_named(known)).peekable();
-    if named.peek().is_none() {
-        return Err(TokenError::UnknownKey(id.unwrap_or_default()));
+    let signed = &token.as_bytes()[..header.len() + 1 + claims.len()];
+    let signature = decode(signature).ok_or(TokenError::Malformed("the signature is no base64"))?;
+    let header = part(header)?;
+    check_extensions(&header)?;
+    keys.verify(&header, signed, &signature)?;
+    part(claims)
+}
+
+fn refused<T>(claim: &'static str, found: &Value, wanted: impl Into<String>) -> Result<T, TokenError> {
+    let found = match found {
+        Value::Null => "missing".to_owned(),
+        found => found.to_string(),
+    };
+    let wanted = wanted.into();
+    Err(TokenError::Claim { claim, found, wanted })
+}
+
+/// Refuses extensions that a reader must understand (RFC 7515, 4.1.11). `b64` (RFC 7797) is known,
+/// and must be true in a JWT.
+fn check_extensions(header: &Value) -> Result<(), TokenError> {
+    match &header["crit"] {
+        _ if header["b64"] == false => refused("b64", &header["b64"], "claims must be encoded"),
+        Value::Null => Ok(()),
+        Value::Array(all) if all.iter().all(|name| name == "b64") => Ok(()),
+        unknown => refused("crit", unknown, "such extensions are not supported"),
     }
-    if !named.any(|(_, key)| key.has_signed(&algorithm, signed, &signature)) {
-        return Err(TokenError::Signature);
+}
+
+fn check_audience(claims: &Value, expected: &[String]) -> Result<(), TokenError> {
+    let audience = match &claims["aud"] {
+        Value::Null if expected.is_empty() => return Ok(()),
+        Value::Null => Vec::new(),
+        Value::Array(all) => all.clone(),
+        one => vec![one.clone()],
+    };
+    let wanted = if !audience.iter().all(Value::is_string) {
+        "strings are expected".to_owned()
+    } else if expected.is_empty() {
+        "if that is this cluster, name it in sasl.oauthbearer.expected.audience".to_owned()
+    } else if expected.iter().any(|one| audience.iter().any(|named| named == one)) {
+        return Ok(());
+    } else {
+        format!("one of {expected:?} is expected")
+    };
+    refused("aud", &Value::Array(audience), wanted)
+}
+
+/// A claim that is a time, seconds since 1970.
+fn time(claims: &Value, claim: &'static str) -> Result<Option<i64>, TokenError> {
+    match &claims[claim] {
+        Value::Null => Ok(None),
+        // The cast saturates.
+        found => match found.as_f64() {
+            Some(seconds) => Ok(Some(seconds as i64)),
+            None => refused(claim, found, "seconds since 1970 are expected"),
+        },
     }
-    let number = |name: &str| claims.get(name).and_then(Value::as_f64).map(|n| n as i64);
-    let expires_s = number("exp").ok_or(TokenError::Malformed("it never expires"))?;
-    let refused = |claim, found: String, wanted: String| Err(TokenError::Claim { claim, found, wanted });
-    if now_s > expires_s.saturating_add(expected.skew_s) {
-        return refused("exp", expires_s.to_string(), format!("it is {now_s}"));
+}
+
+/// Checks all claims but the audience.
+fn bearer(claims: &Value, expected: &Expected, now_s: i64) -> Result<Bearer, TokenError> {
+    let expires_s = time(claims, "exp")?.ok_or(TokenError::Malformed("it never expires"))?;
+    if now_s >= expires_s.saturating_add(expected.skew_s) {
+        return refused("exp", &claims["exp"], format!("it is {now_s}"));
     }
-    if let Some(begins) = number("nbf").filter(|begins| now_s < begins.saturating_sub(expected.skew_s)) {
-        return refused("nbf", begins.to_string(), format!("it is {now_s}"));
+    if time(claims, "nbf")?.is_some_and(|begins| now_s < begins.saturating_sub(expected.skew_s)) {
+        return refused("nbf", &claims["nbf"], format!("it is {now_s}"));
+    }
+    // Kafka also demands that there is an `iat`. It restricts nothing, and RFC 7519 does not.
+    for claim in ["iat", "nbf"] {
+        if time(claims, claim)?.is_some_and(|time| time > expires_s) {
+            return refused(claim, &claims[claim], format!("it expires before, at {expires_s}"));
+        }
     }
     if let Some(issuer) = &expected.issuer
-        && text(&claims, "iss").as_ref() != Some(issuer)
+        && claims["iss"] != *issuer
     {
-        return refused(
-            "iss",
-            format!("{:?}", text(&claims, "iss")),
-            format!("{issuer} is expected"),
-        );
+        return refused("iss", &claims["iss"], format!("{issuer} is expected"));
     }
-    let audience: Vec<&str> = match claims.get("aud") {
-        Some(Value::String(one)) => vec![one],
-        Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).collect(),
-        _ => Vec::new(),
-    };
-    let is_for_us = expected.audience.iter().any(|a| audience.contains(&a.as_str()));
-    if !expected.audience.is_empty() && !is_for_us {
-        let wanted = format!("one of {:?} is expected", expected.audience);
-        return refused("aud", format!("{audience:?}"), wanted);
-    }
-    let user = text(&claims, &expected.subject_claim).filter(|user| !user.is_empty());
+    // Kafka trims as Java does: spaces and control characters.
+    let user = text(claims, &expected.subject_claim).map(|user| user.trim_matches(|letter| letter <= ' '));
+    let user = user.filter(|user| !user.is_empty()).map(str::to_owned);
     let user = user.ok_or(TokenError::Malformed("it does not name the user"))?;
     Ok(Bearer { user, expires_s })
 }
@@ -231,6 +229,7 @@ pub fn read_message(message: &[u8]) -> Result<(String, Option<String>), TokenErr
 
 #[cfg(test)]
 mod tests {
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
     use ring::{
         rand::SystemRandom,
         signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair},
@@ -315,6 +314,8 @@ mod tests {
         let forged = super::check(&token, &Provider::new().keys(), &expected(), NOW);
         assert_eq!(forged, Err(TokenError::Signature));
         assert!(super::check("a.b", &keys, &expected(), NOW).is_err());
+        let last_second = |exp: i64| check(head, &claims(&format!(r#","exp":{exp}"#))).is_ok();
+        assert_eq!([last_second(NOW - 30), last_second(NOW - 29)], [false, true]);
     }
 
     #[test]
