@@ -16,7 +16,6 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use millrace_cluster::access::principal;
 use millrace_engine::sync::{Permit, WaitList};
 use millrace_net::{
     kafka::{
@@ -276,24 +275,21 @@ async fn encrypt(node: &Rc<Service>, security: &Security, stream: &mut TcpStream
 }
 
 /// Who a client is by its certificate.
-fn principal_of(security: &Security, session: Option<&TlsSession>) -> io::Result<String> {
+fn access_of(security: &Security, session: Option<&TlsSession>, address: SocketAddr) -> io::Result<Access> {
     let Some(certificate) = session.and_then(TlsSession::client_certificate) else {
-        return Ok(ANONYMOUS.to_owned());
+        return Ok(Access::new(ANONYMOUS, address.ip()));
     };
-    let refused = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
-    let name = principal::distinguished_name(certificate);
-    let name = name.ok_or_else(|| refused("the name in the client's certificate cannot be read".into()))?;
-    let mapped = security.mapping.name(&name);
-    let mapped = mapped.ok_or_else(|| refused(format!("no rule of ssl.principal.mapping.rules matches {name}")))?;
-    Ok(format!("User:{mapped}"))
+    let user = security.mapping.user(certificate);
+    let user = user.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    Ok(Access::of_certificate(user, address.ip()))
 }
 
 async fn run(node: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, at: Entrance) -> io::Result<()> {
     let frame_limit = node.settings().socket_request_max_bytes.as_usize();
     let security = &node.clients.listeners[at.listener];
     let session = encrypt(node, security, &mut stream).await;
-    let identified = session.and_then(|session| Ok((principal_of(security, session.as_ref())?, session)));
-    let (principal, session) = identified.inspect_err(|error| {
+    let identified = session.and_then(|session| Ok((access_of(security, session.as_ref(), address)?, session)));
+    let (access, session) = identified.inspect_err(|error| {
         if !is_hang_up(error) {
             node.clients.connections.note_refused(RefusalReason::Tls);
         }
@@ -310,7 +306,7 @@ async fn run(node: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, at:
         listener: at.listener,
         is_first_contact: true,
         hangup: watch.as_ref().map_or_else(Arc::default, |w| Arc::clone(&w.hangup)),
-        access: Rc::new(Access::new(&principal, address.ip())),
+        access: Rc::new(access),
         quotas: Rc::default(),
     };
     let unread = ConnectionUnread::new(&node.unread, reader.traffic());

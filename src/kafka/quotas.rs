@@ -267,8 +267,10 @@ impl ClientQuotas {
                 return;
             }
         }
-        let user = client.0.strip_prefix("User:").unwrap_or(&client.0);
-        let find = |key| quotas.find(key, user, &client.1);
+        let alias = peer.access.granting_alias();
+        let principals = [&*client.0].into_iter().chain(alias.as_deref());
+        let names: Vec<&str> = principals.map(|p| p.strip_prefix("User:").unwrap_or(p)).collect();
+        let find = |key| quotas.find_for_names(key, &names, &client.1);
         let keys = [
             QuotaKey::ProducerByteRate,
             QuotaKey::ConsumerByteRate,

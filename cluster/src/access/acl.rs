@@ -320,6 +320,12 @@ impl Acls {
         decision
     }
 
+    /// Whether an entry denies this to a subject.
+    #[must_use]
+    pub fn denies(&self, subject: Subject<'_>, operation: Operation, resource: ResourceType, name: &str) -> bool {
+        self.about(resource, name).any(|acl| acl.denies(subject, operation))
+    }
+
     /// Whether a subject may do this to any resource of the type.
     #[must_use]
     pub fn allows_any(&self, subject: Subject<'_>, operation: Operation, resource: ResourceType) -> bool {

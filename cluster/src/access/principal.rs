@@ -1,88 +1,78 @@
 //! Names of clients that show a certificate, as Kafka makes them: the certificate's distinguished
 //! name, changed by `ssl.principal.mapping.rules`.
+//!
+//! A distinguished name has two spellings ([`subject`]): Java's, and a plain one that Millrace 0.1.0
+//! gave to users and that ACLs and rules may be written in. They differ for few certificates, whose
+//! users have both names. [`MappingRules::user`] decides which counts for what.
 
-use regex_lite::Regex;
-use x509_parser::{asn1_rs::ToDer, parse_x509_certificate, x509::AttributeTypeAndValue};
+mod java_pattern;
+mod rule;
+mod subject;
 
-/// Letters that an attribute's value has after a backslash (RFC 2253).
-const ESCAPED: &str = ",+\"\\<>;";
+use thiserror::Error;
 
-/// Keywords that Java writes for types of attributes (`X500Principal.getName`).
-const KEYWORDS: [(&str, &str); 9] = [
-    ("2.5.4.3", "CN"),
-    ("2.5.4.7", "L"),
-    ("2.5.4.8", "ST"),
-    ("2.5.4.10", "O"),
-    ("2.5.4.11", "OU"),
-    ("2.5.4.6", "C"),
-    ("2.5.4.9", "STREET"),
-    ("0.9.2342.19200300.100.1.25", "DC"),
-    ("0.9.2342.19200300.100.1.1", "UID"),
-];
+use self::{
+    rule::{Rule, TooManySteps},
+    subject::Subject,
+};
 
-/// The distinguished name of a certificate (DER), for example `CN=alice,OU=Sales,O=Acme`.
+/// The distinguished name of a certificate (DER) as Java writes it, for example
+/// `CN=alice,OU=Sales,O=Acme`.
 #[must_use]
 pub fn distinguished_name(certificate: &[u8]) -> Option<String> {
-    let (_, certificate) = parse_x509_certificate(certificate).ok()?;
-    let parts = certificate.subject().iter_rdn().map(|part| {
-        let attributes = part.iter().map(attribute);
-        attributes.collect::<Vec<_>>().join("+")
-    });
-    let mut parts: Vec<String> = parts.collect();
-    parts.reverse();
-    Some(parts.join(","))
+    Subject::of(certificate).map(|subject| subject.java)
 }
 
-fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
-    let id = attribute.attr_type().to_id_string();
-    let keyword = KEYWORDS.iter().find(|(known, _)| *known == id);
-    match (keyword, attribute.as_str()) {
-        (Some((_, keyword)), Ok(value)) => format!("{keyword}={}", escape(value)),
-        _ => {
-            let encoded = attribute.attr_value().to_der_vec().unwrap_or_default();
-            format!(
-                "{id}=#{}",
-                encoded.iter().map(|b| format!("{b:02x}")).collect::<String>()
-            )
-        }
-    }
+/// The user of a certificate.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct User {
+    /// Its name, without `User:`.
+    pub name: String,
+    /// Its name by the other spelling, if that is another.
+    pub alias: Option<Alias>,
 }
 
-fn escape(value: &str) -> String {
-    let last = value.chars().count().saturating_sub(1);
-    let mut out = String::with_capacity(value.len());
-    for (at, letter) in value.chars().enumerate() {
-        let is_edge = (at == 0 && matches!(letter, ' ' | '#')) || (at == last && letter == ' ');
-        if is_edge || ESCAPED.contains(letter) {
-            out.push('\\');
-        }
-        out.push(letter);
-    }
-    out
+/// A second name of a user. What is denied to it is denied to the user.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Alias {
+    /// The name.
+    pub name: String,
+    /// Whether the user has its rights and quotas, too. It has not if the name may be somebody
+    /// else's.
+    pub grants: bool,
 }
 
-/// One of the rules.
-#[derive(Clone, Debug)]
-enum Rule {
-    /// The name as it is.
-    Default,
-    /// A name that the pattern matches as a whole is replaced.
-    Replace {
-        pattern: Regex,
-        by: String,
-        case: Option<Case>,
+/// Why a certificate has no user.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum NameError {
+    /// It is no certificate.
+    #[error("the name in the client's certificate cannot be read")]
+    Unreadable,
+    /// The rules have no `DEFAULT`, and none matches.
+    #[error("no rule of ssl.principal.mapping.rules matches {name}")]
+    NoRule {
+        /// The distinguished name.
+        name: String,
+    },
+    /// A rule could not be tried to its end. The next one might give the rights of somebody else.
+    #[error("a pattern of ssl.principal.mapping.rules takes too many steps for {name}: make it simpler")]
+    TooManySteps {
+        /// The distinguished name.
+        name: String,
     },
 }
 
-#[derive(Clone, Copy, Debug)]
-enum Case {
-    Lower,
-    Upper,
-}
-
-/// `ssl.principal.mapping.rules` (KIP-371). The first rule that matches counts.
+/// `ssl.principal.mapping.rules` (KIP-371). The first rule that matches counts. `None` is `DEFAULT`,
+/// the name as it is.
 #[derive(Clone, Debug)]
-pub struct MappingRules(Vec<Rule>);
+pub struct MappingRules(Vec<Option<Rule>>);
+
+/// What the rules make of one spelling.
+struct Mapped {
+    /// Position of the rule that matches.
+    rule: usize,
+    name: String,
+}
 
 impl MappingRules {
     /// Reads `DEFAULT` and `RULE:PATTERN/REPLACEMENT/[LU]`, separated by commas.
@@ -90,87 +80,107 @@ impl MappingRules {
     /// # Errors
     /// What is wrong, for users.
     pub fn parse(text: &str) -> Result<Self, String> {
+        let is_gap = |letter: char| letter == ',' || letter.is_whitespace();
         let mut rules = Vec::new();
-        let mut rest = text.trim();
+        let mut rest = text.trim_start_matches(is_gap);
         while !rest.is_empty() {
             let (rule, after) = if let Some(after) = rest.strip_prefix("DEFAULT") {
-                (Rule::Default, after)
+                (None, after)
             } else if let Some(rule) = rest.strip_prefix("RULE:") {
-                replacement(rule)?
+                Rule::parse(rule).map(|(rule, after)| (Some(rule), after))?
             } else {
                 return Err(format!("{rest:?} begins neither with DEFAULT nor with RULE:"));
             };
             rules.push(rule);
-            rest = match after.trim_start() {
-                "" => "",
-                after => after
-                    .strip_prefix(',')
-                    .ok_or_else(|| format!("there must be a comma before {after:?}"))?
-                    .trim_start(),
-            };
+            let after = after.trim_start();
+            if !after.is_empty() && !after.starts_with(',') {
+                return Err(format!("there must be a comma before {after:?}"));
+            }
+            rest = after.trim_start_matches(is_gap);
         }
-        if rules.is_empty() {
-            rules.push(Rule::Default);
+        if text.trim().is_empty() {
+            rules.push(None);
+        } else if rules.is_empty() {
+            return Err(format!("{text:?} has no rule: write DEFAULT"));
         }
         Ok(Self(rules))
     }
 
-    /// The name of a client with this distinguished name; `None` if no rule matches.
+    /// The name that Kafka gives a client with this distinguished name; `None` if no rule matches.
     #[must_use]
     pub fn name(&self, distinguished_name: &str) -> Option<String> {
-        self.0.iter().find_map(|rule| match rule {
-            Rule::Default => Some(distinguished_name.to_owned()),
-            Rule::Replace { pattern, by, case } => {
-                let name = pattern.is_match(distinguished_name);
-                let name = name.then(|| pattern.replace(distinguished_name, by).into_owned())?;
-                Some(match case {
-                    None => name,
-                    Some(Case::Lower) => name.to_lowercase(),
-                    Some(Case::Upper) => name.to_uppercase(),
-                })
+        let mapped = self.first(distinguished_name, |rule| rule.apply_java(distinguished_name));
+        mapped.ok()?.map(|mapped| mapped.name)
+    }
+
+    /// The user of a certificate (DER).
+    ///
+    /// Its name is Kafka's, and that of the plain spelling is an alias. The exception is a rule that
+    /// is written for the plain spelling: it then gives the name, and Kafka's name, which a later
+    /// rule may share with another user, counts only for denials.
+    ///
+    /// # Errors
+    /// [`NameError`].
+    pub fn user(&self, certificate: &[u8]) -> Result<User, NameError> {
+        let subject = Subject::of(certificate).ok_or(NameError::Unreadable)?;
+        let name = || subject.java.clone();
+        let too_many = |TooManySteps| NameError::TooManySteps { name: name() };
+        let java = self.first(&subject.java, |rule| rule.apply_java(&subject.java));
+        let plain = self.first(&subject.plain, |rule| match rule.has_plain_syntax() {
+            true => Ok(rule.apply_plain(&subject.plain)),
+            false => rule.apply_java(&subject.java),
+        });
+        let (java, plain) = (java.map_err(too_many)?, plain.map_err(too_many)?);
+        let (name, alias, grants) = match (java, plain) {
+            (Some(java), Some(plain)) if is_rule_for_plain(&subject, &java, &plain) => {
+                (plain.name, Some(java.name), false)
             }
-        })
+            (Some(java), Some(plain)) => {
+                let is_whole = self.0[plain.rule].is_none();
+                let is_own = !subject.imitates_attribute || is_whole || differ_in_escapes(&java.name, &plain.name);
+                (java.name, Some(plain.name), is_own)
+            }
+            (Some(java), None) => (java.name, None, false),
+            (None, Some(plain)) if !subject.imitates_attribute => (plain.name, None, false),
+            (None, _) => return Err(NameError::NoRule { name: name() }),
+        };
+        let alias = alias.filter(|alias| *alias != name).map(|name| Alias { name, grants });
+        Ok(User { name, alias })
     }
-}
 
-/// Reads `PATTERN/REPLACEMENT/[LU]`. Returns the rule, and what follows it.
-fn replacement(text: &str) -> Result<(Rule, &str), String> {
-    let missing = || format!("RULE:{text} is not RULE:PATTERN/REPLACEMENT/ with an optional L or U");
-    let (pattern, rest) = until_slash(text).ok_or_else(missing)?;
-    let (by, rest) = until_slash(rest).ok_or_else(missing)?;
-    let pattern = Regex::new(&format!("^(?:{pattern})$")).map_err(|e| format!("{pattern:?} is no pattern: {e}"))?;
-    let (case, rest) = match rest.as_bytes().first() {
-        Some(b'L') => (Some(Case::Lower), &rest[1..]),
-        Some(b'U') => (Some(Case::Upper), &rest[1..]),
-        _ => (None, rest),
-    };
-    // `$1x` is the first group and an x, in Java.
-    let groups = Regex::new(r"\$(\d)").map_err(|e| e.to_string())?;
-    let by = groups.replace_all(&by, "$${$1}").into_owned();
-    Ok((Rule::Replace { pattern, by, case }, rest))
-}
-
-/// Splits at the first slash without a backslash before it.
-fn until_slash(text: &str) -> Option<(String, &str)> {
-    let mut part = String::new();
-    let mut letters = text.char_indices();
-    while let Some((at, letter)) = letters.next() {
-        match letter {
-            '/' => return Some((part, &text[at + 1..])),
-            '\\' => match letters.next() {
-                Some((_, '/')) => part.push('/'),
-                Some((_, other)) => part.extend(['\\', other]),
-                None => return None,
-            },
-            other => part.push(other),
+    /// The result of the first rule that matches; `DEFAULT` gives `whole`.
+    fn first(
+        &self,
+        whole: &str,
+        apply: impl Fn(&Rule) -> Result<Option<String>, TooManySteps>,
+    ) -> Result<Option<Mapped>, TooManySteps> {
+        for (at, rule) in self.0.iter().enumerate() {
+            if let Some(name) = rule.as_ref().map_or_else(|| Ok(Some(whole.to_owned())), &apply)? {
+                return Ok(Some(Mapped { rule: at, name }));
+            }
         }
+        Ok(None)
     }
-    None
+}
+
+/// Whether a rule expects the plain spelling: in Java's it does not match, or an escape cuts its
+/// result short.
+fn is_rule_for_plain(subject: &Subject, java: &Mapped, plain: &Mapped) -> bool {
+    let is_cut = differ_in_escapes(&subject.java, &subject.plain)
+        && java.name != plain.name
+        && !differ_in_escapes(&java.name, &plain.name);
+    !subject.imitates_attribute && (plain.rule < java.rule || (plain.rule == java.rule && is_cut))
+}
+
+/// Whether two names differ, and only in backslashes.
+fn differ_in_escapes(one: &str, other: &str) -> bool {
+    one != other && one.replace('\\', "") == other.replace('\\', "")
 }
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+    use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, KeyPair};
+    use x509_parser::{prelude::FromDer, x509::X509Name};
 
     use super::*;
 
@@ -239,6 +249,91 @@ mod tests {
         assert_eq!(strict.name("CN=b"), None);
     }
 
+    /// `tests/compat/test_certificate_names.py` checks the same table against Java and Kafka.
+    #[test]
+    fn names_and_rules_give_what_they_give_in_kafka() {
+        let table = include_str!("principal/kafka_names.jsonl");
+        for line in table.lines() {
+            let row: serde_json::Value = serde_json::from_str(line).expect("JSON");
+            let text = |field: &str| row[field].as_str();
+            let name = if let Some(hex) = text("der") {
+                let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal");
+                let der: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+                Some(Subject::of_name(&X509Name::from_der(&der).expect("a name").1).java)
+            } else {
+                let rules = MappingRules::parse(text("rules").expect("rules")).expect(line);
+                rules.name(text("subject").expect("a subject"))
+            };
+            assert_eq!(name.as_deref(), text("name"), "{line}");
+        }
+    }
+
+    /// The user of `CN=…,OU=…`: its name, then `+ALIAS` with rights or `-ALIAS` without.
+    fn user(rules: &str, common: impl Into<DnValue>, unit: &str) -> String {
+        let mut params = CertificateParams::new(Vec::new()).expect("no names");
+        params.distinguished_name = DistinguishedName::new();
+        params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
+        params.distinguished_name.push(DnType::CommonName, common);
+        let certificate = params.self_signed(&KeyPair::generate().expect("a key"));
+        let rules = MappingRules::parse(rules).expect("valid");
+        match rules.user(certificate.expect("a certificate").der()) {
+            Ok(User { name, alias: None }) => name,
+            Ok(User {
+                name,
+                alias: Some(alias),
+            }) => {
+                format!("{name} {}{}", if alias.grants { '+' } else { '-' }, alias.name)
+            }
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn the_plain_spelling_is_an_alias() {
+        assert_eq!(user("DEFAULT", "app", "x"), "CN=app,OU=x");
+        assert_eq!(user("DEFAULT", "app", "CN=b"), r"CN=app,OU=CN\=b +CN=app,OU=CN=b");
+        assert_eq!(user("RULE:^CN=(.*),.*$/$1/", "app#1", "x"), r"app\#1 +app#1");
+        assert_eq!(user("RULE:^CN=(.*),.*$/$1/", "app", "env=prod"), "app");
+        assert_eq!(user(r"RULE:^CN=(.*),OU=(.*)$/$2\.$1/", "app", "x"), r"x.app +x\.app");
+        let teletex = DnValue::TeletexString("a_b".try_into().expect("valid"));
+        assert_eq!(
+            user("RULE:^CN=(.*),.*$/$1/,DEFAULT", teletex, "x"),
+            "a_b +2.5.4.3=#1403615f62,OU=x"
+        );
+    }
+
+    #[test]
+    fn rules_for_the_plain_spelling_keep_their_users_apart() {
+        let rules = "RULE:^CN=(.*),OU=env=test$/test-$1/,RULE:^CN=(.*),.*$/$1/";
+        assert_eq!(user(rules, "admin", "env=test"), "test-admin -admin");
+        assert_eq!(user("RULE:^CN=(.*),OU=url=x$/$1/", "app", "url=x"), "app");
+        assert_eq!(user("RULE:^CN=([a-z#]+).*$/$1/", "admin#b", "x"), "admin#b -admin");
+        assert_eq!(user("RULE:^CN=([[:alpha:]]+).*$/${1}/", "alice", "x"), "alice");
+        assert_eq!(user("RULE:^CN=(?P<n>.*),.*$/$n/", "alice", "x"), "alice");
+    }
+
+    #[test]
+    fn a_value_that_imitates_an_attribute_gives_no_rights() {
+        let rules = "RULE:^.*[Cc][Nn]=([a-z]*).*$/$1/";
+        assert_eq!(user(rules, "bob", "CN=admin"), "bob -admin");
+        assert_eq!(user(rules, "bob", "xcn=admin"), "bob -admin");
+        let rules = "RULE:^.*OU=admins.*$/admin/";
+        assert!(user(rules, "OU=admins", "x").starts_with("no rule"));
+        assert_eq!(
+            user(&format!("{rules},DEFAULT"), "OU=admins", "x"),
+            r"CN=OU\=admins,OU=x -admin"
+        );
+        // What a rule in Java's syntax excludes does not get in by the other spelling.
+        let rules = r"RULE:^CN=(.*),OU=(?!env\\=test).*$/$1/";
+        assert!(user(rules, "admin", "env=test").starts_with("no rule"));
+    }
+
+    #[test]
+    fn a_pattern_that_takes_too_long_refuses_the_client() {
+        let refused = user(r"RULE:^CN=((?=a)a|a?a)*\1b$/x/,DEFAULT", "a".repeat(60), "x");
+        assert!(refused.contains("too many steps"), "{refused}");
+    }
+
     #[test]
     fn rules_that_cannot_be_read_are_refused() {
         for text in [
@@ -248,6 +343,9 @@ mod tests {
             "OTHER",
             "DEFAULT DEFAULT",
             "RULE:a/b/X",
+            r"RULE:\p{InGreek}/b/",
+            "RULE:(?=a)a/$1/",
+            ",",
         ] {
             assert!(MappingRules::parse(text).is_err(), "{text}");
         }

@@ -109,6 +109,19 @@ impl Quotas {
     /// user, then one for the client id alone; in each case a named one before the default.
     #[must_use]
     pub fn find(&self, key: QuotaKey, user: &str, client_id: &str) -> Option<(QuotaEntity, u64)> {
+        self.find_for_names(key, &[user], client_id)
+    }
+
+    /// As [`find`](Self::find), for a user with several names. Among equally close quotas that of the
+    /// first name counts.
+    #[must_use]
+    pub fn find_for_names(&self, key: QuotaKey, names: &[&str], client_id: &str) -> Option<(QuotaEntity, u64)> {
+        let found = names.iter().filter_map(|user| self.closest(key, user, client_id));
+        found.min_by_key(|(rank, _)| *rank).map(|(_, found)| found)
+    }
+
+    /// The quota of one name, after its place in the order of precedence.
+    fn closest(&self, key: QuotaKey, user: &str, client_id: &str) -> Option<(usize, (QuotaEntity, u64))> {
         let names = |name: &str| [Some(QuotaName::Is(name.to_owned())), Some(QuotaName::Default)];
         let [own, any] = names(user);
         let [client, any_client] = names(client_id);
@@ -122,7 +135,7 @@ impl Quotas {
             (&None, &client),
             (&None, &any_client),
         ];
-        order.into_iter().find_map(|(of_user, of_client)| {
+        order.into_iter().enumerate().find_map(|(rank, (of_user, of_client))| {
             let entity = QuotaEntity {
                 user: of_user.clone(),
                 client_id: of_client.clone(),
@@ -134,7 +147,7 @@ impl Quotas {
                 client_id: of_client.as_ref().and(client.clone()),
                 ip: None,
             };
-            Some((sharing, limit))
+            Some((rank, (sharing, limit)))
         })
     }
 

@@ -18,7 +18,10 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_cluster::access::acl::{Acls, CLUSTER, Decision, Operation, ResourceType, Subject};
+use millrace_cluster::access::{
+    acl::{Acls, CLUSTER, Decision, Operation, ResourceType, Subject},
+    principal::{Alias, User},
+};
 use millrace_net::kafka::{errors::ResponseError, messages::Request, versions::ApiKey};
 use uuid::Uuid;
 
@@ -89,6 +92,8 @@ pub struct Authorizer {
 #[derive(Debug)]
 pub struct Access {
     principal: RefCell<Arc<str>>,
+    /// A second principal of a client with a certificate.
+    alias: RefCell<Option<Alias>>,
     host: String,
     remembered: RefCell<Remembered>,
 }
@@ -106,9 +111,38 @@ impl Access {
     pub fn new(principal: &str, host: IpAddr) -> Self {
         Self {
             principal: RefCell::new(principal.into()),
+            alias: RefCell::default(),
             host: host.to_canonical().to_string(),
             remembered: RefCell::default(),
         }
+    }
+
+    /// Of a client that has shown a certificate.
+    #[must_use]
+    pub fn of_certificate(user: User, host: IpAddr) -> Self {
+        let alias = user.alias.map(|alias| Alias {
+            name: format!("User:{}", alias.name),
+            ..alias
+        });
+        Self {
+            alias: RefCell::new(alias),
+            ..Self::new(&format!("User:{}", user.name), host)
+        }
+    }
+
+    /// A second principal whose rights and quotas the client has.
+    #[must_use]
+    pub fn granting_alias(&self) -> Option<String> {
+        let alias = self.alias.borrow();
+        alias
+            .as_ref()
+            .filter(|alias| alias.grants)
+            .map(|alias| alias.name.clone())
+    }
+
+    fn subject<'a>(&'a self, principal: &'a str) -> Subject<'a> {
+        let host = &self.host;
+        Subject { principal, host }
     }
 
     /// Who the client is: `User:NAME`.
@@ -120,6 +154,7 @@ impl Access {
     /// The client has logged in.
     pub fn log_in(&self, principal: &str) {
         *self.principal.borrow_mut() = principal.into();
+        self.alias.take();
         self.remembered.take();
         audit::note(Deed {
             principal,
@@ -145,18 +180,28 @@ impl Access {
 
     /// Whether the client may do something that it does not do now.
     fn judge(&self, rules: &Authorizer, acls: &Acls, wanted: Operation, resource: ResourceType, name: &str) -> bool {
-        let principal = self.principal();
-        let subject = Subject {
-            principal: &principal,
-            host: &self.host,
-        };
-        !rules.is_on
-            || rules.super_users.contains(&*principal)
-            || match acls.decide(subject, wanted, resource, name) {
+        let (principal, alias) = (self.principal(), self.alias.borrow());
+        let granting = alias.as_ref().filter(|alias| alias.grants);
+        let mut with_rights = [&*principal].into_iter().chain(granting.map(|alias| &*alias.name));
+        if !rules.is_on
+            || with_rights
+                .clone()
+                .any(|principal| rules.super_users.contains(principal))
+        {
+            return true;
+        }
+        let is_denied = |principal: &str| acls.denies(self.subject(principal), wanted, resource, name);
+        // A denial under one name counts more than a permission under the other.
+        if (alias.as_ref()).is_some_and(|alias| is_denied(&alias.name) || is_denied(&principal)) {
+            return false;
+        }
+        with_rights.any(
+            |principal| match acls.decide(self.subject(principal), wanted, resource, name) {
                 Decision::Allowed => true,
                 Decision::Denied => false,
                 Decision::NoEntries => rules.allows_without_acl,
-            }
+            },
+        )
     }
 
     /// Writes to the log what the client does, or is not allowed to do.
@@ -288,13 +333,10 @@ impl Ask {
     #[must_use]
     pub fn produces(&self) -> bool {
         let view = self.node.view();
-        let principal = self.access.principal();
-        let subject = Subject {
-            principal: &principal,
-            host: &self.access.host,
-        };
         let acls = view.image.acls();
-        acls.allows_any(subject, Operation::Write, ResourceType::Topic)
+        let writes = |user: &str| acls.allows_any(self.access.subject(user), Operation::Write, ResourceType::Topic);
+        writes(&self.access.principal())
+            || self.access.granting_alias().is_some_and(|alias| writes(&alias))
             || self.node.clients.authorizer.allows_without_acl
             || self.cluster(Operation::IdempotentWrite)
     }

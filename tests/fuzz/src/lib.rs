@@ -437,9 +437,11 @@ fn certificate_name(data: &[u8]) {
     let mut parts = data.splitn(2, |byte| *byte == 0);
     let mut next = || parts.next().unwrap_or_default();
     let rules = MappingRules::parse(&String::from_utf8_lossy(next()));
-    let name = principal::distinguished_name(next());
-    if let (Ok(rules), Some(name)) = (rules, name) {
-        let _ = rules.name(&name);
+    let certificate = next();
+    let name = principal::distinguished_name(certificate);
+    if let Ok(rules) = rules {
+        let _ = rules.name(name.as_deref().unwrap_or("CN=é,O=b"));
+        let _ = rules.user(certificate);
     }
 }
 
