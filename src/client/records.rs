@@ -146,6 +146,27 @@ impl Limits {
 /// # Errors
 /// [`RecordsError`].
 pub fn next_batch(bytes: &mut Bytes, limits: Limits) -> Result<Option<Batch>, RecordsError> {
+    read_batch(bytes, limits, |_| {})
+}
+
+/// As [`next_batch`]; also returns how many headers each record has, those beyond the limit included.
+///
+/// # Errors
+/// [`RecordsError`].
+pub fn next_batch_with_header_counts(
+    bytes: &mut Bytes,
+    limits: Limits,
+) -> Result<Option<(Batch, Vec<usize>)>, RecordsError> {
+    let mut counts = Vec::new();
+    let batch = read_batch(bytes, limits, |count| counts.push(count))?;
+    Ok(batch.map(|batch| (batch, counts)))
+}
+
+fn read_batch(
+    bytes: &mut Bytes,
+    limits: Limits,
+    mut note_headers: impl FnMut(usize),
+) -> Result<Option<Batch>, RecordsError> {
     if bytes.len() < BATCH_HEADER_LEN {
         return Ok(None);
     }
@@ -178,7 +199,8 @@ pub fn next_batch(bytes: &mut Bytes, limits: Limits) -> Result<Option<Batch>, Re
         };
         unpacked = plain.len();
         for _ in 0..info.record_count {
-            let (delta, mut record) = read_record(&mut plain, limits.headers)?;
+            let (delta, mut record, header_count) = read_record(&mut plain, limits.headers)?;
+            note_headers(header_count);
             record.timestamp = if info.is_log_append_time() {
                 info.max_timestamp
             } else {
@@ -194,8 +216,8 @@ pub fn next_batch(bytes: &mut Bytes, limits: Limits) -> Result<Option<Batch>, Re
     }))
 }
 
-/// A record with its offset and timestamp less those of the batch.
-fn read_record(from: &mut Bytes, headers_max: usize) -> Result<(i64, Record), BatchError> {
+/// A record with its offset and timestamp less those of the batch, and the number of all its headers.
+fn read_record(from: &mut Bytes, headers_max: usize) -> Result<(i64, Record, usize), BatchError> {
     let mut body = field(from)?.ok_or(invalid("a record has no length"))?;
     if body.is_empty() {
         return Err(invalid("a record is empty"));
@@ -205,10 +227,11 @@ fn read_record(from: &mut Bytes, headers_max: usize) -> Result<(i64, Record), Ba
     let timestamp = varint(&mut body)?;
     let offset = varint(&mut body)?;
     let (key, value) = (field(&mut body)?, field(&mut body)?);
-    let mut headers = Vec::new();
+    let (mut headers, mut header_count) = (Vec::new(), 0);
     for _ in 0..varint(&mut body)? {
         let name = field(&mut body)?.ok_or(invalid("a header has no name"))?;
         let value = field(&mut body)?;
+        header_count += 1;
         if headers.len() < headers_max {
             headers.push((name, value));
         }
@@ -219,7 +242,7 @@ fn read_record(from: &mut Bytes, headers_max: usize) -> Result<(i64, Record), Ba
         value,
         headers,
     };
-    Ok((offset, record))
+    Ok((offset, record, header_count))
 }
 
 fn varint(from: &mut Bytes) -> Result<i64, BatchError> {

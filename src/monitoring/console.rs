@@ -1,14 +1,15 @@
 //! The console: a page that shows the state of this broker and its cluster. The page asks for the
 //! state again and again, and derives rates from the counters in it.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, num::NonZeroUsize};
 
 use bytes::Bytes;
 use serde::Serialize;
 use thiserror::Error;
 
 use super::{
-    metrics::{Reports, coordinator, lags},
+    group_report::Groups,
+    metrics::{Reports, coordinator},
     page::{BUCKETS_US, counts},
     process,
     report::{CoordinatorReport, ShardReport},
@@ -22,6 +23,8 @@ use crate::{
 const PARTITIONS_MAX: usize = 3_000;
 /// Topics that are shown, the first ones by name.
 const TOPICS_MAX: usize = 1_000;
+/// Consumer groups that are shown, those with the most lag.
+const GROUPS_MAX: usize = 1_000;
 /// Records that are shown at once.
 const RECORDS_MAX: usize = 200;
 /// Bytes of records that are unpacked for one answer.
@@ -91,7 +94,10 @@ struct ClusterState {
     topics_left_out: usize,
     partitions: Vec<Partition>,
     partitions_left_out: usize,
+    /// Partitions without a leader, also of topics that are left out.
+    offline: usize,
     groups: Vec<Group>,
+    groups_left_out: usize,
 }
 
 #[derive(Serialize)]
@@ -135,6 +141,8 @@ struct Group {
     members: usize,
     /// Of the partitions with a replica on this broker.
     lag: i64,
+    /// Committed offsets of other partitions.
+    offsets_without_lag: usize,
 }
 
 /// The state as JSON.
@@ -143,6 +151,7 @@ struct Group {
 /// None that could happen: numbers and text can be written.
 pub(super) fn state(
     reports: &Reports,
+    groups: Option<&Groups>,
     connections: usize,
     settings: &[(String, String)],
 ) -> Result<String, serde_json::Error> {
@@ -155,7 +164,7 @@ pub(super) fn state(
         cores: cores.collect(),
         requests: requests(reports),
         settings,
-        cluster: coordinator(reports).map(|known| cluster(reports, known)),
+        cluster: coordinator(reports).map(|known| cluster(reports, known, groups)),
     })
 }
 
@@ -192,7 +201,7 @@ fn requests(reports: &Reports) -> Vec<Requests> {
     all
 }
 
-fn cluster(reports: &Reports, known: &CoordinatorReport) -> ClusterState {
+fn cluster(reports: &Reports, known: &CoordinatorReport, groups: Option<&Groups>) -> ClusterState {
     let image = &known.view.image;
     let (mut leads, mut replicas) = (HashMap::<_, usize>::new(), HashMap::<_, usize>::new());
     for (_, _, partition) in image.partitions() {
@@ -254,6 +263,8 @@ fn cluster(reports: &Reports, known: &CoordinatorReport) -> ClusterState {
             high_watermark: p.status.high_watermark.0,
         })
     });
+    let group_count = groups.map_or_else(|| known.groups.values().sum(), |groups| groups.all.len());
+    let groups = groups.map(most_behind).unwrap_or_default();
     ClusterState {
         id: image.cluster_id.clone(),
         me: known.view.me.0,
@@ -263,20 +274,19 @@ fn cluster(reports: &Reports, known: &CoordinatorReport) -> ClusterState {
         topics: topics.collect(),
         partitions: here.collect(),
         partitions_left_out,
-        groups: groups(reports, known),
+        offline: image.partitions().filter(|(.., p)| p.leader.is_none()).count(),
+        groups_left_out: group_count - groups.len(),
+        groups,
     }
 }
 
-fn groups(reports: &Reports, known: &CoordinatorReport) -> Vec<Group> {
-    let mut of_groups: HashMap<&str, i64> = HashMap::new();
-    for (commit, lag) in lags(reports, known) {
-        *of_groups.entry(&*commit.group).or_default() += lag;
-    }
-    let listed = known.listed.iter().map(|group| Group {
+fn most_behind(groups: &Groups) -> Vec<Group> {
+    let listed = groups.all.iter().take(GROUPS_MAX).map(|group| Group {
         id: group.id.to_string(),
         state: group.state,
         members: group.members,
-        lag: of_groups.get(&*group.id).copied().unwrap_or(0),
+        lag: group.lag,
+        offsets_without_lag: group.offsets_without_lag,
     });
     listed.collect()
 }
@@ -337,6 +347,8 @@ struct ShownRecord {
     key: Option<String>,
     value: Option<String>,
     headers: Vec<(String, Option<String>)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    headers_left_out: Option<NonZeroUsize>,
 }
 
 /// Text as it is, other bytes as hexadecimal digits; cut after [`TEXT_MAX`].
@@ -354,7 +366,7 @@ fn text(bytes: &Bytes) -> String {
     }
 }
 
-fn shown(offset: i64, record: &Record) -> ShownRecord {
+fn shown(offset: i64, record: &Record, header_count: usize) -> ShownRecord {
     let headers = record.headers.iter();
     ShownRecord {
         offset,
@@ -364,6 +376,7 @@ fn shown(offset: i64, record: &Record) -> ShownRecord {
         headers: headers
             .map(|(name, value)| (text(name), value.as_ref().map(text)))
             .collect(),
+        headers_left_out: NonZeroUsize::new(header_count - record.headers.len()),
     }
 }
 
@@ -385,7 +398,7 @@ pub(super) fn records(found: Found) -> Result<String, serde_json::Error> {
         headers: HEADERS_MAX,
     };
     while answer.records.len() < RECORDS_MAX {
-        let batch = match records::next_batch(&mut batches, limits) {
+        let (batch, header_counts) = match records::next_batch_with_header_counts(&mut batches, limits) {
             Ok(Some(batch)) => batch,
             Ok(None) => break,
             Err(error) => {
@@ -395,11 +408,14 @@ pub(super) fn records(found: Found) -> Result<String, serde_json::Error> {
         };
         limits.unpacked -= batch.unpacked.min(limits.unpacked);
         let room = RECORDS_MAX - answer.records.len();
-        let all = batch.records.iter().filter(|(offset, _)| *offset >= found.from);
+        let all = batch.records.iter().zip(header_counts);
+        let all = all.filter(|((offset, _), _)| *offset >= found.from);
         let before = answer.records.len();
-        answer
-            .records
-            .extend(all.clone().take(room).map(|(offset, record)| shown(*offset, record)));
+        answer.records.extend(
+            all.clone()
+                .take(room)
+                .map(|((offset, record), count)| shown(*offset, record, count)),
+        );
         let is_whole = answer.records.len() - before == all.count();
         answer.next = match answer.records.last() {
             Some(last) if !is_whole => last.offset + 1,

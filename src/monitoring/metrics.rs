@@ -7,15 +7,17 @@ use std::{
 
 use hdrhistogram::Histogram;
 use millrace_cluster::metadata::NodeId;
-use millrace_engine::{Offset, PartitionKey, PartitionMap, shard::Traffic};
+use millrace_engine::{PartitionMap, shard::Traffic};
 use millrace_net::{kafka::errors::ResponseError, quic::PathStats};
 use prometheus_client::registry::Unit;
 use uuid::Uuid;
 
 use super::{
+    group_metrics,
+    group_report::Groups,
     page::{Labels, Page},
     process,
-    report::{Commit, CoordinatorReport, PartitionReport, ShardReport},
+    report::{CoordinatorReport, PartitionReport, ShardReport},
     shard_metrics,
 };
 use crate::{kafka::connection_counts::ConnectionCounts, shard::view::View};
@@ -80,19 +82,7 @@ pub(super) fn coordinator(reports: &Reports) -> Option<&CoordinatorReport> {
     reports.first()?.as_ref()?.coordinator.as_ref()
 }
 
-/// How far committed offsets are behind the ends of the partitions with a replica on this broker.
-pub(super) fn lags<'a>(reports: &Reports, known: &'a CoordinatorReport) -> impl Iterator<Item = (&'a Commit, i64)> {
-    let ends: PartitionMap<Offset> = partitions(reports).map(|p| (p.key, p.status.high_watermark)).collect();
-    known.commits.iter().filter_map(move |commit| {
-        let topic = known.view.image.topic(&commit.topic)?.id;
-        let partition = u32::try_from(commit.partition).ok()?;
-        let end = ends.get(&PartitionKey { topic, partition })?;
-        // Clients may commit any offset.
-        Some((commit, end.0.saturating_sub(commit.offset.0).max(0)))
-    })
-}
-
-fn one(value: f64) -> [(Labels, f64); 1] {
+pub(super) fn one(value: f64) -> [(Labels, f64); 1] {
     [(Labels::new(), value)]
 }
 
@@ -372,7 +362,7 @@ fn topics(page: &mut Page, reports: &Reports, totals: &TopicTotals, view: &View)
 
 /// The metrics of `/metrics/partitions`: one sample for each replica on this node, and the offsets
 /// of the groups that it coordinates.
-pub(super) fn partitions_page(reports: &Reports) -> Page {
+pub(super) fn partitions_page(reports: &Reports, groups: Option<&Groups>) -> Page {
     let mut page = Page::default();
     let Some(coordinator) = coordinator(reports) else {
         return page;
@@ -380,7 +370,14 @@ pub(super) fn partitions_page(reports: &Reports) -> Page {
     let view = &coordinator.view;
     let labels = |topic: &str, partition: String| vec![("topic", topic.to_owned()), ("partition", partition)];
     let named = partitions(reports).filter_map(|p| Some((view.image.topic_by_id(&p.key.topic)?, p)));
-    let named: Vec<_> = named.take(PARTITIONS_MAX).collect();
+    let mut named: Vec<_> = named.collect();
+    page.gauges(
+        "millrace_partitions_without_metrics",
+        "Replicas on this broker that are left out below, because there are more than 20,000.",
+        None,
+        one(named.len().saturating_sub(PARTITIONS_MAX) as f64),
+    );
+    named.truncate(PARTITIONS_MAX);
     let of = |value: fn(&PartitionReport) -> f64| {
         let samples = named
             .iter()
@@ -431,25 +428,7 @@ pub(super) fn partitions_page(reports: &Reports) -> Page {
         None,
         follower_lags,
     );
-    let of_commit = |commit: &Commit| {
-        let mut all = labels(&commit.topic, commit.partition.to_string());
-        all.push(("group", commit.group.to_string()));
-        all
-    };
-    let committed = coordinator.commits.iter().map(|c| (of_commit(c), c.offset.0 as f64));
-    page.gauges(
-        "millrace_group_committed_offset",
-        "Offset that a consumer group has committed.",
-        None,
-        committed,
-    );
-    let lags = lags(reports, coordinator).map(|(commit, lag)| (of_commit(commit), lag as f64));
-    page.gauges(
-        "millrace_group_lag",
-        "Records behind the committed offset, of partitions with a replica on this broker.",
-        None,
-        lags,
-    );
+    group_metrics::add(&mut page, reports, coordinator, groups);
     page
 }
 
@@ -457,7 +436,7 @@ pub(super) fn partitions_page(reports: &Reports) -> Page {
 mod tests {
     use std::time::Duration;
 
-    use millrace_engine::{disk::linux::DiskCounts, sync::Usage};
+    use millrace_engine::{PartitionKey, disk::linux::DiskCounts, sync::Usage};
     use millrace_net::kafka::versions::ApiKey;
 
     use super::*;

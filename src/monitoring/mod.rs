@@ -2,9 +2,12 @@
 //!
 //! For a scrape, [`report`] has each shard report itself: a message, which the shard answers between
 //! its other tasks. [`metrics`] makes metrics of the reports, and [`page`] their text. Shards
-//! therefore share no counters, and a shard that hangs is seen by its silence.
+//! therefore share no counters, and a shard that hangs is seen by its silence. The lag of
+//! consumer groups takes a second message ([`group_report`], [`group_metrics`]).
 
 mod console;
+mod group_metrics;
+mod group_report;
 mod metrics;
 mod page;
 mod process;
@@ -38,6 +41,7 @@ use thiserror::Error;
 
 use self::{
     console::Wanted,
+    group_report::Groups,
     metrics::{Reports, TopicTotals},
     protection::{Protection, Refused},
 };
@@ -58,6 +62,8 @@ use crate::{
 
 /// Time that a shard has to report.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// Time that the first shard has to look at all committed offsets: half of Prometheus's time-out.
+const GROUPS_PATIENCE: Duration = Duration::from_secs(5);
 /// Time to check a password, or to read records.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Time for a connection from its start to its end.
@@ -309,7 +315,7 @@ impl Server {
         match path {
             "/metrics" => {
                 let _turn = self.turn.acquire(1).await;
-                let reports = self.reports(false).await;
+                let reports = self.reports().await;
                 let connections = &self.monitor.clients.connections;
                 let data_dir = &self.monitor.shared.data_dir;
                 let totals = &mut self.totals.borrow_mut();
@@ -317,11 +323,12 @@ impl Server {
             }
             "/metrics/partitions" => {
                 let _turn = self.turn.acquire(1).await;
-                metrics_text(metrics::partitions_page(&self.reports(true).await))
+                let reports = self.reports().await;
+                metrics_text(metrics::partitions_page(&reports, self.groups(&reports).await.as_ref()))
             }
             "/delays" => {
                 let _turn = self.turn.acquire(1).await;
-                text(StatusCode::OK, delays(&self.reports(false).await))
+                text(StatusCode::OK, delays(&self.reports().await))
             }
             _ if path.starts_with("/console/") && reader.is_none() && !is_named_by_address(request) => {
                 let reason = "without a password the console is only at the broker's IP address, or at localhost\n";
@@ -330,7 +337,9 @@ impl Server {
             "/console/state" => {
                 let _turn = self.turn.acquire(1).await;
                 let open = self.monitor.clients.connections.open();
-                json(console::state(&self.reports(true).await, open, &self.settings))
+                let reports = self.reports().await;
+                let groups = self.groups(&reports).await;
+                json(console::state(&reports, groups.as_ref(), open, &self.settings))
             }
             "/console/records" if reader.is_none() && !self.monitor.clients.serve_strangers_at(at) => {
                 let reason = "clients must log in to read records here, and so must you: set \
@@ -372,14 +381,23 @@ impl Server {
     }
 
     /// Has all shards report at the same time.
-    async fn reports(&self, with_commits: bool) -> Reports {
+    async fn reports(&self) -> Reports {
         let shards = self.monitor.services.shards();
         let report = |shard| async move {
-            let work = move |node| report::of_shard(node, with_commits);
-            let reported = self.monitor.services.call_elsewhere(shard, work);
+            let reported = self.monitor.services.call_elsewhere(shard, report::of_shard);
             tokio::time::timeout(PATIENCE, reported).await.ok()?.ok()
         };
         concurrently(shards, (0..shards).map(report)).await
+    }
+
+    /// Has the first shard compare committed offsets with the ends that the shards have reported.
+    async fn groups(&self, reports: &Reports) -> Option<Groups> {
+        metrics::coordinator(reports)?;
+        let ends = metrics::partitions(reports).map(|p| (p.key, p.status.high_watermark));
+        let ends = ends.collect();
+        let work = move |node| group_report::of_node(node, ends);
+        let reported = self.monitor.services.call_elsewhere(0, work);
+        tokio::time::timeout(GROUPS_PATIENCE, reported).await.ok()?.ok()
     }
 
     /// What is wrong with the broker: for life only what a restart may mend.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 use hdrhistogram::Histogram;
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::{
-    Offset, PartitionKey,
+    PartitionKey,
     delays::Delays,
     disk::linux::DiskCounts,
     host::Host,
@@ -21,10 +21,6 @@ use crate::{
 
 /// Partitions that are looked at before other tasks run: each takes some 100 ns.
 const LOOKED_AT_ONCE: usize = 128;
-/// Committed offsets that are reported at most: to copy them takes half a millisecond.
-pub(super) const COMMITS_MAX: usize = 5_000;
-/// Consumer groups that are listed at most.
-const GROUPS_MAX: usize = 1_000;
 
 /// One shard. Counters begin at its start.
 #[derive(Debug)]
@@ -96,37 +92,6 @@ pub(super) struct CoordinatorReport {
     pub groups: BTreeMap<&'static str, usize>,
     /// Members of these groups.
     pub members: usize,
-    /// Offsets that they have committed, if they were asked for.
-    pub commits: Vec<Commit>,
-    /// Each of them, if commits were asked for.
-    pub listed: Vec<GroupReport>,
-}
-
-/// Bytes of a group's id that are shown, as many as a topic's name may have.
-const GROUP_ID_MAX: usize = 249;
-
-/// A consumer group.
-#[derive(Debug)]
-pub(super) struct GroupReport {
-    /// Its id, [shortened].
-    pub id: Arc<str>,
-    /// Its state.
-    pub state: &'static str,
-    /// Number of members.
-    pub members: usize,
-}
-
-/// A committed offset.
-#[derive(Debug)]
-pub(super) struct Commit {
-    /// Consumer group, [shortened].
-    pub group: Arc<str>,
-    /// Topic name.
-    pub topic: String,
-    /// Partition.
-    pub partition: i32,
-    /// The offset.
-    pub offset: Offset,
 }
 
 /// What is wrong with this shard: for life only what a restart may mend. Takes as long however many
@@ -150,8 +115,8 @@ pub(super) fn obstacles(node: &Service, for_readiness: bool) -> Vec<String> {
     obstacles
 }
 
-/// Looks at this shard, and at committed offsets only if they are asked for.
-pub(super) async fn of_shard(node: Rc<Service>, with_commits: bool) -> ShardReport {
+/// Looks at this shard.
+pub(super) async fn of_shard(node: Rc<Service>) -> ShardReport {
     let (engine, counters) = (&node.engine, node.engine.counters());
     let mut partitions = Vec::new();
     for (n, some) in engine.partitions().chunks(LOOKED_AT_ONCE).enumerate() {
@@ -192,7 +157,7 @@ pub(super) async fn of_shard(node: Rc<Service>, with_commits: bool) -> ShardRepo
         offline: engine.offline_cause(),
         requests: node.stats.report(),
         partitions,
-        coordinator: node.is_coordinator().then(|| of_coordinator(&node, with_commits)),
+        coordinator: node.is_coordinator().then(|| of_coordinator(&node)),
     }
 }
 
@@ -208,49 +173,16 @@ fn of_partition(node: &Service, partition: &Rc<Partition>) -> PartitionReport {
     }
 }
 
-/// The id of a group, for metrics and the console: clients choose ids of up to 32,767 bytes, and they
-/// stand beside each committed offset. The checksum tells long ones apart.
-fn shortened(id: &str) -> Arc<str> {
-    match id.len() {
-        ..=GROUP_ID_MAX => id.into(),
-        _ => {
-            let begin = &id[..id.floor_char_boundary(GROUP_ID_MAX)];
-            format!("{begin}…{:08x}", crc32c::crc32c(id.as_bytes())).into()
-        }
-    }
-}
-
-fn of_coordinator(node: &Service, with_commits: bool) -> CoordinatorReport {
+fn of_coordinator(node: &Service) -> CoordinatorReport {
     let coordinator = node.coordinator();
     let (quorum_leader, term, committed) =
         (coordinator.controller.quorum).with(|quorum| (quorum.leader(), quorum.term(), quorum.commit_index()));
     let mut groups = BTreeMap::new();
-    let (mut members, mut commits, mut listed) = (0, Vec::new(), Vec::new());
+    let mut members = 0;
     coordinator.groups.look(|all| {
         for group in all.groups() {
-            let id = shortened(&group.id);
             *groups.entry(group.state.name()).or_default() += 1;
             members += group.members.len();
-            if with_commits && listed.len() < GROUPS_MAX {
-                listed.push(GroupReport {
-                    id: Arc::clone(&id),
-                    state: group.state.name(),
-                    members: group.members.len(),
-                });
-            }
-            let left = if with_commits { COMMITS_MAX - commits.len() } else { 0 };
-            commits.extend(
-                group
-                    .offsets
-                    .iter()
-                    .take(left)
-                    .map(|(topic, partition, committed)| Commit {
-                        group: Arc::clone(&id),
-                        topic: topic.to_owned(),
-                        partition,
-                        offset: committed.offset,
-                    }),
-            );
         }
     });
     CoordinatorReport {
@@ -261,7 +193,5 @@ fn of_coordinator(node: &Service, with_commits: bool) -> CoordinatorReport {
         committed,
         groups,
         members,
-        commits,
-        listed,
     }
 }

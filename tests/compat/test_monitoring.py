@@ -15,7 +15,7 @@ import urllib.request
 
 import pytest
 from cluster import Cluster
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BINARY, ROOT, fail_writes_beyond, free_port
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
@@ -185,12 +185,18 @@ def test_dashboard_and_alerts_use_metrics_that_exist(monitored_cluster):
     consumer = Consumer({"bootstrap.servers": f"127.0.0.1:{cluster.node(1).port}", "group.id": "g"})
     consumer.list_topics("not-there", 10)
     consumer.close()
-    known = {key[0] for key in samples(port)}
+    # Every node coordinates one of these groups, and lacks a replica of some partition.
+    admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{cluster.node(1).port}"})
+    admin.create_topics([NewTopic("spread", 3, 1)])["spread"].result(20)
+    for group in "abcdef":
+        offsets = ConsumerGroupTopicPartitions(group, [TopicPartition("spread", n, 0) for n in range(3)])
+        admin.alter_consumer_group_offsets([offsets])[group].result(30)
+    known = {key[0] for path in ["/metrics", "/metrics/partitions"] for key in samples(port, path)}
     folder = ROOT / "scripts" / "observability"
     dashboard = json.loads((folder / "dashboard.json").read_text())
     used = " ".join(target["expr"] for panel in dashboard["panels"] for target in panel["targets"])
     used += (folder / "alerts.yml").read_text()
-    names = set(re.findall(r"\b(?:millrace|process)_[a-z_]+", used))
+    names = set(re.findall(r"(?<![\w:])(?:millrace|process)_[a-z_]+", used))
     assert len(names) > 15 and names <= known, names - known
     if shutil.which("promtool"):
         subprocess.run(["promtool", "check", "rules", folder / "alerts.yml"], check=True)

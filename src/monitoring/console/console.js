@@ -32,6 +32,7 @@ function table(into, columns, rows, none) {
   })))
   $(into).replaceChildren(element('table', {}, element('thead', {}, head), element('tbody', {}, ...body)))
 }
+const leftOut = (title, count) => count ? `${title} (${number(count)} more are not shown)` : title
 const flag = count => count ? element('span', { className: 'bad', textContent: number(count) }) : '0'
 
 // The latency that a share of the requests kept to, between the bounds of its bucket.
@@ -88,17 +89,20 @@ function show(state, at) {
 
   if (cluster) {
     const traffic = name => topics.get(name) ?? { in: 0, out: 0, bytes: 0 }
-    const title = cluster.topics_left_out ? `Topic (${number(cluster.topics_left_out)} more are not shown)` : 'Topic'
+    $('left-out').textContent = cluster.partitions_left_out
+      ? `${number(cluster.partitions_left_out)} replicas with little traffic are not shown, and not in the sums of cores and topics.` : ''
     table('topic-table', [
-      [title, t => element('a', { href: '#records', textContent: t.name, onclick: () => browse(t.name, 0) })],
+      [leftOut('Topic', cluster.topics_left_out), t => element('a', { href: '#records', textContent: t.name, onclick: () => browse(t.name, 0) })],
       ['partitions', t => number(t.partitions), true], ['replicas', t => number(t.replicas), true],
       ['offline', t => flag(t.offline), true], ['under-replicated', t => flag(t.under_replicated), true],
       ['in here', t => `${bytes(traffic(t.name).in)}/s`, true], ['out here', t => `${bytes(traffic(t.name).out)}/s`, true],
       ['size here', t => bytes(traffic(t.name).bytes), true]
     ], cluster.topics, 'There are no topics.')
     table('group-table', [
-      ['Group', g => g.id], ['state', g => g.state], ['members', g => number(g.members), true], ['lag', g => number(g.lag), true]
-    ], cluster.groups, 'This broker coordinates no consumer group.')
+      [leftOut('Group', cluster.groups_left_out), g => g.id], ['state', g => g.state], ['members', g => number(g.members), true],
+      ['lag', g => number(g.lag) + (g.offsets_without_lag ? ` + that of ${number(g.offsets_without_lag)} partitions elsewhere` : ''), true]
+    ], cluster.groups, cluster.groups_left_out
+      ? `${number(cluster.groups_left_out)} groups were not reported in time.` : 'This broker coordinates no consumer group.')
     table('node-table', [
       ['Node', n => `${n.id}${n.id === cluster.me ? ' (this one)' : ''}`],
       ['state', n => n.is_up ? 'up' : element('span', { className: 'bad', textContent: 'down' })],
@@ -110,7 +114,7 @@ function show(state, at) {
   }
   table('setting-table', [['Setting', s => s[0]], ['value', s => s[1]]], state.settings, 'All settings have their defaults.')
 
-  const offline = cluster?.topics.reduce((sum, t) => sum + t.offline, 0) ?? 0
+  const offline = cluster?.offline ?? 0
   const down = (cluster?.nodes.filter(n => !n.is_up).length ?? 0) + state.cores.filter(c => !c || c.offline).length
   const trouble = [offline && `${number(offline)} partitions are offline`, down && `${number(down)} nodes or cores are down`].filter(Boolean)
   const hours = state.uptime_s / 3600
@@ -185,7 +189,8 @@ async function records(from, at) {
   table('record-table', [
     ['offset', r => String(r.offset), true], ['time', r => r.timestamp < 0 ? '–' : new Date(r.timestamp).toISOString()],
     ['key', r => data(r.key)], ['value', r => data(r.value)],
-    ['headers', r => data(r.headers.map(([name, value]) => `${name}: ${value}`).join('\n'))]
+    ['headers', r => data(r.headers.map(([name, value]) => `${name}: ${value}`)
+      .concat(r.headers_left_out ? `(${number(r.headers_left_out)} more are not shown)` : []).join('\n'))]
   ], found.records, 'There are no records from there on.')
 }
 

@@ -1,0 +1,122 @@
+//! Metrics of consumer groups: a total for each one that lags, and single offsets as far as there is
+//! room.
+//!
+//! A coordinator knows where a partition ends only if it has a replica. For other partitions the lag
+//! is the difference of two sums, that of a group's offsets here and that of the high watermarks on
+//! the leaders; `scripts/observability/alerts.yml` has the rule.
+
+use std::collections::BTreeMap;
+
+use super::{
+    group_report::{Commit, GroupReport, Groups},
+    metrics::{Reports, one, partitions},
+    page::{Labels, Page},
+    report::CoordinatorReport,
+};
+
+/// Groups without lag that have a sample, the first ones by id.
+const CAUGHT_UP_MAX: usize = 10_000;
+
+/// Adds the metrics. `groups` is `None` if the first shard has not reported them in time.
+pub(super) fn add(page: &mut Page, reports: &Reports, known: &CoordinatorReport, groups: Option<&Groups>) {
+    // Without one of the shards the sums would be too low.
+    if reports.iter().all(Option::is_some) && known.view.image.brokers().count() > 1 {
+        led_high_watermarks(page, reports, known);
+    }
+    let left_out = match groups {
+        Some(groups) => {
+            commits(page, groups);
+            totals(page, &groups.all)
+        }
+        None => known.groups.values().sum(),
+    };
+    page.gauges(
+        "millrace_groups_without_metrics",
+        "Consumer groups without a total: those without lag beyond 10,000, or all if they took too long to report.",
+        None,
+        one(left_out as f64),
+    );
+}
+
+/// Returns the number of groups that are left out.
+fn totals(page: &mut Page, all: &[GroupReport]) -> usize {
+    let may_lag = |group: &&GroupReport| group.lag > 0 || group.offsets_without_lag > 0;
+    let (mut shown, caught_up): (Vec<_>, Vec<_>) = all.iter().partition(may_lag);
+    shown.extend(caught_up.into_iter().take(CAUGHT_UP_MAX));
+    let labels = |group: &GroupReport| vec![("group", group.id.to_string())];
+    page.gauges(
+        "millrace_group_total_lag",
+        "Records behind all committed offsets of a group, of partitions with a replica on this broker.",
+        None,
+        shown.iter().map(|group| (labels(group), group.lag as f64)),
+    );
+    let in_part = shown.iter().filter(|group| group.offsets_without_lag > 0);
+    page.gauges(
+        "millrace_group_offsets_without_lag",
+        "Committed offsets that a group's total lacks, because their partitions have no replica on this broker.",
+        None,
+        in_part.map(|group| (labels(group), group.offsets_without_lag as f64)),
+    );
+    let sums = shown.iter().flat_map(|group| {
+        let sample =
+            |(topic, sum): &(String, i64)| ([labels(group), vec![("topic", topic.clone())]].concat(), *sum as f64);
+        group.sums.iter().map(sample)
+    });
+    page.gauges(
+        "millrace_group_topic_committed_offsets",
+        "Sum of such a group's offsets, for each topic of which it has committed every partition.",
+        None,
+        sums,
+    );
+    all.len() - shown.len()
+}
+
+fn commits(page: &mut Page, groups: &Groups) {
+    let labels = |commit: &Commit| -> Labels {
+        vec![
+            ("topic", commit.topic.clone()),
+            ("partition", commit.partition.to_string()),
+            ("group", commit.group.to_string()),
+        ]
+    };
+    page.gauges(
+        "millrace_group_committed_offset",
+        "Offset that a consumer group has committed.",
+        None,
+        groups.commits.iter().map(|c| (labels(c), c.offset.0 as f64)),
+    );
+    page.gauges(
+        "millrace_group_lag",
+        "Records behind the committed offset, of partitions with a replica on this broker.",
+        None,
+        groups.commits.iter().filter_map(|c| Some((labels(c), c.lag? as f64))),
+    );
+    let all: usize = groups.all.iter().map(|group| group.offsets).sum();
+    page.gauges(
+        "millrace_group_offsets_without_metrics",
+        "Committed offsets that have no samples of their own, because there are more than 5,000.",
+        None,
+        one(all.saturating_sub(groups.commits.len()) as f64),
+    );
+}
+
+fn led_high_watermarks(page: &mut Page, reports: &Reports, known: &CoordinatorReport) {
+    // A partition that changes its core may be in the reports of both.
+    let mut topics: BTreeMap<&str, BTreeMap<u32, i64>> = BTreeMap::new();
+    for report in partitions(reports) {
+        if let Some(topic) = known.view.image.topic_by_id(&report.key.topic)
+            && let Some(partition) = topic.partitions.get(report.key.partition as usize)
+            && partition.leader == Some(known.view.me)
+        {
+            let ends = topics.entry(&topic.name).or_default();
+            ends.insert(report.key.partition, report.status.high_watermark.0);
+        }
+    }
+    let sum = |ends: BTreeMap<u32, i64>| ends.into_values().map(|end| end as f64).sum();
+    page.gauges(
+        "millrace_topic_led_high_watermarks",
+        "Sum of the high watermarks of a topic's partitions that this broker leads.",
+        None,
+        (topics.into_iter()).map(|(topic, ends)| (vec![("topic", topic.to_owned())], sum(ends))),
+    );
+}

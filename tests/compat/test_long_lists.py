@@ -1,0 +1,116 @@
+"""Metrics and the console have a total for every lagging group, and count what they leave out."""
+
+import json
+import shutil
+import struct
+import subprocess
+
+import pytest
+from cluster import Cluster
+from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
+from conftest import ROOT, free_port
+from test_bad_input import answer, connect, request
+from test_command_line import run, wait
+from test_console import CHROMIUM, page, records
+from test_hang_ups import text
+from test_monitoring import get, samples
+
+GROUPS, PARTITIONS = 1_100, 10
+FIND_COORDINATOR, OFFSET_COMMIT = 10, 8
+
+
+def fill(bootstrap, partitions, count):
+    producer = Producer({"bootstrap.servers": bootstrap})
+    for number in range(partitions * count):
+        producer.produce("t", "x", partition=number % partitions)
+    assert producer.flush(60) == 0
+
+
+def commits(connection, group, offset):
+    """Whether an offset is committed for all partitions."""
+    body = text(group) + struct.pack(">i", -1) + text("") + struct.pack(">qi", -1, 1) + text("t") + struct.pack(">i", PARTITIONS)
+    body += b"".join(struct.pack(">iq", partition, offset) + text("") for partition in range(PARTITIONS))
+    connection.sendall(request(OFFSET_COMMIT, 2, body))
+    return answer(connection)[-2:] == b"\0\0"
+
+
+def by_group(found, name):
+    return {dict(labels)["group"]: value for (metric, *labels), value in found.items() if metric == name}
+
+
+@pytest.fixture
+def monitored(make_broker):
+    port = free_port()
+    return make_broker(settings={"admin.listen": f"127.0.0.1:{port}"}), port
+
+
+def test_every_lagging_group_has_a_total(monitored, tmp_path):
+    broker, port = monitored
+    run(broker, "topic", "create", "t", "--partitions", PARTITIONS)
+    fill(broker.bootstrap, PARTITIONS, GROUPS)
+    with connect(broker) as connection:
+        connection.sendall(request(FIND_COORDINATOR, 0, text("g0")))
+        answer(connection)
+        for number in range(GROUPS):
+            wait("the offsets are committed", lambda number=number: commits(connection, f"g{number}", GROUPS - number))
+    found = samples(port, "/metrics/partitions")
+    assert by_group(found, "millrace_group_total_lag") == {f"g{number}": number * PARTITIONS for number in range(GROUPS)}
+    assert by_group(found, "millrace_group_lag") == {f"g{number}": number for number in range(GROUPS - 500, GROUPS)}
+    left_out = [found[f"millrace_{what}_without_metrics",] for what in ["group_offsets", "groups", "partitions"]]
+    assert left_out == [GROUPS * PARTITIONS - 5_000, 0, 0]
+
+    state = json.loads(get(port, "/console/state")[1])["cluster"]
+    most_behind = [(f"g{number}", number * PARTITIONS) for number in reversed(range(100, GROUPS))]
+    assert [(group["id"], group["lag"]) for group in state["groups"]] == most_behind
+    assert state["groups_left_out"] == 100
+    if CHROMIUM:
+        assert "Group (100 more are not shown)" in page(port, "/", tmp_path / "profile")
+
+
+@pytest.mark.skipif(not CHROMIUM, reason="scripts/test.sh installs chromium")
+def test_the_page_says_how_many_replicas_and_headers_it_leaves_out(monitored, tmp_path):
+    broker, port = monitored
+    run(broker, "topic", "create", "t", "--partitions", 3_007)
+    producer = Producer({"bootstrap.servers": broker.bootstrap})
+    producer.produce("t", "x", partition=0, headers={f"h{number}": "v" for number in range(130)})
+    assert producer.flush(60) == 0
+    record, = records(port, "topic=t&partition=0&offset=0")["records"]
+    assert (len(record["headers"]), record["headers_left_out"]) == (100, 30)
+    shown = page(port, "/?topic=t&partition=0", tmp_path / "profile")
+    assert ">7 replicas with little traffic are not shown" in shown and "(30 more are not shown)" in shown
+
+
+@pytest.fixture
+def spread():
+    """The samples of each node, of a group that is 3 + 4 + 5 records behind in partitions on three nodes."""
+    cluster, ports = Cluster(start=False), []
+    try:
+        for node in cluster.nodes:
+            ports.append(free_port())
+            node.settings = {**node.settings, "admin.listen": f"127.0.0.1:{ports[-1]}"}
+        cluster.start_all()
+        cluster.create("t", 3, 1, **{"min.insync.replicas": "1"})
+        fill(cluster.bootstrap, 3, 10)
+        admin = cluster.admin()
+        offsets = ConsumerGroupTopicPartitions("g", [TopicPartition("t", number, 7 - number) for number in range(3)])
+        admin.alter_consumer_group_offsets([offsets])["g"].result(60)
+        yield [samples(port, "/metrics/partitions") for port in ports]
+    finally:
+        cluster.cleanup()
+
+
+def test_the_total_includes_partitions_of_other_nodes(spread, tmp_path):
+    coordinator, = (found for found in spread if by_group(found, "millrace_group_total_lag"))
+    assert by_group(coordinator, "millrace_group_total_lag")["g"] in (3, 4, 5)
+    assert by_group(coordinator, "millrace_group_offsets_without_lag") == {"g": 2}
+    ends = sum(found["millrace_topic_led_high_watermarks", ("topic", "t")] for found in spread)
+    assert ends - by_group(coordinator, "millrace_group_topic_committed_offsets")["g"] == 12
+    if not shutil.which("promtool"):
+        return
+    series = [{"series": name + "{" + "".join(f'{label}="{value}",' for label, value in labels) + f'instance="{node}"}}', "values": f"{sample}+0x2"}
+              for node, found in enumerate(spread) for (name, *labels), sample in found.items()]
+    expected = [{"labels": 'group:millrace_lag:max{group="g"}', "value": 12}]
+    test = {"interval": "1m", "input_series": series,
+            "promql_expr_test": [{"expr": "group:millrace_lag:max", "eval_time": "1m", "exp_samples": expected}]}
+    (tmp_path / "rules.yml").write_text(json.dumps({"rule_files": [str(ROOT / "scripts/observability/alerts.yml")], "tests": [test]}))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "rules.yml"], check=True)
