@@ -81,6 +81,8 @@ pub struct Peer {
     pub access: Rc<Access>,
     /// How fast it may produce and fetch.
     pub quotas: Rc<ClientQuotas>,
+    /// Its batches that wait because their partition begins segments faster than the disk takes them.
+    pub held_back: Arc<produce::Unappended>,
 }
 
 /// The response to one request; `None` while the request is handled.
@@ -308,6 +310,7 @@ async fn run(node: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, at:
         hangup: watch.as_ref().map_or_else(Arc::default, |w| Arc::clone(&w.hangup)),
         access: Rc::new(access),
         quotas: Rc::default(),
+        held_back: Arc::default(),
     };
     let unread = ConnectionUnread::new(&node.unread, reader.traffic());
     let answers = Rc::new(Answers::new(unread));
