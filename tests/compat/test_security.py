@@ -370,6 +370,7 @@ def test_refused_connections_are_counted(make_broker, certificates):
     wait("the log in is counted", lambda: refused()["login"] >= 1)
 
 
+@pytest.mark.alone
 def test_handshakes_that_do_not_end_disturb_nobody(make_broker, certificates):
     broker = start(make_broker, "SSL", ssl_keystore_location=certificates / "broker.pem")
     conf = client(broker, certificates)
@@ -604,6 +605,7 @@ def test_a_topic_id_that_nobody_has_judged_is_in_no_fetch_session(make_broker):
     assert told[15:].startswith(b"\2" + topic + b"\2" + struct.pack(">ih", 0, unknown_topic_id))
 
 
+@pytest.mark.alone
 def test_clients_keep_to_their_quotas(make_broker):
     broker = make_broker()
     run(broker, "quota", "set", "--client-id", "slow", "--produce", "1MiB", "--consume", "2MiB")
