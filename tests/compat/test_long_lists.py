@@ -6,7 +6,6 @@ import struct
 import subprocess
 
 import pytest
-from cluster import Cluster
 from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
 from conftest import ROOT, free_port
 from test_bad_input import answer, connect, request
@@ -14,6 +13,8 @@ from test_command_line import run, wait
 from test_console import CHROMIUM, page, records
 from test_hang_ups import text
 from test_monitoring import get, samples
+
+from cluster import Cluster
 
 GROUPS, PARTITIONS = 1_100, 10
 FIND_COORDINATOR, OFFSET_COMMIT = 10, 8
