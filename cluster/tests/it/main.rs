@@ -1,5 +1,6 @@
 //! What several nodes decide: stories, models and random histories of the state machines.
 
+mod golden;
 mod group;
 mod images;
 mod quorum;

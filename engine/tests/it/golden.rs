@@ -63,6 +63,38 @@ fn batch_header_1() {
     );
 }
 
+/// What `batch-header-1` leaves at one value: the kind, the format and `written_below`.
+#[test]
+fn batch_header_kinds_1() {
+    let kinds = [
+        RecordKind::Batch,
+        RecordKind::Extent,
+        RecordKind::LogStart,
+        RecordKind::Truncate,
+        RecordKind::Restart,
+        RecordKind::PendingExtent,
+    ];
+    let mut headers = Vec::from(kinds.map(|kind| BatchHeader {
+        kind,
+        base_offset: Offset(100),
+        last_offset: Offset(109),
+        written_below: Offset(90),
+        ..header(1)
+    }));
+    headers.push(BatchHeader {
+        format: PayloadFormat::Metadata,
+        ..header(2)
+    });
+    let mut bytes = vec![[0; 128]; headers.len()];
+    for (header, out) in headers.iter().zip(&mut bytes) {
+        header.encode(out);
+    }
+    let stored = golden("batch-header-kinds-1", bytes.as_flattened());
+    for (header, bytes) in headers.into_iter().zip(stored.as_chunks().0) {
+        assert_eq!(BatchHeader::decode(bytes), Ok(header));
+    }
+}
+
 #[test]
 fn group_header_1() {
     let header = GroupHeader {

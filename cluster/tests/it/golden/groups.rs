@@ -1,0 +1,128 @@
+//! Records of `__consumer_offsets`.
+
+use bytes::{BufMut, Bytes};
+use millrace_cluster::group::{
+    classic::GroupState,
+    offsets::Committed,
+    records::{GroupRecord, decode, group_key, group_value, offset_key, offset_value},
+};
+use millrace_engine::{LeaderEpoch, Offset};
+use uuid::Uuid;
+
+use super::{hex, stored};
+
+const NOW_MS: i64 = 1_800_000_000_000;
+const SINCE_MS: i64 = 1_700_000_000_000;
+
+#[test]
+fn committed_offset_1() {
+    let committed = |topic_id| Committed {
+        offset: Offset(1_000_001),
+        leader_epoch: LeaderEpoch(11),
+        metadata: "note".into(),
+        commit_ms: SINCE_MS,
+        topic_id,
+    };
+    let with_id = committed(Some(Uuid::from_bytes(*b"id of this topic")));
+    let without_id = committed(None);
+    let written = vec![
+        ("key".to_owned(), offset_key("billing", "orders", 7).to_vec()),
+        ("value".to_owned(), offset_value(&with_id).to_vec()),
+        (
+            "value without a topic id".to_owned(),
+            offset_value(&without_id).to_vec(),
+        ),
+    ];
+    let samples = stored("committed-offset-1", || written.clone());
+    assert_eq!(written, samples);
+
+    let value = |index: usize| Some(samples[index].1.as_slice());
+    for (value, expected) in [(value(1), Some(with_id)), (value(2), Some(without_id)), (None, None)] {
+        let Some(GroupRecord::Offset {
+            group,
+            topic,
+            partition,
+            committed,
+        }) = decode(&samples[0].1, value, NOW_MS)
+        else {
+            panic!("{expected:?} is not read as an offset");
+        };
+        assert_eq!(
+            (&*group, &*topic, partition, committed),
+            ("billing", "orders", 7, expected)
+        );
+    }
+}
+
+/// Kafka's GroupMetadataValue of version 3, with or without one static member. It is put together
+/// here because only the coordinator can make a member.
+fn kafkas_value(since_ms: i64, has_member: bool) -> Vec<u8> {
+    fn string(out: &mut Vec<u8>, text: Option<&str>) {
+        out.put_i16(text.map_or(-1, |text| i16::try_from(text.len()).expect("short")));
+        out.put_slice(text.unwrap_or_default().as_bytes());
+    }
+    let mut out = Vec::new();
+    out.put_i16(3);
+    string(&mut out, Some("consumer"));
+    out.put_i32(4);
+    string(&mut out, has_member.then_some("range"));
+    string(&mut out, has_member.then_some("member"));
+    out.put_i64(since_ms);
+    out.put_i32(has_member.into());
+    if has_member {
+        for text in ["member", "instance", "client", "/192.0.2.7"] {
+            string(&mut out, Some(text));
+        }
+        out.put_i32(300_000);
+        out.put_i32(45_000);
+        out.put_slice(b"\0\0\0\x0csubscription\0\0\0\x0aassignment");
+    }
+    out
+}
+
+#[test]
+fn group_1() {
+    let samples = stored("group-1", || {
+        vec![
+            ("key".into(), group_key("billing").to_vec()),
+            ("stable".into(), kafkas_value(SINCE_MS, true)),
+            ("rebalancing".into(), kafkas_value(-1, true)),
+            ("empty".into(), kafkas_value(SINCE_MS, false)),
+        ]
+    });
+    let ((_, key), values) = samples.split_first().expect("a key");
+    assert_eq!(group_key("billing"), key);
+    let read = |value| match decode(key, value, NOW_MS) {
+        Some(GroupRecord::Group { group, state }) if group == "billing" => state,
+        other => panic!("{other:?}"),
+    };
+    assert!(read(None).is_none(), "no value removes the group");
+
+    let states = [
+        (GroupState::Stable, SINCE_MS),
+        (GroupState::PreparingRebalance, NOW_MS),
+        (GroupState::Empty, SINCE_MS),
+    ];
+    assert_eq!(values.len(), states.len());
+    for ((name, value), (state, since_ms)) in values.iter().zip(states) {
+        let group = read(Some(value)).expect("a group");
+        assert_eq!(hex(&group_value(&group)), hex(value), "{name} is written differently");
+        assert_eq!((group.state, group.state_since, group.generation), (state, since_ms, 4));
+        assert_eq!(group.protocol_type.as_deref(), Some("consumer"));
+        assert_eq!(group.members.len(), usize::from(state != GroupState::Empty));
+        for member in group.members.iter() {
+            assert_eq!(group.leader.as_deref(), Some("member"));
+            assert_eq!(
+                (&*member.id, member.instance_id.as_deref()),
+                ("member", Some("instance"))
+            );
+            assert_eq!((&*member.client_id, &*member.client_host), ("client", "/192.0.2.7"));
+            assert_eq!(
+                (member.rebalance_timeout_ms, member.session_timeout_ms),
+                (300_000, 45_000)
+            );
+            assert_eq!(member.protocols.subscription("range"), Bytes::from("subscription"));
+            assert_eq!(member.assignment, "assignment");
+        }
+    }
+}
