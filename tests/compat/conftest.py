@@ -35,7 +35,21 @@ NEED_DISK = {"test_bench", "test_cluster_surroundings", "test_containers", "test
 CLONE_NEWNET = 0x40000000
 
 
-def pytest_configure():
+def pytest_addoption(parser):
+    parser.addoption("--part", choices=["alone", "together"], help="only tests with the marker `alone`, or only the others")
+
+
+def pytest_collection_modifyitems(config, items):
+    if part := config.getoption("part"):
+        items[:] = [item for item in items if bool(item.get_closest_marker("alone")) == (part == "alone")]
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "alone: its subject is a time limit, so no other test may run beside it")
+    enter_own_network()
+
+
+def enter_own_network():
     """Gives each process that runs tests a network of its own, if it may have one: a client that
     outlives its brokers goes on connecting to their addresses."""
     if ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0:

@@ -14,8 +14,6 @@ from cluster import PARTITIONS, Load
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 from conftest import BINARY
-from test_command_line import run as command
-from kafka_tools import TOOLS, run
 from timing import limit
 
 
@@ -66,6 +64,7 @@ def test_a_topic_is_there_on_every_node_as_soon_as_its_creation_is_answered(make
     assert struct.pack(">h", 3) + text(b"nowhere") in ask(connections[1], nowhere)
 
 
+@pytest.mark.alone
 def test_a_killed_leader_is_followed_by_another_and_nothing_is_lost(make_cluster):
     cluster = make_cluster()
     cluster.create("t")
@@ -87,6 +86,7 @@ def test_a_killed_leader_is_followed_by_another_and_nothing_is_lost(make_cluster
     assert load.longest_gap < 6, f"no acknowledgement for {load.longest_gap:.1f} s"
 
 
+@pytest.mark.alone
 def test_who_comes_after_a_kill_is_told_who_leads(make_cluster):
     cluster = make_cluster()
     cluster.create("t", partitions=12)
@@ -242,13 +242,3 @@ def test_an_upgrade_rolls_from_the_previous_build_under_load(make_cluster):
             # The client asks the coordinator it knows, and leaves the retry to its caller.
             assert error.args[0].code() == KafkaError.NOT_COORDINATOR and time.monotonic() < until, error
     assert [tp.offset for tp in found] == list(range(PARTITIONS))
-    # All nodes are upgraded, so the feature level may be raised. Quotas are new in level 2.
-    quota = ["quota", "set", "--user", "a", "--produce", "1MiB"]
-    assert "raise millrace.version" in command(cluster, *quota, code=1)
-    server = ["--bootstrap-server", cluster.bootstrap]
-    shown = run(TOOLS + "FeatureCommand", *server, "describe")
-    assert re.search(r"millrace.version.*FinalizedVersionLevel: 1", shown), shown
-    admin_says = run(TOOLS + "FeatureCommand", *server, "upgrade", "--feature", "millrace.version=9", check=False)
-    assert "upgrade it first" in admin_says, admin_says
-    run(TOOLS + "FeatureCommand", *server, "upgrade", "--feature", "millrace.version=2")
-    command(cluster, *quota)

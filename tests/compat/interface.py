@@ -1,0 +1,183 @@
+"""What a build offers to operators and their scripts, as lines of text that hold one fact each. So an
+addition adds lines, and only a loss or a change takes one away."""
+
+import json
+import pathlib
+import re
+import subprocess
+import tempfile
+import urllib.request
+
+from cluster import Cluster
+from confluent_kafka import Consumer, Producer
+from conftest import BINARY, clean_environment, free_port
+from frozen_folders import AUTHORIZER
+from test_tune import make_host
+
+ROUTES = ["/", "/console.css", "/console.js", "/console/state", "/delays", "/livez", "/readyz", "/metrics",
+          "/metrics/partitions"]
+LEADERS_ROUTES = [f"/console/records?topic=t&partition=0&{start}" for start in ("offset=0", "time=0", "last=5")]
+JSON_TYPES = {dict: "object", list: "list", str: "string", bool: "boolean", int: "number", float: "number"}
+
+
+def millrace(*arguments, stdin=None, codes=(0,)):
+    done = subprocess.run([BINARY, *map(str, arguments)], input=stdin, capture_output=True, text=True, timeout=120,
+                          env=clean_environment(), check=False)
+    assert done.returncode in codes, done
+    return done.stdout
+
+
+def commands(*words):
+    """Commands with their arguments and flags, and the values, defaults and variables of these."""
+    name = " ".join(["command", "millrace", *words])
+    lines = {name}
+    sections = dict(re.findall(r"^(\w[\w ]*):\n((?:  .*\n|\n)+)", millrace(*words, "-h"), re.MULTILINE))
+    for word in re.findall(r"^  ([a-z][\w-]*)", sections.pop("Commands", ""), re.MULTILINE):
+        if word != "help":
+            lines |= commands(*words, word)
+    entries = re.split(r"^ {2,6}(?=[-<\[])", "".join(sections.values()), flags=re.MULTILINE)[1:]
+    for position, entry in enumerate(entries, 1):
+        head, _, text = " ".join(entry.replace("  ", "\0", 1).split()).partition("\0")
+        flags = re.findall(r"(?:^| )(--?[\w-]+)", head) or [f"argument {position}"]
+        subject = f"{name} {flags[-1]}"
+        lines |= {f"{name} {flag}" for flag in flags}
+        if head.startswith("-"):
+            lines.add(f"{subject} takes {'a' if '<' in head else 'no'} value")
+        # A default with a space in it is a description.
+        lines |= {f"{subject} default {value}" for value in re.findall(r"\[default: (\S+)\]", text)}
+        lines |= {f"{subject} variable {variable}" for variable in re.findall(r"\[env: (\w+)", text)}
+        for values in re.findall(r"\[possible values: (.*?)\]", text):
+            lines |= {f"{subject} value {value}" for value in values.split(", ")}
+    return lines
+
+
+def settings():
+    """Settings with their defaults and other names, and which of them can change while a broker runs."""
+    lines = set()
+    for scope, listed in zip(["broker", "topic"], millrace("settings").split("\n# topic settings\n"), strict=True):
+        for name, default, text in re.findall(r"^([\w.]+) = ?(.*)\n((?:    .*\n)*)", listed, re.MULTILINE):
+            subject, text = f"setting {scope} {name}", " ".join(text.split())
+            lines.add(f"{subject} = {default}".rstrip())
+            for names in re.findall(r"(?:Other names|For all topics): ([\w.]*\w(?:, [\w.]*\w)*)", text):
+                lines |= {f"{subject} also {other}" for other in names.split(", ")}
+            if "Dynamic: " in text:
+                lines.add(f"{subject} is dynamic")
+    return lines
+
+
+def keys(subject, value):
+    """The path and type of everything in a JSON value. A null may be any type, so it has none."""
+    lines = {subject} if value is None else {subject, f"{subject} is {JSON_TYPES[type(value)]}"}
+    if isinstance(value, dict):
+        lines = lines.union(*(keys(f"{subject}.{key}", inner) for key, inner in value.items()))
+    if isinstance(value, list):
+        lines = lines.union(*(keys(f"{subject}[]", inner) for inner in value))
+    return lines
+
+
+def printed(command, *arguments, codes=(0,)):
+    """The JSON that a command prints, as one value or as one in each line."""
+    text = millrace(*command.split(), *arguments, *([] if command == "log dump" else ["--output", "json"]), codes=codes)
+    values = map(json.loads, text.splitlines()) if command in ("consume", "log dump") else [json.loads(text)]
+    return set().union(*(keys(f"json {command} $", value) for value in values))
+
+
+def metrics(route, text):
+    lines = {f"metric {route} {name} is {kind}" for name, kind in re.findall(r"^# TYPE (\w+) (\w+)", text, re.MULTILINE)}
+    for name, labels in re.findall(r"^(\w+)(\{.*\})? ", text, re.MULTILINE):
+        lines.add(f"metric {route} {name}")
+        lines |= {f"metric {route} {name} label {label}" for label in re.findall(r'(\w+)="', labels)}
+    return lines
+
+
+def routes(port, asked):
+    lines = set()
+    for route in asked:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}{route}", timeout=60) as response:
+            kind, text = response.headers.get_content_type(), response.read().decode()
+        lines.add(f"route {route} {kind}")
+        if route.startswith("/metrics"):
+            lines |= metrics(route, text)
+        elif kind == "application/json":
+            lines |= keys(f"json {route.split('?')[0]} $", json.loads(text))
+    return lines
+
+
+def small_files(folder):
+    """Names in a data folder, and the lines of its text files without their random ids."""
+    lines = {f"file {path.name}" for path in folder.iterdir()}
+    for path in folder.glob("millrace.*"):
+        for number, line in enumerate(path.read_text().splitlines(), 1):
+            line = re.sub(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UUID", line)
+            line = re.sub(r'"[\w-]{22}"', '"ID"', line)
+            if not line.startswith("#"):
+                lines.add(f"file {path.name} line {number}: {line}".rstrip())
+    return lines
+
+
+def of_a_cluster():
+    """Outputs of commands and routes, with something in each list and an example of each metric."""
+    access = {**AUTHORIZER, "super.users": "User:ANONYMOUS"}
+    cluster = Cluster(racks=True, start=False, settings={**access, "offsets.topic.num.partitions": 3})
+    ports = [free_port() for _ in cluster.nodes]
+    try:
+        for node, port in zip(cluster.nodes, ports, strict=True):
+            node.settings["admin.listen"] = f"127.0.0.1:{port}"
+        cluster.start_all()
+        server = ["--bootstrap", cluster.bootstrap]
+        for topic in ("t", "other"):
+            cluster.create(topic, 3, **{"retention.ms": 10**9 + len(topic)})
+            cluster.wait_in_sync(topic)
+        conf = {"bootstrap.servers": cluster.bootstrap, "log_level": 0}
+        producer = Producer(conf)
+        for partition in range(3):
+            producer.produce("t", b"value", b"key", partition, headers={"text": b"value"})
+            producer.produce("t", b"\xff", b"\xfe", partition, headers={"bytes": b"\xfd"})
+        assert producer.flush(60) == 0
+        member = Consumer({**conf, "group.id": "g", "auto.offset.reset": "earliest"})
+        cluster.clients.append(member)
+        member.subscribe(["t"])
+        assert len(member.consume(6, 60)) == 6
+        member.commit(asynchronous=False)
+        millrace("user", "add", "alice", *server, stdin="a password\n")
+        millrace("acl", "add", "--user", "alice", "--topic", "t", "--operation", "read", *server)
+        millrace("quota", "set", "--user", "alice", "--client-id", "c", "--produce", "1MiB", "--consume", "1MiB",
+                 "--requests", 50, "--changes", 5, *server)
+        millrace("quota", "set", "--ip", "192.0.2.7", "--connections", 9, *server)
+        # For the metric of errors.
+        millrace("topic", "describe", "missing", *server, codes=(1,))
+
+        lines = set()
+        for command, *arguments in [
+            ("topic list",), ("topic describe", "t"), ("consume", "t"), ("group list",), ("group describe", "g"),
+            ("user list",), ("acl list",), ("quota list",), ("config get", "topic", "t"),
+            ("config diff", "topic", "t", "other"), ("core list",), ("cluster status",),
+        ]:
+            lines |= printed(command, *arguments, *server)
+        lines = lines.union(*(routes(port, ROUTES) for port in ports))
+        lines |= routes(ports[cluster.partitions("t")[0].leader - 1], LEADERS_ROUTES)
+        cluster.clients.pop().close()
+
+        last = cluster.node(3)
+        last.kill()
+        cluster.wait("it is missed", lambda: all(3 not in p.isrs for p in cluster.partitions("t").values()), 60)
+        lines |= printed("cluster status", *server, codes=(3,))
+        lines |= printed("log verify", "--data-dir", last.folder) | printed("log dump", "t-0", "--data-dir", last.folder)
+        return lines | small_files(last.folder)
+    finally:
+        cluster.cleanup()
+
+
+def of_a_host():
+    """Outputs of `tune`, which changes only a host that is made up of files."""
+    with tempfile.TemporaryDirectory() as folder:
+        root = pathlib.Path(folder)
+        make_host(root)
+        host, saved = ["--root", root, "--data-dir", "/data/millrace"], ["--saved", root / "saved"]
+        lines = printed("tune check", *host, "--cores", 2, codes=(1,))
+        lines |= printed("tune apply", *host, "--cores", 2, *saved) | printed("tune undo", *host, *saved)
+        # This one is of the real host, which decides what is null.
+        return lines | {line for line in printed("tune cores", "--data-dir", root) if " is " not in line}
+
+
+PARTS = {"commands": commands, "settings": settings, "cluster": of_a_cluster, "host": of_a_host}

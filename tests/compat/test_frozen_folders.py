@@ -1,0 +1,157 @@
+"""Data folders that released builds left at `kill -9` open with all that was acknowledged. freeze.py
+says what is in them."""
+
+import json
+import os
+import pathlib
+import re
+import tarfile
+
+import pytest
+from confluent_kafka import Consumer, KafkaError, Producer
+from confluent_kafka.admin import AdminClient
+from frozen_folders import AUTHORIZER, EXPECTED, FROZEN, PASSWORDS, SETTINGS, partition, read
+from kafka_tools import TOOLS, needs_java, run
+from test_command_line import run as command
+from test_command_line import shown
+
+ONE_NODE = sorted(path.name for path in FROZEN.glob("*-one-node.tar.xz"))
+THREE_NODES = sorted(path.name for path in FROZEN.glob("*-three-nodes.tar.xz"))
+FEATURE_LEVEL_1 = "192a919-three-nodes.tar.xz"
+OPEN_TO_ALL = {**SETTINGS, **AUTHORIZER, "super.users": "User:ANONYMOUS"}
+
+
+def unpack(name, to, rebooted=False):
+    """Returns what the folders should hold. They look as after a reboot, or as after the death of
+    the process alone."""
+    with tarfile.open(FROZEN / name) as archive:
+        archive.extractall(to, filter="data")
+    boot_id = pathlib.Path("/proc/sys/kernel/random/boot_id").read_text()
+    for path in to.glob("*/millrace.boot"):
+        _, rest = path.read_text().split("\n", 1)
+        path.write_text(("00000000-0000-4000-8000-000000000000\n" if rebooted else boot_id) + rest)
+    return json.loads((to / EXPECTED).read_text())
+
+
+def open_cluster(make_cluster, name, rebooted=False):
+    cluster = make_cluster(settings=SETTINGS, racks=True, start=False)
+    expected = unpack(name, cluster.dir, rebooted)
+    cluster.start_all()
+    for topic in [*expected["topics"], "__consumer_offsets"]:
+        cluster.wait_in_sync(topic)
+    return cluster, expected
+
+
+def conf(served, user=None):
+    address = {"bootstrap.servers": served.bootstrap, "topic.metadata.refresh.interval.ms": 1_000, "log_level": 0}
+    mechanism = "SCRAM-SHA-512" if user == "bob" else "SCRAM-SHA-256"
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": mechanism, "sasl.username": user}
+    return {**address, **login, "sasl.password": PASSWORDS[user]} if user else address
+
+
+def append(conf, names):
+    """Writes a record to each partition. Returns its offset, or the error's code."""
+    producer, outcomes = Producer({**conf, "enable.idempotence": "sasl.username" not in conf}), {}
+    for name in names:
+        to = partition(name)
+        producer.produce(to.topic, b"new", b"key", partition=to.partition,
+                         on_delivery=lambda error, m, name=name: outcomes.update({name: error or m.offset()}))
+    assert producer.flush(60) == 0
+    return outcomes
+
+
+def check(served, expected):
+    """Compares topics, records and committed offsets, and adds a record to each partition."""
+    topics = {topic["name"] for topic in shown(served, "topic", "list")}
+    assert topics - {"__consumer_offsets"} == expected["topics"].keys()
+    for name, topic in expected["topics"].items():
+        described = shown(served, "topic", "describe", name)
+        assert [p["replicas"] for p in described["partitions"]] == topic["replicas"]
+        assert described["settings"].items() >= topic["settings"].items()
+    records = expected["records"]
+    assert read(conf(served), records) == records
+    for group, offsets in expected["offsets"].items():
+        consumer = Consumer({**conf(served), "group.id": group})
+        committed = consumer.committed([partition(name) for name in offsets], timeout=60)
+        consumer.close()
+        assert {f"{p.topic}/{p.partition}": [p.offset, p.metadata] for p in committed} == offsets
+    assert append(conf(served), records) == {name: old[-1][0] + 1 for name, old in records.items()}
+
+
+def without_the_last(records):
+    return {name: found[:-1] for name, found in records.items()}
+
+
+def test_there_are_folders():
+    assert ONE_NODE and FEATURE_LEVEL_1 in THREE_NODES and len(THREE_NODES) > 1
+
+
+@pytest.mark.parametrize("rebooted", [False, True])
+@pytest.mark.parametrize("name", ONE_NODE)
+def test_the_folder_of_one_node_opens(make_broker, tmp_path, name, rebooted):
+    expected = unpack(name, tmp_path, rebooted)
+    broker = make_broker(data_dir=str(tmp_path / "0"), settings=OPEN_TO_ALL)
+    check(broker, expected)
+    # Its member was there at the kill, and has five minutes to come back.
+    group = shown(broker, "group", "describe", "members")
+    assert (group["state"], [member["client_id"] for member in group["members"]]) == ("Stable", ["member"])
+    settings = {entry["name"]: entry["value"] for entry in shown(broker, "config", "get", "broker", 0)}
+    assert settings["slow.request.log.ms"] == "12345"
+    assert re.search(r"alice.*10 ?MiB", command(broker, "quota", "list"))
+    broker.kill()
+    broker.start()
+    assert without_the_last(read(conf(broker), expected["records"])) == expected["records"]
+
+
+@pytest.mark.parametrize("name", ONE_NODE)
+def test_users_log_in_and_their_acls_hold(make_broker, tmp_path, name):
+    orders = {"orders/1": unpack(name, tmp_path)["records"]["orders/1"]}
+    settings = {**SETTINGS, **AUTHORIZER, "security.protocol": "SASL_PLAINTEXT", "super.users": "User:admin",
+                "sasl.enabled.mechanisms": "SCRAM-SHA-256,SCRAM-SHA-512"}
+    broker = make_broker(data_dir=str(tmp_path / "0"), settings=settings)
+    assert read(conf(broker, "admin"), orders) == orders
+    assert append(conf(broker, "alice"), orders) == {"orders/1": len(orders["orders/1"])}
+    assert list(AdminClient(conf(broker, "bob")).list_topics(timeout=60).topics) == ["orders"]
+    assert append(conf(broker, "bob"), orders)["orders/1"].code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
+
+
+@pytest.mark.parametrize("rebooted", [False, True])
+@pytest.mark.parametrize("name", THREE_NODES)
+def test_the_folders_of_three_nodes_open(make_cluster, name, rebooted):
+    cluster, expected = open_cluster(make_cluster, name, rebooted)
+    check(cluster, expected)
+    # Node 1 has replayed a truncation. As the only leader it shows what it has made of it.
+    cluster.reassign("diverged", {0: [1]})
+    cluster.reassign("trimmed", {0: [1]})
+    cluster.wait("node 1 leads", lambda: all(cluster.partitions(t)[0].replicas == [1] for t in ("diverged", "trimmed")))
+    assert without_the_last(read(conf(cluster), expected["records"])) == expected["records"]
+
+
+@needs_java
+def test_feature_level_1_can_be_raised(make_cluster):
+    cluster, _ = open_cluster(make_cluster, FEATURE_LEVEL_1)
+    # Quotas are new in level 2.
+    quota = ["quota", "set", "--user", "a", "--produce", "1MiB"]
+    assert "raise millrace.version" in command(cluster, *quota, code=1)
+    server = ["--bootstrap-server", cluster.bootstrap]
+    described = run(TOOLS + "FeatureCommand", *server, "describe")
+    assert re.search(r"millrace.version.*FinalizedVersionLevel: 1", described), described
+    refused = run(TOOLS + "FeatureCommand", *server, "upgrade", "--feature", "millrace.version=9", check=False)
+    assert "upgrade it first" in refused, refused
+    run(TOOLS + "FeatureCommand", *server, "upgrade", "--feature", "millrace.version=2")
+    command(cluster, *quota)
+
+
+@pytest.mark.skipif("MILLRACE_TEST_PREVIOUS" not in os.environ, reason="needs the build of tests/compat/upgrade-from")
+def test_the_previous_release_takes_its_folders_back(make_cluster):
+    previous = pathlib.Path(__file__).with_name("upgrade-from").read_text()
+    (name,) = [name for name in THREE_NODES if previous.startswith(name.split("-")[0])]
+    cluster, expected = open_cluster(make_cluster, name)
+    check(cluster, expected)
+    for node in cluster.nodes:
+        node.kill()
+        node.binary = os.environ["MILLRACE_TEST_PREVIOUS"]
+    cluster.start_all()
+    for topic in expected["topics"]:
+        cluster.wait_in_sync(topic)
+    assert without_the_last(read(conf(cluster), expected["records"])) == expected["records"]

@@ -1,0 +1,17 @@
+"""Commands, flags, settings, routes, metrics and JSON keys of released builds are still there."""
+
+import interface
+import pytest
+from frozen_folders import FROZEN
+
+LISTINGS = sorted(FROZEN.glob("*-interface.txt"))
+
+
+@pytest.mark.parametrize("part", interface.PARTS)
+def test_nothing_that_a_release_offers_is_lost(part):
+    offered = interface.PARTS[part]()
+    assert LISTINGS
+    for listing in LISTINGS:
+        section = listing.read_text().split(f"[{part}]\n")[1].split("\n\n")[0]
+        lost = sorted(set(section.splitlines()) - offered)
+        assert not lost, f"{listing.name} has, and this build has not:\n" + "\n".join(lost)
