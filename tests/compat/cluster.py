@@ -27,6 +27,8 @@ PARTITIONS = 6
 RESETS = (KafkaError._LOG_TRUNCATION, KafkaError._AUTO_OFFSET_RESET, KafkaError.OFFSET_OUT_OF_RANGE)
 KEYS = 24
 PORTS_OF_NODE = 4
+# The last ports that `free_ports` has returned. They look free while their nodes are down.
+given_ports = collections.deque(maxlen=500)
 
 
 def free_ports(count):
@@ -35,8 +37,9 @@ def free_ports(count):
     ports = []
     while len(ports) < count:
         port = random.randrange(20_000, 30_000, PORTS_OF_NODE)
-        if port not in ports and all(map(is_free, range(port, port + PORTS_OF_NODE))):
+        if port not in given_ports and all(map(is_free, range(port, port + PORTS_OF_NODE))):
             ports.append(port)
+            given_ports.append(port)
     return ports
 
 
@@ -180,7 +183,7 @@ class Cluster:
             time.sleep(0.1)
 
     def wait_in_sync(self, topic, count=3):
-        self.wait("all in sync", lambda: all(len(p.isrs) == count for p in self.partitions(topic).values()))
+        self.wait(f"all of {topic} in sync", lambda: all(len(p.isrs) == count for p in self.partitions(topic).values()))
 
     def logs(self):
         return "\n".join(f"== node {n.number}\n" + n.log_text()[-3000:] for n in self.nodes)

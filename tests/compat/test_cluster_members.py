@@ -53,6 +53,8 @@ def test_a_node_grows_to_three_and_the_first_leaves_under_load(make_cluster):
     load = Load(cluster, "t")
     for _ in range(3):
         cluster.add_node()
+    # The groups' topic gets its other replicas by a reassignment, and the tool clears no throttle during one.
+    cluster.wait_in_sync("__consumer_offsets")
     # Kafka's tool moves all partitions to the new nodes, at 20 MB/s at most.
     wanted = [
         {"topic": "t", "partition": p, "replicas": [2 + p % 3, 2 + (p + 1) % 3, 2 + (p + 2) % 3]} for p in range(PARTITIONS)

@@ -169,6 +169,9 @@ def test_a_node_whose_disk_fails_is_followed_by_others_and_comes_back_when_it_is
     acked = len(load.acked)
     time.sleep(2)
     assert len(load.acked) > acked, "the others go on"
+    # A busy leader gives a sixth of its time to followers that catch up. On a machine that the full
+    # load saturates, that is less than the load adds.
+    load.digits, load.pause = 0, 0.5
     node.kill()
     node.launch().wait_ready()
     cluster.wait_in_sync("t")

@@ -94,6 +94,8 @@ def test_admin_tools(server, broker):
     assert ", 50000, " in out, out
 
 
+# The program has time limits of its own.
+@pytest.mark.alone
 def test_kafkas_own_client_compatibility_test(make_broker):
     # The program wants a broker without topics. A record larger than the fetch size is returned
     # (KIP-74).
@@ -121,6 +123,8 @@ group.id={topic}
 key.converter=org.apache.kafka.connect.storage.StringConverter
 value.converter=org.apache.kafka.connect.storage.StringConverter
 listeners=http://127.0.0.1:{port}
+# Otherwise it looks for plugins in every class of every jar, which takes a third of its start.
+plugin.discovery=service_load
 """ + "".join(f"{kind}.storage.topic={topic}-{kind}\n{kind}.storage.replication.factor=1\n" for kind in ("config", "offset", "status")))
     connectors = {
         "source": {"connector.class": "FileStreamSource", "file": f"{tmp_path}/in.txt", "topic": topic},
@@ -129,17 +133,19 @@ listeners=http://127.0.0.1:{port}
     with open(tmp_path / "connect.log", "w") as log:
         process = subprocess.Popen([*JAVA, "org.apache.kafka.connect.cli.ConnectDistributed", str(worker)], stdout=log, stderr=log)
         try:
-            deadline = time.monotonic() + 60
+            deadline = time.monotonic() + limit(60)
             for connector, config in connectors.items():
                 request = urllib.request.Request(f"http://127.0.0.1:{port}/connectors/{connector}/config", json.dumps(config).encode(),
                                                  {"Content-Type": "application/json"}, method="PUT")
-                while time.monotonic() < deadline:
+                while True:
                     try:
                         urllib.request.urlopen(request, timeout=30).close()
                         break
-                    except OSError:
+                    except OSError as error:
                         # It is starting.
+                        assert process.poll() is None and time.monotonic() < deadline, f"the worker takes no {connector}: {error}"
                         time.sleep(0.3)
+            deadline = time.monotonic() + limit(60)
             while time.monotonic() < deadline and not (out.exists() and len(out.read_text().splitlines()) >= len(lines)):
                 time.sleep(0.2)
         finally:

@@ -1,18 +1,26 @@
 """Nodes return at other cluster addresses, as pods and restored machines do."""
 
+import collections
 import signal
 
 import pytest
-from cluster import free_ports
+from cluster import free_ports, told_by_each
 from confluent_kafka import Producer
 
 
 def produce(cluster, count=60):
-    failed = []
+    failed, waiting = [], collections.Counter()
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all"})
+
+    def done(error, message):
+        waiting[message.partition()] -= 1
+        if error:
+            failed.append(str(error))
+
     for number in range(count):
-        producer.produce("t", str(number), partition=number % 6, on_delivery=lambda e, m: e and failed.append(str(e)))
-    assert producer.flush(20) == 0 and not failed, failed
+        waiting[number % 6] += 1
+        producer.produce("t", str(number), partition=number % 6, on_delivery=done)
+    assert producer.flush(20) == 0 and not failed, f"{failed}, waiting by partition: {+waiting}\n{told_by_each(cluster, 't')}{cluster.logs()}"
 
 
 def move(node):
