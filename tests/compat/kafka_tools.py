@@ -13,9 +13,7 @@ LIB = pathlib.Path(os.environ.get("MILLRACE_TEST_JAVA_LIB", "no-java"))
 needs_java = pytest.mark.skipif(not LIB.is_dir(), reason="scripts/test.sh fetches the jars and names their folder")
 
 TOOLS = "org.apache.kafka.tools."
-# With the archive of loaded classes, which scripts/test.sh makes, a tool starts in half the time.
-JAVA = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
-        f"-XX:SharedArchiveFile={LIB.with_suffix('.jsa')}", "-Xlog:disable", "-cp", f"{LIB}/*:{LIB}"]
+JAVA = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable", "-cp", f"{LIB}/*:{LIB}"]
 # Seconds for one tool.
 TIMEOUT = 90
 

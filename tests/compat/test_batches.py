@@ -270,6 +270,7 @@ def test_long_windows_of_many_batches_share_the_memory_for_them(make_broker):
     assert most < 500, most
 
 
+@pytest.mark.alone
 def test_a_batch_that_takes_long_to_open_does_not_hold_up_others_nor_is_overtaken(make_broker):
     broker = make_broker(settings={"cores": 1})
     create(broker, "long", "other")
@@ -297,6 +298,7 @@ def test_a_batch_that_takes_long_to_open_does_not_hold_up_others_nor_is_overtake
     assert slowest < limit(0.5)
 
 
+@pytest.mark.alone
 def test_a_look_up_by_time_in_a_long_batch_does_not_hold_up_others(make_broker):
     broker = make_broker(settings={"cores": 1})
     create(broker, "long", "other")

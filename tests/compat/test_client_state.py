@@ -4,6 +4,7 @@ limits."""
 import struct
 import time
 
+import pytest
 from confluent_kafka import Consumer
 from probe import Probe
 from test_bad_input import answer, connect, request
@@ -14,6 +15,7 @@ MEMORY = "256MiB"
 NOT_AVAILABLE = 15
 
 
+@pytest.mark.alone
 def test_fetch_sessions_of_many_partitions(make_broker):
     broker = make_broker(args=["--memory", MEMORY])
     probe = Probe(broker)
@@ -43,6 +45,7 @@ def asked(connection, message):
     return answer(connection)
 
 
+@pytest.mark.alone
 def test_members_of_groups_that_say_much(make_broker):
     broker = make_broker(args=["--memory", MEMORY])
     probe = Probe(broker)

@@ -20,6 +20,7 @@ from test_large_changes import compact, uvarint
 from test_short_requests_long_answers import asked, flexible
 
 
+@pytest.mark.alone
 def test_a_follower_catches_up_no_faster_than_it_may_while_others_are_served(make_cluster):
     cluster = make_cluster()
     cluster.create("bulk", 1)

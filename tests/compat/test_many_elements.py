@@ -26,6 +26,7 @@ def metadata(names):
     return request(3, 1, struct.pack(">i", len(names)) + b"".join(map(text, names)))
 
 
+@pytest.mark.alone
 def test_many_topics_are_made_and_deleted_while_others_are_served(make_broker):
     broker = make_broker(settings={"memory": "512MiB"})
     probe = Probe(broker)
@@ -52,6 +53,7 @@ def test_many_topics_are_made_and_deleted_while_others_are_served(make_broker):
         assert answer(connection).count(b"\0\0") > 2
 
 
+@pytest.mark.alone
 def test_long_requests_of_every_api(make_broker):
     broker = make_broker(settings={"cores": 1})
     probe, answered = Probe(broker), 0
@@ -86,6 +88,7 @@ def test_long_requests_of_every_api(make_broker):
     assert answered > 60
 
 
+@pytest.mark.alone
 def test_names_that_no_topic_may_have(make_broker):
     broker = make_broker()
     probe = Probe(broker)
@@ -98,6 +101,7 @@ def test_names_that_no_topic_may_have(make_broker):
     assert probe.finish() < limit(5)
 
 
+@pytest.mark.alone
 def test_many_fetches_wait_at_one_partition(make_broker):
     broker = make_broker(settings={"memory": "512MiB"})
     Probe(broker).finish()

@@ -5,6 +5,7 @@ import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from probe import Probe
 from test_bad_input import answer, batch, connect, is_closed, produce, request
 from test_hang_ups import text
@@ -34,6 +35,7 @@ def asked(broker, message):
         return answer(connection)
 
 
+@pytest.mark.alone
 def test_names_that_stand_in_a_request_many_times(make_broker):
     broker = make_broker(args=["--memory", MEMORY])
     probe = Probe(broker)
@@ -50,6 +52,7 @@ def test_names_that_stand_in_a_request_many_times(make_broker):
     assert probe.finish() < limit(2)
 
 
+@pytest.mark.alone
 def test_settings_of_very_many_topics(make_broker):
     broker = make_broker(args=["--memory", "64MiB"], settings={"cores": 1})
     probe = Probe(broker)
@@ -64,6 +67,7 @@ def test_settings_of_very_many_topics(make_broker):
     assert probe.finish() < limit(2)
 
 
+@pytest.mark.alone
 def test_producers_of_a_partition_that_is_named_many_times(make_broker):
     broker = make_broker(args=["--memory", MEMORY])
     probe = Probe(broker)
@@ -81,6 +85,7 @@ def test_producers_of_a_partition_that_is_named_many_times(make_broker):
     assert probe.finish() < limit(2)
 
 
+@pytest.mark.alone
 def test_long_answers_that_nobody_reads(make_broker):
     broker = make_broker(args=["--memory", MEMORY], settings={"cores": 1})
     probe = Probe(broker)
@@ -111,6 +116,7 @@ def test_long_answers_that_nobody_reads(make_broker):
     assert "their clients do not read" in broker.log_text()
 
 
+@pytest.mark.alone
 def test_commits_that_are_longer_than_the_log_takes(make_broker):
     broker = make_broker(args=["--memory", MEMORY])
     probe = Probe(broker)
@@ -135,6 +141,7 @@ def test_commits_that_are_longer_than_the_log_takes(make_broker):
     assert probe.finish() < limit(2)
 
 
+@pytest.mark.alone
 def test_elements_are_bounded_by_the_memory(make_broker):
     broker = make_broker(args=["--memory", MEMORY])
     probe = Probe(broker)

@@ -42,6 +42,7 @@ def slowest(broker, seconds=2.0, size=600_000):
     return worst
 
 
+@pytest.mark.alone
 def test_lengths_that_are_only_stated(narrow):
     drips = [connect(narrow) for _ in range(30)]
     for connection in drips:
@@ -65,6 +66,7 @@ def test_lengths_that_are_only_stated(narrow):
 
 
 @pytest.mark.parametrize("stated, sent, longest", [(LARGE, 2_500_000, 1), (1_900_000, 900_000, 10)], ids=["larger", "as large"])
+@pytest.mark.alone
 def test_requests_that_are_half_there(narrow, stated, sent, longest):
     """Slow senders take all memory of their size class. Smaller requests are not delayed; for one
     of the same size, slow senders are disconnected."""
@@ -92,6 +94,7 @@ def test_requests_that_are_half_there(narrow, stated, sent, longest):
         thread.join()
 
 
+@pytest.mark.alone
 def test_a_fetch_that_waits_holds_what_it_asks_for_only(narrow):
     waits = [connect(narrow) for _ in range(3)]
     for connection in waits:
@@ -102,6 +105,7 @@ def test_a_fetch_that_waits_holds_what_it_asks_for_only(narrow):
         connection.close()
 
 
+@pytest.mark.alone
 def test_a_join_that_waits_holds_what_it_asks_for_only(narrow):
     def join(metadata, member=""):
         protocols = struct.pack(">i", 1) + text("range") + struct.pack(">i", len(metadata)) + metadata

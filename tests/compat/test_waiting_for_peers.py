@@ -7,6 +7,7 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from cluster import free_ports
 from conftest import BINARY, clean_environment, free_port
 from test_command_line import wait
@@ -40,6 +41,7 @@ def waiting_node(folder, *settings):
         process.wait()
 
 
+@pytest.mark.alone
 def test_a_node_that_waits_for_its_peers_says_so_and_can_be_stopped(tmp_path):
     with waiting_node(tmp_path / "data") as (process, admin):
         with ThreadPoolExecutor() as pool:

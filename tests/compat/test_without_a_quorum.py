@@ -42,6 +42,7 @@ def seconds(act):
     return time.monotonic() - began
 
 
+@pytest.mark.alone
 def test_clients_are_told_what_the_living_node_knows_and_read_what_it_leads(survivor):
     cluster, bootstrap, led = survivor
 

@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Checks Python files with ruff, those outside tests also with mypy, and shell files with shellcheck.
+# Files in scripts/lint-exempt.txt are left out. `scripts/test.sh lint` installs the three tools.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+files=$(git -c core.quotePath=false ls-files --cached --others --exclude-standard | grep -vxFf scripts/lint-exempt.txt)
+python=() typed=() shell=()
+while read -r file; do
+  [ -f "$file" ] || continue
+  first_line=$(head -n 1 "$file" | tr -d '\0')
+  if [[ $file == *.py || $first_line == '#!'*python* ]]; then
+    python+=("$file")
+    [[ /$file == */tests/* ]] || typed+=("$file")
+  elif [[ $file == *.sh || $first_line =~ ^#!.*[/\ ](ba)?sh($|\ ) ]]; then
+    shell+=("$file")
+  fi
+done <<<"$files"
+
+status=0
+ruff check --quiet --no-cache "${python[@]}" || status=1
+shellcheck "${shell[@]}" || status=1
+if [ ${#typed[@]} != 0 ]; then
+  mypy --strict --cache-dir=/dev/null --follow-imports=silent --ignore-missing-imports --scripts-are-modules \
+    "${typed[@]}" || status=1
+fi
+exit "$status"

@@ -1,0 +1,124 @@
+#!/usr/bin/env bash
+# Installs what scripts/test.sh needs into a folder, or by apt-get. What is there already stays.
+#
+# usage: scripts/test-tools.sh FOLDER [lint] [clients]
+set -euo pipefail
+WORK=$(realpath -m "$1")
+shift
+cd "$(dirname "$0")/.."
+mkdir -p "$WORK"
+CARGO_DENY=0.19.0
+
+has_package_lists=false
+need_package() { # PACKAGE, ITS PROGRAM OR A FILE OF IT
+  if [ -e "$2" ] || command -v "$2" >/dev/null; then
+    return
+  fi
+  echo "test-tools.sh: installing $1" >&2
+  $has_package_lists || apt-get update -q >/dev/null
+  has_package_lists=true
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$1" >/dev/null
+}
+
+python_packages() { # FOLDER, REQUIREMENTS
+  python3 -m venv "$1"
+  "$1/bin/pip" install -q --disable-pip-version-check -r "$2"
+}
+
+lint() {
+  need_package shellcheck shellcheck
+  if ! cmp -s scripts/lint-requirements.txt "$WORK/lint-requirements.txt"; then
+    python_packages "$WORK/lint" scripts/lint-requirements.txt
+    cp scripts/lint-requirements.txt "$WORK/"
+  fi
+  if [ "$("$WORK/deny/bin/cargo-deny" --version 2>/dev/null)" != "cargo-deny $CARGO_DENY" ]; then
+    rm -rf "$WORK/deny"
+    # Compiling it takes minutes.
+    { command -v micromamba >/dev/null && micromamba create -q -y -p "$WORK/deny" -c conda-forge "cargo-deny=$CARGO_DENY"; } ||
+      env -u CARGO_TARGET_DIR cargo install --quiet --locked --debug --root "$WORK/deny" "cargo-deny@$CARGO_DENY"
+  fi
+}
+
+python_clients() {
+  if cmp -s tests/compat/requirements.txt "$WORK/requirements.txt"; then
+    return
+  fi
+  python_packages "$WORK/venv" tests/compat/requirements.txt
+  # kafka-python's own tests are only in its source package.
+  rm -rf "$WORK/suite"
+  "$WORK/venv/bin/pip" download -q --disable-pip-version-check --no-deps --no-binary :all: -d "$WORK/suite" \
+    "$(grep '^kafka-python==' tests/compat/requirements.txt)"
+  tar -xzf "$WORK"/suite/*.tar.gz -C "$WORK/suite" --strip-components=1
+  cp tests/compat/requirements.txt "$WORK/"
+}
+
+java_clients() {
+  if ! cmp -s tests/compat/java/pom.xml "$WORK/pom.xml"; then
+    rm -rf "$WORK/java"
+    mvn -q -B -f tests/compat/java/pom.xml dependency:copy-dependencies -DoutputDirectory="$WORK/java" \
+      -DincludeScope=runtime
+    cp tests/compat/java/pom.xml "$WORK/"
+  fi
+  javac -cp "$WORK/java/*" -d "$WORK/java" tests/compat/java/Tools.java
+}
+
+go_clients() {
+  mkdir -p "$WORK/go"
+  go build -C tests/compat/go -o "$WORK/go/" ./franz ./sarama
+  go build -C tests/compat/go-old-sarama -o "$WORK/go/old-sarama" .
+}
+
+js_clients() {
+  if ! cmp -s tests/compat/js/package.json "$WORK/js/package.json"; then
+    # Under its name only when it is complete.
+    rm -rf "$WORK/js" "$WORK/js-new"
+    cp -r tests/compat/js "$WORK/js-new"
+    npm install --prefix "$WORK/js-new" --silent --no-audit --no-fund
+    mv "$WORK/js-new" "$WORK/js"
+  fi
+}
+
+# Builds the release from which the tests of upgrades start, if the history has it.
+previous_release() {
+  local commit sources="$WORK/previous"
+  commit=$(cat tests/compat/upgrade-from)
+  if [ -e "$WORK/millrace-$commit" ]; then
+    return
+  fi
+  if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+    echo "test-tools.sh: commit $commit is not in this clone; to test upgrades run git fetch --unshallow" >&2
+    return
+  fi
+  rm -rf "$sources"
+  mkdir "$sources"
+  git archive "$commit" | tar -x -C "$sources"
+  # Not optimised: it runs for some seconds only.
+  (cd "$sources" && CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=none CARGO_INCREMENTAL=0 \
+    cargo build --quiet --locked --target-dir target --bin millrace)
+  mv "$sources/target/debug/millrace" "$WORK/millrace-$commit"
+  rm -rf "$sources"
+}
+
+clients() {
+  need_package kcat kcat
+  need_package dict-gcide /usr/share/dictd/gcide.dict.dz
+  need_package faketime faketime
+  need_package openssl openssl
+  need_package iproute2 /usr/sbin/ip
+  need_package nftables /usr/sbin/nft
+  need_package chromium chromium
+  python_clients
+  # Without one of these the tests of its clients are skipped.
+  if command -v mvn >/dev/null; then java_clients; fi
+  if command -v go >/dev/null; then go_clients; fi
+  if command -v npm >/dev/null; then js_clients; fi
+  previous_release
+}
+
+for part in "$@"; do
+  case "$part" in
+    lint) lint ;;
+    clients) clients ;;
+    *) echo "test-tools.sh: there are lint and clients, and no $part" >&2; exit 2 ;;
+  esac
+done
