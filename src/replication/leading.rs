@@ -184,7 +184,8 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
                 partitions = failed.len(),
                 "logs of partitions that this broker leads have failed or have no disk space: it asks for other leaders"
             );
-            if let Err(error) = replication.controller().give_up(failed).await {
+            let partitions = failed.iter().map(|slot| (slot.key.topic, slot.key.partition)).collect();
+            if let Err(error) = hand_over(&failed, replication.controller().give_up(partitions)).await {
                 tracing::warn!(
                     %error,
                     "the controller elected no other leaders for partitions with failed logs; it will be asked again"
@@ -198,11 +199,19 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
     }
 }
 
+/// Waits for a change that may end these leaderships. Others may learn of it first.
+async fn hand_over<T>(slots: &[Rc<Slot>], change: impl Future<Output = T>) -> T {
+    slots.iter().for_each(|slot| slot.is_handing_over.set(true));
+    let result = change.await;
+    slots.iter().for_each(|slot| slot.is_handing_over.set(false));
+    result
+}
+
 type Proposals = Vec<(Rc<Slot>, IsrChange)>;
 
-/// ISRs to propose, and partitions (topic id, index) that another replica should lead because the
+/// ISRs to propose, and partitions that another replica should lead because the
 /// log here takes no appends.
-fn look_at_leaderships<P: Platform>(replication: &Rc<Replication<P>>) -> (Proposals, Vec<(uuid::Uuid, u32)>) {
+fn look_at_leaderships<P: Platform>(replication: &Rc<Replication<P>>) -> (Proposals, Vec<Rc<Slot>>) {
     let (now, view) = (replication.monotonic_ms(), replication.view());
     let (mut proposals, mut failed) = (Vec::new(), Vec::new());
     for slot in replication.take_unsettled() {
@@ -215,7 +224,7 @@ fn look_at_leaderships<P: Platform>(replication: &Rc<Replication<P>>) -> (Propos
         };
         if is_elected && has_failed {
             if others_can {
-                failed.push((slot.key.topic, slot.key.partition));
+                failed.push(Rc::clone(&slot));
             }
             // While an earlier replica is still being purged, nothing can be led here.
             if others_can || replication.engine.is_purging(&slot.key) {
@@ -253,7 +262,7 @@ fn look_at_leaderships<P: Platform>(replication: &Rc<Replication<P>>) -> (Propos
                     link::to(replication, &slot, follower).push(slot.key);
                 }
             }
-            Some(None) => failed.push((slot.key.topic, slot.key.partition)),
+            Some(None) => failed.push(Rc::clone(&slot)),
             None => {}
         }
     }
@@ -262,7 +271,14 @@ fn look_at_leaderships<P: Platform>(replication: &Rc<Replication<P>>) -> (Propos
 
 async fn propose<P: Platform>(replication: &Rc<Replication<P>>, proposals: Proposals) {
     let (slots, changes): (Vec<_>, Vec<_>) = proposals.into_iter().unzip();
-    let result = replication.controller().alter_isr(changes).await;
+    // The last new replica that joins the ISR ends a reassignment.
+    let view = replication.view();
+    let is_removed = |slot: &&Rc<Slot>| {
+        let partition = view.image.partition(&slot.key.topic, slot.key.partition);
+        partition.is_some_and(|p| p.removing.contains(&view.me))
+    };
+    let leaving: Vec<Rc<Slot>> = slots.iter().filter(is_removed).cloned().collect();
+    let result = hand_over(&leaving, replication.controller().alter_isr(changes)).await;
     if let Err(error) = &result {
         tracing::warn!(
             %error,

@@ -42,6 +42,9 @@ pub struct Slot {
     pub(super) shards: RefCell<HashMap<NodeId, ShardId>>,
     /// It is in [`Replication::unsettled`].
     pub(super) is_unsettled: Cell<bool>,
+    /// This leader has asked for a change that takes it out of the ISR, so that its successor does
+    /// not wait for it.
+    pub(super) is_handing_over: Cell<bool>,
 }
 
 impl Slot {
@@ -59,6 +62,7 @@ impl Slot {
             failed: Cell::new(false),
             shards: RefCell::default(),
             is_unsettled: Cell::new(false),
+            is_handing_over: Cell::new(false),
         }
     }
 
@@ -133,7 +137,9 @@ impl Slot {
     /// # Errors
     /// [`ReplicaError::NotLeader`].
     pub fn check_not_deposed<P: Platform>(&self, replication: &Replication<P>) -> Result<(), ReplicaError> {
-        if !self.has_followers() || replication.has_lease() {
+        // A lease guards only against being fenced for silence. A broker that stops fences itself.
+        let is_leaving = || self.is_handing_over.get() || replication.is_stop_wanted();
+        if !self.has_followers() || replication.has_lease() && !is_leaving() {
             return Ok(());
         }
         let view = replication.view();
