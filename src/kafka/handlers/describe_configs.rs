@@ -106,9 +106,11 @@ fn entries(node: &Service, resource: &DescribeConfigsResource) -> Result<Vec<Eff
 }
 
 fn show(e: Effective, version: i16, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
+    let is_sensitive = e.entry.kind.is_secret();
     let mut out = DescribeConfigsResourceResult {
         name: ByteString::from_static(e.entry.name),
-        value: Some(ByteString::from(e.value)),
+        value: (!is_sensitive).then(|| ByteString::from(e.value)),
+        is_sensitive,
         read_only: matches!(e.entry.scope, Scope::Broker { dynamic: false }),
         config_source: if e.source == 0 { SOURCE_DEFAULT } else { e.source },
         ..Default::default()
@@ -119,7 +121,7 @@ fn show(e: Effective, version: i16, request: &DescribeConfigsRequest) -> Describ
             .into_iter()
             .map(|(name, value, source)| DescribeConfigsSynonym {
                 name: ByteString::from_static(name),
-                value: Some(ByteString::from(value)),
+                value: (!is_sensitive).then(|| ByteString::from(value)),
                 source,
             })
             .collect();
