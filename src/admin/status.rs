@@ -11,7 +11,7 @@ use super::{
     replicas::ids,
     snapshot::{self, Snapshot},
 };
-use crate::client::{ClientError, Connection, Target};
+use crate::client::{ClientError, Connection, Target, terminal};
 
 /// Maximum number of partitions that the text names for each kind of problem.
 const NAMED_MAX: usize = 20;
@@ -193,7 +193,10 @@ impl fmt::Display for Status {
             "node", "client address", "quorum", "rack", "leader", "replicas"
         )?;
         for n in &self.nodes {
-            let (address, rack) = (n.address.as_deref().unwrap_or("down"), n.rack.as_deref().unwrap_or("-"));
+            let (address, rack) = (
+                n.address.as_deref().unwrap_or("down"),
+                terminal::escaped(n.rack.as_deref().unwrap_or("-")),
+            );
             writeln!(
                 f,
                 "{:>6}  {address:24} {:9} {rack:8} {:>7} {:>9}",

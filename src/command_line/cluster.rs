@@ -13,7 +13,7 @@ use rustix::event::{self, PollFd, PollFlags, Timespec};
 use super::{At, Output, output::show, text::topic_and_partition};
 use crate::{
     admin::{nodes, replicas, status::Status},
-    client::{ClientError, Target},
+    client::{ClientError, Target, terminal},
     peers::{
         ca::{Ca, NODE_DAYS},
         credentials::{CredentialsError, write_issued},
@@ -232,7 +232,10 @@ fn watch_status(output: Output, target: &Target) {
             }
         };
         if now != last {
-            if write!(out, "{clear}{now}").and_then(|()| out.flush()).is_err() {
+            if write!(out, "{clear}")
+                .and_then(|()| terminal::write(io::stdout(), &now))
+                .is_err()
+            {
                 return;
             }
             last = now;
