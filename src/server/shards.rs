@@ -224,10 +224,10 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
     let listeners = setup.shared.static_settings.listeners();
     let keystores = (listeners.into_iter())
         .filter(|(_, s)| matches!(s.security_protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl))
-        .filter_map(|(_, settings)| settings.ssl_keystore_location);
+        .filter_map(|(_, settings)| settings.key_store().ok().flatten());
     let (n, keystores) = (Rc::clone(&node), keystores.collect());
     millrace_runtime::spawn(async move {
-        credentials::remind_of_keystores(keystores, async |time| n.sleep(time).await).await;
+        credentials::remind_of_certificates(keystores, async |time| n.sleep(time).await).await;
     })
     .detach();
     let to_join = Joining {
