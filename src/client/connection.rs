@@ -38,13 +38,14 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// largest batch with the default `socket.request.max.bytes`. The first bytes of other protocols
 /// are larger numbers.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
-/// As the brokers' logs name this client.
+/// As the brokers' logs and quotas name this client, unless its file has a `client.id`.
 const CLIENT_ID: &str = "millrace";
 
 /// A connection to one broker.
 pub struct Connection {
     stream: Stream,
     address: String,
+    client_id: String,
     /// What the broker serves.
     versions: Vec<ApiVersion>,
     next_id: i32,
@@ -104,6 +105,7 @@ impl Connection {
         let mut connection = Self {
             stream,
             address: address.to_owned(),
+            client_id: security.client_id().unwrap_or(CLIENT_ID).to_owned(),
             versions: vec![ApiVersion {
                 api_key: ApiKey::ApiVersions as i16,
                 ..Default::default()
@@ -158,7 +160,7 @@ impl Connection {
             )));
         };
         let id = self.next_id;
-        let bytes = codec::encode_request(request, version, id, CLIENT_ID).map_err(|e| cannot(&e.to_string()))?;
+        let bytes = codec::encode_request(request, version, id, &self.client_id).map_err(|e| cannot(&e.to_string()))?;
         self.next_id = id.wrapping_add(1);
         self.stream.write_all(&bytes).map_err(|e| self.lost(e))?;
         Ok(Sent {

@@ -112,6 +112,20 @@ def test_brokers_are_named_by_the_file_unless_the_option_names_them(broker, tmp_
     assert f'{file}: bootstrap.servers "127.0.0.1": it has no port' in millrace(*describe, file).stderr
 
 
+def test_the_client_id_of_the_file_is_sent(broker, tmp_path):
+    run(broker, "topic", "create", "named", "--partitions", 1)
+    run(broker, "produce", "named", input="x\n")
+    file = tmp_path / "client.properties"
+    file.write_text("client.id=reports\n")
+    process = start(broker, "consume", "named", "--group", "named", "--follow", "--command-config", file)
+    try:
+        assert process.stdout.readline() == "x\n"
+        assert [member["client_id"] for member in shown(broker, "group", "describe", "named")["members"]] == ["reports"]
+    finally:
+        process.kill()
+        process.wait(30)
+
+
 def test_an_address_may_have_a_protocol(broker):
     for protocol in ("PLAINTEXT", "plaintext", "INTERNAL"):
         assert millrace("topic", "list", "--bootstrap", f"{protocol}://{broker.bootstrap}").returncode == 0
