@@ -153,8 +153,7 @@ fn man_pages(dir: &Path) -> io::Result<String> {
 
 #[derive(clap::Args)]
 struct Serve {
-    /// File with settings: Java properties if its name ends in .properties, as Kafka's
-    /// server.properties; else TOML.
+    /// File with settings: TOML, or Java properties such as Kafka's server.properties.
     #[arg(long, value_name = "FILE", env = "MILLRACE_CONFIG")]
     config: Option<PathBuf>,
     /// Sets any setting; `millrace settings` lists them. Can be given more than once.
