@@ -32,7 +32,7 @@ use super::{access::Access, dispatch::Reply, security::Security, service::Servic
 use crate::{config::SaslMechanism, random};
 
 /// Longest request before the log-in, bytes.
-const REQUEST_MAX: usize = 64 << 10;
+const REQUEST_MAX: usize = crate::config::restrictions::LOGIN_REQUEST_BYTES_MAX;
 /// Longest user name in a message, characters.
 const SHOWN_MAX: usize = 100;
 /// Longest time of a token that counts, s: a year.
@@ -58,8 +58,10 @@ pub struct Login {
     has_bare_tokens: bool,
     /// Checks tokens, if the listener offers that.
     token_keys: Option<Arc<TokenKeys>>,
-    /// Time after which the client must log in again; zero for never.
+    /// Time after which the client must log in again, by the mechanism that it chose; zero for never.
     max_reauth: Duration,
+    /// That time for each of `offered`.
+    max_reauth_of_offered: Vec<Duration>,
     /// Who has logged in.
     user: Option<String>,
     /// When the client must have logged in again.
@@ -99,6 +101,7 @@ impl Login {
             offered: security.mechanisms.clone(),
             token_keys: security.token_keys.clone(),
             max_reauth: security.max_reauth,
+            max_reauth_of_offered: security.mechanisms.iter().map(|m| security.max_reauth_of(*m)).collect(),
             state: State::Begin,
             has_bare_tokens: false,
             user: None,
@@ -214,10 +217,11 @@ impl Login {
 
     fn choose(&mut self, name: &str) -> SaslHandshakeResponse {
         let offered = &self.offered;
-        let chosen = offered.iter().copied().find(|m| m.name() == name);
+        let chosen = offered.iter().position(|m| m.name() == name);
         let error = match (chosen, offered.is_empty()) {
-            (Some(mechanism), _) => {
-                self.state = State::Chosen(mechanism);
+            (Some(index), _) => {
+                self.state = State::Chosen(offered[index]);
+                self.max_reauth = self.max_reauth_of_offered[index];
                 None
             }
             (None, true) => Some(ResponseError::IllegalSaslState),
