@@ -1,12 +1,9 @@
 //! The keys of an identity provider, by which the tokens of clients are checked (OAUTHBEARER).
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use millrace_cluster::access::token::{self, Bearer, Expected, KeySet, TokenError};
-use millrace_net::reloaded::Reloaded;
+use millrace_net::{reloaded::Reloaded, text};
 
 use super::provider_keys::{ProviderKeys, log_left_out};
 use crate::config::BrokerSettings;
@@ -28,8 +25,8 @@ enum Source {
 }
 
 fn read(path: &Path) -> Result<KeySet, String> {
-    let text = fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
-    let keys = KeySet::parse(&text).map_err(|e| format!("{}: {e}", path.display()))?;
+    let bytes = text::read_file(path).map_err(|e| format!("{}: {e}", path.display()))?;
+    let keys = KeySet::parse(&text::decode(&bytes)).map_err(|e| format!("{}: {e}", path.display()))?;
     log_left_out(&keys);
     Ok(keys)
 }
