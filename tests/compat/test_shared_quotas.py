@@ -43,7 +43,8 @@ def records(broker):
 
 @pytest.fixture
 def broker(make_broker):
-    broker = make_broker()
+    # The records have the time 0.
+    broker = make_broker(settings={"log.retention.ms": -1})
     run(broker, "topic", "create", "t", "--partitions", 1)
     return broker
 
