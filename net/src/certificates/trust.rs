@@ -38,16 +38,19 @@ const RSA_MODULUS_BYTES_MIN: usize = 2048 / 8;
 /// The content of a trust store.
 #[derive(Debug)]
 pub struct Trust {
-    all: Vec<CertificateDer<'static>>,
+    /// Each with its subject (DER), so that a handshake parses only those that it is about.
+    all: Vec<(Vec<u8>, CertificateDer<'static>)>,
     /// Those that may issue others.
     cas: Arc<RootCertStore>,
 }
 
 impl Trust {
-    pub(super) fn new(all: Vec<CertificateDer<'static>>) -> Result<Self, Problem> {
-        let mut cas = RootCertStore::empty();
-        for der in &all {
-            if is_ca(&parse(der)?) {
+    pub(super) fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, Problem> {
+        let (mut all, mut cas) = (Vec::new(), RootCertStore::empty());
+        for der in &certificates {
+            let certificate = parse(der)?;
+            all.push((certificate.subject().as_raw().to_vec(), der.clone()));
+            if is_ca(&certificate) {
                 cas.add(der.clone())
                     .map_err(|_| Problem::Damaged { what: "certificate" })?;
             }
@@ -65,7 +68,12 @@ impl Trust {
             DistinguishedName::from(name.as_raw().to_vec())
         };
         Arc::new(Clients {
-            issuers: self.parsed().map(name).collect(),
+            issuers: self
+                .all
+                .iter()
+                .filter_map(|(_, der)| parse(der).ok())
+                .map(name)
+                .collect(),
             // It fails only without CAs.
             chains: (WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.cas), provider).build()).ok(),
             trust: self,
@@ -82,8 +90,13 @@ impl Trust {
         })
     }
 
-    fn parsed(&self) -> impl Iterator<Item = X509Certificate<'_>> {
-        self.all.iter().filter_map(|der| parse(der).ok())
+    /// Those that have the name of a certificate's issuer.
+    fn issuers_of(&self, certificate: &X509Certificate<'_>) -> Vec<X509Certificate<'_>> {
+        let named = self
+            .all
+            .iter()
+            .filter(|(subject, _)| subject == certificate.issuer().as_raw());
+        named.filter_map(|(_, der)| parse(der).ok()).collect()
     }
 
     /// `is_for_this` says whether an extended key usage fits; `verify_chain` asks webpki.
@@ -98,7 +111,7 @@ impl Trust {
         if matches!(leaf.public_key().parsed(), Ok(PublicKey::RSA(key)) if key.modulus.len() < RSA_MODULUS_BYTES_MIN) {
             return Err(Problem::KeyKind.into());
         }
-        if self.all.contains(der) {
+        if self.all.iter().any(|(_, trusted)| trusted == der) {
             let usage = leaf.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
             if usage.is_some_and(|usage| !usage.value.any && !is_for_this(usage.value)) {
                 return Err(CertificateError::InvalidPurpose.into());
@@ -124,10 +137,7 @@ impl Trust {
             return Err(Problem::SignatureKind.into());
         }
         let mut result = Err(Problem::Version1.into());
-        for ca in self
-            .parsed()
-            .filter(|ca| ca.subject().as_raw() == leaf.issuer().as_raw())
-        {
+        for ca in self.issuers_of(leaf) {
             if is_ca(&ca) && matches!(ca.name_constraints(), Ok(None)) {
                 let (message, signature) = (leaf.tbs_certificate.as_ref(), &leaf.signature_value.data);
                 result = result.or_else(|_| verify_signature(&ca, &usable, message, signature));
@@ -138,7 +148,7 @@ impl Trust {
 
     /// The cause of a refusal, where a user can do something about it.
     fn cause(&self, leaf: &X509Certificate<'_>, error: &Error) -> Option<Problem> {
-        let mut issuers = self.parsed().filter(|c| c.subject() == leaf.issuer()).peekable();
+        let issuers = self.issuers_of(leaf);
         match error {
             Error::InvalidCertificate(
                 CertificateError::UnsupportedSignatureAlgorithmContext { .. }
@@ -147,7 +157,7 @@ impl Trust {
             _ if leaf.is_ca() => Some(Problem::CaAsLeaf),
             // A self-signed one that has the name of a trusted one is just unknown.
             _ if leaf.subject() == leaf.issuer() => None,
-            _ if issuers.peek().is_some() && !issuers.any(|c| is_ca(&c)) => Some(Problem::IssuerIsNoCa),
+            _ if !issuers.is_empty() && !issuers.iter().any(is_ca) => Some(Problem::IssuerIsNoCa),
             _ => None,
         }
     }
@@ -299,14 +309,8 @@ impl Servers {
         let mut others = others.iter().flat_map(|names| &names.value.general_names);
         let mut common = leaf.subject().iter_common_name().filter_map(|name| name.as_str().ok());
         let intermediates: Vec<_> = intermediates.iter().filter_map(|der| parse(der).ok()).collect();
-        let is_above = |ca: &X509Certificate<'_>| {
-            (intermediates.iter().chain([leaf])).any(|below| below.issuer().as_raw() == ca.subject().as_raw())
-        };
-        let mut cas = self
-            .trust
-            .parsed()
-            .filter(is_above)
-            .chain(intermediates.iter().cloned());
+        let trusted = (intermediates.iter().chain([leaf])).flat_map(|below| self.trust.issuers_of(below));
+        let mut cas = trusted.chain(intermediates.iter().cloned());
         !others.any(|name| matches!(name, GeneralName::DNSName(_)))
             && common.any(|name| name.eq_ignore_ascii_case(host.as_ref()))
             && cas.all(|ca| matches!(ca.name_constraints(), Ok(None)))
