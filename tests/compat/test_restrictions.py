@@ -65,7 +65,9 @@ def test_only_the_enabled_versions_are_served(make_broker, pki, settings, served
 ])
 @pytest.mark.parametrize("prefix", ["", "listener.name.ssl."])
 def test_what_is_not_enforced_stops_the_start(pki, prefix, name, value, why):
-    message = refusal(pki.folder, tls(pki / "own.pem") | {prefix + name: value}).splitlines()[-1]
+    printed = refusal(pki.folder, tls(pki / "own.pem") | {prefix + name: value})
+    # The log names the settings, too.
+    [message] = [line for line in printed.splitlines() if line.startswith("millrace: ")]
     assert name in message and why in message
 
 
