@@ -53,7 +53,7 @@ impl<H: Host> Shard<H> {
         timestamp: i64,
         times: &impl RecordTimes,
     ) -> Result<Option<FoundTime>, ReadError> {
-        self.find_time_below(key, timestamp, LogState::high_watermark, times)
+        self.find_time_below(key, Offset::MIN, timestamp, LogState::high_watermark, times)
             .await
     }
 
@@ -68,55 +68,85 @@ impl<H: Host> Shard<H> {
         times: &impl RecordTimes,
     ) -> Result<Option<FoundTime>, ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
-        let (log_start, segments) = partition.with_state(|s| (s.log_start(), s.segments().to_vec()));
-        let Some(max) = segments.iter().map(|s| s.max_timestamp).max().filter(|t| *t >= 0) else {
-            return Ok(None);
-        };
-        let found = self.find_time_below(key, max, LogState::log_end, times).await?;
-        let Some(first) = segments.first().filter(|s| found.is_none() && s.base < log_start) else {
-            return Ok(found);
-        };
-        // That record was deleted. Only the first segment lacks records: its batches are searched
-        // for the largest timestamp left.
-        let mut max = segments[1..].iter().map(|s| s.max_timestamp).max().unwrap_or(i64::MIN);
-        let mut from = log_start;
-        loop {
-            let is_candidate =
-                |batch: &Batch| batch.header.segment_base != first.base || batch.header.max_timestamp > max;
-            let batch = self.first_batch(key, from, LogState::log_end, is_candidate).await?;
-            let Some(batch) = batch.filter(|b| b.header.segment_base == first.base) else {
-                break;
+        let (log_start, first, second, later_max) = {
+            let state = partition.state.borrow();
+            let Some((first, later)) = state.segments().split_first() else {
+                return Ok(None);
             };
-            let look = |record: FoundTime| {
-                max = max.max(record.timestamp);
-                true
-            };
-            each_record(&batch, log_start, times, look)
-                .await
-                .map_err(ReadError::Batch)?;
-            from = batch.header.last_offset + 1;
+            let second = later.first().map_or(Offset::MAX, |s| s.base);
+            let later_max = later.iter().map(|s| s.max_timestamp).fold(-1, i64::max);
+            (state.log_start(), *first, second, later_max)
+        };
+        // Only the first segment can lack records, and with them the one with its largest timestamp.
+        if first.max_timestamp >= later_max.max(0) {
+            let limit = |state: &LogState| state.log_end().min(second);
+            let mut found = None;
+            if first.max_timestamp_offset >= log_start {
+                found = (self.find_in_segment(&partition, first, log_start, first.max_timestamp, limit, times)).await?;
+            }
+            if found.is_none() {
+                found = self.find_latest(key, log_start, limit, times).await?;
+            }
+            if let Some(found) = found.filter(|found| found.timestamp >= later_max.max(0)) {
+                return Ok(Some(found));
+            }
         }
-        if max < 0 {
+        if later_max < 0 {
             return Ok(None);
         }
-        self.find_time_below(key, max, LogState::log_end, times).await
+        self.find_time_below(key, second, later_max, LogState::log_end, times)
+            .await
     }
 
-    /// As [`find_time`](Self::find_time), below the offset that `limit` gives.
+    /// The first of the records with the largest timestamp from `from` to the offset that `limit`
+    /// gives. Reads each batch once, and opens two at most.
+    async fn find_latest(
+        &self,
+        key: PartitionKey,
+        from: Offset,
+        limit: impl Fn(&LogState) -> Offset,
+        times: &impl RecordTimes,
+    ) -> Result<Option<FoundTime>, ReadError> {
+        // The header of a batch that begins before `from` may have the timestamp of a deleted record.
+        let (mut partial, mut best) = (None, None::<Batch>);
+        let mut look = |batch: &Batch| {
+            if batch.header.base_offset < from {
+                partial = Some(batch.clone());
+            } else if (best.as_ref()).is_none_or(|best| batch.header.max_timestamp > best.header.max_timestamp) {
+                best = Some(batch.clone());
+            }
+            true
+        };
+        self.visit_below(key, from, limit, &|_| true, &mut look).await?;
+        let mut latest = None::<FoundTime>;
+        for batch in [partial, best].into_iter().flatten() {
+            let look = |record: FoundTime| {
+                latest = latest.filter(|l| l.timestamp >= record.timestamp).or(Some(record));
+                true
+            };
+            each_record(&batch, from, times, look).await?;
+        }
+        Ok(latest)
+    }
+
+    /// As [`find_time`](Self::find_time), in the segments from base offset `from` on, and below the
+    /// offset that `limit` gives.
     async fn find_time_below(
         &self,
         key: PartitionKey,
+        from: Offset,
         timestamp: i64,
         limit: impl Fn(&LogState) -> Offset + Copy,
         times: &impl RecordTimes,
     ) -> Result<Option<FoundTime>, ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
-        let mut end = Offset::MIN;
+        let mut end = from;
         loop {
             // The records that a segment's largest timestamp is of may have been deleted.
             let (log_start, segment) = {
                 let state = partition.state.borrow();
-                let mut rest = (state.segments().iter()).skip_while(|s| s.base < end || s.max_timestamp < timestamp);
+                let rest = &state.segments()[state.segments().partition_point(|s| s.base < end)..];
+                let mut rest = rest.iter().skip_while(|s| s.max_timestamp < timestamp);
                 let segment = rest.next().copied();
                 end = rest.next().map_or(Offset::MAX, |next| next.base);
                 (state.log_start(), segment)
