@@ -74,7 +74,10 @@ impl<H: Host> Shard<H> {
     ) -> Result<SegmentIndex, ReadError> {
         let (mut index, mut position) = (SegmentIndex::new(BLOCK), BLOCK);
         let path = index_path(self.0.files.logs(), &partition.key, segment.meta.base);
-        if let Some(mut stored) = SegmentIndex::load(&self.0.host, &path).await {
+        let memory = self.0.read_memory.for_load().await;
+        let stored = SegmentIndex::load(&self.0.host, &path).await;
+        drop(memory);
+        if let Some(mut stored) = stored {
             stored.forget_from(until);
             if let Some(last) = stored.last().copied() {
                 let is_closed = partition.closed_end(segment.meta.base) == Some(until);

@@ -7,7 +7,7 @@
 //!   acknowledged, waiting tasks wake) → [`write_back`] (from memory to segments; the journal's
 //!   files are free again).
 //! - Read: [`read`] (recent batches in memory) → [`indexes`] (where to begin) → [`segment_reads`]
-//!   (through the read cache); by timestamp [`time_lookup`].
+//!   (through the read cache, within [`read_memory`]); by timestamp [`time_lookup`].
 //! - Follower: [`replica`] (appends at a leader's offsets, truncations).
 //! - Removal: [`retention`], [`replica_removal`] (the partition leaves the node), [`core_transfer`]
 //!   (it goes to another shard), [`file_reaper`].
@@ -24,6 +24,7 @@ mod flush_timer;
 mod indexes;
 mod partition;
 mod read;
+mod read_memory;
 mod recent_memory;
 mod replica;
 mod replica_removal;
@@ -49,8 +50,8 @@ pub use self::{
     time_lookup::{FoundTime, RecordTimes},
 };
 use self::{
-    disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer, recent_memory::RecentMemory,
-    replica_removal::ReplicaRemoval, write_back::WriteBack,
+    disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer, read_memory::ReadMemory,
+    recent_memory::RecentMemory, replica_removal::ReplicaRemoval, write_back::WriteBack,
 };
 use crate::{
     arena::{self, Arena},
@@ -119,6 +120,7 @@ struct Inner<H: Host> {
     reaper: FileReaper<H>,
     replica_removal: ReplicaRemoval,
     read_cache: ReadCache,
+    read_memory: ReadMemory,
     index_cache: IndexCache,
     /// Until then large batches go straight to their segments ([`Host::uptime`]).
     direct_until: Cell<Duration>,
@@ -196,6 +198,7 @@ impl<H: Host> Shard<H> {
             reaper,
             replica_removal: ReplicaRemoval::default(),
             read_cache: ReadCache::new(config.read_cache_bytes - index_bytes),
+            read_memory: ReadMemory::new(config.read_cache_bytes),
             index_cache: IndexCache::new(index_bytes),
             direct_until: Cell::default(),
             reads: Budget::new(segment_reads::READS_MAX),

@@ -51,9 +51,7 @@ impl<H: Host> Shard<H> {
     ) -> Result<Records, ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
         let mut out = Records::default();
-        // Growing step by step would copy a large answer several times.
         let expected = partition.bytes_behind(offset, max_bytes as u64).readable as usize;
-        out.bytes.reserve(expected.min(max_bytes));
         let mut next = offset;
         let nothing_fits = max_bytes == 0 && !at_least_one;
         let limit = |state: &LogState| if nothing_fits { offset } else { state.high_watermark() };
@@ -64,6 +62,10 @@ impl<H: Host> Shard<H> {
             is_first || header.payload_len as usize <= max_bytes.saturating_sub(given.get())
         };
         let mut take = |batch: &Batch| {
+            if out.bytes.is_empty() {
+                // Growing step by step would copy a large answer several times.
+                out.bytes.reserve(expected.min(max_bytes));
+            }
             batch.write_served(&mut out.bytes);
             given.set(out.bytes.len());
             next = batch.header.last_offset + 1;
@@ -77,6 +79,10 @@ impl<H: Host> Shard<H> {
         }
         if partition.is_removed() {
             return Err(ReadError::UnknownPartition(key));
+        }
+        // What is in segments was guessed, and a response is counted by its length.
+        if out.bytes.len() < out.bytes.capacity() / 2 {
+            out.bytes.shrink_to_fit();
         }
         partition.note_read(out.bytes.len());
         let state = partition.state.borrow();
@@ -267,10 +273,13 @@ impl<H: Host> Shard<H> {
             if index * CHUNK >= segment.end || cache.get(chunk, 1).is_some() || cache.is_loading(chunk) {
                 continue;
             }
+            let Some(memory) = self.0.read_memory.for_read_ahead() else {
+                return;
+            };
             let shard = self.clone();
             self.0.host.spawn_background(async move {
                 // A failure is met again, and answered, by the read itself.
-                let _ = shard.load_chunk(chunk, 1).await;
+                let _ = shard.load_chunk(chunk, 1, Some(memory)).await;
             });
         }
     }

@@ -13,6 +13,7 @@ use crate::{
         Shard,
         partition::{Partition, SegmentSnapshot},
     },
+    sync::Permit,
     types::align_up,
 };
 
@@ -101,6 +102,10 @@ impl<H: Host> Shard<H> {
         len: usize,
     ) -> Result<Bytes, ReadError> {
         let end = position + len as u64;
+        let _memory = match position % CHUNK + len as u64 > CHUNK {
+            true => Some(self.0.read_memory.for_batch(len).await),
+            false => None,
+        };
         let mut gathered: Option<BytesMut> = None;
         let mut at = position;
         loop {
@@ -113,7 +118,7 @@ impl<H: Host> Shard<H> {
                 index,
             };
             let from = (at - chunk_start) as usize;
-            let piece = match self.load_chunk(key, until).await {
+            let piece = match self.load_chunk(key, until, None).await {
                 Ok(chunk) if chunk.len() < until => {
                     let file_end = chunk_start + chunk.len() as u64;
                     Err(self.corrupt(partition, segment, file_end, "the file ends before the log does"))
@@ -149,9 +154,19 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    /// A chunk with at least its first `until` bytes, unless the file ends before.
-    pub(super) async fn load_chunk(&self, key: ChunkKey, until: usize) -> Result<Bytes, StorageError> {
-        let read = async {
+    /// A chunk with at least its first `until` bytes, unless the file ends before. Waits for memory
+    /// if it has to be read and the caller has none.
+    pub(super) async fn load_chunk(
+        &self,
+        key: ChunkKey,
+        until: usize,
+        memory: Option<Permit>,
+    ) -> Result<Bytes, StorageError> {
+        let read = async move {
+            let _memory = match memory {
+                Some(memory) => memory,
+                None => self.0.read_memory.for_load().await,
+            };
             match self.read_chunk(key).await {
                 Err(error) if error.is_unreadable() => self.read_sound_start(key, until, error).await,
                 read => read,

@@ -67,8 +67,14 @@ impl HostFile for SimFile {
             "direct reads are aligned"
         );
         assert!(memory.capacity() - memory.len() >= len, "memory has room for the read");
+        {
+            let (now, most) = &mut self.host.0.borrow_mut().reading;
+            *now += len as u64;
+            *most = (*most).max(*now);
+        }
         self.host.turns().await;
         let mut s = self.host.0.borrow_mut();
+        s.reading.0 -= len as u64;
         let blocks = position / BLOCK..(position + len as u64).div_ceil(BLOCK);
         if s.unreadable
             .iter()

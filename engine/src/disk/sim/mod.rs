@@ -68,6 +68,8 @@ struct State {
     dirs: HashSet<PathBuf>,
     operations: u64,
     bytes_read: u64,
+    /// Bytes of the reads in flight, and the most that they have been.
+    reading: (u64, u64),
     /// Number of rounds in which all woken tasks were polled.
     turn: u64,
     /// Decides how many turns operations take.
@@ -138,6 +140,7 @@ impl SimHost {
             dirs: HashSet::new(),
             operations: 0,
             bytes_read: 0,
+            reading: (0, 0),
             turn: 0,
             pace: SimRng::new(0),
             cut_at: None,
@@ -174,6 +177,12 @@ impl SimHost {
     #[must_use]
     pub fn bytes_read(&self) -> u64 {
         self.0.borrow().bytes_read
+    }
+
+    /// Most bytes that reads in flight have asked for at one time.
+    #[must_use]
+    pub fn bytes_read_at_once(&self) -> u64 {
+        self.0.borrow().reading.1
     }
 
     /// Whether an injected power cut has happened.
