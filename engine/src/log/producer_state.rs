@@ -4,7 +4,8 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BinaryHeap, HashMap, VecDeque},
+    collections::{BTreeMap, BinaryHeap, HashMap, HashSet, VecDeque},
+    hash::{DefaultHasher, Hasher},
 };
 
 use rkyv::{Archive, Deserialize, Serialize};
@@ -23,7 +24,8 @@ pub const IN_FLIGHT: usize = 5;
 /// before them, whose retries may still come.
 pub const WINDOW: usize = 2 * IN_FLIGHT;
 
-/// Producers remembered per partition; above it an idle one is forgotten, as if it had expired.
+/// Producers remembered per partition; above it an idle one of the user with most is forgotten, as if
+/// it had expired.
 pub const PRODUCERS_MAX: usize = 100_000;
 /// Producers examined for the one that has been idle longest.
 const LOOKS: usize = 32;
@@ -78,14 +80,43 @@ pub enum SequenceCheck {
     },
 }
 
+/// The user who writes with a producer. It is kept in memory only.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct User(u64);
+
+impl User {
+    /// The user with this name.
+    #[must_use]
+    pub fn named(name: &str) -> Self {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(name.as_bytes());
+        Self(hasher.finish())
+    }
+}
+
+/// Where a producer is.
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    index: usize,
+    user: Option<User>,
+}
+
+/// The producers of one user.
+#[derive(Clone, Default, Debug)]
+struct Share {
+    len: usize,
+    /// Each producer by its last offset when it was put here. The first one is idle longest unless
+    /// it has written since. Some may have been forgotten or claimed since.
+    queue: BinaryHeap<Reverse<(Offset, ProducerId)>>,
+}
+
 /// All producers of a partition.
 #[derive(Clone, Default, Debug)]
 pub struct ProducerStates {
-    indexes: HashMap<ProducerId, usize>,
+    places: HashMap<ProducerId, Place>,
     entries: Slab<(ProducerId, ProducerEntry)>,
-    /// Each producer once, by its last offset when it was put here. The first one is idle longest
-    /// unless it has written since.
-    queue: BinaryHeap<Reverse<(Offset, ProducerId)>>,
+    /// None is empty. Producers that are not [claimed](Self::claim) are under `None`.
+    shares: BTreeMap<Option<User>, Share>,
 }
 
 impl PartialEq for ProducerStates {
@@ -187,7 +218,7 @@ impl ProducerStates {
         if id < 0 {
             return;
         }
-        let known = self.indexes.get(&id).copied();
+        let known = self.places.get(&id).map(|place| place.index);
         let index = known.unwrap_or_else(|| {
             if self.len() >= PRODUCERS_MAX {
                 self.forget_idlest(i64::MAX, self.len() >= PRODUCERS_MAX + PRODUCERS_MAX / 16);
@@ -231,94 +262,146 @@ impl ProducerStates {
         let concerned: Vec<ProducerId> = self.iter().filter(|(_, e)| truncated(e)).map(|(id, _)| id).collect();
         let mut gone = Vec::new();
         for id in concerned {
-            if let Some((_, entry)) = self.indexes.get(&id).and_then(|index| self.entries.get_mut(*index)) {
+            if let Some((_, entry)) = self.places.get(&id).and_then(|place| self.entries.get_mut(place.index)) {
                 entry.window.retain(|b| b.first_offset < log_end);
                 if entry.window.is_empty() {
                     gone.push(id);
                 }
             }
         }
-        self.forget(&gone);
+        gone.into_iter().for_each(|id| self.remove(id));
     }
 
     /// Forgets producers that last wrote before `before_ms`.
     pub fn expire(&mut self, before_ms: i64) {
-        let idle = self.iter().filter(|(_, e)| e.last_written_ms < before_ms);
-        let gone: Vec<ProducerId> = idle.map(|(id, _)| id).collect();
-        self.forget(&gone);
+        self.expire_by_user(|_| before_ms);
     }
 
-    /// Forgets the producer that has been idle longest, if it is among the first 32 of the queue and
-    /// last wrote before `before_ms`. If not, forgets none, or with `must_forget` one that has been
-    /// idle for long. Returns whether one was forgotten.
+    /// Forgets producers that last wrote before the time that `before_ms` gives for their user.
+    pub fn expire_by_user(&mut self, before_ms: impl Fn(Option<User>) -> i64) {
+        let Some(latest) = self.shares.keys().map(|user| before_ms(*user)).max() else {
+            return;
+        };
+        let idle = self.iter().filter(|(_, e)| e.last_written_ms < latest);
+        let expired = idle.filter(|(id, e)| e.last_written_ms < before_ms(self.places[id].user));
+        let gone: Vec<ProducerId> = expired.map(|(id, _)| id).collect();
+        gone.into_iter().for_each(|id| self.remove(id));
+    }
+
+    /// Gives a producer that has no user yet to the one who has just written with it, and returns
+    /// that user. Costs no look-up while all producers have one.
+    pub fn claim(&mut self, id: ProducerId, user: impl FnOnce() -> User) -> Option<User> {
+        if id < 0 || self.len_of(None) == 0 {
+            return None;
+        }
+        let place = self.places.get_mut(&id).filter(|place| place.user.is_none())?;
+        let last_offset = self.entries.get(place.index)?.1.last_offset();
+        let user = Some(user());
+        place.user = user;
+        self.leave(None);
+        self.enter(user, id, last_offset);
+        user
+    }
+
+    /// As [`forget_idlest_of`](Self::forget_idlest_of) the user with most producers here.
     pub fn forget_idlest(&mut self, before_ms: i64, must_forget: bool) -> bool {
-        for _ in 0..LOOKS {
-            let Some(Reverse((then, id))) = self.queue.pop() else {
-                return false;
+        let largest = self.users().max_by_key(|(_, len)| *len);
+        largest.is_some_and(|(user, _)| self.forget_idlest_of(user, before_ms, must_forget))
+    }
+
+    /// Forgets the user's producer that has been idle longest, if it is among the first 32 of the
+    /// queue and last wrote before `before_ms`. If not, forgets none, or with `must_forget` one that
+    /// has been idle for long. Returns whether one was forgotten.
+    pub fn forget_idlest_of(&mut self, user: Option<User>, before_ms: i64, must_forget: bool) -> bool {
+        let Some(Share { queue, .. }) = self.shares.get_mut(&user) else {
+            return false;
+        };
+        let mut looks = 0;
+        while let Some(Reverse((then, id))) = queue.pop() {
+            let place = self.places.get(&id).filter(|place| place.user == user);
+            let Some((_, entry)) = place.and_then(|place| self.entries.get(place.index)) else {
+                continue;
             };
-            match self.get(id).map(|entry| (entry.last_offset(), entry.last_written_ms)) {
-                Some((last, _)) if last > then => self.queue.push(Reverse((last, id))),
-                Some((_, written)) if written >= before_ms && !must_forget => {
-                    self.queue.push(Reverse((then, id)));
-                    return false;
-                }
-                _ => {
-                    self.remove(id);
-                    return true;
-                }
+            if looks < LOOKS && entry.last_offset() > then {
+                queue.push(Reverse((entry.last_offset(), id)));
+                looks += 1;
+            } else if must_forget || looks < LOOKS && entry.last_written_ms < before_ms {
+                self.remove(id);
+                return true;
+            } else {
+                queue.push(Reverse((then, id)));
+                break;
             }
         }
-        let some = if must_forget { self.queue.pop() } else { None };
-        if let Some(Reverse((_, id))) = some {
-            self.remove(id);
-        }
-        some.is_some()
+        false
     }
 
     fn add(&mut self, id: ProducerId, entry: ProducerEntry, last_offset: Offset) -> usize {
-        self.queue.push(Reverse((last_offset, id)));
         let index = self.entries.insert((id, entry));
-        self.indexes.insert(id, index);
+        self.places.insert(id, Place { index, user: None });
+        self.enter(None, id, last_offset);
         index
     }
 
     fn remove(&mut self, id: ProducerId) {
-        if let Some(index) = self.indexes.remove(&id) {
-            self.entries.remove(index);
+        if let Some(place) = self.places.remove(&id) {
+            self.entries.remove(place.index);
+            self.leave(place.user);
         }
     }
 
-    fn forget(&mut self, gone: &[ProducerId]) {
-        if gone.is_empty() {
-            return;
+    fn enter(&mut self, user: Option<User>, id: ProducerId, last_offset: Offset) {
+        let share = self.shares.entry(user).or_default();
+        share.len += 1;
+        share.queue.push(Reverse((last_offset, id)));
+    }
+
+    /// Notes that a user has a producer less. Its queue is cleaned when half of it is out of date.
+    fn leave(&mut self, user: Option<User>) {
+        let share = self.shares.get_mut(&user).expect("each producer is in a share");
+        share.len -= 1;
+        if share.len == 0 {
+            self.shares.remove(&user);
+        } else if share.queue.len() > 2 * share.len {
+            // One that was forgotten and has come back is there twice.
+            let mut seen = HashSet::new();
+            let is_its = |id: &ProducerId| self.places.get(id).is_some_and(|place| place.user == user);
+            share.queue.retain(|Reverse((_, id))| is_its(id) && seen.insert(*id));
         }
-        for id in gone {
-            self.remove(*id);
-        }
-        self.queue.retain(|Reverse((_, id))| self.indexes.contains_key(id));
     }
 
     fn get(&self, id: ProducerId) -> Option<&ProducerEntry> {
-        let index = *self.indexes.get(&id)?;
-        self.entries.get(index).map(|(_, entry)| entry)
+        let place = self.places.get(&id)?;
+        self.entries.get(place.index).map(|(_, entry)| entry)
+    }
+
+    /// The users with producers here, each with their number; `None` for those without a user.
+    pub fn users(&self) -> impl Iterator<Item = (Option<User>, usize)> {
+        self.shares.iter().map(|(user, share)| (*user, share.len))
+    }
+
+    /// Number of a user's producers.
+    #[must_use]
+    pub fn len_of(&self, user: Option<User>) -> usize {
+        self.shares.get(&user).map_or(0, |share| share.len)
     }
 
     /// Whether batches of this producer are remembered.
     #[must_use]
     pub fn knows(&self, id: ProducerId) -> bool {
-        self.indexes.contains_key(&id)
+        self.places.contains_key(&id)
     }
 
     /// Number of producers.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.indexes.len()
+        self.places.len()
     }
 
     /// Whether there is no producer.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.indexes.is_empty()
+        self.places.is_empty()
     }
 
     /// Producers, in no order.
@@ -498,13 +581,36 @@ mod tests {
             states.note(&by(id, 200 + id), 200 + id);
         }
         assert!(states.forget_idlest(i64::MAX, true) && states.get(33).is_none());
-        assert_eq!((states.len(), states.queue.len()), (48, 48));
+        assert_eq!((states.len(), states.shares[&None].queue.len()), (48, 48));
         // A new producer is not the idlest.
         let mut few = ProducerStates::default();
         for (id, at) in [(1, 1), (1, 5), (2, 6)] {
             few.note(&by(id, at), at);
         }
         assert!(few.forget_idlest(i64::MAX, false) && few.get(2).is_some());
+    }
+
+    #[test]
+    fn a_full_partition_forgets_producers_of_the_user_with_most() {
+        let (few, many) = (User::named("User:few"), User::named("User:many"));
+        let mut states = ProducerStates::default();
+        // 0 is from before a restart, 1 is the only one of its user.
+        for producer_id in 0..PRODUCERS_MAX as i64 + 10 {
+            states.note(
+                &BatchHeader {
+                    producer_id,
+                    ..header(0, 0, 1, producer_id)
+                },
+                0,
+            );
+            if producer_id > 0 {
+                states.claim(producer_id, || if producer_id == 1 { few } else { many });
+            }
+        }
+        assert_eq!(states.len(), PRODUCERS_MAX);
+        assert!(states.knows(0) && states.knows(1) && !states.knows(11) && states.knows(12));
+        assert_eq!(states.claim(1, || many), None, "it has a user");
+        assert!(states.shares[&None].queue.len() <= 2);
     }
 
     #[test]

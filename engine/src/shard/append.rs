@@ -15,16 +15,11 @@ use crate::{
     host::Host,
     journal::{Entry, Priority},
     kafka_batch::BatchInfo,
-    log::{LogConfig, SequenceCheck},
+    log::{LogConfig, SequenceCheck, User},
     shard::{Shard, commit::Completion, partition::Partition},
     sync::Permit,
     types::{LeaderEpoch, Offset, PartitionKey},
 };
-
-/// Time within which a producer may send a batch again, ms. If a producer that has written since is
-/// forgotten, its retry is written twice. So that happens only while the shard remembers more than
-/// twice as many producers as it should.
-pub(super) const RETRIED_MS: i64 = 600_000;
 
 /// For so long large batches go straight to their segments once the journal had too little room.
 /// While the disk is the limit, trying the journal again costs half a ring of writes.
@@ -43,6 +38,15 @@ pub struct Appended {
     pub duplicate: bool,
 }
 
+/// Where appended batches come from.
+#[derive(Clone, Copy)]
+pub(super) enum Source<'a> {
+    /// A client, with the name of its user if that is known, or the broker itself.
+    Producer(Option<&'a str>),
+    /// The leader of the partition.
+    Leader,
+}
+
 impl<H: Host> Shard<H> {
     /// Appends checked Kafka batches to a partition: all or none, at once, in the order of the
     /// calls. They are durable when [`Partition::wait_high_watermark`] of the returned end says so.
@@ -56,6 +60,22 @@ impl<H: Host> Shard<H> {
         batches: Vec<(BatchInfo, Bytes)>,
         permit: Permit,
     ) -> Result<Appended, AppendError> {
+        self.append_for(None, key, epoch, batches, permit)
+    }
+
+    /// As [`append`](Self::append), for a user: its idempotent producers count against its own share
+    /// of those that the shard remembers.
+    ///
+    /// # Errors
+    /// [`AppendError`]; nothing is appended then.
+    pub fn append_for(
+        &self,
+        user: Option<&str>,
+        key: PartitionKey,
+        epoch: LeaderEpoch,
+        batches: Vec<(BatchInfo, Bytes)>,
+        permit: Permit,
+    ) -> Result<Appended, AppendError> {
         let headers = batches
             .into_iter()
             .map(|(info, payload)| {
@@ -64,7 +84,7 @@ impl<H: Host> Shard<H> {
                 Batch { header, payload }
             })
             .collect();
-        self.append_batches(key, headers, permit)
+        self.append_batches(user, key, headers, permit)
     }
 
     /// Appends a record of the metadata log. It waits neither for room in the queue of appends nor
@@ -101,17 +121,23 @@ impl<H: Host> Shard<H> {
             segment_position: 0,
             written_below: Offset(0),
         };
-        self.append_batches(key, vec![Batch { header, payload }], permit)
+        self.append_batches(None, key, vec![Batch { header, payload }], permit)
     }
 
-    fn append_batches(&self, key: PartitionKey, batches: Vec<Batch>, permit: Permit) -> Result<Appended, AppendError> {
+    fn append_batches(
+        &self,
+        user: Option<&str>,
+        key: PartitionKey,
+        batches: Vec<Batch>,
+        permit: Permit,
+    ) -> Result<Appended, AppendError> {
         let partition = self.partition(&key).ok_or(AppendError::UnknownPartition(key))?;
         self.check_appendable(&partition, &batches)?;
         if let Some(duplicate) = check_sequences(&partition, &batches)? {
             return Ok(duplicate);
         }
         let bytes = batches.iter().map(|b| b.payload.len()).sum();
-        let appended = self.take_in(&partition, batches, permit);
+        let appended = self.take_in(&partition, batches, permit, Source::Producer(user));
         let records = appended.end_offset.0 - appended.base_offset.0;
         partition.note_produced(bytes, records.unsigned_abs());
         Ok(appended)
@@ -134,7 +160,13 @@ impl<H: Host> Shard<H> {
     }
 
     /// Appends batches under the epochs that their headers say.
-    pub(super) fn take_in(&self, partition: &Rc<Partition>, batches: Vec<Batch>, permit: Permit) -> Appended {
+    pub(super) fn take_in(
+        &self,
+        partition: &Rc<Partition>,
+        batches: Vec<Batch>,
+        permit: Permit,
+        source: Source<'_>,
+    ) -> Appended {
         let inner = &self.0;
         let now = inner.host.now_ms();
         let config = partition.config();
@@ -148,17 +180,33 @@ impl<H: Host> Shard<H> {
             if batch.payload.len() <= PLACED_MAX {
                 batch.payload = inner.arena.place(&batch.payload);
             }
-            let segment_end = {
-                let mut state = partition.state.borrow_mut();
-                let last = state.segments().last().map(|s| (s.base, s.end));
-                state.assign(&mut batch.header, &config, now, is_direct);
-                last.filter(|(base, _)| *base == batch.header.segment_base)
-                    .map(|(_, end)| end)
+            let (user, rolls_by) = match source {
+                Source::Producer(user) => (user, config),
+                Source::Leader => (None, inner.small_segments.for_follower(partition, config)),
+            };
+            let mut state = partition.state.borrow_mut();
+            let last = state.segments().last().map(|s| (s.base, s.end));
+            let producers = state.producers.len();
+            state.assign(&mut batch.header, &rolls_by, now, is_direct);
+            let writer = user.and_then(|name| state.producers.claim(batch.header.producer_id, || User::named(name)));
+            let has_new_producer = writer.is_some() || state.producers.len() != producers;
+            drop(state);
+            if has_new_producer {
+                self.limit_producers(partition, writer);
+            }
+            let segment_end = match last {
+                Some((base, end)) if base != batch.header.segment_base => {
+                    inner.small_segments.note_closed(partition, end);
+                    None
+                }
+                last => last.map(|(_, end)| end),
             };
             batch.header.written_below = partition.direct_writes.borrow().written_below(batch.header.base_offset);
             partition.indexes.borrow_mut().note(&batch.header, segment_end);
-            self.limit_producers(partition);
             self.push(partition, batch, is_direct, &config, &permit);
+        }
+        if inner.small_segments.wants_pass() {
+            inner.write_back.want();
         }
         inner.disk_space.take(stored_bytes);
         partition.note_appended(payload_bytes);
@@ -175,25 +223,6 @@ impl<H: Host> Shard<H> {
             log_start: state.log_start(),
             duplicate: false,
         }
-    }
-
-    /// Keeps the idempotent producers remembered within the shard's limit.
-    pub(super) fn limit_producers(&self, partition: &Partition) {
-        let mut state = partition.state.borrow_mut();
-        let (now, before) = (state.producers.len(), partition.counted_producers());
-        if now == before {
-            return;
-        }
-        let max = self.0.config.producers_max;
-        let mut all = self.0.producers.get() + now - before;
-        let mut here = now;
-        let before_ms = self.0.host.now_ms() - RETRIED_MS;
-        if now > before && all > max && here > 1 && state.producers.forget_idlest(before_ms, all > 2 * max) {
-            here -= 1;
-            all -= 1;
-        }
-        partition.set_counted_producers(here);
-        self.0.producers.set(all);
     }
 
     /// Large batches go to the journal while it has plenty of room: one flush for those of all

@@ -48,7 +48,7 @@ pub struct ShardConfig {
     /// An idempotent producer that has not written for so long is forgotten.
     pub producer_expiration_ms: i64,
     /// Idempotent producers remembered, of all partitions together. Above it a partition that
-    /// remembers another one forgets its idlest, if it has several.
+    /// remembers another one forgets the idlest of a user, or a topic, with many on the shard.
     pub producers_max: usize,
     /// For each shard the bytes in its journal that have yet to go to segments: all of them need disk
     /// space. Empty if there is no other shard.

@@ -23,7 +23,7 @@ use crate::{
     batch::{BatchHeader, RecordKind},
     error::StorageError,
     host::Host,
-    log::{LogConfig, LogState},
+    log::{LogConfig, LogState, ProducerStates},
     shard::{PAUSE, Shard, commit::Completion, partition::Partition},
     types::PartitionKey,
 };
@@ -94,7 +94,7 @@ impl<H: Host> Shard<H> {
         // Readers that were under way when it last left may have opened and cached some of it
         // again.
         self.forget_files(key);
-        self.limit_producers(&partition);
+        self.limit_producers(&partition, None);
         self.0.partitions.borrow_mut().insert(key, Rc::new(partition));
         let stored = self.checkpoint_again().await;
         if stored.is_err() {
@@ -137,10 +137,7 @@ impl<H: Host> Shard<H> {
         let partition = self.0.partitions.borrow_mut().remove(key)?;
         partition.set_removed();
         self.forget_files(*key);
-        self.0
-            .producers
-            .set(self.0.producers.get() - partition.counted_producers());
-        partition.set_counted_producers(0);
+        (self.0.producers.borrow_mut()).count(&partition, &ProducerStates::default());
         let mut recent = partition.recent.take();
         self.0.recent.removed(recent.len());
         let shard = self.clone();

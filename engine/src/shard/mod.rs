@@ -5,7 +5,8 @@
 //! - Append: [`Shard::admit`] (room in the queue) → [`append`] (offsets and segment positions) → the
 //!   journal's next group, and [`segment_writes`] beside it for large batches → [`commit`] (flushed:
 //!   acknowledged, waiting tasks wake) → [`write_back`] (from memory to segments; the journal's
-//!   files are free again).
+//!   files are free again). [`small_segments`] and [`producer_shares`] keep one client's appends
+//!   from disturbing those of others.
 //! - Read: [`read`] (recent batches in memory) → [`indexes`] (where to begin) → [`segment_reads`]
 //!   (through the read cache, within [`read_memory`]); by timestamp [`time_lookup`].
 //! - Follower: [`replica`] (appends at a leader's offsets, truncations).
@@ -23,6 +24,7 @@ mod file_reaper;
 mod flush_timer;
 mod indexes;
 mod partition;
+mod producer_shares;
 mod read;
 mod read_memory;
 mod recent_memory;
@@ -31,6 +33,7 @@ mod replica_removal;
 mod retention;
 mod segment_reads;
 mod segment_writes;
+mod small_segments;
 mod time_lookup;
 mod write_back;
 
@@ -50,8 +53,9 @@ pub use self::{
     time_lookup::{FoundTime, RecordTimes},
 };
 use self::{
-    disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer, read_memory::ReadMemory,
-    recent_memory::RecentMemory, replica_removal::ReplicaRemoval, write_back::WriteBack,
+    disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer, producer_shares::ProducerShares,
+    read_memory::ReadMemory, recent_memory::RecentMemory, replica_removal::ReplicaRemoval,
+    small_segments::SmallSegments, write_back::WriteBack,
 };
 use crate::{
     arena::{self, Arena},
@@ -110,6 +114,7 @@ struct Inner<H: Host> {
     journal: Journal<H, commit::Completion>,
     recent: RecentMemory,
     write_back: WriteBack,
+    small_segments: SmallSegments,
     /// Of write-back's writes.
     pace: Pace,
     disk_space: DiskSpace,
@@ -128,8 +133,7 @@ struct Inner<H: Host> {
     reads: Rc<Budget>,
     /// The front of some active segment's index is being made.
     is_completing_index: Cell<bool>,
-    /// Idempotent producers remembered, as of each partition's last append.
-    producers: Cell<usize>,
+    producers: RefCell<ProducerShares>,
     flush_timer: FlushTimer,
     /// The journal has failed, and with it the shard.
     offline_cause: RefCell<Option<String>>,
@@ -190,6 +194,7 @@ impl<H: Host> Shard<H> {
             journal,
             recent: RecentMemory::default(),
             write_back: WriteBack::default(),
+            small_segments: SmallSegments::default(),
             pace: Pace::default(),
             disk_space: DiskSpace::new(&config, &host),
             expiry_clock: Cell::new(ExpiryClock::new(host.now_ms(), host.uptime())),
@@ -203,7 +208,7 @@ impl<H: Host> Shard<H> {
             direct_until: Cell::default(),
             reads: Budget::new(segment_reads::READS_MAX),
             is_completing_index: Cell::new(false),
-            producers: Cell::new(0),
+            producers: RefCell::default(),
             flush_timer: FlushTimer::default(),
             offline_cause: RefCell::default(),
             went_offline: WaitList::default(),
@@ -282,7 +287,7 @@ impl<H: Host> Shard<H> {
             if let Some(cause) = &*self.0.offline_cause.borrow() {
                 partition.take_offline(cause);
             }
-            self.limit_producers(partition);
+            self.limit_producers(partition, None);
         }
     }
 
@@ -369,6 +374,7 @@ impl<H: Host> Shard<H> {
         // Appends that wait for room in the queue are refused instead of waiting for ever.
         self.0.journal.give_up(|_| true);
         self.0.write_back.wake();
+        self.0.small_segments.wake();
         self.0.replica_removal.wake();
         self.0.went_offline.wake_all();
     }
@@ -396,6 +402,7 @@ impl<H: Host> Shard<H> {
         self.remove_deleted().await;
         self.0.is_closing.set(true);
         self.0.write_back.wake();
+        self.0.small_segments.wake();
         self.0.reaper.wake();
         Ok(())
     }

@@ -14,6 +14,7 @@ use crate::{
     segment::{Missing, index_path, segment_path},
     shard::{
         Shard,
+        append::Source,
         commit::Completion,
         partition::{Partition, SegmentSnapshot},
     },
@@ -120,7 +121,7 @@ impl<H: Host> Shard<H> {
             }
             (next, epoch) = (header.last_offset + 1, header.leader_epoch);
         }
-        Ok(self.take_in(&partition, batches, permit).end_offset)
+        Ok(self.take_in(&partition, batches, permit, Source::Leader).end_offset)
     }
 
     /// Removes all batches from offset `to` on, where one begins. Nothing may be appended

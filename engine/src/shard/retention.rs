@@ -9,7 +9,7 @@ use crate::{
     log::SegmentMeta,
     retention::{self, SEGMENTS_AT_ONCE},
     segment::{index_path, segment_path},
-    shard::{Shard, append::RETRIED_MS, commit::Completion, partition::Partition},
+    shard::{Shard, commit::Completion, partition::Partition},
     types::Offset,
 };
 
@@ -78,12 +78,6 @@ impl<H: Host> Shard<H> {
     /// [follows](Partition::set_following), and forgets idle producers.
     pub async fn apply_retention(&self) {
         let (now, wall_ms) = (self.expiry_now(), self.0.host.now_ms());
-        // An append forgets only producers of its own partition: beyond the limit, idle ones go
-        // everywhere.
-        let expiration_ms = match self.0.producers.get() > self.0.config.producers_max {
-            true => self.0.config.producer_expiration_ms.min(RETRIED_MS),
-            false => self.0.config.producer_expiration_ms,
-        };
         for (n, partition) in self.partitions().into_iter().enumerate() {
             if n % TURN == TURN - 1 {
                 self.0.host.yield_now().await;
@@ -91,13 +85,10 @@ impl<H: Host> Shard<H> {
             if partition.check_writable().is_err() {
                 continue;
             }
-            let known = partition.state.borrow().producers.len();
-            partition.state.borrow_mut().producers.expire(now - expiration_ms);
-            if partition.state.borrow().producers.len() < known {
+            if self.expire_producers(&partition, now) {
                 // Its next pass takes them out of checkpoints, too.
                 self.0.write_back.add(&partition);
             }
-            self.limit_producers(&partition);
             // Records that a restart has found were appended before now.
             partition.state.borrow_mut().wrote_by(wall_ms);
             if partition.is_following() {

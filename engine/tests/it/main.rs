@@ -14,6 +14,7 @@ mod indexes;
 mod large;
 mod lives;
 mod model;
+mod neighbours;
 mod producers;
 mod replica_removal;
 mod salvage;

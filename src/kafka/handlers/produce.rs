@@ -44,7 +44,10 @@ use crate::{
         service::Service,
         topics::{find, view_for},
     },
-    replication::partition_operations::{self, Append, Wait},
+    replication::partition_operations::{
+        Append, Wait,
+        append::{Client, append_for},
+    },
     shard::{topics::is_internal, view::View},
 };
 
@@ -77,6 +80,7 @@ pub struct Prepared {
     is_replicated: bool,
     /// Pause that the client is told, ms.
     throttle_ms: i32,
+    progress: Arc<Progress>,
 }
 
 /// Checks the batches of a request, which came in a frame of `frame_len` bytes. Requests of a
@@ -88,6 +92,8 @@ pub async fn prepare(
     frame_len: usize,
     mut request: ProduceRequest,
 ) -> Prepared {
+    // Requests that wait for a partition would take the request memory of other clients.
+    peer.held_back.wait_none().await;
     let (_, correct) = access::guard(node, peer, version, &mut request).await.parts();
     if request.topic_data.len() > 1 || request.topic_data.iter().any(|t| t.partition_data.len() > 1) {
         let named = |t: &TopicProduceData, p: &PartitionProduceData| (t.name.clone(), t.topic_id, p.index);
@@ -182,7 +188,14 @@ pub async fn prepare(
             Wait::InSync(wait.min(idle::wait_max(node)))
         }
     };
+    let progress = Progress {
+        user: peer.access.principal(),
+        held_back: Arc::clone(&peer.held_back),
+        unappended: Unappended::default(),
+    };
+    progress.unappended.add(appends.len());
     Prepared {
+        progress: Arc::new(progress),
         acks,
         wait,
         appends,
@@ -202,6 +215,10 @@ pub struct Unappended {
 }
 
 impl Unappended {
+    fn add(&self, count: usize) {
+        self.count.fetch_add(count, Ordering::AcqRel);
+    }
+
     fn note_appended(&self, count: usize) {
         if self.count.fetch_sub(count, Ordering::AcqRel) == count {
             self.waker.wake();
@@ -209,6 +226,9 @@ impl Unappended {
     }
 
     async fn wait_none(&self) {
+        if self.count.load(Ordering::Acquire) == 0 {
+            return;
+        }
         poll_fn(|cx| {
             self.waker.register(cx.waker());
             match self.count.load(Ordering::Acquire) {
@@ -217,6 +237,31 @@ impl Unappended {
             }
         })
         .await;
+    }
+}
+
+/// What the shards that append the batches of a request share with its connection.
+struct Progress {
+    user: Arc<str>,
+    /// Of the whole connection.
+    held_back: Arc<Unappended>,
+    unappended: Unappended,
+}
+
+impl Client for Progress {
+    fn user(&self) -> Option<&str> {
+        Some(&self.user)
+    }
+
+    fn hold_back(&self) -> impl Sized {
+        struct Held<'a>(&'a Unappended);
+        impl Drop for Held<'_> {
+            fn drop(&mut self) {
+                self.0.note_appended(1);
+            }
+        }
+        self.held_back.add(1);
+        Held(&self.held_back)
     }
 }
 
@@ -237,21 +282,18 @@ pub async fn append(node: &Rc<Service>, prepared: Prepared, held: RequestPermit)
         mut responses,
         is_replicated,
         throttle_ms,
+        progress,
     } = prepared;
-    let unappended = Arc::new(Unappended {
-        count: AtomicUsize::new(appends.len()),
-        waker: AtomicWaker::new(),
-    });
-    let counted = Arc::clone(&unappended);
+    let shared = Arc::clone(&progress);
     let appending = node.router.scatter(node, appends, move |n, list| {
-        let (counted, count) = (Arc::clone(&counted), list.len());
-        async move { partition_operations::append(&n, list, wait, || counted.note_appended(count)).await }
+        let (progress, count) = (Arc::clone(&shared), list.len());
+        async move { append_for(&n, &*progress, list, wait, || progress.unappended.note_appended(count)).await }
     });
     let partitions: usize = responses.iter().map(|topic| topic.partition_responses.len()).sum();
     let giving_back = async {
         if is_replicated && partitions <= FEW_PARTITIONS {
             node.sleep(MOSTLY_ANSWERED).await;
-            unappended.wait_none().await;
+            progress.unappended.wait_none().await;
             drop(held);
         }
         future::pending().await

@@ -87,12 +87,40 @@ impl Appended {
     }
 }
 
+/// The client whose batches are appended.
+pub trait Client {
+    /// Its user, for whom its idempotent producers count.
+    fn user(&self) -> Option<&str>;
+    /// Notes that one of its appends is held back, until the result is dropped.
+    fn hold_back(&self) -> impl Sized;
+}
+
+/// The broker itself, or a client of which nothing is known.
+struct Nobody;
+
+impl Client for Nobody {
+    fn user(&self) -> Option<&str> {
+        None
+    }
+
+    fn hold_back(&self) -> impl Sized {}
+}
+
 /// Appends to a partition of this shard once there is room in its queue, if `check` allows it then.
 ///
 /// # Errors
 /// What `check` says, or why this node cannot append.
 pub async fn append_if<P: Platform>(
     node: &Replication<P>,
+    append: Append,
+    check: impl FnOnce() -> Result<(), BrokerError>,
+) -> Result<Appended, BrokerError> {
+    append_one(node, &Nobody, append, check).await
+}
+
+async fn append_one<P: Platform>(
+    node: &Replication<P>,
+    client: &impl Client,
     append: Append,
     check: impl FnOnce() -> Result<(), BrokerError>,
 ) -> Result<Appended, BrokerError> {
@@ -103,7 +131,7 @@ pub async fn append_if<P: Platform>(
         min_insync,
     } = append;
     let bytes = batches.iter().map(|(_, b)| b.len()).sum();
-    let permit = node.engine.admit(bytes).await;
+    let permit = node.engine.admit_to(&key, bytes, || client.hold_back()).await;
     let slot = node.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
     // Otherwise the in-sync replicas confirm that this node still leads.
@@ -114,7 +142,8 @@ pub async fn append_if<P: Platform>(
     let now = node.monotonic_ms();
     slot.check_in_sync(now, min_insync)?;
     slot.check_sequence(now, &batches)?;
-    let done = node.engine.append(key, epoch, batches, permit).inspect_err(|error| {
+    let done = node.engine.append_for(client.user(), key, epoch, batches, permit);
+    let done = done.inspect_err(|error| {
         if let AppendError::DiskFull { .. } | AppendError::Storage(_) = error {
             slot.refused(now);
         }
@@ -139,11 +168,22 @@ pub async fn append<P: Platform>(
     wait: Wait,
     appended: impl FnOnce(),
 ) -> Vec<Result<Acked, BrokerError>> {
+    append_for(node, &Nobody, appends, wait, appended).await
+}
+
+/// As [`append`], for a client.
+pub async fn append_for<P: Platform>(
+    node: &Replication<P>,
+    client: &impl Client,
+    appends: Vec<Append>,
+    wait: Wait,
+    appended: impl FnOnce(),
+) -> Vec<Result<Acked, BrokerError>> {
     let append_one = |mut append: Append| {
         if !matches!(wait, Wait::InSync(_)) {
             append.min_insync = 0;
         }
-        append_if(node, append, || Ok(()))
+        append_one(node, client, append, || Ok(()))
     };
     // All take their places in the queue at once: the producer's next request, which may name the
     // partitions in another order, comes behind them.

@@ -26,6 +26,7 @@ use self::{
 use crate::{
     error::StorageError,
     log::{LogConfig, LogState, SegmentMeta},
+    shard::{producer_shares::Counted, small_segments::Rolls},
     types::{LeaderEpoch, Offset, PartitionKey},
 };
 
@@ -52,7 +53,8 @@ pub struct Partition {
     truncations: Cell<u64>,
     traffic: Cell<Traffic>,
     /// Producers that the shard counts as remembered here.
-    counted_producers: Cell<usize>,
+    pub(super) counted_producers: Counted,
+    pub(super) rolls: Rolls,
     /// The log has a line that says that records of the future hold up retention.
     is_future_logged: Cell<bool>,
 }
@@ -139,7 +141,8 @@ impl Partition {
             is_following: Cell::new(false),
             truncations: Cell::new(0),
             traffic: Cell::default(),
-            counted_producers: Cell::new(0),
+            counted_producers: Counted::default(),
+            rolls: Rolls::default(),
             is_future_logged: Cell::new(false),
         }
     }
@@ -207,15 +210,6 @@ impl Partition {
         traffic.read_bytes += bytes as u64;
         traffic.requests += 1;
         self.traffic.set(traffic);
-    }
-
-    /// Producers that the shard counts as remembered here.
-    pub(super) fn counted_producers(&self) -> usize {
-        self.counted_producers.get()
-    }
-
-    pub(super) fn set_counted_producers(&self, count: usize) {
-        self.counted_producers.set(count);
     }
 
     /// Notes whether records of the future hold up retention; returns whether that is to be logged.

@@ -63,7 +63,7 @@ impl<H: Host> Shard<H> {
             let result = self.run_pass(inner.journal.is_tight()).await;
             // What was appended meanwhile may have filled the journal; then no append will come
             // that would ask again.
-            let is_wanted = inner.journal.wants_write_back(inner.write_back.len());
+            let is_wanted = inner.journal.wants_write_back(inner.write_back.len()) || inner.small_segments.wants_pass();
             inner.write_back.set_wanted(is_wanted);
             match result {
                 Ok(false) => {}
@@ -105,7 +105,8 @@ impl<H: Host> Shard<H> {
     /// Runs a pass, alone. Returns whether it, or passes before it that failed, carried something
     /// forward.
     async fn run_pass(&self, is_hurried: bool) -> Result<bool, StorageError> {
-        self.0.write_back.alone(self.pass(is_hurried)).await
+        let pass = self.0.small_segments.after(self.pass(is_hurried));
+        self.0.write_back.alone(pass).await
     }
 
     /// Stores the last pass's checkpoint again, with the partitions that are here now.

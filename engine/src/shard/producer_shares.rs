@@ -1,0 +1,131 @@
+//! Keeps the idempotent producers that a shard remembers within its limit, at the cost of those who
+//! have most of them.
+//!
+//! A producer counts for the user who writes with it. That is known to the leader only, and is not
+//! stored: on a follower and after a restart it counts for its topic, until it next writes to this
+//! node as the leader.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use uuid::Uuid;
+
+use crate::{
+    host::Host,
+    log::{ProducerStates, User},
+    shard::{Shard, partition::Partition},
+};
+
+/// Time within which a producer may send a batch again, ms. If a producer that has written since is
+/// forgotten, its retry is written twice. So that happens only while the shard remembers more than
+/// twice as many producers as it should.
+const RETRIED_MS: i64 = 600_000;
+/// Beyond so many times its limit, a shard also forgets producers of owners with few. Many such owners
+/// together could otherwise take any amount of memory.
+const SPARED_UP_TO: usize = 3;
+
+/// For whom a producer counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    User(User),
+    Topic(Uuid),
+}
+
+impl Owner {
+    fn of(user: Option<User>, partition: &Partition) -> Self {
+        user.map_or(Self::Topic(partition.key.topic), Self::User)
+    }
+}
+
+/// The producers of a partition that its shard has counted, by user.
+pub(super) type Counted = RefCell<BTreeMap<Option<User>, usize>>;
+
+/// How many producers a shard remembers, as of each partition's last new one.
+#[derive(Default)]
+pub(super) struct ProducerShares {
+    all: usize,
+    by_owner: BTreeMap<Owner, usize>,
+    by_count: BTreeSet<(usize, Owner)>,
+}
+
+impl ProducerShares {
+    fn of(&self, owner: Owner) -> usize {
+        self.by_owner.get(&owner).copied().unwrap_or(0)
+    }
+
+    /// Whether producers of this owner are forgotten because the shard has more than `max`.
+    fn is_too_large(&self, owner: Owner, max: usize) -> bool {
+        let largest = self.by_count.last().map_or(0, |(count, _)| *count);
+        self.all > max && (2 * self.of(owner) >= largest || self.all > SPARED_UP_TO * max)
+    }
+
+    /// Notes that a partition has `now` producers of an owner, where it had `before`.
+    fn change(&mut self, owner: Owner, before: usize, now: usize) {
+        if before == now {
+            return;
+        }
+        let old = self.by_owner.remove(&owner).unwrap_or(0);
+        self.by_count.remove(&(old, owner));
+        self.all = self.all + now - before;
+        let new = old + now - before;
+        if new > 0 {
+            self.by_owner.insert(owner, new);
+            self.by_count.insert((new, owner));
+        }
+    }
+
+    /// Counts `producers` in place of those that the partition had before.
+    pub(super) fn count(&mut self, partition: &Partition, producers: &ProducerStates) {
+        let mut counted = partition.counted_producers.borrow_mut();
+        for (user, _) in producers.users() {
+            counted.entry(user).or_default();
+        }
+        counted.retain(|user, count| {
+            let now = producers.len_of(*user);
+            self.change(Owner::of(*user, partition), std::mem::replace(count, now), now);
+            now > 0
+        });
+    }
+}
+
+impl<H: Host> Shard<H> {
+    /// Counts the producers of a partition that may have got a new one, of `writer`. Beyond the
+    /// shard's limit, the partition then forgets one of the owner who has most on the shard.
+    pub(super) fn limit_producers(&self, partition: &Partition, writer: Option<User>) {
+        let producers = &mut partition.state.borrow_mut().producers;
+        let (mut shares, max) = (self.0.producers.borrow_mut(), self.0.config.producers_max);
+        let before = shares.all;
+        shares.count(partition, producers);
+        if shares.all <= before.max(max) {
+            return;
+        }
+        // Not the producer that has just written.
+        let others = producers.users().filter(|(user, count)| *user != writer || *count > 1);
+        let owners = others.map(|(user, _)| (user, Owner::of(user, partition)));
+        if let Some((user, owner)) = owners.max_by_key(|(_, owner)| shares.of(*owner))
+            && shares.is_too_large(owner, max)
+            && producers.forget_idlest_of(user, self.0.host.now_ms() - RETRIED_MS, shares.all > 2 * max)
+        {
+            shares.count(partition, producers);
+        }
+    }
+
+    /// Forgets the producers of a partition that have expired at `now_ms`; returns whether there
+    /// were any. An append forgets only producers of its own partition, so beyond the limit those of
+    /// the largest owners expire as soon as no retry is to be expected.
+    pub(super) fn expire_producers(&self, partition: &Partition, now_ms: i64) -> bool {
+        let producers = &mut partition.state.borrow_mut().producers;
+        let (mut shares, config) = (self.0.producers.borrow_mut(), &self.0.config);
+        let known = producers.len();
+        producers.expire_by_user(
+            |user| match shares.is_too_large(Owner::of(user, partition), config.producers_max) {
+                true => now_ms - config.producer_expiration_ms.min(RETRIED_MS),
+                false => now_ms - config.producer_expiration_ms,
+            },
+        );
+        shares.count(partition, producers);
+        producers.len() < known
+    }
+}

@@ -1,0 +1,346 @@
+//! What the clients of one topic do costs those of others a bounded amount of waiting, memory and
+//! remembered producers.
+
+use std::{cell::Cell, time::Duration};
+
+use bytes::Bytes;
+use millrace_engine::{
+    AppendError, LeaderEpoch, Offset, PartitionKey,
+    batch::{Batch, BatchHeader},
+    cache::CHUNK,
+    disk::sim::{Fault, SimHost, SimRng},
+    host::Host,
+    kafka_batch::{self, NewRecord},
+    log::{LogConfig, LogState},
+    shard::{Appended, Shard, ShardConfig},
+    sync::concurrently,
+};
+use uuid::Uuid;
+
+use crate::common::{Plain, config, key, seeds};
+
+const PRODUCERS_MAX: usize = 40;
+const NO_PRODUCER: (i64, i16, i32) = (-1, -1, -1);
+
+fn topic(number: u128) -> PartitionKey {
+    PartitionKey {
+        topic: Uuid::from_u128(number),
+        partition: 0,
+    }
+}
+
+/// Runs a test on a shard with a journal of 8 MiB that keeps so many bytes of recent batches.
+fn run(recent_bytes: usize, test: impl AsyncFnOnce(&SimHost, &Shard<SimHost>)) {
+    let host = SimHost::new();
+    let config = ShardConfig {
+        journal_slot_bytes: 2 << 20,
+        journal_slots: 4,
+        direct_bytes_min: 64 << 10,
+        queue_bytes: 1 << 20,
+        recent_bytes,
+        producers_max: PRODUCERS_MAX,
+        ..config(0, 1)
+    };
+    let tested = async {
+        let shard = Shard::open(host.clone(), config).await.expect("opens");
+        let commits = shard.clone();
+        host.spawn(async move { commits.run_commits().await });
+        // The journal's other files are made meanwhile.
+        host.sleep(Duration::from_millis(50)).await;
+        test(&host, &shard).await;
+    };
+    host.run(tested).expect("ends");
+}
+
+fn batch(value_len: usize, timestamps: &[i64], producer: (i64, i16, i32)) -> Bytes {
+    let record = |timestamp: &i64| NewRecord {
+        key: None,
+        value: Some(vec![1; value_len].into()),
+        timestamp: *timestamp,
+    };
+    kafka_batch::build(&timestamps.iter().map(record).collect::<Vec<_>>(), producer)
+}
+
+/// Appends a batch as a leader does, without waiting for the disk. Counts it in `held` if it is held
+/// back.
+async fn produce(
+    shard: &Shard<SimHost>,
+    key: PartitionKey,
+    user: Option<&str>,
+    bytes: Bytes,
+    held: &Cell<usize>,
+) -> Result<Appended, AppendError> {
+    let permit = shard.admit_to(&key, bytes.len(), || held.set(held.get() + 1)).await;
+    shard.append_for(user, key, LeaderEpoch(1), kafka_batch::split(bytes)?, permit)
+}
+
+async fn send(shard: &Shard<SimHost>, key: PartitionKey, user: Option<&str>, bytes: Bytes) -> Appended {
+    let appended = produce(shard, key, user, bytes, &Cell::new(0)).await;
+    appended.expect("appended")
+}
+
+/// Appends a batch as a follower does.
+async fn follow(shard: &Shard<SimHost>, key: PartitionKey, payload: Bytes) {
+    let (info, _) = kafka_batch::parse(&payload).expect("built");
+    let mut header = BatchHeader::for_kafka(key, &info, &payload);
+    let end = shard.partition(&key).expect("added").status().log_end;
+    (header.base_offset, header.last_offset, header.leader_epoch) = (end, end, LeaderEpoch(1));
+    let permit = shard.admit(payload.len()).await;
+    (shard.append_replicated(key, vec![Batch { header, payload }], permit)).expect("appended");
+}
+
+/// Segments of a partition that have no file yet.
+fn unwritten_segments(host: &SimHost, shard: &Shard<SimHost>, key: PartitionKey) -> usize {
+    let dir = millrace_engine::segment::partition_dir(&config(0, 1).logs_dir(), &key);
+    let files = host.list(&dir).expect("listed");
+    let written = files.iter().filter(|name| name.ends_with(".segment")).count();
+    shard.partition(&key).expect("added").with_state(|s| s.segments().len()) - written
+}
+
+fn tiny_segments() -> [LogConfig; 2] {
+    let by_size = LogConfig {
+        segment_bytes: 16 << 10,
+        ..LogConfig::default()
+    };
+    let by_time = LogConfig {
+        segment_ms: 1,
+        ..LogConfig::default()
+    };
+    [by_size, by_time]
+}
+
+#[test]
+fn producers_of_tiny_segments_wait_in_order_and_others_do_not() {
+    for log in tiny_segments() {
+        run(16 << 20, async |host, shard| {
+            let (tiny, other) = (topic(1), topic(2));
+            shard.add_partition(LogState::new(tiny), log);
+            shard.add_partition(LogState::new(other), LogConfig::default());
+            let (held, others_held) = (Cell::new(0), Cell::new(0));
+            let one = async |sequence: i32| {
+                let appended = produce(shard, tiny, None, batch(10_000, &[0], (1, 0, sequence)), &held).await;
+                assert_eq!(appended.expect("in order").base_offset, Offset(sequence.into()));
+                host.advance(Duration::from_millis(1));
+                let unwritten = unwritten_segments(host, shard, tiny);
+                assert!(unwritten <= 70, "{unwritten} segments wait for write-back");
+                let beside = produce(shard, other, None, batch(10, &[0], NO_PRODUCER), &others_held).await;
+                beside.expect("appended");
+            };
+            concurrently(20, (0..400).map(one)).await;
+            assert!(held.get() > 0 && others_held.get() == 0);
+            let segments = shard
+                .partition(&tiny)
+                .expect("added")
+                .with_state(|s| s.segments().len());
+            assert_eq!(segments, 400, "the settings hold");
+        });
+    }
+}
+
+#[test]
+fn appends_that_are_held_back_are_refused_when_the_disk_is_full() {
+    run(16 << 20, async |host, shard| {
+        shard.add_partition(LogState::new(key(0)), tiny_segments()[0]);
+        host.inject(Fault::Full(host.used() + 100_000));
+        let held = Cell::new(0);
+        let producing = async {
+            loop {
+                if let Err(error) = produce(shard, key(0), None, batch(10_000, &[0], NO_PRODUCER), &held).await {
+                    break error;
+                }
+            }
+        };
+        let late = async {
+            host.sleep(Duration::from_secs(10)).await;
+            panic!("an append still waits");
+        };
+        let error = futures_lite::future::or(producing, late).await;
+        assert!(
+            matches!(error, AppendError::DiskFull { .. }) && held.get() > 0,
+            "{error}"
+        );
+    });
+}
+
+#[test]
+fn a_follower_lets_tiny_segments_grow_instead_of_waiting() {
+    for log in tiny_segments() {
+        run(16 << 20, async |host, shard| {
+            shard.add_partition(LogState::new(key(0)), log);
+            for _ in 0..500 {
+                follow(shard, key(0), batch(10_000, &[0], NO_PRODUCER)).await;
+                host.advance(Duration::from_millis(1));
+                let unwritten = unwritten_segments(host, shard, key(0));
+                assert!(unwritten <= 75, "{unwritten} segments wait for write-back");
+            }
+        });
+    }
+}
+
+fn by(producer: i64) -> Bytes {
+    batch(1, &[0], (producer, 0, 0))
+}
+
+fn knows(shard: &Shard<SimHost>, key: PartitionKey, producer: i64) -> bool {
+    (shard.partition(&key).expect("added")).with_state(|s| s.producers.knows(producer))
+}
+
+fn remembered(shard: &Shard<SimHost>) -> usize {
+    (shard.partitions().iter().map(|p| p.with_state(|s| s.producers.len()))).sum()
+}
+
+#[test]
+fn a_user_with_many_producers_pushes_out_only_its_own() {
+    run(1 << 20, async |host, shard| {
+        let (shared, own) = (topic(1), topic(2));
+        shard.add_partition(LogState::new(shared), LogConfig::default());
+        shard.add_partition(LogState::new(own), LogConfig::default());
+        for round in 0..5 {
+            for key in [shared, own] {
+                send(shard, key, Some("User:few"), by(round)).await;
+            }
+            for producer in 0..100 {
+                send(shard, shared, Some("User:many"), by(1_000 * (round + 1) + producer)).await;
+            }
+            assert!(remembered(shard) <= 2 * PRODUCERS_MAX + 5, "{}", remembered(shard));
+        }
+        host.advance(Duration::from_secs(900));
+        shard.apply_retention().await;
+        assert_eq!(remembered(shard), 10, "those of the other user expire early");
+        for (producer, key) in (0..5).flat_map(|producer| [(producer, shared), (producer, own)]) {
+            assert!(send(shard, key, Some("User:few"), by(producer)).await.duplicate);
+        }
+    });
+}
+
+#[test]
+fn a_follower_shares_by_topic_and_as_the_next_leader_by_user() {
+    run(1 << 20, async |_, shard| {
+        let (flooded, quiet) = (topic(1), topic(2));
+        shard.add_partition(LogState::new(flooded), LogConfig::default());
+        shard.add_partition(LogState::new(quiet), LogConfig::default());
+        for producer in 100..400 {
+            follow(shard, flooded, by(producer)).await;
+        }
+        for producer in 0..5 {
+            follow(shard, quiet, by(producer)).await;
+        }
+        follow(shard, flooded, by(5)).await;
+        // It leads from here on.
+        send(shard, flooded, Some("User:few"), batch(1, &[0], (5, 0, 1))).await;
+        for producer in 400..700 {
+            for key in [flooded, quiet] {
+                send(shard, key, Some("User:many"), by(producer)).await;
+            }
+        }
+        assert!((0..5).all(|producer| knows(shard, quiet, producer)) && knows(shard, flooded, 5));
+        assert!(remembered(shard) <= 3 * PRODUCERS_MAX, "{}", remembered(shard));
+    });
+}
+
+#[test]
+fn many_users_with_few_producers_stay_within_a_limit() {
+    run(1 << 20, async |_, shard| {
+        shard.add_partition(LogState::new(topic(1)), LogConfig::default());
+        shard.add_partition(LogState::new(topic(2)), LogConfig::default());
+        for producer in 0..50 {
+            send(shard, topic(1), Some("User:many"), by(producer)).await;
+        }
+        for producer in 0..500 {
+            send(shard, topic(2), Some(&format!("User:{producer}")), by(producer)).await;
+        }
+        assert_eq!(remembered(shard), 3 * PRODUCERS_MAX);
+    });
+}
+
+/// Makes everything appended durable, and deletes the records below `log_start`.
+async fn delete_below(shard: &Shard<SimHost>, log_start: i64) {
+    let partition = shard.partition(&key(0)).expect("added");
+    let end = partition.status().log_end;
+    partition.wait_high_watermark(end).await.expect("durable");
+    shard.flush_all().await.expect("written");
+    (shard.delete_records(&partition, Offset(log_start)).await).expect("deleted");
+}
+
+#[test]
+fn the_largest_timestamp_is_found_in_one_pass_when_a_larger_one_was_deleted() {
+    run(0, async |_, shard| {
+        shard.add_partition(LogState::new(key(0)), LogConfig::default());
+        for timestamp in [1 << 40].into_iter().chain(1..=2_000) {
+            send(shard, key(0), None, batch(1, &[timestamp], NO_PRODUCER)).await;
+        }
+        delete_below(shard, 1).await;
+        let found = shard.find_max_timestamp(key(0), &Plain).await.expect("read");
+        assert_eq!(found.map(|f| (f.offset, f.timestamp)), Some((Offset(2_000), 2_000)));
+        // Each of these searches the index, and then up to 128 KiB of batches.
+        assert_eq!(shard.counters().segment_reads.get(), 1);
+    });
+}
+
+#[test]
+fn the_largest_timestamp_is_that_of_the_first_such_record_that_is_left() {
+    for seed in seeds(10) {
+        let mut rng = SimRng::new(seed);
+        run((seed as usize % 2) << 20, async |_, shard| {
+            shard.add_partition(LogState::new(key(0)), tiny_segments()[0]);
+            let mut all = Vec::new();
+            for _ in 0..15 {
+                let timestamps: Vec<i64> = (0..=rng.below(3)).map(|_| rng.below(20) as i64).collect();
+                send(shard, key(0), None, batch(1_500, &timestamps, NO_PRODUCER)).await;
+                all.extend(timestamps);
+            }
+            for log_start in 0..=all.len() {
+                delete_below(shard, log_start as i64).await;
+                let left = (0..).zip(&all).skip(log_start).map(|(n, time)| (Offset(n), *time));
+                let expected = left.min_by_key(|(_, time)| -time);
+                let found = shard.find_max_timestamp(key(0), &Plain).await.expect("read");
+                assert_eq!(
+                    found.map(|f| (f.offset, f.timestamp)),
+                    expected,
+                    "seed {seed}, from {log_start}"
+                );
+            }
+        });
+    }
+}
+
+#[test]
+fn readers_of_old_records_share_a_limited_memory() {
+    const READERS: u32 = 24;
+    run(0, async |host, shard| {
+        for partition in 0..READERS {
+            shard.add_partition(LogState::new(key(partition)), LogConfig::default());
+            // The second batch lies in two chunks.
+            for value_len in [100, 600_000] {
+                send(shard, key(partition), None, batch(value_len, &[0], NO_PRODUCER)).await;
+            }
+        }
+        shard.flush_all().await.expect("written");
+        let large = batch(600_000, &[0], NO_PRODUCER);
+        let reader = async |partition| {
+            let first = shard
+                .read(key(partition), Offset(0), 500_000, true)
+                .await
+                .expect("read");
+            assert_eq!(first.next_offset, Offset(1));
+            assert!(
+                first.bytes.capacity() <= 2 * first.bytes.len(),
+                "{}",
+                first.bytes.capacity()
+            );
+            let second = shard
+                .read(key(partition), Offset(1), 500_000, true)
+                .await
+                .expect("read");
+            assert_eq!(second.bytes.len(), large.len());
+        };
+        // Reads are limited anyway while the journal is in use.
+        host.sleep(Duration::from_secs(1)).await;
+        concurrently(READERS as usize, (0..READERS).map(reader)).await;
+        assert!(
+            (CHUNK..=4 * CHUNK).contains(&host.bytes_read_at_once()),
+            "{}",
+            host.bytes_read_at_once()
+        );
+    });
+}
