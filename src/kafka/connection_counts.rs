@@ -182,7 +182,11 @@ impl Admitted<'_> {
         let rate = quotas.connection_rate(&self.address.to_string())?;
         let mut open = self.limits.lock();
         if open.rates.len() >= RATES_MAX {
-            open.rates.clear();
+            open.rates.retain(|_, bucket| !bucket.is_paid(now));
+            // Otherwise every connection would walk all addresses.
+            if open.rates.len() > RATES_MAX / 2 {
+                open.rates.clear();
+            }
         }
         let bucket = open.rates.entry(self.address).or_default();
         let ahead = !bucket.is_paid(now);
