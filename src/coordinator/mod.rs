@@ -17,4 +17,8 @@ pub mod liveness;
 pub mod node;
 pub mod producer_ids;
 pub mod quorum;
-pub mod quorum_link;
+
+/// Another path of [`quorum::QuorumLink`].
+pub mod quorum_link {
+    pub use super::quorum::QuorumLink;
+}

@@ -1,6 +1,7 @@
 //! Driver of this node's member of the metadata quorum: writes its log, sends its messages, keeps
 //! its clock, and announces new images. The state machine is `cluster::raft`.
 
+mod link;
 mod steps;
 
 use std::{
@@ -25,8 +26,8 @@ use millrace_engine::{
     sync::WaitList,
 };
 
+pub use self::link::QuorumLink;
 use self::steps::persist;
-use super::quorum_link::QuorumLink;
 use crate::{error::MetadataError, shard::topics::METADATA_KEY};
 
 /// Interval of the Raft clock.

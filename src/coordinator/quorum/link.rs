@@ -13,7 +13,7 @@ use millrace_cluster::{metadata::NodeId, peer::StreamKind};
 use millrace_engine::{ShardId, host::Host, sync::WaitList};
 use millrace_net::quic::LinkError;
 
-use super::node::Node;
+use crate::coordinator::node::Node;
 use crate::{peers::dial, replication::services::Stream};
 
 /// Messages that may wait; the oldest is dropped for the next.
