@@ -43,6 +43,11 @@ impl<H: Host> Context<H> {
         roles: &impl Roles,
     ) {
         let old = self.view.replace(Arc::clone(&view));
+        assert!(
+            old.image.version <= view.image.version,
+            "metadata goes back from version {}",
+            old.image.version
+        );
         let changed = changed.since(old.image.version);
         self.update_settings(&old.image, &view.image, changed);
         for listener in self.view_listeners.borrow().iter() {

@@ -307,11 +307,25 @@ pub(super) fn record(
         state.leader_epoch = state.leader_epoch.next();
     }
     state.partition_epoch = before.partition_epoch + 1;
+    assert_sound(before, &state);
     Some(MetadataRecord::Partition {
         topic: topic.id.into_bytes(),
         partition,
         state,
     })
+}
+
+/// The invariants of every change of a partition.
+fn assert_sound(before: &PartitionImage, after: &PartitionImage) {
+    let is_whole = |p: &PartitionImage| {
+        p.leader.is_none_or(|leader| p.isr.contains(&leader)) && p.isr.iter().all(|node| p.replicas.contains(node))
+    };
+    // What was read from the log is not this code's mistake.
+    let holds = (is_whole(after) || !is_whole(before))
+        && after.leader_epoch >= before.leader_epoch
+        // An epoch has one leader.
+        && (after.leader == before.leader || after.leader_epoch > before.leader_epoch);
+    assert!(holds, "the controller would change {before:?} to {after:?}");
 }
 
 #[cfg(test)]

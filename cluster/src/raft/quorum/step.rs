@@ -188,6 +188,7 @@ impl Quorum {
     fn apply(&mut self, entries: Vec<Entry>, finished: &mut Finished) -> Result<(), QuorumError> {
         for entry in entries {
             let (index, kind) = (entry.index, entry.entry_type);
+            assert!(index > self.applied, "entry {index} is applied after {}", self.applied);
             match entry.get_entry_type() {
                 EntryType::EntryNormal if entry.data.is_empty() => {}
                 EntryType::EntryNormal => {
