@@ -25,9 +25,9 @@ pub async fn admit(node: &Node, hello: &Hello) -> Introduction {
     };
     let image = quorum.image();
     if let Some(address) = members::may_live(&image, &joining) {
-        joining.old_is_gone = is_refused(node, address).await;
+        joining.old_is_gone = is_refused(&node.peers, address).await;
     }
-    let joined = quorum.change(&node.host, |image| match members::join(image, &joining) {
+    let joined = quorum.change(&node.context.host, |image| match members::join(image, &joining) {
         Ok(records) => (records, Ok(())),
         Err(error) => (Vec::new(), Err(error)),
     });

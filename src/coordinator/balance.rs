@@ -17,7 +17,7 @@ const TURN: usize = 512;
 
 /// Compares the cores at intervals while the broker runs, and requests one transfer at a time.
 pub async fn run(node: &Rc<Node>) {
-    let settings = node.settings();
+    let settings = node.context.settings();
     let pause = settings.core_imbalance_check_interval;
     if node.router.shards() == 1 || !settings.auto_core_rebalance_enable {
         return;
@@ -26,8 +26,11 @@ pub async fn run(node: &Rc<Node>) {
     let mut before: PartitionMap<u64> = PartitionMap::default();
     let mut wish = None;
     loop {
-        after(node, pause, &node.stop, || node.is_stop_wanted()).await;
-        if node.is_stop_wanted() {
+        after(&node.context, pause, &node.context.stop, || {
+            node.context.is_stop_wanted()
+        })
+        .await;
+        if node.context.is_stop_wanted() {
             return;
         }
         let (healthy, totals) = totals(node).await;
@@ -60,10 +63,10 @@ async fn totals(node: &Rc<Node>) -> (Vec<usize>, Vec<Load>) {
     let (mut healthy, mut all) = (Vec::new(), Vec::new());
     for core in 0..node.router.shards() {
         let here = node.router.call(node, core, move |n| async move {
-            if n.engine.offline_cause().is_some() {
+            if n.context.engine.offline_cause().is_some() {
                 return None;
             }
-            let view = n.view();
+            let view = n.context.view();
             let load = |p: &Rc<Partition>| {
                 let topic = view.image.topic_by_id(&p.key.topic);
                 view.placement.contains_key(&p.key).then(|| Load {
@@ -74,9 +77,9 @@ async fn totals(node: &Rc<Node>) -> (Vec<usize>, Vec<Load>) {
                 })
             };
             let mut loads = Vec::new();
-            for (turn, some) in n.engine.partitions().chunks(TURN).enumerate() {
+            for (turn, some) in n.context.engine.partitions().chunks(TURN).enumerate() {
                 if turn > 0 {
-                    n.host.yield_now().await;
+                    n.context.host.yield_now().await;
                 }
                 loads.extend(some.iter().filter_map(load));
             }

@@ -1,6 +1,6 @@
 //! Registers this node as a broker, and on the quorum's leader fences brokers that do not answer.
 
-use std::{collections::BTreeSet, rc::Rc, sync::atomic::Ordering, time::Duration};
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use millrace_cluster::{
     controller::{
@@ -12,17 +12,18 @@ use millrace_cluster::{
     },
     lease,
     metadata::{ACCESS_LEVEL, ConfigResource, Image, MetadataRecord, NodeId, Registration, TopicImage},
-    peer::StreamKind,
 };
-use millrace_engine::{ShardId, StorageError, host::Host, sync::concurrently};
+use millrace_engine::{StorageError, host::Host, sync::concurrently};
 use millrace_net::quic::LinkError;
 
-use super::{controller, node::Node};
+use super::{
+    controller,
+    node::Node,
+    services::{NodePlatform, Surroundings},
+};
 use crate::{
     error::{BrokerError, MetadataError},
-    peers::dial,
     power_loss::PowerLoss,
-    registrations,
     shard::{context::Shared, topics::OFFSETS_TOPIC},
 };
 
@@ -41,6 +42,11 @@ const RETRY: Duration = Duration::from_millis(200);
 /// Time after a loss of power in which other replicas may start to answer. Networks can be up later
 /// than the machines.
 const REPLICAS_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Time since the host had this uptime.
+fn elapsed<P: NodePlatform>(node: &Node<P>, since: Duration) -> Duration {
+    node.context.host.uptime() - since
+}
 
 /// The record of this node's listeners, which brokers of feature level 1 do not know.
 fn listeners(image: &Image, shared: &Shared) -> Result<Option<MetadataRecord>, ControllerError> {
@@ -63,14 +69,23 @@ fn listeners(image: &Image, shared: &Shared) -> Result<Option<MetadataRecord>, C
 
 /// After a loss of power: this node may lack records of the topics that are not flushed with each
 /// record. Others that `answer` have them.
-fn doubt(node: &Node, loss: PowerLoss, image: &Image, answer: impl Fn(NodeId) -> bool) -> Vec<MetadataRecord> {
+fn doubt<P: NodePlatform>(
+    node: &Node<P>,
+    loss: PowerLoss,
+    image: &Image,
+    answer: impl Fn(NodeId) -> bool,
+) -> Vec<MetadataRecord> {
     let may_lack = |topic: &TopicImage| {
         let resource = ConfigResource::Topic(topic.name.clone());
-        let settings = node.shared.static_settings.topic(|name| image.config(&resource, name));
+        let settings = node
+            .context
+            .shared
+            .static_settings
+            .topic(|name| image.config(&resource, name));
         let has_own = image.config(&resource, "flush.messages").is_some();
         settings.flush_messages > 1 || loss.was_unflushed && !has_own
     };
-    failed_replicas::doubt(image, node.shared.node_id, may_lack, answer)
+    failed_replicas::doubt(image, node.context.shared.node_id, may_lack, answer)
 }
 
 /// Waits until the quorum answers and this node has all metadata. What its data folder held may lack
@@ -78,14 +93,14 @@ fn doubt(node: &Node, loss: PowerLoss, image: &Image, answer: impl Fn(NodeId) ->
 ///
 /// # Errors
 /// [`MetadataError`]: there is no quorum, or this node's member of it has failed.
-async fn wait_caught_up(node: &Node) -> Result<(), MetadataError> {
+async fn wait_caught_up<P: NodePlatform>(node: &Node<P>) -> Result<(), MetadataError> {
     let quorum = &node.coordinator().controller.quorum;
-    let since = std::time::Instant::now();
-    while !quorum.with(|q| q.is_alone()) && quorum.catch_up(&node.host).await.is_none() {
+    let since = node.context.host.uptime();
+    while !quorum.with(|q| q.is_alone()) && quorum.catch_up(&node.context.host).await.is_none() {
         if let Some(cause) = quorum.failed() {
             return Err(StorageError::Offline { cause }.into());
         }
-        if quorum.is_lost() || since.elapsed() > CATCH_UP {
+        if quorum.is_lost() || elapsed(node, since) > CATCH_UP {
             return Err(MetadataError::NoQuorum);
         }
     }
@@ -93,12 +108,12 @@ async fn wait_caught_up(node: &Node) -> Result<(), MetadataError> {
 }
 
 /// The other nodes that can be reached.
-async fn answering(node: &Rc<Node>) -> BTreeSet<NodeId> {
-    let me = node.shared.node_id;
+async fn answering<P: NodePlatform>(node: &Rc<Node<P>>) -> BTreeSet<NodeId> {
+    let me = node.context.shared.node_id;
     let image = node.coordinator().controller.quorum.image();
     let others: Vec<NodeId> = image.members().map(|m| m.node).filter(|n| *n != me).collect();
     let ask = |peer| async move {
-        let opened = dial::open(node, peer, ShardId::FIRST, StreamKind::Quorum).await;
+        let opened = node.peers.open_quorum_stream(peer).await;
         opened.is_ok().then_some(peer)
     };
     let answers = concurrently(others.len(), others.iter().copied().map(ask)).await;
@@ -144,21 +159,15 @@ pub enum RegisterError {
     Folder(#[from] std::io::Error),
 }
 
-/// Notes in the data folder that it registers now. Returns the ids of its earlier registrations, if it
-/// knows them.
-fn begin(node: &Node, registration: &Registration) -> std::io::Result<Option<Vec<[u8; 16]>>> {
-    let earlier = registrations::begin(&node.shared.data_dir, node.start, registration.incarnation)?;
-    node.shared.registered_start.store(node.start, Ordering::Relaxed);
-    let stored = node.stored_registrations.borrow();
-    let logged = stored.get(&registration.node).map(|own| own.incarnation);
-    Ok(earlier.map(|ids| ids.into_iter().chain(logged).collect()))
-}
-
 /// Registers this node; repeats it until the quorum answers.
 ///
 /// # Errors
 /// [`RegisterError`].
-pub async fn register(node: &Rc<Node>, registration: &Registration, cause: Cause) -> Result<(), RegisterError> {
+pub async fn register<P: NodePlatform>(
+    node: &Rc<Node<P>>,
+    registration: &Registration,
+    cause: Cause,
+) -> Result<(), RegisterError> {
     let quorum = Rc::clone(&node.coordinator().controller.quorum);
     let (mut told, mut waits) = (false, false);
     // A new member first has to receive the metadata.
@@ -171,19 +180,20 @@ pub async fn register(node: &Rc<Node>, registration: &Registration, cause: Cause
     // A process that was fenced may only continue its own registration.
     let mut earlier = (cause == Cause::Fenced).then(|| Some(Vec::new()));
     // When the quorum answered first after a loss of power.
-    let mut asked: Option<std::time::Instant> = None;
+    let mut asked: Option<Duration> = None;
     loop {
         let done = match wait_caught_up(node).await {
             Ok(()) => {
                 let earlier = match &earlier {
                     Some(earlier) => earlier,
-                    None => earlier.insert(begin(node, registration)?),
+                    None => earlier.insert(node.peers.begin_registration(registration)?),
                 };
                 let answering = match cause {
                     Cause::Start { power_loss: Some(loss) } => Some((loss, answering(node).await)),
                     _ => None,
                 };
-                let is_patient = asked.get_or_insert_with(std::time::Instant::now).elapsed() < REPLICAS_PATIENCE;
+                let is_patient =
+                    elapsed(node, *asked.get_or_insert_with(|| node.context.host.uptime())) < REPLICAS_PATIENCE;
                 register_once(node, registration, earlier.as_deref(), answering.as_ref(), is_patient).await
             }
             Err(error) => Err(error),
@@ -199,7 +209,7 @@ pub async fn register(node: &Rc<Node>, registration: &Registration, cause: Cause
                 }
             }
             Ok(Err(refused)) => return Err(refused.into()),
-            Err(MetadataError::NoQuorum) if !node.is_stop_wanted() => {
+            Err(MetadataError::NoQuorum) if !node.context.is_stop_wanted() => {
                 let is_first = !std::mem::replace(&mut told, true);
                 if is_first {
                     tracing::warn!(
@@ -211,7 +221,7 @@ pub async fn register(node: &Rc<Node>, registration: &Registration, cause: Cause
             }
             Err(error) => return Err(error.into()),
         }
-        node.host.sleep(RETRY).await;
+        node.context.host.sleep(RETRY).await;
     }
 }
 
@@ -220,19 +230,19 @@ pub async fn register(node: &Rc<Node>, registration: &Registration, cause: Cause
 ///
 /// # Errors
 /// [`MetadataError`], and [`ControllerError`] if the registration is refused.
-async fn register_once(
-    node: &Rc<Node>,
+async fn register_once<P: NodePlatform>(
+    node: &Rc<Node<P>>,
     registration: &Registration,
     earlier: Option<&[[u8; 16]]>,
     answering: Option<&(PowerLoss, BTreeSet<NodeId>)>,
     is_patient: bool,
 ) -> Result<Result<Progress, ControllerError>, MetadataError> {
     let quorum = Rc::clone(&node.coordinator().controller.quorum);
-    let shared = &node.shared;
+    let shared = &node.context.shared;
     let at = Joining {
         node: shared.node_id,
         directory: registration.directory,
-        address: node.members.own_address(shared.node_id),
+        address: node.peers.members().own_address(shared.node_id),
         old_is_gone: false,
     };
     let register = |image: &Image| {
@@ -263,11 +273,11 @@ async fn register_once(
             Err(refused) => (Vec::new(), Err(refused)),
         }
     };
-    let (progress, _) = quorum.change(&node.host, register).await?;
+    let (progress, _) = quorum.change(&node.context.host, register).await?;
     if let Ok(Progress::Registered { is_part: true }) = progress {
         // What follows from the registration may need several changes.
         let rest = |image: &Image| brokers::review_open_partitions(image, image.partitions());
-        quorum.change_in_parts(&node.host, rest).await?;
+        quorum.change_in_parts(&node.context.host, rest).await?;
     }
     Ok(progress)
 }
@@ -277,18 +287,21 @@ async fn register_once(
 ///
 /// # Errors
 /// [`LinkError::Excluded`]: this node was removed from the cluster.
-async fn ask_why(node: &Rc<Node>, log: bool) -> Result<(), LinkError> {
-    if !node.members.is_cluster() {
+async fn ask_why<P: NodePlatform>(node: &Rc<Node<P>>, log: bool) -> Result<(), LinkError> {
+    if !node.peers.members().is_cluster() {
         return Ok(());
     }
-    let me = node.shared.node_id;
+    let me = node.context.shared.node_id;
     let others: Vec<NodeId> = node
-        .known_image()
+        .coordinator()
+        .controller
+        .quorum
+        .image()
         .members()
         .map(|m| m.node)
         .filter(|n| *n != me)
         .collect();
-    let ask = |peer| async move { (peer, dial::open(node, peer, ShardId::FIRST, StreamKind::Quorum).await) };
+    let ask = |peer| async move { (peer, node.peers.open_quorum_stream(peer).await) };
     for (peer, answer) in concurrently(others.len(), others.into_iter().map(ask)).await {
         match answer {
             Err(removed @ LinkError::Excluded(_)) => return Err(removed),
@@ -302,40 +315,40 @@ async fn ask_why(node: &Rc<Node>, log: bool) -> Result<(), LinkError> {
 }
 
 /// Adds replicas to the offsets topic if it was created when there were fewer brokers.
-fn widen_offsets(node: &Node, image: &Image) -> Vec<MetadataRecord> {
+fn widen_offsets<P: NodePlatform>(node: &Node<P>, image: &Image) -> Vec<MetadataRecord> {
     let Some(topic) = image.topic(OFFSETS_TOPIC) else {
         return Vec::new();
     };
-    let factor = node.settings().offsets_topic_replication_factor as usize;
+    let factor = node.context.settings().offsets_topic_replication_factor as usize;
     reassign::widen(image, topic, factor, &controller::defaults(node, image).brokers)
 }
 
 /// Registers this node again when it was fenced. On the quorum's leader it also fences silent
 /// brokers, restores preferred leaders, and adds missing replicas to the offsets topic.
-pub async fn run(node: &Rc<Node>, registration: Registration) {
-    let settings = node.settings();
+pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration) {
+    let settings = node.context.settings();
     let timeout = settings.broker_session_timeout;
     let balance_every = settings.leader_imbalance_check_interval;
     let balance = settings.auto_leader_rebalance_enable;
-    let me = node.shared.node_id;
+    let me = node.context.shared.node_id;
     let coordinator = node.coordinator();
     let controller = &coordinator.controller;
-    let mut balanced = std::time::Instant::now();
+    let mut balanced = node.context.host.uptime();
     let (mut looked_for_short, mut asked_why) = (balanced, balanced);
     // Why the last registration was refused: logged once, not at every attempt.
     let mut refusal: Option<String> = None;
-    while !node.is_stopping() {
+    while !node.context.is_stopping() {
         let leads = controller.quorum.is_leader();
         // This node may lead because the previous leader died, which must then be fenced at once.
         let elected = controller
             .quorum
             .changes()
             .wait(|| (!leads && controller.quorum.is_leader()).then_some(()));
-        futures_lite::future::or(elected, node.host.sleep(if leads { LOOK } else { LOOK_IDLY })).await;
+        futures_lite::future::or(elected, node.context.host.sleep(if leads { LOOK } else { LOOK_IDLY })).await;
         let fenced = controller
             .quorum
             .with(|q| q.image().broker(me).is_some_and(|b| b.fenced));
-        if fenced && !node.is_stop_wanted() {
+        if fenced && !node.context.is_stop_wanted() {
             if refusal.is_none() {
                 tracing::warn!("this broker was fenced because it did not answer in time; registering again");
             }
@@ -347,21 +360,20 @@ pub async fn run(node: &Rc<Node>, registration: Registration) {
                         tracing::error!(%error, "the cluster refused the registration of this broker");
                     }
                     refusal = Some(error);
-                    node.host.sleep(RETRY).await;
+                    node.context.host.sleep(RETRY).await;
                 }
             }
         }
         if !controller.quorum.is_leader() {
             // Nobody tells a node that was removed while it was cut off, and it would go on as a leader.
-            if controller.quorum.is_lost() && asked_why.elapsed() >= ASK_WHY {
-                asked_why = std::time::Instant::now();
-                let node = Rc::clone(node);
-                millrace_runtime::spawn(async move {
-                    if let Err(removed) = ask_why(&node, false).await {
-                        node.coordinator().controller.quorum.end(removed.to_string());
+            if controller.quorum.is_lost() && elapsed(node, asked_why) >= ASK_WHY {
+                asked_why = node.context.host.uptime();
+                let n = Rc::clone(node);
+                node.context.host.spawn(async move {
+                    if let Err(removed) = ask_why(&n, false).await {
+                        n.coordinator().controller.quorum.end(removed.to_string());
                     }
-                })
-                .detach();
+                });
             }
             continue;
         }
@@ -387,15 +399,15 @@ pub async fn run(node: &Rc<Node>, registration: Registration) {
                 tracing::warn!(%broker, %error, "cannot fence a broker");
             }
         }
-        if balance && balanced.elapsed() >= balance_every {
-            balanced = std::time::Instant::now();
+        if balance && elapsed(node, balanced) >= balance_every {
+            balanced = node.context.host.uptime();
             let elected = controller.change_in_parts(node, |image| brokers::elect_preferred(image, image.partitions()));
             if let Err(error) = elected.await {
                 tracing::warn!(%error, "cannot elect preferred leaders");
             }
         }
-        if looked_for_short.elapsed() >= LOOK_FOR_SHORT {
-            looked_for_short = std::time::Instant::now();
+        if elapsed(node, looked_for_short) >= LOOK_FOR_SHORT {
+            looked_for_short = node.context.host.uptime();
             let partitions = controller.quorum.with(|q| widen_offsets(node, q.image()).len());
             if partitions > 0 {
                 tracing::info!(
@@ -412,31 +424,34 @@ pub async fn run(node: &Rc<Node>, registration: Registration) {
 }
 
 /// Controlled shutdown: other brokers take over the partitions that this one leads.
-pub async fn resign(node: &Rc<Node>) {
-    let me = node.shared.node_id;
+pub async fn resign<P: NodePlatform>(node: &Rc<Node<P>>) {
+    let me = node.context.shared.node_id;
     let quorum = Rc::clone(&node.coordinator().controller.quorum);
     let alone = quorum.with(|q| q.is_alone() || q.image().active().all(|n| n == me));
     if alone {
         return;
     }
-    let fenced = quorum.change_in_parts(&node.host, |image| brokers::fence(image, me));
+    let fenced = quorum.change_in_parts(&node.context.host, |image| brokers::fence(image, me));
     let patience = async {
-        node.host.sleep(Duration::from_secs(2)).await;
+        node.context.host.sleep(Duration::from_secs(2)).await;
         Err(MetadataError::NoQuorum)
     };
     if let Err(error) = futures_lite::future::or(fenced, patience).await {
         tracing::warn!(%error, "cannot hand over the partitions that this broker leads before it stops");
     }
     quorum.hand_over();
-    node.host.sleep(Duration::from_millis(50)).await;
+    node.context.host.sleep(Duration::from_millis(50)).await;
 }
 
 /// Reports failed replicas of this node to the controller. May be called on any shard.
 ///
 /// # Errors
 /// [`BrokerError`]; the change may still be committed.
-pub async fn give_up(node: &Rc<Node>, partitions: Vec<(uuid::Uuid, u32)>) -> Result<(), BrokerError> {
-    let me = node.shared.node_id;
+pub async fn give_up<P: NodePlatform>(
+    node: &Rc<Node<P>>,
+    partitions: Vec<(uuid::Uuid, u32)>,
+) -> Result<(), BrokerError> {
+    let me = node.context.shared.node_id;
     change(node, move |image| failed_replicas::give_up(image, me, &partitions)).await
 }
 
@@ -444,8 +459,12 @@ pub async fn give_up(node: &Rc<Node>, partitions: Vec<(uuid::Uuid, u32)>) -> Res
 ///
 /// # Errors
 /// [`BrokerError`]; the change may still be committed.
-pub async fn lead_anew(node: &Rc<Node>, topic: uuid::Uuid, partition: u32) -> Result<(), BrokerError> {
-    let me = node.shared.node_id;
+pub async fn lead_anew<P: NodePlatform>(
+    node: &Rc<Node<P>>,
+    topic: uuid::Uuid,
+    partition: u32,
+) -> Result<(), BrokerError> {
+    let me = node.context.shared.node_id;
     change(node, move |image| brokers::lead_anew(image, me, topic, partition)).await
 }
 
@@ -453,13 +472,13 @@ pub async fn lead_anew(node: &Rc<Node>, topic: uuid::Uuid, partition: u32) -> Re
 ///
 /// # Errors
 /// [`BrokerError`]; the change may still be committed.
-pub async fn alter_isr(node: &Rc<Node>, changes: Vec<IsrChange>) -> Result<(), BrokerError> {
-    let me = node.shared.node_id;
+pub async fn alter_isr<P: NodePlatform>(node: &Rc<Node<P>>, changes: Vec<IsrChange>) -> Result<(), BrokerError> {
+    let me = node.context.shared.node_id;
     change(node, move |image| brokers::alter_isr(image, me, &changes)).await
 }
 
-async fn change(
-    node: &Rc<Node>,
+async fn change<P: NodePlatform>(
+    node: &Rc<Node<P>>,
     make: impl Fn(&Image) -> Vec<MetadataRecord> + Send + 'static,
 ) -> Result<(), BrokerError> {
     let changed = node.router.call(node, 0, move |n| async move {
@@ -472,8 +491,8 @@ async fn change(
 /// Makes sure that this node's replica of a partition is neither in sync nor eligible, that `leader`
 /// leads, and that no ISR proposed before takes the replica in. False if that is not so or not known.
 /// May be called on any shard.
-pub async fn is_spare(node: &Rc<Node>, topic: uuid::Uuid, partition: u32, leader: NodeId) -> bool {
-    let me = node.shared.node_id;
+pub async fn is_spare<P: NodePlatform>(node: &Rc<Node<P>>, topic: uuid::Uuid, partition: u32, leader: NodeId) -> bool {
+    let me = node.context.shared.node_id;
     let spare = node.router.call(node, 0, move |n| async move {
         let make_spare = |image: &Image| failed_replicas::make_spare(image, me, leader, (topic, partition));
         let coordinator = n.coordinator();

@@ -6,25 +6,27 @@ use std::{
     collections::HashMap,
     rc::Rc,
     sync::{Arc, atomic::Ordering},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use millrace_cluster::{
     controller::{
         placement::Place,
         size::{self, Room},
-        topics::Defaults,
+        topics::{self, Defaults, NewTopic},
     },
     cores::Homes,
     metadata::{ConfigResource, Delta, Image, MetadataRecord, NodeId},
 };
 use millrace_engine::{
     PartitionKey, ShardId,
+    host::Host,
     sync::{Budget, Permit, WaitList},
 };
 
-use super::{node::Node, quorum::QuorumDriver};
+use super::{node::Node, quorum::QuorumDriver, services::NodePlatform};
 use crate::{
+    config::Alterable,
     error::{BrokerError, MetadataError},
     router::Stopping,
     shard::{context::Shared, topics::OFFSETS_TOPIC, view::View},
@@ -55,8 +57,10 @@ pub struct ControllerDriver {
     turn: Rc<Budget>,
     /// One question for the commit index at a time; callers that come meanwhile share the next one.
     looking: Rc<Budget>,
-    /// Start and result of the last question.
-    looked: Cell<Option<(Instant, CaughtUp)>>,
+    /// Questions that have begun.
+    looks: Cell<u64>,
+    /// The last question that has ended: its number, the uptime at its start, and its result.
+    looked: Cell<Option<(u64, Duration, CaughtUp)>>,
     installed: Cell<u64>,
     /// Wakes when all shards have installed an image.
     installs: WaitList,
@@ -75,6 +79,7 @@ impl ControllerDriver {
             quorum,
             turn: Budget::new(1),
             looking: Budget::new(1),
+            looks: Cell::new(0),
             looked: Cell::new(None),
             installed: Cell::new(0),
             installs: WaitList::default(),
@@ -112,9 +117,9 @@ impl ControllerDriver {
 
     /// Tells all shards that a partition is on another shard now. The caller holds the permit of
     /// [`placing`](Self::placing).
-    pub async fn moved(&self, node: &Rc<Node>, key: PartitionKey, to: ShardId) {
+    pub async fn moved<P: NodePlatform>(&self, node: &Rc<Node<P>>, key: PartitionKey, to: ShardId) {
         self.homes.borrow_mut().note(key, to);
-        let mut view = View::clone(&node.view());
+        let mut view = View::clone(&node.context.view());
         view.placement.insert(key, to);
         let nothing = Delta::nothing_since(view.image.version);
         // It fails only when the broker stops.
@@ -127,9 +132,9 @@ impl ControllerDriver {
     ///
     /// # Errors
     /// [`MetadataError`], at once without a quorum. The change may still be committed later.
-    pub async fn change<T>(
+    pub async fn change<P: NodePlatform, T>(
         &self,
-        node: &Rc<Node>,
+        node: &Rc<Node<P>>,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<T, MetadataError> {
         if self.quorum.is_lost() {
@@ -139,7 +144,7 @@ impl ControllerDriver {
         if self.quorum.is_lost() {
             return Err(MetadataError::NoQuorum);
         }
-        let (answer, version) = self.quorum.change(&node.host, decide).await?;
+        let (answer, version) = self.quorum.change(&node.context.host, decide).await?;
         self.wait_installed(node, version).await?;
         Ok(answer)
     }
@@ -149,9 +154,9 @@ impl ControllerDriver {
     ///
     /// # Errors
     /// [`BrokerError`]; unless it was refused, the change may still be committed later.
-    pub async fn change_for_client<T>(
+    pub async fn change_for_client<P: NodePlatform, T>(
         &self,
-        node: &Rc<Node>,
+        node: &Rc<Node<P>>,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<T, BrokerError> {
         let changed = self.change(node, |image| {
@@ -169,13 +174,13 @@ impl ControllerDriver {
     ///
     /// # Errors
     /// [`MetadataError`]; some parts may be committed.
-    pub async fn change_in_parts(
+    pub async fn change_in_parts<P: NodePlatform>(
         &self,
-        node: &Rc<Node>,
+        node: &Rc<Node<P>>,
         decide: impl Fn(&Image) -> Vec<MetadataRecord>,
     ) -> Result<(), MetadataError> {
         let _turn = self.turn.acquire(1).await;
-        let version = self.quorum.change_in_parts(&node.host, decide).await?;
+        let version = self.quorum.change_in_parts(&node.context.host, decide).await?;
         self.wait_installed(node, version).await?;
         Ok(())
     }
@@ -184,17 +189,17 @@ impl ControllerDriver {
     ///
     /// # Errors
     /// [`Stopping`]: the broker stops without it.
-    async fn wait_installed(&self, node: &Rc<Node>, version: u64) -> Result<(), Stopping> {
+    async fn wait_installed<P: NodePlatform>(&self, node: &Rc<Node<P>>, version: u64) -> Result<(), Stopping> {
         let ended = || match self.installed.get() >= version {
             true => Some(Ok(())),
-            false => node.is_stopping().then_some(Err(Stopping)),
+            false => node.context.is_stopping().then_some(Err(Stopping)),
         };
         self.installs.wait(ended).await
     }
 
     /// Waits until every shard of this node has all changes that were committed before the call, on
     /// any node.
-    pub async fn catch_up(&self, node: &Rc<Node>) -> CaughtUp {
+    pub async fn catch_up<P: NodePlatform>(&self, node: &Rc<Node<P>>) -> CaughtUp {
         if self.quorum.with(|q| q.is_alone()) {
             // A single node installs every change before it answers.
             return CaughtUp::Yes;
@@ -202,17 +207,18 @@ impl ControllerDriver {
         if self.quorum.is_lost() {
             return CaughtUp::NoQuorum;
         }
-        let called = Instant::now();
+        let (host, begun_before) = (&node.context.host, self.looks.get());
         let _turn = self.looking.acquire(1).await;
-        if let Some((began, answered)) = self.looked.get() {
-            if began >= called {
+        if let Some((number, began, answered)) = self.looked.get() {
+            if number > begun_before {
                 return answered;
             }
             // Bounds the load by clients that ask for topics that do not exist.
-            node.sleep((began + LOOK_PAUSE).saturating_duration_since(called)).await;
+            host.sleep((began + LOOK_PAUSE).saturating_sub(host.uptime())).await;
         }
-        let began = Instant::now();
-        let has_all = match self.quorum.catch_up(&node.host).await {
+        let (number, began) = (self.looks.get() + 1, host.uptime());
+        self.looks.set(number);
+        let has_all = match self.quorum.catch_up(&node.context.host).await {
             Some(version) => self.wait_installed(node, version).await.is_ok(),
             None => false,
         };
@@ -221,29 +227,29 @@ impl ControllerDriver {
             false if self.quorum.is_lost() => CaughtUp::NoQuorum,
             false => CaughtUp::NotInTime,
         };
-        self.looked.set(Some((began, caught_up)));
+        self.looked.set(Some((number, began, caught_up)));
         caught_up
     }
 
     /// Installs every new image on all shards while the broker runs.
-    pub async fn run_installs(&self, node: &Rc<Node>) {
-        self.installed.set(node.view().image.version);
+    pub async fn run_installs<P: NodePlatform>(&self, node: &Rc<Node<P>>) {
+        self.installed.set(node.context.view().image.version);
         self.installs.wake_all();
         loop {
             self.quorum
                 .changes()
                 .wait(|| {
                     let version = self.quorum.with(|q| q.image().version);
-                    (version != self.installed.get() || node.is_stopping()).then_some(())
+                    (version != self.installed.get() || node.context.is_stopping()).then_some(())
                 })
                 .await;
             let _placing = self.placing().await;
-            if node.is_stopping() {
+            if node.context.is_stopping() {
                 self.installs.wake_all();
                 return;
             }
-            let before = node.view();
-            let (view, changed) = self.next_view(&node.shared);
+            let before = node.context.view();
+            let (view, changed) = self.next_view(&node.context.shared);
             let removed = changed.removed_topics(&before.image, &view.image);
             if hand_out(node, Arc::clone(&view), changed).await.is_err() {
                 self.installs.wake_all();
@@ -251,17 +257,17 @@ impl ControllerDriver {
             }
             self.installed.set(view.image.version);
             self.installs.wake_all();
-            (node.coordinator().groups).metadata_changed(node, &view.image, removed);
+            (node.coordinator().groups).metadata_changed(&node.replication, &view.image, removed);
         }
     }
 }
 
 /// Installs a view on every shard.
-async fn hand_out(node: &Rc<Node>, view: Arc<View>, changed: Delta) -> Result<(), Stopping> {
+async fn hand_out<P: NodePlatform>(node: &Rc<Node<P>>, view: Arc<View>, changed: Delta) -> Result<(), Stopping> {
     let changed = Arc::new(changed);
-    let install = move |n: Rc<Node>| {
+    let install = move |n: Rc<Node<P>>| {
         let (view, changed) = (Arc::clone(&view), Arc::clone(&changed));
-        async move { n.install(view, &changed, HashMap::new(), &n.replication).await }
+        async move { n.context.install(view, &changed, HashMap::new(), &n.replication).await }
     };
     node.router.broadcast(node, install).await
 }
@@ -285,6 +291,33 @@ where
     });
     let decided = decided.await.map_err(MetadataError::from).map_err(BrokerError::from)?;
     decided.map_err(E::from)?
+}
+
+/// Creates an internal topic unless it exists, from any shard. A cluster may have fewer brokers than
+/// the topic is to have replicas.
+///
+/// # Errors
+/// [`BrokerError`].
+pub async fn create_internal<P: NodePlatform>(node: &Rc<Node<P>>, topic: NewTopic) -> Result<(), BrokerError> {
+    let created = node.router.call(node, 0, move |n| async move {
+        let create = |image: &Image| {
+            if image.topic(&topic.name).is_some() {
+                return (Vec::new(), Ok(()));
+            }
+            let defaults = defaults(&n, image);
+            let brokers = i16::try_from(defaults.brokers.len()).unwrap_or(i16::MAX);
+            let topic = NewTopic {
+                replication_factor: topic.replication_factor.min(brokers),
+                ..topic.clone()
+            };
+            match topics::create(image, &defaults, &Alterable, &topic, n.context.host.random_id()) {
+                Ok(records) => (records, Ok(())),
+                Err(error) => (Vec::new(), Err(BrokerError::from(error))),
+            }
+        };
+        n.coordinator().controller.change(&n, create).await
+    });
+    created.await.map_err(MetadataError::from)??
 }
 
 /// Proposes what a request asks for item by item, from any shard, in as few changes as possible.
@@ -360,8 +393,8 @@ fn decide_part<I, T, E: From<BrokerError>>(
 
 /// Defaults for new topics, and the brokers that can take replicas.
 #[must_use]
-pub fn defaults(node: &Node, image: &Image) -> Defaults {
-    let settings = node.settings();
+pub fn defaults<P: NodePlatform>(node: &Node<P>, image: &Image) -> Defaults {
+    let settings = node.context.settings();
     let is_drained = |node: NodeId| image.config(&ConfigResource::Broker(Some(node)), DRAINING) == Some("true");
     let places = image.brokers().map(|b| Place {
         node: b.registration.node,

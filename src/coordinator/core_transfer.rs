@@ -48,24 +48,27 @@ impl CoreTransfers {
         loop {
             let next = || self.wanted.borrow().first_key_value().map(|(k, to)| (*k, *to));
             let stop = async {
-                node.stop.wait(|| node.is_stop_wanted().then_some(())).await;
+                node.context
+                    .stop
+                    .wait(|| node.context.is_stop_wanted().then_some(()))
+                    .await;
                 None
             };
             let next = futures_lite::future::or(stop, async { Some(self.wake.wait(next).await) }).await;
             let Some((key, to)) = next else { return };
             if node.coordinator().controller.quorum.is_lost() {
                 // The transfer needs it, and would keep producers waiting in vain.
-                node.sleep(RETRY).await;
+                node.context.sleep(RETRY).await;
                 continue;
             }
             match carry(node, key, to).await {
                 Ok(()) => {}
-                Err(failure) if is_passing(&failure) && node.view().placement.contains_key(&key) => {
+                Err(failure) if is_passing(&failure) && node.context.view().placement.contains_key(&key) => {
                     tracing::warn!(
                         partition = %key, to, error = %failure,
                         "cannot transfer a partition to another core now; trying again"
                     );
-                    node.sleep(RETRY).await;
+                    node.context.sleep(RETRY).await;
                     continue;
                 }
                 Err(failure) => {
@@ -97,7 +100,7 @@ fn is_passing(error: &BrokerError) -> bool {
 /// # Errors
 /// [`BrokerError`].
 pub fn check(node: &Node, key: &PartitionKey, to: usize) -> Result<(), BrokerError> {
-    let view = node.view();
+    let view = node.context.view();
     let topic = view
         .image
         .topic_by_id(&key.topic)
@@ -110,7 +113,7 @@ pub fn check(node: &Node, key: &PartitionKey, to: usize) -> Result<(), BrokerErr
     }
     if to >= node.router.shards() {
         return Err(BrokerError::UnknownCore {
-            cores: node.shared.shards,
+            cores: node.context.shared.shards,
         });
     }
     if topic.name == OFFSETS_TOPIC && to != 0 {
@@ -122,18 +125,21 @@ pub fn check(node: &Node, key: &PartitionKey, to: usize) -> Result<(), BrokerErr
 /// Transfers one partition.
 async fn carry(node: &Rc<Node>, key: PartitionKey, to: usize) -> Result<(), BrokerError> {
     check(node, &key, to)?;
-    let from = |node: &Node| Some(node.view().placement.get(&key)?.index());
+    let from = |node: &Node| Some(node.context.view().placement.get(&key)?.index());
     let Some(source) = from(node).filter(|s| *s != to) else {
         return Ok(());
     };
     let begun = std::time::Instant::now();
     // A core that cannot store a checkpoint cannot take over a log. Nothing is held yet.
-    on(node, to, |n| async move { n.engine.flush_all().await }).await??;
+    on(node, to, |n| async move { n.context.engine.flush_all().await }).await??;
     // Appends continue while most of the recent batches are written to segments, so that little is
     // left for the pause.
-    on(node, source, |n| async move { n.engine.flush_all().await }).await??;
+    on(node, source, |n| async move { n.context.engine.flush_all().await }).await??;
     let held = std::time::Instant::now();
-    let leads = on(node, source, move |n| async move { replication::hold(&n, &key).await }).await??;
+    let leads = on(node, source, move |n| async move {
+        replication::hold(&n.replication, &key).await
+    })
+    .await??;
     let settled = async {
         if leads {
             // Under the new epoch followers reject what the old core has sent and they have not
@@ -150,7 +156,10 @@ async fn carry(node: &Rc<Node>, key: PartitionKey, to: usize) -> Result<(), Brok
     let (placing, state) = match settled.await {
         Ok(settled) => settled,
         Err(failure) => {
-            on(node, source, move |n| async move { replication::resume(&n, &key) }).await?;
+            on(node, source, move |n| async move {
+                replication::resume(&n.replication, &key)
+            })
+            .await?;
             return Err(failure);
         }
     };
@@ -159,7 +168,12 @@ async fn carry(node: &Rc<Node>, key: PartitionKey, to: usize) -> Result<(), Brok
     if moved.is_ok() {
         let controller: &ControllerDriver = &node.coordinator().controller;
         controller.moved(node, key, ShardId(to as u32)).await;
-        on(node, to, move |n| async move { n.arrived(&key, &n.replication) }).await?;
+        on(
+            node,
+            to,
+            move |n| async move { n.context.arrived(&key, &n.replication) },
+        )
+        .await?;
     }
     drop(placing);
     tracing::info!(
@@ -176,8 +190,8 @@ async fn carry(node: &Rc<Node>, key: PartitionKey, to: usize) -> Result<(), Brok
 
 /// Writes all of a held log to its segment files.
 async fn persist(node: &Rc<Node>, key: &PartitionKey) -> Result<LogState, StorageError> {
-    let partition = node.engine.partition(key).ok_or(StorageError::InTransfer)?;
-    node.engine.persist(&partition).await
+    let partition = node.context.engine.partition(key).ok_or(StorageError::InTransfer)?;
+    node.context.engine.persist(&partition).await
 }
 
 /// Transfers a log, all of which is in segment files, between shards. The inner error is the
@@ -190,8 +204,8 @@ async fn hand_over(
 ) -> Result<Result<(), StorageError>, BrokerError> {
     let key = state.key;
     let adopted = on(node, to, move |n| async move {
-        let config = n.config_of(&key);
-        n.engine.adopt(state, config).await
+        let config = n.context.config_of(&key);
+        n.context.engine.adopt(state, config).await
     })
     .await?;
     if let Err(error) = adopted {
@@ -200,7 +214,7 @@ async fn hand_over(
     }
     let gone = on(node, from, move |n| async move {
         n.replication.removed(&key);
-        n.engine.release(&key).await
+        n.context.engine.release(&key).await
     })
     .await?;
     if let Err(error) = gone {
@@ -213,10 +227,10 @@ async fn hand_over(
 async fn fail(node: &Rc<Node>, shard: usize, key: PartitionKey, error: &StorageError) -> Result<(), BrokerError> {
     let reason = error.to_string();
     on(node, shard, move |n| async move {
-        if let Some(partition) = n.engine.partition(&key) {
-            n.engine.fail_transfer(&partition, &reason);
+        if let Some(partition) = n.context.engine.partition(&key) {
+            n.context.engine.fail_transfer(&partition, &reason);
         }
-        replication::resume(&n, &key);
+        replication::resume(&n.replication, &key);
     })
     .await
 }

@@ -2,7 +2,7 @@
 //! registered broker.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
+    collections::BTreeMap,
     rc::Rc,
     sync::{Arc, atomic::Ordering},
 };
@@ -20,14 +20,9 @@ use thiserror::Error;
 use super::{
     balance,
     brokers::{self, Cause, RegisterError},
-    controller::ControllerDriver,
-    core_transfer::CoreTransfers,
-    groups::GroupsDriver,
-    lease, liveness,
-    node::{Coordinator, Node},
-    producer_ids::ProducerIds,
-    quorum::{self, QuorumDriver},
-    quorum_link::QuorumLink,
+    liveness, member,
+    node::Node,
+    quorum,
 };
 use crate::{
     error::MetadataError,
@@ -98,12 +93,12 @@ pub async fn join(node: &Rc<Node>, joining: Joining<'_>) -> Result<bool, JoinErr
         groups_memory,
         first_user,
     } = joining;
-    let shared = Arc::clone(&node.shared);
+    let shared = Arc::clone(&node.context.shared);
     let me = shared.node_id;
-    let mut stored = quorum::open_log(&node.engine, recovered).await?;
-    if node.members.is_cluster() {
+    let mut stored = quorum::open_log(&node.context.engine, recovered).await?;
+    if node.peers.members.is_cluster() {
         let (addresses, known) = nodes_in(&stored);
-        node.contacts.borrow_mut().tell(addresses);
+        node.peers.contacts.borrow_mut().tell(addresses);
         if let Some(own) = known
             .get(&me)
             .filter(|own| own.directory == shared.directory_id.into_bytes())
@@ -111,32 +106,20 @@ pub async fn join(node: &Rc<Node>, joining: Joining<'_>) -> Result<bool, JoinErr
             // A release without the file of registrations may have run since.
             shared.registered_start.fetch_max(own.start, Ordering::Relaxed);
         }
-        node.stored_registrations.replace(known);
+        node.peers.stored_registrations.replace(known);
     }
-    ports::open(node, ports, credentials)?;
+    ports::open(&node.peers, ports, credentials)?;
     if identity.is_new {
         match become_member(node, identity, stored, first_user).await? {
             Some(records) => stored = records,
             None => return Ok(false),
         }
     }
-    if stored.is_empty() && !node.members.is_cluster() {
+    if stored.is_empty() && !node.peers.members.is_cluster() {
         return Err(JoinError::NoMetadata(identity.cluster_id.clone()));
     }
-    let election_ms = node.settings().controller_quorum_election_timeout.as_millis() as i64;
-    let quorum = Rc::new(QuorumDriver::new(
-        &stored,
-        me,
-        identity.generation,
-        election_ms,
-        node.start,
-    )?);
-    node.coordinate(Coordinator {
-        controller: ControllerDriver::new(Rc::clone(&quorum), shared.shards),
-        groups: GroupsDriver::new(&node.settings(), groups_memory),
-        producer_ids: ProducerIds::default(),
-        core_transfers: CoreTransfers::default(),
-    });
+    member::start(node, &stored, identity.generation, groups_memory)?;
+    node.peers.joined(Rc::new(Rc::clone(node)));
     let address = ports.first().and_then(|(socket, _)| socket.local_addr().ok());
     if let Some(address) = address
         && let Err(error) = millrace_net::listener::bind(address).and_then(liveness::hold)
@@ -146,22 +129,6 @@ pub async fn join(node: &Rc<Node>, joining: Joining<'_>) -> Result<bool, JoinErr
             "cannot listen on this TCP port: other nodes will notice the death of this process only by timeout"
         );
     }
-    link_members(node);
-    let n = Rc::clone(node);
-    millrace_runtime::spawn(async move { follow_members(&n).await }).detach();
-    let (q, n) = (Rc::clone(&quorum), Rc::clone(node));
-    millrace_runtime::spawn(async move {
-        q.run(&n.host, &n.engine).await;
-        // The metadata log has failed. In a cluster this broker stops, so that others take over; a
-        // single node goes on to serve reads.
-        if !q.with(|quorum| quorum.is_alone()) && !n.is_stopping() {
-            n.shared.stopping.store(true, Ordering::Release);
-            n.router.notify_all(|n| n.stop.wake_all());
-        }
-    })
-    .detach();
-    let (q, n) = (Rc::clone(&quorum), Rc::clone(node));
-    millrace_runtime::spawn(async move { q.run_clock(&n.host, || n.is_stopping()).await }).detach();
     Ok(true)
 }
 
@@ -175,7 +142,7 @@ pub async fn register(
     ports: &Ports,
     clients: Vec<Address>,
 ) -> Result<Option<Registration>, JoinError> {
-    let shared = &node.shared;
+    let shared = &node.context.shared;
     let incarnation = uuid::Uuid::new_v4().into_bytes();
     let io_error = |source| IdentityError::Io {
         path: shared.data_dir.clone(),
@@ -187,13 +154,16 @@ pub async fn register(
         directory: shared.directory_id.into_bytes(),
         clients,
         peers: ports.iter().map(|(_, address)| address.clone()).collect(),
-        rack: node.settings().broker_rack.clone(),
+        rack: node.context.settings().broker_rack.clone(),
         min_insync: shared.static_settings.topic(|_| None).min_insync_replicas as u32,
-        start: node.start,
+        start: node.context.start,
         levels: FEATURE_LEVELS,
     };
     let stopped = async {
-        node.stop.wait(|| node.is_stop_wanted().then_some(())).await;
+        node.context
+            .stop
+            .wait(|| node.context.is_stop_wanted().then_some(()))
+            .await;
         None
     };
     let start = Cause::Start {
@@ -205,7 +175,7 @@ pub async fn register(
         Some(Err(RegisterError::Folder(source))) => Err(io_error(source).into()),
         Some(Err(refused)) => Err(JoinError::Refused(refused.to_string())),
         Some(Ok(())) => {
-            registrations::accepted(&shared.data_dir, node.start, incarnation).map_err(io_error)?;
+            registrations::accepted(&shared.data_dir, node.context.start, incarnation).map_err(io_error)?;
             let is_unflushed = shared.static_settings.topic(|_| None).flush_messages > 1;
             power_loss::begin(&shared.data_dir, is_unflushed).map_err(io_error)?;
             Ok(Some(registration))
@@ -245,11 +215,15 @@ async fn become_member(
         identity.join(&own_id, 0)?;
         return Ok(Some(stored));
     }
-    let arrival = match node.members.is_cluster() {
-        true => introduce::find_cluster(node).await,
+    let arrival = match node.peers.members.is_cluster() {
+        true => introduce::find_cluster(&node.peers).await,
         false => {
-            let directory = node.shared.directory_id.into_bytes();
-            Some(Arrival::Found(vec![(node.shared.node_id, directory, String::new())]))
+            let directory = node.context.shared.directory_id.into_bytes();
+            Some(Arrival::Found(vec![(
+                node.context.shared.node_id,
+                directory,
+                String::new(),
+            )]))
         }
     };
     match arrival {
@@ -262,7 +236,7 @@ async fn become_member(
         }) => {
             tracing::info!(cluster_id, "joining a cluster");
             identity.join(&cluster_id, generation)?;
-            node.contacts.borrow_mut().tell(members);
+            node.peers.contacts.borrow_mut().tell(members);
             Ok(Some(Vec::new()))
         }
         Some(Arrival::Found(founders)) => {
@@ -274,7 +248,7 @@ async fn become_member(
                 voter: true,
             });
             let founding = raft::found(&own_id, members.collect(), FEATURE_LEVELS.1, first_user);
-            let stored = quorum::begin_log(&node.engine, founding).await?;
+            let stored = quorum::begin_log(&node.context.engine, founding).await?;
             identity.join(&own_id, 0)?;
             tracing::info!(cluster_id = own_id, "founded a new cluster");
             Ok(Some(stored))
@@ -282,58 +256,9 @@ async fn become_member(
     }
 }
 
-/// Connects to members that are added to the quorum, and disconnects from those that are removed.
-async fn follow_members(node: &Rc<Node>) {
-    let coordinator = node.coordinator();
-    let quorum = &coordinator.controller.quorum;
-    let mut seen = (0, BTreeSet::new());
-    while !node.is_stopping() {
-        quorum
-            .changes()
-            .wait(|| {
-                let now = (quorum.with(|q| q.image().version), quorum.strangers());
-                (now != seen || node.is_stopping()).then(|| seen = now)
-            })
-            .await;
-        link_members(node);
-    }
-}
-
-/// Keeps a link to each member, and to those that this node has yet to hear of.
-fn link_members(node: &Rc<Node>) {
-    let me = node.shared.node_id;
-    let coordinator = node.coordinator();
-    let quorum = &coordinator.controller.quorum;
-    // A new member does not know the others yet, and any node that it was told of may lead them.
-    let mut members: Vec<NodeId> = match quorum.with(|q| q.knows_members()) {
-        true => quorum.with(|q| q.image().members().map(|m| m.node).collect()),
-        false => node.contacts.borrow().nodes().collect(),
-    };
-    members.extend(quorum.strangers());
-    for peer in members.iter().copied().filter(|n| *n != me) {
-        let link = Rc::new(QuorumLink::default());
-        if quorum.add_link(peer, &link) && node.members.is_cluster() {
-            millrace_runtime::spawn(liveness::watch(Rc::clone(node), peer, Rc::clone(&link))).detach();
-            let n = Rc::clone(node);
-            millrace_runtime::spawn(async move { link.run(&n, peer).await }).detach();
-        }
-    }
-    quorum.keep_links(|n| members.contains(&n));
-}
-
 /// Starts the tasks of the coordinator; `view` is what the shards have installed.
 pub fn coordinate(node: &Rc<Node>, registration: Registration, view: &Arc<View>) {
-    node.coordinator()
-        .groups
-        .metadata_changed(node, &view.image, HashSet::new());
-    let n = Rc::clone(node);
-    millrace_runtime::spawn(async move { n.coordinator().controller.run_installs(&n).await }).detach();
-    let n = Rc::clone(node);
-    millrace_runtime::spawn(async move { lease::run(&n).await }).detach();
-    let n = Rc::clone(node);
-    millrace_runtime::spawn(async move { n.coordinator().groups.run_clock(&n).await }).detach();
-    let n = Rc::clone(node);
-    millrace_runtime::spawn(async move { brokers::run(&n, registration).await }).detach();
+    member::coordinate(node, registration, view);
     let n = Rc::clone(node);
     millrace_runtime::spawn(async move { n.coordinator().core_transfers.run(&n).await }).detach();
     let n = Rc::clone(node);

@@ -14,7 +14,7 @@ use millrace_cluster::metadata::NodeId;
 use millrace_engine::host::Host;
 use millrace_runtime::net::{TcpStream, set_keepalive};
 
-use super::{node::Node, quorum_link::QuorumLink};
+use super::{node::Node, quorum::QuorumLink, suspicion};
 use crate::peers::{dial, introduce};
 
 /// Longest connection attempt. By itself the kernel tries again after up to a minute, and would find
@@ -70,12 +70,11 @@ pub fn hold(socket: TcpListener) -> std::io::Result<()> {
 
 /// Watches the member at the other end of a link until the link ends.
 pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
-    while !node.is_stopping() && !link.has_ended() {
-        if let Ok(address) = dial::first_shard(&node, peer).await
+    while !node.context.is_stopping() && !link.has_ended() {
+        if let Ok(address) = dial::first_shard(&node.peers, peer).await
             && let Ok(mut stream) = connect(&node, address).await
         {
-            mark(&node, peer, false).await;
-            node.coordinator().controller.quorum.trust(peer);
+            suspicion::trust(&node, peer).await;
             let began = Instant::now();
             let ended = stream.read(&mut [0; 1]).await;
             if ended.is_err_and(|error| error.kind() == ErrorKind::TimedOut) {
@@ -84,51 +83,25 @@ pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
             }
             let mut has_died = began.elapsed() >= HELD_FOR_MIN;
             if !has_died {
-                node.host.sleep(EXIT).await;
-                has_died = introduce::is_refused(&node, &address.to_string()).await;
+                node.context.host.sleep(EXIT).await;
+                has_died = introduce::is_refused(&node.peers, &address.to_string()).await;
             }
-            if has_died && !node.is_stopping() {
-                suspect(&node, peer).await;
+            if has_died && !node.context.is_stopping() {
+                suspicion::suspect(&node, peer).await;
             }
         }
-        node.host.sleep(RETRY).await;
+        node.context.host.sleep(RETRY).await;
     }
 }
 
 async fn connect(node: &Node, address: SocketAddr) -> std::io::Result<TcpStream> {
     let late = async {
-        node.host.sleep(CONNECT_MAX).await;
+        node.context.host.sleep(CONNECT_MAX).await;
         Err(ErrorKind::TimedOut.into())
     };
     let stream = futures_lite::future::or(TcpStream::connect(address), late).await?;
     set_keepalive(&stream, KEEPALIVE)?;
     Ok(stream)
-}
-
-/// Tells all shards and the quorum that a member's process seems to have died.
-async fn suspect(node: &Rc<Node>, peer: NodeId) {
-    tracing::debug!(%peer, "a member's liveness connection was closed: its process seems to have died");
-    mark(node, peer, true).await;
-    let quorum = Rc::clone(&node.coordinator().controller.quorum);
-    quorum.reconnect(peer);
-    quorum.suspect(&node.host, peer).await;
-    if !quorum.is_suspected(peer) {
-        mark(node, peer, false).await;
-    }
-}
-
-/// Notes on every shard whether a member's process seems to have died.
-async fn mark(node: &Rc<Node>, peer: NodeId, suspected: bool) {
-    let marked = node.router.broadcast(node, move |n| async move {
-        if suspected {
-            n.suspects.borrow_mut().insert(peer);
-            n.replication.reconnect(peer);
-        } else {
-            n.suspects.borrow_mut().remove(&peer);
-        }
-    });
-    // It fails only when this broker stops.
-    let _ = marked.await;
 }
 
 #[cfg(test)]

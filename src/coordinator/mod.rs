@@ -1,9 +1,14 @@
-//! Drivers of the first shard: the node's member of the metadata quorum ([`quorum`],
-//! [`quorum_link`], [`liveness`]), changes of the metadata ([`controller`]), broker registration
-//! and fencing ([`brokers`], [`lease`]), nodes that join ([`join`], [`admission`]), consumer groups
-//! ([`groups`]), and transfers of partitions between cores ([`core_transfer`], [`balance`]).
-//! [`producer_ids`] hands out ids for idempotent producers, and [`node`] has the state of this
-//! layer. Decisions are made in the `cluster` crate.
+//! Drivers of the first shard. Decisions are made in the `cluster` crate.
+//!
+//! [`quorum`] is the node's member of the metadata quorum, and [`controller`] makes changes through
+//! it. [`brokers`] registers and fences brokers, [`lease`] bounds how long this node trusts its
+//! metadata, and [`liveness`] and [`suspicion`] notice dead processes. [`runtime`] runs coordinators
+//! on internal topics, such as that of [`groups`]. [`join`] and [`admission`] bring nodes into a
+//! cluster, [`core_transfer`] and [`balance`] move partitions between cores, and [`producer_ids`]
+//! hands out ids for idempotent producers.
+//!
+//! [`node`] has the state of this layer and [`member`] starts its tasks. What is generic over
+//! [`services`] also runs in `tests/simulation`.
 
 pub mod admission;
 pub mod balance;
@@ -13,10 +18,15 @@ pub mod core_transfer;
 pub mod groups;
 pub mod join;
 pub mod lease;
+mod linux;
 pub mod liveness;
+pub mod member;
 pub mod node;
 pub mod producer_ids;
 pub mod quorum;
+pub mod runtime;
+pub mod services;
+pub mod suspicion;
 
 /// Another path of [`quorum::QuorumLink`].
 pub mod quorum_link {

@@ -1,55 +1,69 @@
 //! A shard as the coordinator's drivers know it, and what the layers below need of them.
 
-use std::{cell::RefCell, collections::BTreeSet, ops::Deref, rc::Rc};
+use std::{
+    cell::RefCell,
+    collections::BTreeSet,
+    rc::{Rc, Weak},
+};
 
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
-    controller::brokers::IsrChange,
-    metadata::{Image, NodeId},
-    peer::{Hello, Introduction},
-    raft::QuorumError,
+    controller::{brokers::IsrChange, topics::NewTopic},
+    metadata::NodeId,
 };
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
 
 use super::{
-    admission, brokers, controller::ControllerDriver, core_transfer::CoreTransfers, groups::GroupsDriver,
+    brokers,
+    controller::{self, CaughtUp, ControllerDriver},
+    core_transfer::CoreTransfers,
+    groups::{GroupsDriver, Metadata},
     producer_ids::ProducerIds,
+    services::{NodePlatform, Surroundings},
 };
 use crate::{
     error::BrokerError,
-    peers::{Peers, QuorumMember},
-    replication::services::Controller,
+    peers::Peers,
+    replication::{
+        Replication,
+        services::{Controller, LinuxQuic},
+    },
     router::Router,
-    shard::view::registered_anew,
+    shard::{context::Context, view::registered_anew},
 };
 
 /// One shard of this node. The coordinator runs on the first one, and the others reach it through
 /// the router.
-pub struct Node {
-    peers: Rc<Peers>,
+pub struct Node<P: NodePlatform = LinuxQuic> {
+    /// Storage, clock, settings and view.
+    pub context: Rc<Context<P::Host>>,
+    /// The replicas of this shard.
+    pub replication: Rc<Replication<P>>,
+    /// Connections to other nodes.
+    pub peers: Rc<P::Peers>,
     /// Runs work on other shards.
-    pub router: Router<Node>,
+    pub router: Router<Self>,
     /// On the first shard, once it is a member of the metadata quorum.
-    coordinator: RefCell<Option<Rc<Coordinator>>>,
+    coordinator: RefCell<Option<Rc<Coordinator<P>>>>,
     /// Brokers whose process seems to have died: clients are not sent to them until others have
     /// taken over.
     pub suspects: RefCell<BTreeSet<NodeId>>,
 }
 
 /// What runs on the first shard only.
-pub struct Coordinator {
+pub struct Coordinator<P: NodePlatform = LinuxQuic> {
     /// Changes of the metadata.
     pub controller: ControllerDriver,
     /// Consumer groups.
-    pub groups: GroupsDriver,
+    pub groups: GroupsDriver<P>,
     /// Ids for idempotent producers.
     pub producer_ids: ProducerIds,
     /// Transfers of partitions between this node's cores.
     pub core_transfers: CoreTransfers,
 }
 
-impl Deref for Node {
+impl std::ops::Deref for Node {
     type Target = Rc<Peers>;
 
     fn deref(&self) -> &Rc<Peers> {
@@ -61,15 +75,25 @@ impl Node {
     /// A shard without a coordinator.
     #[must_use]
     pub fn new(peers: Rc<Peers>, router: Router<Self>) -> Rc<Self> {
+        Self::on_platform(peers, router)
+    }
+}
+
+impl<P: NodePlatform> Node<P> {
+    /// As [`new`](Node::new), on any platform.
+    #[must_use]
+    pub fn on_platform(peers: Rc<P::Peers>, router: Router<Self>) -> Rc<Self> {
         let node = Rc::new(Self {
+            context: Rc::clone(&peers.replication().context),
+            replication: Rc::clone(peers.replication()),
             peers,
             router,
             coordinator: RefCell::default(),
             suspects: RefCell::default(),
         });
-        node.replication.controlled_by(Rc::clone(&node));
+        node.replication.controlled_by(Handle(Rc::downgrade(&node)));
         let suspecting = Rc::downgrade(&node);
-        node.on_new_view(move |before, view| {
+        node.context.on_new_view(move |before, view| {
             // Its port for liveness may not be reachable any more.
             let Some(node) = suspecting.upgrade() else { return };
             for started in registered_anew(&before.image, &view.image) {
@@ -80,9 +104,9 @@ impl Node {
     }
 
     /// This shard runs the coordinator from here on.
-    pub(super) fn coordinate(self: &Rc<Self>, coordinator: Coordinator) {
+    pub(super) fn coordinate(self: &Rc<Self>, coordinator: Coordinator<P>) {
+        coordinator.groups.controlled_by(Handle(Rc::downgrade(self)));
         self.coordinator.replace(Some(Rc::new(coordinator)));
-        self.peers.joined(Rc::new(Rc::clone(self)));
     }
 
     /// Whether this shard runs the coordinator.
@@ -96,7 +120,7 @@ impl Node {
     /// # Panics
     /// On another shard than the first.
     #[must_use]
-    pub fn coordinator(&self) -> Rc<Coordinator> {
+    pub fn coordinator(&self) -> Rc<Coordinator<P>> {
         Rc::clone(
             self.coordinator
                 .borrow()
@@ -106,7 +130,7 @@ impl Node {
     }
 }
 
-impl Controller for Rc<Node> {
+impl<P: NodePlatform> Controller for Rc<Node<P>> {
     fn alter_isr(&self, changes: Vec<IsrChange>) -> BoxedLocal<Result<(), BrokerError>> {
         let node = Rc::clone(self);
         Box::pin(async move { brokers::alter_isr(&node, changes).await })
@@ -123,25 +147,38 @@ impl Controller for Rc<Node> {
     }
 }
 
-impl QuorumMember for Rc<Node> {
-    fn image(&self) -> Image {
-        self.coordinator().controller.quorum.image()
+/// A node as the layers below hold it, which it owns.
+struct Handle<P: NodePlatform>(Weak<Node<P>>);
+
+impl<P: NodePlatform> Handle<P> {
+    fn node(&self) -> Rc<Node<P>> {
+        self.0.upgrade().expect("a shard's node lives as long as its tasks run")
+    }
+}
+
+impl<P: NodePlatform> Controller for Handle<P> {
+    fn alter_isr(&self, changes: Vec<IsrChange>) -> BoxedLocal<Result<(), BrokerError>> {
+        self.node().alter_isr(changes)
     }
 
+    fn give_up(&self, partitions: Vec<(Uuid, u32)>) -> BoxedLocal<Result<(), BrokerError>> {
+        self.node().give_up(partitions)
+    }
+
+    fn is_spare(&self, partition: PartitionKey, leader: NodeId) -> BoxedLocal<bool> {
+        self.node().is_spare(partition, leader)
+    }
+}
+
+impl<P: NodePlatform> Metadata for Handle<P> {
     fn catch_up(&self) -> BoxedLocal<bool> {
-        let node = Rc::clone(self);
-        Box::pin(async move {
-            let quorum = Rc::clone(&node.coordinator().controller.quorum);
-            quorum.with(|q| q.leader().is_some()) && quorum.catch_up(&node.host).await.is_some()
-        })
+        let node = self.node();
+        let catch_up = |n: Rc<Node<P>>| async move { n.coordinator().controller.catch_up(&n).await };
+        Box::pin(async move { node.router.call(&node, 0, catch_up).await == Ok(CaughtUp::Yes) })
     }
 
-    fn receive(&self, from: NodeId, message: &[u8]) -> Result<(), QuorumError> {
-        self.coordinator().controller.quorum.receive(from, message)
-    }
-
-    fn admit(&self, hello: Hello) -> BoxedLocal<Introduction> {
-        let node = Rc::clone(self);
-        Box::pin(async move { admission::admit(&node, &hello).await })
+    fn create_internal(&self, topic: NewTopic) -> BoxedLocal<Result<(), BrokerError>> {
+        let node = self.node();
+        Box::pin(async move { controller::create_internal(&node, topic).await })
     }
 }

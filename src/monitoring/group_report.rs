@@ -69,10 +69,11 @@ pub(super) struct Commit {
 /// Looks at every group, a few at a time.
 pub(super) async fn of_node(node: Rc<Service>, ends: Ends) -> Groups {
     let (groups, view) = (&node.coordinator().groups, node.view());
-    let ids: Vec<String> = groups.look(|all| all.groups().map(|group| group.id.clone()).collect());
+    let mut ids = Vec::new();
+    groups.for_each(|group| ids.push(group.id.clone()));
     let (mut reports, mut looked_at) = (Vec::with_capacity(ids.len()), 0);
     for id in ids {
-        let report = groups.look(|all| all.group(&id).map(|group| of_group(group, &view.image, &ends)));
+        let report = groups.look_at(&view.image, &id, |group| of_group(group, &view.image, &ends));
         looked_at += 1 + report.as_ref().map_or(0, |report| report.offsets);
         reports.extend(report.map(|report| (id, report)));
         if looked_at >= LOOKED_AT_ONCE {
@@ -88,20 +89,28 @@ pub(super) async fn of_node(node: Rc<Service>, ends: Ends) -> Groups {
     let reports = sorted.await;
     let in_part = reports.iter().filter(|(_, report)| report.offsets_without_lag > 0);
     let in_full = reports.iter().filter(|(_, report)| report.offsets_without_lag == 0);
-    let commits = groups.look(|all| {
-        let with_offsets = in_part.chain(in_full).filter(|(_, report)| report.offsets > 0);
-        let found = with_offsets.filter_map(|(id, report)| Some((all.group(id)?, report)));
-        let commits = found.flat_map(|(group, report)| {
-            group.offsets.iter().map(|(topic, partition, committed)| Commit {
-                group: Arc::clone(&report.id),
-                topic: topic.to_owned(),
-                partition,
-                offset: committed.offset,
-                lag: (view.image.topic(topic)).and_then(|topic| lag(&ends, topic, partition, committed.offset)),
-            })
+    let mut commits = Vec::new();
+    for (id, report) in in_part.chain(in_full).filter(|(_, report)| report.offsets > 0) {
+        let left = COMMITS_MAX - commits.len();
+        if left == 0 {
+            break;
+        }
+        groups.look_at(&view.image, id, |group| {
+            commits.extend(
+                group
+                    .offsets
+                    .iter()
+                    .take(left)
+                    .map(|(topic, partition, committed)| Commit {
+                        group: Arc::clone(&report.id),
+                        topic: topic.to_owned(),
+                        partition,
+                        offset: committed.offset,
+                        lag: (view.image.topic(topic)).and_then(|topic| lag(&ends, topic, partition, committed.offset)),
+                    }),
+            );
         });
-        commits.take(COMMITS_MAX).collect()
-    });
+    }
     Groups {
         all: reports.into_iter().map(|(_, report)| report).collect(),
         commits,

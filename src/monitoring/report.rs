@@ -179,11 +179,9 @@ fn of_coordinator(node: &Service) -> CoordinatorReport {
         (coordinator.controller.quorum).with(|quorum| (quorum.leader(), quorum.term(), quorum.commit_index()));
     let mut groups = BTreeMap::new();
     let mut members = 0;
-    coordinator.groups.look(|all| {
-        for group in all.groups() {
-            *groups.entry(group.state.name()).or_default() += 1;
-            members += group.members.len();
-        }
+    coordinator.groups.for_each(|group| {
+        *groups.entry(group.state.name()).or_default() += 1;
+        members += group.members.len();
     });
     CoordinatorReport {
         view: node.view(),

@@ -47,7 +47,8 @@ const COMMITTED: Duration = Duration::from_secs(1);
 
 /// The replicas of a shard, and its links to other nodes' shards.
 pub struct Replication<P: Platform = LinuxQuic> {
-    context: Rc<Context<P::Host>>,
+    /// The shard.
+    pub context: Rc<Context<P::Host>>,
     connector: OnceCell<Box<dyn Connector<P>>>,
     controller: OnceCell<Box<dyn Controller>>,
     slots: RefCell<PartitionMap<Rc<Slot>>>,

@@ -251,29 +251,8 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
     let (view, _) = node.coordinator().controller.next_view(&node.shared);
     identity.check_cluster(&view.image.cluster_id)?;
     first_user::check(&view.image, &setup.shared.static_settings);
-    let (stay, gone): (Vec<LogState>, Vec<LogState>) =
-        (logs.into_values()).partition(|log| view.placement.contains_key(&log.key));
-    if gone.iter().any(|log| view.image.topic_by_id(&log.key.topic).is_some()) {
-        // They may be assigned to this node again; no checkpoint may say then that their old logs
-        // are still here.
-        let stay = stay.iter().chain(&metadata);
-        recovery::store_base(
-            &host,
-            &shard_config(&setup, 0, incarnation),
-            incarnation,
-            shards as u32,
-            stay,
-        )
-        .await?;
-    }
-    for log in gone {
-        if let Err(error) = node.engine.remove_files(&log.key) {
-            tracing::warn!(
-                partition = %log.key, %error,
-                "cannot remove the files of a partition that is no longer assigned to this node"
-            );
-        }
-    }
+    let config = shard_config(&setup, 0, incarnation);
+    let stay = node.keep_assigned(&config, &view, logs, metadata.as_ref()).await?;
     let mut parts: Vec<Vec<LogState>> = (0..shards).map(|_| Vec::new()).collect();
     for log in stay {
         parts[view.placement[&log.key].index()].push(log);

@@ -10,6 +10,7 @@
 pub mod context;
 pub mod install;
 mod lease;
+mod recovered;
 pub mod settings;
 pub mod topics;
 pub mod view;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 
-use super::coordinator::ReplyId;
+/// Identifies a request that waits for its response.
+pub type ReplyId = u64;
 
 /// A member of a group.
 #[derive(Clone, Debug)]

@@ -4,17 +4,19 @@
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
-    rc::Rc,
     time::Duration,
 };
 
 use bytes::Bytes;
-use millrace_cluster::{metadata::NodeId, peer::StreamKind};
-use millrace_engine::{ShardId, host::Host, sync::WaitList};
+use millrace_cluster::metadata::NodeId;
+use millrace_engine::{host::Host, sync::WaitList};
 use millrace_net::quic::LinkError;
 
-use crate::coordinator::node::Node;
-use crate::{peers::dial, replication::services::Stream};
+use super::QuorumDriver;
+use crate::{
+    replication::services::{Platform, ReceiveFrames, SendFrames, Stream},
+    shard::context::Context,
+};
 
 /// Messages that may wait; the oldest is dropped for the next.
 const QUEUE: usize = 1_024;
@@ -22,8 +24,6 @@ const QUEUE: usize = 1_024;
 const RETRY_MIN: Duration = Duration::from_millis(50);
 /// Longest pause.
 const RETRY_MAX: Duration = Duration::from_millis(500);
-/// Priority of the stream: above those with records.
-const PRIORITY: i32 = 10;
 
 /// Link to one member.
 #[derive(Default)]
@@ -70,17 +70,24 @@ impl QuorumLink {
         self.has_ended() || !self.queue.borrow().is_empty()
     }
 
-    /// Keeps the link connected while the broker runs and the other node is a member.
-    pub async fn run(&self, node: &Rc<Node>, to: NodeId) {
+    /// Keeps the link connected while the broker runs and the other node is a member. `open` opens a
+    /// stream to it.
+    pub async fn keep_connected<P: Platform>(
+        &self,
+        context: &Context<P::Host>,
+        quorum: &QuorumDriver,
+        to: NodeId,
+        open: impl AsyncFn() -> Result<Stream<P>, LinkError>,
+    ) {
         let mut pause = RETRY_MIN;
         let mut told = String::new();
         loop {
             // Connects only when there is something to send.
             self.wake.wait(|| self.has_work().then_some(())).await;
-            if node.is_stopping() || self.has_ended() {
+            if context.is_stopping() || self.has_ended() {
                 return;
             }
-            let error = match dial::open(node, to, ShardId::FIRST, StreamKind::Quorum).await {
+            let error = match open().await {
                 Ok(stream) => {
                     tracing::info!(peer = %to, "connected to a member of the metadata quorum");
                     pause = RETRY_MIN;
@@ -92,26 +99,25 @@ impl QuorumLink {
                 }
                 Err(error) => error,
             };
-            node.coordinator().controller.quorum.unreachable(to);
+            quorum.unreachable(to);
             let error = error.to_string();
             // The same reason is logged once.
-            if told != error && !node.is_stopping() {
+            if told != error && !context.is_stopping() {
                 tracing::warn!(peer = %to, error, "cannot reach a member of the metadata quorum");
                 told = error;
             }
-            node.host.sleep(pause).await;
+            context.host.sleep(pause).await;
             pause = (pause * 2).min(RETRY_MAX);
         }
     }
 
-    async fn carry(&self, stream: Stream) -> LinkError {
+    async fn carry<P: Platform>(&self, stream: Stream<P>) -> LinkError {
         let Stream {
             connection,
             mut tx,
             mut rx,
             ..
         } = stream;
-        tx.set_priority(PRIORITY);
         let restarts = self.restarts.get();
         let sending = async {
             loop {
@@ -138,7 +144,7 @@ impl QuorumLink {
             }
         };
         let error = futures_lite::future::or(sending, ended).await;
-        connection.close("the link has ended");
+        P::close(&connection, "the link has ended");
         error
     }
 }

@@ -59,11 +59,12 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct QuorumDriver {
     quorum: RefCell<Quorum>,
     node_id: NodeId,
-    started: Instant,
+    /// Time since this driver was made. All times below are of it.
+    clock: Box<dyn Fn() -> Duration>,
     /// The latest round of the clock.
-    ticked: Cell<Instant>,
+    ticked: Cell<Duration>,
     /// When this process last went on after a pause.
-    resumed: Cell<Instant>,
+    resumed: Cell<Duration>,
     /// Wakes the driver when the member has something to do.
     work: WaitList,
     has_work: Cell<bool>,
@@ -78,16 +79,16 @@ pub struct QuorumDriver {
     /// [`Self::strangers`]
     strangers: RefCell<BTreeSet<NodeId>>,
     failed: RefCell<Option<String>>,
-    leads: Cell<Option<Instant>>,
+    leads: Cell<Option<Duration>>,
     leader: Cell<Option<NodeId>>,
     /// How often there was another leader.
     elections: Cell<u64>,
     /// Time since which there has been no leader.
-    leaderless: Cell<Option<Instant>>,
+    leaderless: Cell<Option<Duration>>,
     /// Node that led before this one.
     led_before: Cell<Option<NodeId>>,
     /// Members whose liveness connection was closed, and when.
-    suspected: RefCell<HashMap<NodeId, Instant>>,
+    suspected: RefCell<HashMap<NodeId, Duration>>,
 }
 
 /// Opens the metadata log and reads its records.
@@ -138,6 +139,39 @@ impl QuorumDriver {
         election_ms: i64,
         start: u64,
     ) -> Result<Self, MetadataError> {
+        let began = Instant::now();
+        let (clock, seed) = (Box::new(move || began.elapsed()), u64::from(std::process::id()));
+        Self::restore(stored, (node_id, generation), election_ms, start, (clock, seed))
+    }
+
+    /// As [`new`](Self::new), with the clock and the randomness of a host.
+    ///
+    /// # Errors
+    /// [`MetadataError`].
+    pub fn on_host<H: Host>(
+        host: &H,
+        stored: &[Bytes],
+        member: (NodeId, u32),
+        election_ms: i64,
+        start: u64,
+    ) -> Result<Self, MetadataError> {
+        let (seed, began, host) = (host.random_id().as_u64_pair().0, host.uptime(), host.clone());
+        Self::restore(
+            stored,
+            member,
+            election_ms,
+            start,
+            (Box::new(move || host.uptime() - began), seed),
+        )
+    }
+
+    fn restore(
+        stored: &[Bytes],
+        (node_id, generation): (NodeId, u32),
+        election_ms: i64,
+        start: u64,
+        (clock, seed): (Box<dyn Fn() -> Duration>, u64),
+    ) -> Result<Self, MetadataError> {
         let tick_ms = TICK.as_millis() as i64;
         let config = QuorumConfig {
             node: node_id,
@@ -145,14 +179,14 @@ impl QuorumDriver {
             tick_ms,
             election_ms,
             heartbeat_ms: (election_ms / 5).max(tick_ms),
-            seed: start ^ u64::from(std::process::id()),
+            seed: start ^ seed,
         };
         Ok(Self {
             quorum: RefCell::new(Quorum::new(&config, stored)?),
             node_id,
-            started: Instant::now(),
-            ticked: Cell::new(Instant::now()),
-            resumed: Cell::new(Instant::now()),
+            clock,
+            ticked: Cell::default(),
+            resumed: Cell::default(),
             work: WaitList::default(),
             has_work: Cell::new(true),
             changed: WaitList::default(),
@@ -166,14 +200,18 @@ impl QuorumDriver {
             leads: Cell::new(None),
             leader: Cell::new(None),
             elections: Cell::new(0),
-            leaderless: Cell::new(Some(Instant::now())),
+            leaderless: Cell::new(Some(Duration::ZERO)),
             led_before: Cell::new(None),
             suspected: RefCell::default(),
         })
     }
 
-    fn elapsed_ms(&self) -> i64 {
-        self.started.elapsed().as_millis() as i64
+    fn now(&self) -> Duration {
+        (self.clock)()
+    }
+
+    fn since(&self, time: Duration) -> Duration {
+        self.now().saturating_sub(time)
     }
 
     /// Adds the link to another member. False if there is one already.
@@ -250,7 +288,7 @@ impl QuorumDriver {
     fn leaderless_for(&self) -> Duration {
         let is_led = self.with(|q| q.is_alone() || q.leader().is_some());
         let since = self.leaderless.get().filter(|_| !is_led);
-        since.map_or(Duration::ZERO, |since| since.elapsed())
+        since.map_or(Duration::ZERO, |since| self.since(since))
     }
 
     /// Wakes at a new image, a new leader, and the end of a proposal.
@@ -262,7 +300,7 @@ impl QuorumDriver {
     /// How long this node has led the quorum; `None` unless it does.
     #[must_use]
     pub fn led_for(&self) -> Option<Duration> {
-        self.leads.get().map(|since| since.elapsed())
+        self.leads.get().map(|since| self.since(since))
     }
 
     /// Time since the last message of another node; `None` unless this node leads. While this process
@@ -271,21 +309,21 @@ impl QuorumDriver {
     pub fn silence(&self, node: NodeId) -> Option<Duration> {
         let since = self.leads.get()?;
         let heard = self.quorum.borrow().heard(node);
-        let heard = heard.map(|ms| self.started + Duration::from_millis(ms as u64));
+        let heard = heard.map(|ms| Duration::from_millis(ms as u64));
         // Before its election this node received messages only from the leader.
         let last = match heard {
             Some(heard) if self.led_before.get() == Some(node) => heard,
             Some(heard) => heard.max(since),
             None => since,
         };
-        match self.ticked.get().elapsed() > PAUSE {
+        match self.since(self.ticked.get()) > PAUSE {
             true => Some(Duration::ZERO),
-            false => Some(last.max(self.resumed.get()).elapsed()),
+            false => Some(self.since(last.max(self.resumed.get()))),
         }
     }
 
     fn note_round(&self) {
-        let now = Instant::now();
+        let now = self.now();
         // Without heartbeats the others have nothing to answer.
         if now - self.ticked.replace(now) > PAUSE || self.quorum.borrow().is_mute() {
             self.resumed.set(now);
@@ -295,7 +333,7 @@ impl QuorumDriver {
     /// Notes that another member's process seems to have died. If it stays silent and is the
     /// leader, starts an election.
     pub async fn suspect<H: Host>(&self, host: &H, node: NodeId) {
-        self.suspected.borrow_mut().insert(node, Instant::now());
+        self.suspected.borrow_mut().insert(node, self.now());
         host.sleep(SUSPECTED_SILENCE).await;
         if !self.is_suspected(node) || self.quorum.borrow().leader() != Some(node) {
             return;
@@ -331,11 +369,11 @@ impl QuorumDriver {
             return false;
         };
         let heard = self.quorum.borrow().heard(node);
-        let alive = heard.is_some_and(|ms| self.started + Duration::from_millis(ms as u64) > since);
+        let alive = heard.is_some_and(|ms| Duration::from_millis(ms as u64) > since);
         if alive {
             self.suspected.borrow_mut().remove(&node);
         }
-        !alive && since.elapsed() >= SUSPECTED_SILENCE
+        !alive && self.since(since) >= SUSPECTED_SILENCE
     }
 
     /// Why this member has failed, if it has.
@@ -366,7 +404,7 @@ impl QuorumDriver {
     /// # Errors
     /// The message is invalid; the connection to its sender should be closed.
     pub fn receive(&self, from: NodeId, bytes: &[u8]) -> Result<(), QuorumError> {
-        let now = self.elapsed_ms();
+        let now = self.now().as_millis() as i64;
         let received = self.quorum.borrow_mut().receive(from, bytes, now);
         if let Err(error @ QuorumError::OldCopy { .. }) = &received {
             self.fail(error.to_string());
@@ -416,7 +454,7 @@ impl QuorumDriver {
         host: &H,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<(T, u64), MetadataError> {
-        let begun = Instant::now();
+        let begun = self.now();
         // Proposals without a known result, with their answers: each may still take effect.
         let mut proposed = Vec::new();
         let mut patience = PROPOSAL_TIMEOUT;
@@ -424,7 +462,7 @@ impl QuorumDriver {
             if let Some(answer) = self.take_results(&mut proposed) {
                 return Ok((answer, self.quorum.borrow().image().version));
             }
-            let waited = begun.elapsed();
+            let waited = self.since(begun);
             if waited >= CHANGE_TIMEOUT || waited.min(self.leaderless_for()) >= LEADER_TIMEOUT {
                 return Err(MetadataError::NoQuorum);
             }
@@ -528,10 +566,10 @@ impl QuorumDriver {
     /// Waits until this member has applied the entries that its log has now. False if they are not
     /// committed in time.
     pub async fn apply_log<H: Host>(&self, host: &H) -> bool {
-        let (last, began) = (self.with(|q| q.matched(self.node_id)), Instant::now());
+        let (last, began) = (self.with(|q| q.matched(self.node_id)), self.now());
         // Entries that change no metadata wake nobody.
         while Some(self.with(Quorum::applied_index)) < last {
-            if began.elapsed() >= CATCH_UP_TIMEOUT {
+            if self.since(began) >= CATCH_UP_TIMEOUT {
                 return false;
             }
             host.sleep(TICK).await;

@@ -1,6 +1,6 @@
 //! The tasks of a quorum member: its clock, and the steps that persist and apply its log.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_cluster::raft::Outgoing;
@@ -24,7 +24,7 @@ impl QuorumDriver {
             self.send(urgent);
             let leaderless = self.with(|q| q.leader().is_none());
             self.leaderless
-                .set(leaderless.then(|| self.leaderless.get().unwrap_or_else(Instant::now)));
+                .set(leaderless.then(|| self.leaderless.get().unwrap_or_else(|| self.now())));
             self.wake();
         }
     }
@@ -98,7 +98,7 @@ impl QuorumDriver {
             (quorum.leader(), quorum.term(), quorum.is_leader())
         };
         if leads && self.leads.get().is_none() {
-            self.leads.set(Some(Instant::now()));
+            self.leads.set(Some(self.now()));
             tracing::info!(term, "this node leads the metadata quorum");
         } else if !leads && self.leads.take().is_some() {
             tracing::info!(term, "this node no longer leads the metadata quorum");

@@ -31,9 +31,7 @@ pub async fn handle(node: &Rc<Service>, version: i16, mut request: DescribeGroup
             let mut found = Vec::with_capacity(asked.len());
             for id in asked {
                 let coordinator = n.coordinator();
-                let look = coordinator
-                    .groups
-                    .with(&n, &id, |groups, _| Ok(groups.group(&id).cloned()));
+                let look = coordinator.groups.read(&n, &id, |group| group.cloned());
                 found.push(look.await.map_err(Failure::from));
             }
             found

@@ -4,7 +4,7 @@
 use std::{collections::HashSet, rc::Rc};
 
 use bytestring::ByteString;
-use millrace_cluster::group::Coordinator;
+use millrace_cluster::group::classic::Group;
 use millrace_net::kafka::messages::{ListGroupsRequest, ListGroupsResponse, list_groups::ListedGroup};
 
 use crate::kafka::{connection::Peer, errors::Failure, service::Service};
@@ -16,16 +16,11 @@ pub async fn handle(node: &Rc<Service>, version: i16, request: ListGroupsRequest
     if peer.to_core && !node.is_coordinator() {
         return ListGroupsResponse::default();
     }
-    let list = |groups: &Coordinator| -> Vec<(String, Option<String>, &'static str)> {
-        let groups = groups.groups();
-        groups
-            .map(|g| (g.id.clone(), g.protocol_type.clone(), g.state.name()))
-            .collect()
-    };
+    let describe = |group: &Group| (group.id.clone(), group.protocol_type.clone(), group.state.name());
     let groups = node
         .router
         .call(node, 0, move |n| async move {
-            n.coordinator().groups.look_at_all(&n, list).await
+            n.coordinator().groups.list(&n, describe).await
         })
         .await;
     let groups = groups.map_err(Failure::coordinator_stopping);

@@ -135,30 +135,27 @@ async fn fetch(node: &Rc<Service>, group: String, wanted: Wanted) -> Result<Foun
         .call(node, 0, move |n| async move {
             n.coordinator()
                 .groups
-                .with(&n, &group, |groups, _| {
-                    let group = groups.group(&group);
-                    Ok(match wanted {
-                        Some(topics) => topics
-                            .into_iter()
-                            .map(|(topic, partitions)| {
-                                let found = partitions
-                                    .into_iter()
-                                    .map(|p| (p, group.and_then(|g| g.offsets.get(&topic, p)).cloned()))
-                                    .collect();
-                                (topic, found)
-                            })
-                            .collect(),
-                        None => {
-                            let mut all: Found = Vec::new();
-                            for (topic, p, committed) in group.iter().flat_map(|g| g.offsets.iter()) {
-                                match all.last_mut() {
-                                    Some((last, list)) if last == topic => list.push((p, Some(committed.clone()))),
-                                    _ => all.push((topic.to_owned(), vec![(p, Some(committed.clone()))])),
-                                }
+                .read(&n, &group, |group| match wanted {
+                    Some(topics) => topics
+                        .into_iter()
+                        .map(|(topic, partitions)| {
+                            let found = partitions
+                                .into_iter()
+                                .map(|p| (p, group.and_then(|g| g.offsets.get(&topic, p)).cloned()))
+                                .collect();
+                            (topic, found)
+                        })
+                        .collect(),
+                    None => {
+                        let mut all: Found = Vec::new();
+                        for (topic, p, committed) in group.iter().flat_map(|g| g.offsets.iter()) {
+                            match all.last_mut() {
+                                Some((last, list)) if last == topic => list.push((p, Some(committed.clone()))),
+                                _ => all.push((topic.to_owned(), vec![(p, Some(committed.clone()))])),
                             }
-                            all
                         }
-                    })
+                        all
+                    }
                 })
                 .await
         })

@@ -4,7 +4,10 @@
 //! what remains free, so that one user alone can use most of the memory and others still find room.
 //! The log does not name users: a loaded group counts for nobody until it is used.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard},
+};
 
 use super::GroupMemory;
 
@@ -23,13 +26,20 @@ struct Charge {
     memory: GroupMemory,
 }
 
-/// Invariant: `taken` is the sum of `by_group`, and `by_user` has the sum of each user's groups
-/// unless it is zero.
+/// Invariant: `taken` is the sum of the groups of all siblings, and `by_user` has the sum of each
+/// user's groups unless it is zero.
+#[derive(Default)]
+struct Totals {
+    taken: GroupMemory,
+    by_user: HashMap<Arc<str>, GroupMemory>,
+}
+
+/// The memory of one coordinator's groups.
 #[derive(Default)]
 pub(super) struct Accounts {
-    taken: GroupMemory,
     by_group: HashMap<String, Charge>,
-    by_user: HashMap<Arc<str>, GroupMemory>,
+    /// Shared with the siblings, which may run on other threads.
+    totals: Arc<Mutex<Totals>>,
 }
 
 impl GroupMemory {
@@ -39,9 +49,31 @@ impl GroupMemory {
     }
 }
 
+impl Totals {
+    fn update_user(&mut self, user: Option<Arc<str>>, before: GroupMemory, now: GroupMemory) {
+        let Some(user) = user else { return };
+        let memory = self.by_user.entry(Arc::clone(&user)).or_default();
+        memory.replace(before, now);
+        if *memory == GroupMemory::default() {
+            self.by_user.remove(&user);
+        }
+    }
+}
+
 impl Accounts {
+    pub(super) fn sibling(&self) -> Self {
+        Self {
+            by_group: HashMap::new(),
+            totals: Arc::clone(&self.totals),
+        }
+    }
+
+    fn totals(&self) -> MutexGuard<'_, Totals> {
+        self.totals.lock().expect("a panic ends the process")
+    }
+
     pub(super) fn taken(&self) -> GroupMemory {
-        self.taken
+        self.totals().taken
     }
 
     pub(super) fn of_group(&self, id: &str) -> Option<GroupMemory> {
@@ -60,8 +92,11 @@ impl Accounts {
         if memory.is_none() {
             self.by_group.remove(id);
         }
-        self.taken.replace(before, now);
-        self.update_user(user, before, now);
+        if before != now {
+            let mut totals = self.totals();
+            totals.taken.replace(before, now);
+            totals.update_user(user, before, now);
+        }
     }
 
     /// Has a group count for `user` from now on.
@@ -71,8 +106,9 @@ impl Accounts {
         }
         let charge = self.charge_of(id);
         let (before, memory) = (charge.user.replace(Arc::clone(user)), charge.memory);
-        self.update_user(before, memory, GroupMemory::default());
-        self.update_user(Some(Arc::clone(user)), GroupMemory::default(), memory);
+        let mut totals = self.totals();
+        totals.update_user(before, memory, GroupMemory::default());
+        totals.update_user(Some(Arc::clone(user)), GroupMemory::default(), memory);
     }
 
     fn charge_of(&mut self, id: &str) -> &mut Charge {
@@ -83,15 +119,6 @@ impl Accounts {
         self.by_group.get_mut(id).expect("inserted above")
     }
 
-    fn update_user(&mut self, user: Option<Arc<str>>, before: GroupMemory, now: GroupMemory) {
-        let Some(user) = user else { return };
-        let memory = self.by_user.entry(Arc::clone(&user)).or_default();
-        memory.replace(before, now);
-        if *memory == GroupMemory::default() {
-            self.by_user.remove(&user);
-        }
-    }
-
     /// Whether `user` may take `more` bytes of one `kind` of memory, of which there is `max`.
     pub(super) fn has_room(
         &self,
@@ -100,15 +127,19 @@ impl Accounts {
         more: usize,
         (kind, max): (fn(GroupMemory) -> usize, GroupMemory),
     ) -> bool {
-        let Some(free) = kind(max).checked_sub(kind(self.taken) + more) else {
-            return more == 0;
+        if more == 0 {
+            return true;
+        }
+        let totals = self.totals();
+        let Some(free) = kind(max).checked_sub(kind(totals.taken) + more) else {
+            return false;
         };
-        let own = user.map(|user| self.by_user.get(user).copied().map_or(0, kind) + more);
+        let own = user.map(|user| totals.by_user.get(user).copied().map_or(0, kind) + more);
         // Alone, a user gets 3/4 of the memory for what is new, and may grow to 15/16.
         let (own, multiple) = match purpose {
-            Purpose::New => (own.unwrap_or(kind(self.taken) + more), 3),
+            Purpose::New => (own.unwrap_or(kind(totals.taken) + more), 3),
             Purpose::Growth => (own.unwrap_or(0), 15),
         };
-        more == 0 || own <= free.saturating_mul(multiple)
+        own <= free.saturating_mul(multiple)
     }
 }

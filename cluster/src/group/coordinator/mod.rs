@@ -10,22 +10,20 @@ mod memory;
 mod offsets;
 
 use std::{
-    collections::{BTreeSet, HashMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     sync::Arc,
 };
 
 use bytes::Bytes;
 
 use self::memory::{Accounts, Purpose};
+pub use super::member::ReplyId;
 use super::{
     GroupError,
     classic::{Group, GroupState},
     member::Protocols,
     records::{self, GroupRecord},
 };
-
-/// Identifies a request that waits for its response.
-pub type ReplyId = u64;
 
 /// Settings of the broker that concern groups.
 #[derive(Clone, Debug)]
@@ -140,15 +138,25 @@ impl Output {
     /// before it are lost, the next coordinator does not know what was granted.
     pub fn revoke(&mut self) {
         match self {
-            Self::Joined(_, _, answer) => {
-                if let Ok(joined) = answer {
-                    let member_id = std::mem::take(&mut joined.member_id);
-                    *answer = Err((GroupError::NotCoordinator, member_id));
-                }
-            }
-            Self::Synced(_, _, answer) if answer.is_ok() => *answer = Err(GroupError::NotCoordinator),
-            Self::Synced(..) | Self::Persist { .. } => {}
+            Self::Joined(_, _, answer) => revoke_join(answer),
+            Self::Synced(_, _, answer) => revoke_sync(answer),
+            Self::Persist { .. } => {}
         }
+    }
+}
+
+/// [`Output::revoke`] for the response to a JoinGroup request.
+pub fn revoke_join(answer: &mut Result<Joined, (GroupError, String)>) {
+    if let Ok(joined) = answer {
+        let member_id = std::mem::take(&mut joined.member_id);
+        *answer = Err((GroupError::NotCoordinator, member_id));
+    }
+}
+
+/// [`Output::revoke`] for the response to a SyncGroup request.
+pub fn revoke_sync(answer: &mut Result<Synced, GroupError>) {
+    if answer.is_ok() {
+        *answer = Err(GroupError::NotCoordinator);
     }
 }
 
@@ -184,7 +192,8 @@ impl GroupMemory {
 /// The groups that a node coordinates.
 pub struct Coordinator {
     config: GroupConfig,
-    groups: HashMap<String, Group>,
+    /// Ordered, so that a simulation can be repeated.
+    groups: BTreeMap<String, Group>,
     /// When each group is due for [`tick`](Self::tick). Entries that are out of date do no harm.
     deadlines: BTreeSet<(i64, String)>,
     /// The earliest entry of each group in `deadlines`. Later ones are not needed: the group is
@@ -200,12 +209,34 @@ impl Coordinator {
     pub fn new(config: GroupConfig) -> Self {
         Self {
             config,
-            groups: HashMap::new(),
+            groups: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             armed: HashMap::new(),
             accounts: Accounts::default(),
             outputs: VecDeque::new(),
         }
+    }
+
+    /// A coordinator without groups that shares this one's settings and memory. Its groups take
+    /// their part of that until they are [unloaded](Self::unload).
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self {
+            accounts: self.accounts.sibling(),
+            ..Self::new(self.config.clone())
+        }
+    }
+
+    /// A coordinator with this one's settings, these groups, and memory of its own.
+    #[must_use]
+    pub fn copy_with(&self, groups: Vec<Group>) -> Self {
+        let mut copy = Self::new(self.config.clone());
+        for group in groups {
+            let id = group.id.clone();
+            copy.groups.insert(id.clone(), group);
+            copy.arm(&id);
+        }
+        copy
     }
 
     /// Replaces the settings. They hold from the next request on.
@@ -235,7 +266,7 @@ impl Coordinator {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Memory of all groups.
+    /// Memory of all groups, with those of [siblings](Self::sibling).
     #[must_use]
     pub fn taken(&self) -> GroupMemory {
         self.accounts.taken()
@@ -254,12 +285,12 @@ impl Coordinator {
         self.groups.get(id)
     }
 
-    /// All groups, in no order.
+    /// All groups, sorted by id.
     pub fn groups(&self) -> impl Iterator<Item = &Group> {
         self.groups.values()
     }
 
-    /// Ids of all groups, in no order.
+    /// Ids of all groups, sorted.
     #[must_use]
     pub fn ids(&self) -> Vec<String> {
         self.groups.keys().cloned().collect()
@@ -305,7 +336,7 @@ impl Coordinator {
     /// Removes groups that another node coordinates now. Waiting requests are told so; nothing is
     /// written to the log.
     pub fn unload(&mut self, of: impl Fn(&str) -> bool) {
-        let gone: Vec<Group> = self.groups.extract_if(|id, _| of(id)).map(|(_, g)| g).collect();
+        let gone: Vec<Group> = self.groups.extract_if(.., |id, _| of(id)).map(|(_, g)| g).collect();
         // The next coordinator does not know what they wanted persisted; nor may anyone else.
         self.outputs
             .retain(|output| !matches!(output, Output::Persist { group, .. } if of(group)));

@@ -1,0 +1,94 @@
+//! The groups of one partition of `__consumer_offsets` as the runtime's state machine.
+
+use millrace_cluster::group::{
+    self, Coordinator, GroupError,
+    coordinator::{Joined, Synced},
+    records,
+};
+
+use crate::{
+    coordinator::runtime::{Output, Record, StateMachine, Unavailable},
+    shard::topics::OFFSETS_TOPIC,
+};
+
+/// The response to a JoinGroup or SyncGroup request.
+pub enum Response {
+    /// After an error with the member id.
+    Joined(Result<Joined, (GroupError, String)>),
+    /// With the member's assignment.
+    Synced(Result<Synced, GroupError>),
+}
+
+impl From<Unavailable> for GroupError {
+    fn from(unavailable: Unavailable) -> Self {
+        match unavailable {
+            Unavailable::NotCoordinator => Self::NotCoordinator,
+            Unavailable::Loading => Self::Loading,
+        }
+    }
+}
+
+impl StateMachine for Coordinator {
+    const TOPIC: &'static str = OFFSETS_TOPIC;
+    type Response = Response;
+
+    fn load(&mut self, key: &[u8], value: Option<&[u8]>, now: i64) {
+        if let Some(record) = records::decode(key, value, now) {
+            Self::load(self, record, now);
+        }
+    }
+
+    fn loaded(&mut self, now: i64) {
+        Self::loaded(self, |_| true, now);
+    }
+
+    fn unload(&mut self) {
+        Self::unload(self, |_| true);
+    }
+
+    fn poll_output(&mut self) -> Option<Output<Response>> {
+        let (entry, reply, response) = match Self::poll_output(self)? {
+            group::Output::Persist {
+                group,
+                records,
+                has_new_static_id,
+            } => {
+                return Some(Output::Records {
+                    entry: group,
+                    records,
+                    is_essential: has_new_static_id,
+                });
+            }
+            group::Output::Joined(group, reply, answer) => (group, reply, Response::Joined(answer)),
+            group::Output::Synced(group, reply, answer) => (group, reply, Response::Synced(answer)),
+        };
+        Some(Output::Response { entry, reply, response })
+    }
+
+    fn revoke(response: &mut Response) {
+        match response {
+            Response::Joined(answer) => group::coordinator::revoke_join(answer),
+            Response::Synced(answer) => group::coordinator::revoke_sync(answer),
+        }
+    }
+
+    fn refused(&mut self, entry: &str) {
+        self.static_id_refused(entry);
+    }
+
+    fn tick(&mut self, now: i64) {
+        Self::tick(self, now);
+    }
+
+    fn next_deadline(&self) -> Option<i64> {
+        Self::next_deadline(self)
+    }
+
+    fn entries(&self) -> Vec<String> {
+        self.ids()
+    }
+
+    fn snapshot(&self, entries: &[String]) -> Vec<Record> {
+        Self::snapshot(self, entries)
+    }
+}

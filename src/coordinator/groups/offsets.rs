@@ -1,0 +1,228 @@
+//! Commits of offsets, and their removal: on request, with their topic, and when they expire.
+
+use std::{collections::HashSet, rc::Rc, sync::Arc, time::Duration};
+
+use millrace_cluster::group::{
+    Coordinator, GroupError,
+    coordinator::Caller,
+    offsets::{Committed, TopicIds},
+    records,
+};
+use millrace_engine::{host::Host, kafka_batch::NewRecord, sync::concurrently};
+use uuid::Uuid;
+
+use super::{Groups, GroupsDriver, Metadata, NO_USER};
+use crate::{
+    coordinator::runtime::Instance,
+    replication::{Replication, services::Platform},
+    shard::{context::Context, topics::OFFSETS_TOPIC, view::View},
+};
+
+/// Groups whose offsets expire before other tasks have their turn.
+const EXPIRED_AT_ONCE: usize = 64;
+/// Time between two looks for expired offsets.
+const EXPIRY_PAUSE: Duration = Duration::from_mins(1);
+/// Bytes of a commit's record without names and metadata.
+const RECORD_BYTES: usize = 64;
+
+/// Largest batch of a commit, bytes: `max.message.bytes` of the offsets topic, as in Kafka.
+///
+/// # Errors
+/// [`GroupError::NotCoordinator`]: there is no such topic before a client looks for a coordinator.
+fn batch_bytes_max<H: Host>(context: &Context<H>) -> Result<usize, GroupError> {
+    let view = context.view();
+    let topic = view.image.topic(OFFSETS_TOPIC).ok_or(GroupError::NotCoordinator)?;
+    Ok(context.topic_settings(topic).max_message_bytes.as_usize())
+}
+
+/// Id of the topic that an offset was committed for, if it exists. Without the id in the offset's
+/// record it is the one that has its name.
+fn existing(view: &View, name: &str, committed: Option<Uuid>) -> Option<Uuid> {
+    let topic = match committed {
+        Some(id) => view.image.topic_by_id(&id),
+        None => view.image.topic(name),
+    };
+    topic.map(|topic| topic.id)
+}
+
+/// Those of these topics that were deleted. `before` is the metadata from before their offsets were
+/// read from the log.
+pub(super) async fn deleted_among<H: Host>(
+    context: &Context<H>,
+    metadata: &dyn Metadata,
+    mut topics: TopicIds,
+    before: &View,
+) -> TopicIds {
+    let view = context.view();
+    let exist = |(name, ids): (&String, &HashSet<_>)| ids.iter().all(|id| existing(&view, name, *id).is_some());
+    // The last coordinator may have heard of a new topic earlier than this node.
+    let knows_all = topics.iter().all(exist) || metadata.catch_up().await;
+    let view = context.view();
+    for (name, ids) in &mut topics {
+        ids.retain(|id| is_deleted(existing(before, name, *id), existing(&view, name, *id), knows_all));
+    }
+    topics.retain(|_, ids| !ids.is_empty());
+    topics
+}
+
+/// Whether a topic was deleted, by its id `before` and `now`. A new one of the same name is another
+/// topic. `knows_all` says that this node has heard of every topic that there is.
+fn is_deleted(before: Option<Uuid>, now: Option<Uuid>, knows_all: bool) -> bool {
+    match before {
+        Some(_) => now != before,
+        None => now.is_none() && knows_all,
+    }
+}
+
+impl<P: Platform> GroupsDriver<P> {
+    /// Commits offsets, given with topic and partition, durably, if the member may still do so when
+    /// they are appended.
+    ///
+    /// # Errors
+    /// The group's error; [`GroupError::NotCoordinator`] or [`GroupError::Loading`] if the log
+    /// takes no records.
+    pub async fn commit(
+        &self,
+        replication: &Rc<Replication<P>>,
+        group: &str,
+        caller: Caller<'_>,
+        offsets: Vec<(String, i32, Committed)>,
+    ) -> Result<(), GroupError> {
+        self.commit_as(replication, &NO_USER.into(), group, caller, offsets)
+            .await
+    }
+
+    /// As [`commit`](Self::commit), within the share of memory of `user`.
+    ///
+    /// # Errors
+    /// As [`commit`](Self::commit).
+    pub async fn commit_as(
+        &self,
+        replication: &Rc<Replication<P>>,
+        user: &Arc<str>,
+        group: &str,
+        caller: Caller<'_>,
+        offsets: Vec<(String, i32, Committed)>,
+    ) -> Result<(), GroupError> {
+        let context = &replication.context;
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let of_group = RECORD_BYTES + group.len();
+        let bytes = (offsets.iter())
+            .map(|(topic, _, committed)| of_group + topic.len() + committed.metadata.len())
+            .sum::<usize>();
+        if bytes > batch_bytes_max(context)? {
+            return Err(GroupError::CommitTooLarge);
+        }
+        let records: Vec<NewRecord> = (offsets.iter())
+            .map(|(topic, partition, committed)| NewRecord {
+                key: Some(records::offset_key(group, topic, *partition)),
+                value: Some(records::offset_value(committed)),
+                timestamp: committed.commit_ms,
+            })
+            .collect();
+        let check = |state: &mut Coordinator, now| {
+            let view = context.view();
+            let exists =
+                |(topic, _, committed): &(String, i32, Committed)| existing(&view, topic, None) == committed.topic_id;
+            if !offsets.iter().all(exists) {
+                // The client retries, and learns which topic is gone.
+                return Err(GroupError::Loading);
+            }
+            state.check_commit(group, caller, now)?;
+            state.check_room_of(Some(user), group, &offsets)
+        };
+        let apply = |state: &mut Coordinator, now| {
+            for (topic, partition, committed) in &offsets {
+                state.committed(group, topic, *partition, committed.clone(), now);
+            }
+            state.charge(group, user);
+        };
+        let groups = self.find_or_create(replication, group).await?;
+        (groups.commit(&records, check, apply).await).inspect_err(|error| self.log_if_no_room(*error))
+    }
+
+    /// Like [`with`](Self::with), for requests that remove offsets. Commits in flight are finished
+    /// first, and their offsets removed, too.
+    ///
+    /// # Errors
+    /// The group's error, [`GroupError::NotCoordinator`] or [`GroupError::Loading`]. A coordinator
+    /// that has followed meanwhile may still have the offsets, and so may the log if it has refused
+    /// their removal.
+    pub async fn remove<T>(
+        &self,
+        replication: &Rc<Replication<P>>,
+        group: &str,
+        act: impl FnOnce(&mut Coordinator) -> Result<T, GroupError>,
+    ) -> Result<T, GroupError> {
+        let Some(groups) = self.find(replication, group).await? else {
+            return act(&mut self.empty.sibling());
+        };
+        groups.check_takes_records().await?;
+        groups.change_exclusively(act).await?
+    }
+
+    /// Removes the committed offsets of deleted topics. Groups that are being loaded see to it
+    /// themselves.
+    pub(super) fn topics_deleted(&self, context: &Context<P::Host>, removed: HashSet<(String, Uuid)>) {
+        let with_ids = |(name, id)| (name, HashSet::from([None, Some(id)]));
+        let removed: Rc<TopicIds> = Rc::new(removed.into_iter().map(with_ids).collect());
+        for groups in self
+            .runtime
+            .instances()
+            .into_iter()
+            .filter(|groups| groups.check_active().is_ok())
+        {
+            let removed = Rc::clone(&removed);
+            // In a task of its own: the groups may themselves be waiting for a change of the metadata.
+            context.host.spawn(async move {
+                // Otherwise a snapshot or the next load removes them.
+                _ = groups
+                    .change_exclusively(|state| state.topics_deleted(|_| true, &removed))
+                    .await;
+            });
+        }
+    }
+
+    /// Removes what expires, and repairs logs that nobody appends to, while the broker runs.
+    pub async fn run_clock(&self, replication: &Rc<Replication<P>>) {
+        let context = &replication.context;
+        while !context.is_stopping() {
+            context.sleep(EXPIRY_PAUSE).await;
+            let all = self.runtime.instances();
+            let look_after = |groups: Groups<P>| async move {
+                expire(context, &groups).await;
+                groups.repair().await;
+            };
+            concurrently(all.len(), all.into_iter().map(look_after)).await;
+        }
+    }
+}
+
+async fn expire<P: Platform>(context: &Context<P::Host>, groups: &Instance<Coordinator, P>) {
+    // Commits have the wall clock's time, which may have been set back since the start.
+    let now = context.monotonic_ms().min(context.wall_ms());
+    for some in groups.look(Coordinator::ids).chunks(EXPIRED_AT_ONCE) {
+        let expiring = groups.look(|state| state.expiring(some, now));
+        let expire = |state: &mut Coordinator| state.expire_offsets(|_| true, &expiring, now);
+        if !expiring.is_empty() && groups.change_exclusively(expire).await.is_err() {
+            return;
+        }
+        context.host.yield_now().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_that_was_deleted_or_made_anew_is_told_from_one_that_is_not_known_yet() {
+        let [old, new] = [1, 2].map(|n| Some(Uuid::from_u128(n)));
+        assert!(!is_deleted(old, old, true));
+        assert!(is_deleted(old, None, false) && is_deleted(old, new, false));
+        assert!(!is_deleted(None, new, true), "it was not known before");
+        assert!(is_deleted(None, None, true) && !is_deleted(None, None, false));
+    }
+}

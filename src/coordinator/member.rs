@@ -1,0 +1,138 @@
+//! Starts the tasks that make a node a member of its cluster, on any platform: first those of the
+//! metadata quorum, and once it is registered those of the coordinator.
+
+use std::{
+    collections::{BTreeSet, HashSet},
+    rc::Rc,
+    sync::atomic::Ordering,
+};
+
+use bytes::Bytes;
+use millrace_cluster::{
+    group::GroupMemory,
+    metadata::{NodeId, Registration},
+};
+use millrace_engine::host::Host;
+
+use super::{
+    brokers,
+    controller::ControllerDriver,
+    core_transfer::CoreTransfers,
+    groups::GroupsDriver,
+    lease,
+    node::{Coordinator, Node},
+    producer_ids::ProducerIds,
+    quorum::{QuorumDriver, QuorumLink},
+    services::{NodePlatform, Surroundings},
+};
+use crate::{error::MetadataError, shard::view::View};
+
+fn spawn<P: NodePlatform, F: Future<Output = ()> + 'static>(node: &Rc<Node<P>>, task: impl FnOnce(Rc<Node<P>>) -> F) {
+    node.context.host.spawn(task(Rc::clone(node)));
+}
+
+/// Runs this node's member of the quorum on the first shard. `stored` has the records of its log,
+/// and `generation` is that of its data folder.
+///
+/// # Errors
+/// The records cannot be decoded.
+pub fn start<P: NodePlatform>(
+    node: &Rc<Node<P>>,
+    stored: &[Bytes],
+    generation: u32,
+    groups_memory: GroupMemory,
+) -> Result<(), MetadataError> {
+    let (context, settings) = (&node.context, node.context.settings());
+    let election_ms = settings.controller_quorum_election_timeout.as_millis() as i64;
+    let member = (context.shared.node_id, generation);
+    let quorum = Rc::new(QuorumDriver::on_host(
+        &context.host,
+        stored,
+        member,
+        election_ms,
+        context.start,
+    )?);
+    node.coordinate(Coordinator {
+        controller: ControllerDriver::new(Rc::clone(&quorum), context.shared.shards),
+        groups: GroupsDriver::on_platform(&settings, groups_memory),
+        producer_ids: ProducerIds::default(),
+        core_transfers: CoreTransfers::default(),
+    });
+    link_members(node);
+    spawn(node, |n| async move { follow_members(&n).await });
+    let q = Rc::clone(&quorum);
+    spawn(node, |n| async move {
+        q.run(&n.context.host, &n.context.engine).await;
+        // The metadata log has failed. In a cluster this broker stops, so that others take over; a
+        // single node goes on to serve reads.
+        if !q.with(|quorum| quorum.is_alone()) && !n.context.is_stopping() {
+            n.context.shared.stopping.store(true, Ordering::Release);
+            n.router.notify_all(|n| n.context.stop.wake_all());
+        }
+    });
+    spawn(node, |n| async move {
+        quorum.run_clock(&n.context.host, || n.context.is_stopping()).await
+    });
+    Ok(())
+}
+
+/// Starts the tasks of a registered node; `view` is what the shards have installed.
+pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration, view: &View) {
+    (node.coordinator().groups).metadata_changed(&node.replication, &view.image, HashSet::new());
+    spawn(
+        node,
+        |n| async move { n.coordinator().controller.run_installs(&n).await },
+    );
+    spawn(node, |n| async move { lease::run(&n).await });
+    spawn(node, |n| async move {
+        n.coordinator().groups.run_clock(&n.replication).await
+    });
+    spawn(node, |n| async move { brokers::run(&n, registration).await });
+}
+
+/// Connects to members that are added to the quorum, and disconnects from those that are removed.
+async fn follow_members<P: NodePlatform>(node: &Rc<Node<P>>) {
+    let coordinator = node.coordinator();
+    let quorum = &coordinator.controller.quorum;
+    let mut seen = (0, BTreeSet::new());
+    while !node.context.is_stopping() {
+        quorum
+            .changes()
+            .wait(|| {
+                let now = (quorum.with(|q| q.image().version), quorum.strangers());
+                (now != seen || node.context.is_stopping()).then(|| seen = now)
+            })
+            .await;
+        link_members(node);
+    }
+}
+
+/// Keeps a link to each member, and to those that this node has yet to hear of.
+fn link_members<P: NodePlatform>(node: &Rc<Node<P>>) {
+    let me = node.context.shared.node_id;
+    let coordinator = node.coordinator();
+    let quorum = &coordinator.controller.quorum;
+    // A new member does not know the others yet, and any node that it was told of may lead them.
+    let mut members: Vec<NodeId> = match quorum.with(|q| q.knows_members()) {
+        true => quorum.with(|q| q.image().members().map(|m| m.node).collect()),
+        false => node.peers.contacts(),
+    };
+    members.extend(quorum.strangers());
+    for peer in members.iter().copied().filter(|n| *n != me) {
+        let link = Rc::new(QuorumLink::default());
+        if quorum.add_link(peer, &link) && node.peers.members().is_cluster() {
+            spawn(node, |n| P::Peers::watch(n, peer, Rc::clone(&link)));
+            spawn(node, |n| async move { link.run(&n, peer).await });
+        }
+    }
+    quorum.keep_links(|n| members.contains(&n));
+}
+
+impl QuorumLink {
+    /// Keeps the link connected while the broker runs and the other node is a member.
+    pub async fn run<P: NodePlatform>(&self, node: &Rc<Node<P>>, to: NodeId) {
+        let (coordinator, open) = (node.coordinator(), async || node.peers.open_quorum_stream(to).await);
+        self.keep_connected(&node.context, &coordinator.controller.quorum, to, open)
+            .await;
+    }
+}

@@ -1,0 +1,273 @@
+//! The life of an instance, and the ways in which a request uses its state.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::HashSet,
+    rc::Rc,
+    time::Duration,
+};
+
+use futures_lite::future;
+use millrace_engine::{
+    LeaderEpoch, Offset, PartitionKey,
+    host::Host,
+    sync::{Budget, WaitList},
+};
+
+use super::{
+    PATIENCE, ReplyId, StateMachine, Unavailable,
+    replies::Replies,
+    snapshot::{SNAPSHOT_BYTES, SnapshotDue},
+};
+use crate::{
+    hangups::Hangup,
+    replication::{Replication, services::Platform},
+    shard::context::Context,
+};
+
+/// Pause before a log that could not be read is loaded again.
+const LOAD_RETRY: Duration = Duration::from_secs(1);
+/// Longest sleep of the clock, ms.
+const TICK_MS_MAX: i64 = 60_000;
+
+/// It only moves forward.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Phase {
+    Loading,
+    Active,
+    Unloaded,
+}
+
+/// The state machine of one partition under one leader epoch.
+///
+/// Invariant: the state changes in the order of the log, since the next instance has only the log.
+/// So records are appended only under `turn`, and commits are applied in the order in which they
+/// take `applying`. Whoever needs both takes `turn` first.
+pub struct Instance<M: StateMachine, P: Platform> {
+    pub(super) replication: Rc<Replication<P>>,
+    pub(super) key: PartitionKey,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) state: RefCell<M>,
+    phase: Cell<Phase>,
+    /// The runtime's list for changes of `phase`.
+    phase_changed: Rc<WaitList>,
+    pub(super) turn: Rc<Budget>,
+    pub(super) applying: Rc<Budget>,
+    /// The state has an [exclusive change](Self::change_exclusively) whose records are in flight.
+    pub(super) is_ahead: Cell<bool>,
+    pub(super) caught_up: WaitList,
+    /// Entries with an exclusive change that the log has refused, until a snapshot has them.
+    pub(super) unwritten: RefCell<HashSet<String>>,
+    /// End offset of records that were not committed in time. Until the high watermark is there, the
+    /// log takes no more.
+    pub(super) stuck_at: Cell<Option<Offset>>,
+    pub(super) snapshot_due: Cell<SnapshotDue>,
+    pub(super) replies: Replies<M::Response>,
+    is_tick_due: Signal,
+    are_outputs_due: Signal,
+}
+
+/// Tells one task that it has work.
+#[derive(Default)]
+struct Signal {
+    is_set: Cell<bool>,
+    waiting: WaitList,
+}
+
+impl Signal {
+    fn set(&self) {
+        self.is_set.set(true);
+        self.waiting.wake_all();
+    }
+
+    async fn wait(&self) {
+        self.waiting.wait(|| self.is_set.take().then_some(())).await;
+    }
+}
+
+/// The epoch under which this shard leads a partition, as its view says.
+pub(super) fn led_epoch<H: Host>(context: &Context<H>, key: &PartitionKey) -> Option<LeaderEpoch> {
+    let view = context.view();
+    let partition = view.image.partition(&key.topic, key.partition)?;
+    let is_here = view.placement.get(key)?.index() == context.shard;
+    (is_here && partition.leader == Some(view.me)).then_some(partition.leader_epoch)
+}
+
+impl<M: StateMachine, P: Platform> Instance<M, P> {
+    pub(super) fn new(
+        replication: &Rc<Replication<P>>,
+        key: PartitionKey,
+        epoch: LeaderEpoch,
+        state: M,
+        phase_changed: &Rc<WaitList>,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            replication: Rc::clone(replication),
+            key,
+            epoch,
+            state: RefCell::new(state),
+            phase: Cell::new(Phase::Loading),
+            phase_changed: Rc::clone(phase_changed),
+            turn: Budget::new(1),
+            applying: Budget::new(1),
+            is_ahead: Cell::new(false),
+            caught_up: WaitList::default(),
+            unwritten: RefCell::default(),
+            stuck_at: Cell::new(None),
+            snapshot_due: Cell::new(SnapshotDue::AtBytes(SNAPSHOT_BYTES)),
+            replies: Replies::default(),
+            is_tick_due: Signal::default(),
+            are_outputs_due: Signal::default(),
+        })
+    }
+
+    pub(super) fn context(&self) -> &Context<P::Host> {
+        &self.replication.context
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        self.phase.get()
+    }
+
+    fn enter(&self, phase: Phase) {
+        let before = self.phase.replace(phase);
+        assert!(before < phase, "{} goes from {before:?} to {phase:?}", self.key);
+        self.phase_changed.wake_all();
+    }
+
+    /// Whether the shard's view still has this leadership.
+    pub(super) fn is_in_view(&self) -> bool {
+        led_epoch(self.context(), &self.key) == Some(self.epoch)
+    }
+
+    /// Fails unless the state is whole and its leadership lasts.
+    ///
+    /// # Errors
+    /// [`Unavailable`].
+    pub fn check_active(&self) -> Result<(), Unavailable> {
+        match self.phase() {
+            _ if !self.is_in_view() => Err(Unavailable::NotCoordinator),
+            Phase::Loading => Err(Unavailable::Loading),
+            Phase::Active => Ok(()),
+            Phase::Unloaded => Err(Unavailable::NotCoordinator),
+        }
+    }
+
+    /// Fails if another node may have taken over without this one's knowledge.
+    pub(super) fn check_not_deposed(&self) -> Result<(), Unavailable> {
+        let slot = self.replication.slot(&self.key).ok_or(Unavailable::NotCoordinator)?;
+        (slot.check_not_deposed(&self.replication)).map_err(|_| Unavailable::NotCoordinator)
+    }
+
+    pub(super) fn unload(&self) {
+        self.enter(Phase::Unloaded);
+        self.state.borrow_mut().unload();
+        self.is_tick_due.set();
+        self.are_outputs_due.set();
+    }
+
+    /// Loads the log, then keeps the state machine's clock until it is unloaded. `prepare` sees the
+    /// loaded state before any request does, and returns a last change to it.
+    pub async fn run<F: FnOnce(&mut M)>(&self, prepare: impl AsyncFnOnce(&Self) -> F) {
+        let is_wanted = || self.phase() == Phase::Loading && !self.context().is_stopping();
+        while let Err(error) = self.load().await {
+            if !is_wanted() {
+                return;
+            }
+            let partition = self.key.partition;
+            tracing::warn!(topic = M::TOPIC, partition, %error, "cannot load a coordinator's log; trying again");
+            self.context().sleep(LOAD_RETRY).await;
+        }
+        let last_change = prepare(self).await;
+        if !is_wanted() {
+            return;
+        }
+        self.with(|state, now| {
+            state.loaded(now);
+            last_change(state);
+        });
+        self.enter(Phase::Active);
+        // Deadlines pass, too, while records wait for a slow replica.
+        future::zip(self.run_clock(), self.run_outputs()).await;
+    }
+
+    async fn run_clock(&self) {
+        while self.phase() == Phase::Active && !self.context().is_stopping() {
+            let wait_ms = self.with(|state, now| {
+                state.tick(now);
+                state.next_deadline().map_or(TICK_MS_MAX, |due| due - now)
+            });
+            self.are_outputs_due.set();
+            let wait = Duration::from_millis(wait_ms.clamp(1, TICK_MS_MAX).unsigned_abs());
+            future::or(self.is_tick_due.wait(), self.context().sleep(wait)).await;
+        }
+    }
+
+    async fn run_outputs(&self) {
+        while self.phase() == Phase::Active {
+            self.are_outputs_due.wait().await;
+            self.drain().await;
+        }
+        self.drain().await;
+    }
+
+    /// Gives `act` the state as it is, and the time. It must not cause outputs or bring a deadline
+    /// forward.
+    pub fn with<T>(&self, act: impl FnOnce(&mut M, i64) -> T) -> T {
+        act(&mut self.state.borrow_mut(), self.context().monotonic_ms())
+    }
+
+    /// Reads the state as it is, for metrics.
+    pub fn look<T>(&self, look: impl FnOnce(&M) -> T) -> T {
+        look(&self.state.borrow())
+    }
+
+    /// Reads an entry for a client, which sees no [commit](Self::commit) and no
+    /// [exclusive change](Self::change_exclusively) before its records are committed.
+    ///
+    /// # Errors
+    /// [`Unavailable`].
+    pub async fn read<T>(&self, entry: &str, look: impl FnOnce(&M) -> T) -> Result<T, Unavailable> {
+        let caught_up = self.caught_up.wait(|| (!self.is_ahead.get()).then_some(Ok(())));
+        let late = async {
+            self.context().sleep(PATIENCE).await;
+            Err(Unavailable::Loading)
+        };
+        future::or(caught_up, late).await?;
+        self.check_active()?;
+        if self.unwritten.borrow().contains(entry) {
+            return Err(Unavailable::Loading);
+        }
+        Ok(self.look(look))
+    }
+
+    /// Changes the state, and carries out the outputs that follow.
+    pub async fn change<T>(&self, act: impl FnOnce(&mut M, i64) -> T) -> T {
+        let result = self.with(act);
+        self.wake_clock();
+        self.drain().await;
+        result
+    }
+
+    /// Hands the state a request, and waits for the response with its id. If the client hangs up
+    /// first, `hung_up` tells the state and there is no response.
+    pub async fn request(
+        &self,
+        hangup: &Hangup,
+        act: impl FnOnce(&mut M, ReplyId, i64),
+        hung_up: impl FnOnce(&mut M, ReplyId, i64),
+    ) -> Option<M::Response> {
+        let awaited = self.replies.expect();
+        self.change(|state, now| act(state, awaited.id, now)).await;
+        let response = awaited.response(hangup).await;
+        if response.is_none() {
+            self.with(|state, now| hung_up(state, awaited.id, now));
+            self.wake_clock();
+        }
+        response
+    }
+
+    pub(super) fn wake_clock(&self) {
+        self.is_tick_due.set();
+    }
+}

@@ -1,0 +1,244 @@
+//! Reads and appends of an instance's log, and commits: changes that the state makes once the log
+//! has them.
+
+use std::time::Duration;
+
+use millrace_cluster::controller::leadership;
+use millrace_engine::{
+    AppendError,
+    host::Host,
+    kafka_batch::{self, BATCH_HEADER_LEN, NewRecord},
+};
+
+use super::{Instance, Record, StateMachine, Unavailable, instance::Phase, snapshot::SnapshotDue};
+use crate::{
+    error::BrokerError,
+    replication::{
+        partition_operations::{self, Append, Appended},
+        services::Platform,
+    },
+};
+
+/// Time that the controller may take to remove a replica from the ISR.
+const ISR_CHANGE: Duration = Duration::from_secs(5);
+
+/// Records that were appended, and the host's uptime then.
+pub(super) struct InFlight {
+    pub(super) appended: Appended,
+    since: Duration,
+}
+
+/// Whether a log takes no records for now.
+pub(super) fn is_refusal(error: &BrokerError) -> bool {
+    unavailable(error) == Unavailable::Loading || matches!(error, BrokerError::Append(AppendError::DiskFull { .. }))
+}
+
+/// What the client of a failed commit is told. Java's clients give up on the errors of a log; after
+/// these they try again, if need be at another coordinator.
+fn unavailable(error: &BrokerError) -> Unavailable {
+    match error {
+        BrokerError::NotEnoughReplicas { .. }
+        | BrokerError::NotEnoughReplicasAfterAppend { .. }
+        | BrokerError::AcknowledgementTimeout => Unavailable::Loading,
+        _ => Unavailable::NotCoordinator,
+    }
+}
+
+impl<M: StateMachine, P: Platform> Instance<M, P> {
+    /// Hands the state all records, once the end of the log is known.
+    pub(super) async fn load(&self) -> Result<(), BrokerError> {
+        let slot = self.replication.slot(&self.key).ok_or(BrokerError::NotLeader)?;
+        slot.wait_end_known(self.epoch).await?;
+        let (began_ms, mut bytes) = (self.context().monotonic_ms(), 0);
+        let engine = &self.context().engine;
+        let visited = engine.visit(self.key, slot.partition.status().log_start, |batch| {
+            let is_wanted = self.phase() == Phase::Loading;
+            if is_wanted {
+                bytes += batch.payload.len();
+                self.load_batch(&batch.payload, began_ms);
+            }
+            is_wanted
+        });
+        visited.await?;
+        let (partition, ms) = (self.key.partition, self.context().monotonic_ms() - began_ms);
+        tracing::debug!(topic = M::TOPIC, partition, epoch = %self.epoch, bytes, ms, "loaded a coordinator's log");
+        Ok(())
+    }
+
+    fn load_batch(&self, payload: &[u8], now: i64) {
+        let mut state = self.state.borrow_mut();
+        let loaded = kafka_batch::parse(payload).and_then(|(info, len)| {
+            kafka_batch::for_each_record(&payload[BATCH_HEADER_LEN..len], &info, |record| {
+                if let Some(key) = record.key {
+                    state.load(key, record.value, now);
+                }
+                true
+            })
+        });
+        if let Err(error) = loaded {
+            tracing::error!(topic = M::TOPIC, %error, "a batch of a coordinator cannot be decoded; its records are lost");
+        }
+    }
+
+    /// Appends records if `check` allows it at that moment, waits until they are committed, and then
+    /// lets `apply` change the state.
+    ///
+    /// # Errors
+    /// What `check` says, or [`Unavailable`]. After that the records may still be committed.
+    pub async fn commit<E: From<Unavailable>>(
+        &self,
+        records: &[NewRecord],
+        check: impl FnOnce(&mut M, i64) -> Result<(), E>,
+        apply: impl FnOnce(&mut M, i64),
+    ) -> Result<(), E> {
+        let turn = self.turn.acquire(1).await;
+        // Changes that the state has go to the log first.
+        self.carry_out_and_trim().await;
+        let mut refusal = None;
+        let is_allowed = || {
+            refusal = self.with(check).err();
+            refusal.is_none()
+        };
+        let appended = self.append_if(records, is_allowed).await;
+        let in_flight = appended.map_err(|error| refusal.unwrap_or_else(|| unavailable(&error).into()))?;
+        drop(turn);
+        let applying = self.applying.acquire(1).await;
+        if let Err(error) = self.committed(&in_flight).await {
+            if is_refusal(&error) {
+                // They stay in the log, and the state lacks them.
+                self.snapshot_due.set(SnapshotDue::Now);
+            }
+            return Err(unavailable(&error).into());
+        }
+        // Otherwise the next instance loads them from the log.
+        if self.check_active().is_ok() {
+            self.with(apply);
+        }
+        drop(applying);
+        if self.is_snapshot_due() {
+            let _turn = self.turn.acquire(1).await;
+            self.snapshot_if_due().await;
+        }
+        Ok(())
+    }
+
+    /// Whether the log takes records now, and has all that the state has.
+    ///
+    /// # Errors
+    /// [`Unavailable`].
+    pub async fn check_takes_records(&self) -> Result<(), Unavailable> {
+        self.repair().await;
+        let context = self.context();
+        let (in_sync, min_insync) = self.in_sync().ok_or(Unavailable::NotCoordinator)?;
+        let has_room = (context.engine.partition(&self.key)).is_some_and(|log| !context.engine.lacks_room(&log));
+        let takes =
+            in_sync >= min_insync && has_room && self.snapshot_due.get() != SnapshotDue::Now && !self.is_stuck();
+        takes.then_some(()).ok_or(Unavailable::Loading)
+    }
+
+    /// How many replicas are in sync, and how many must be.
+    fn in_sync(&self) -> Option<(usize, usize)> {
+        let view = self.context().view();
+        let (topic, partition) = view.image.find(&self.key.topic, self.key.partition)?;
+        Some((
+            partition.isr.len(),
+            leadership::min_insync(&view.image, topic, partition),
+        ))
+    }
+
+    /// Appends records of the state machine. The caller holds `turn`.
+    pub(super) async fn append(&self, records: Vec<Record>) -> Result<InFlight, BrokerError> {
+        let timestamp = self.context().monotonic_ms();
+        let record = |(key, value)| NewRecord {
+            key: Some(key),
+            value,
+            timestamp,
+        };
+        let records: Vec<NewRecord> = records.into_iter().map(record).collect();
+        self.append_if(&records, || true).await
+    }
+
+    /// Appends records once there is room in the queue, if that `is_allowed` then. Too few replicas in
+    /// sync are an error at once.
+    async fn append_if(
+        &self,
+        records: &[NewRecord],
+        is_allowed: impl FnOnce() -> bool,
+    ) -> Result<InFlight, BrokerError> {
+        assert_eq!(self.turn.free(), 0, "{} is appended to without the turn", self.key);
+        if self.is_stuck() {
+            return Err(BrokerError::AcknowledgementTimeout);
+        }
+        let (_, min_insync) = self.in_sync().ok_or(BrokerError::NotLeader)?;
+        let payload = kafka_batch::build(records, (-1, -1, -1));
+        let (info, _) = kafka_batch::parse(&payload)?;
+        let append = Append {
+            key: self.key,
+            epoch: self.epoch,
+            batches: vec![(info, payload)],
+            min_insync,
+        };
+        let check = || {
+            (self.check_active().is_ok() && is_allowed())
+                .then_some(())
+                .ok_or(BrokerError::NotLeader)
+        };
+        Ok(InFlight {
+            appended: partition_operations::append_if(&self.replication, append, check).await?,
+            since: self.context().host.uptime(),
+        })
+    }
+
+    /// Waits until records are durable on the in-sync replicas. There is a limit, since without a
+    /// metadata quorum a dead replica stays in the ISR.
+    ///
+    /// # Errors
+    /// [`BrokerError`]. After [`BrokerError::AcknowledgementTimeout`] the records may still be
+    /// committed, and the log takes no more until then.
+    pub(super) async fn committed(&self, in_flight: &InFlight) -> Result<(), BrokerError> {
+        let context = self.context();
+        let until = in_flight.since + context.settings().replica_lag_time_max + ISR_CHANGE;
+        let patience = until.saturating_sub(context.host.uptime());
+        let committed = in_flight.appended.committed_within(&context.host, patience).await;
+        if let Err(BrokerError::AcknowledgementTimeout) = committed {
+            self.stuck_at.set(Some(in_flight.appended.end_offset));
+        }
+        committed
+    }
+
+    /// Whether earlier records still wait for a replica that was waited for in vain.
+    fn is_stuck(&self) -> bool {
+        let high_watermark = || Some(self.context().engine.partition(&self.key)?.status().high_watermark);
+        (self.stuck_at.get()).is_some_and(|end| high_watermark().is_some_and(|reached| reached < end))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_engine::StorageError;
+
+    use super::*;
+
+    #[test]
+    fn clients_commit_again_what_the_log_did_not_take() {
+        let (in_sync, min_insync) = (1, 2);
+        for (error, told) in [
+            (BrokerError::NotLeader, Unavailable::NotCoordinator),
+            (
+                AppendError::DiskFull { reason: String::new() }.into(),
+                Unavailable::NotCoordinator,
+            ),
+            (
+                StorageError::Offline { cause: String::new() }.into(),
+                Unavailable::NotCoordinator,
+            ),
+            (
+                BrokerError::NotEnoughReplicas { in_sync, min_insync },
+                Unavailable::Loading,
+            ),
+            (BrokerError::AcknowledgementTimeout, Unavailable::Loading),
+        ] {
+            assert_eq!(unavailable(&error), told, "{error}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! What the runtime needs of a coordinator's state machine.
+
+use bytes::Bytes;
+
+/// Identifies a request that waits for its response.
+pub type ReplyId = u64;
+
+/// Key and value of a record. A record without a value removes its key.
+pub type Record = (Bytes, Option<Bytes>);
+
+/// What a state machine has decided. `entry` names the group or transaction that it concerns.
+pub enum Output<R> {
+    /// Records of a change that the state already has. Later responses wait until they are committed.
+    Records {
+        /// The entry that has changed.
+        entry: String,
+        /// What is appended.
+        records: Vec<Record>,
+        /// Whether the entry's responses must be revoked if the log refuses the records. Otherwise
+        /// they are sent, and a snapshot repairs the log.
+        is_essential: bool,
+    },
+    /// The response to a request.
+    Response {
+        /// The entry that the request names.
+        entry: String,
+        /// The request.
+        reply: ReplyId,
+        /// What it is told.
+        response: R,
+    },
+}
+
+/// The state of one partition of an internal topic. It does no I/O; times are ms of
+/// [`Context::monotonic_ms`](crate::shard::context::Context::monotonic_ms).
+///
+/// Call order: [`load`](Self::load) for each record of the log, [`loaded`](Self::loaded), then
+/// requests and [`tick`](Self::tick), each followed by [`poll_output`](Self::poll_output) until it
+/// returns `None`. [`unload`](Self::unload) may come at any time, and is the end.
+pub trait StateMachine: 'static {
+    /// Name of the internal topic.
+    const TOPIC: &'static str;
+    /// A response that a request waits for.
+    type Response: 'static;
+
+    /// Takes in a record of the log. After a failed read the log is loaded again from its start.
+    fn load(&mut self, key: &[u8], value: Option<&[u8]>, now: i64);
+
+    /// Ends loading.
+    fn loaded(&mut self, now: i64);
+
+    /// Drops the state, since another instance has it now, and answers the requests that wait.
+    fn unload(&mut self);
+
+    /// The next thing to do.
+    fn poll_output(&mut self) -> Option<Output<Self::Response>>;
+
+    /// Turns a response that grants something into a refusal: the next instance may not know of it.
+    fn revoke(response: &mut Self::Response);
+
+    /// Notes that the log has refused essential records of an entry.
+    fn refused(&mut self, entry: &str);
+
+    /// Ends what is due.
+    fn tick(&mut self, now: i64);
+
+    /// When [`tick`](Self::tick) has to be called next.
+    fn next_deadline(&self) -> Option<i64>;
+
+    /// The names of all entries.
+    fn entries(&self) -> Vec<String>;
+
+    /// Records from which [`load`](Self::load) restores these entries.
+    fn snapshot(&self, entries: &[String]) -> Vec<Record>;
+}

@@ -1,0 +1,126 @@
+//! Snapshots bound an instance's log, and repair one that differs from the state: the whole state is
+//! appended, and the log start moves to it.
+
+use std::rc::Rc;
+
+use millrace_engine::{host::Host, shard::Partition};
+
+use super::{Instance, Record, StateMachine, log::is_refusal};
+use crate::{error::BrokerError, replication::services::Platform};
+
+/// Growth of a log after which it is replaced by a snapshot, bytes. Bounds disk space and loading
+/// time.
+pub(super) const SNAPSHOT_BYTES: u64 = 16 << 20;
+/// Bytes of records in one batch of a snapshot.
+const BATCH_BYTES: usize = 256 << 10;
+/// Bytes of a record without its key and value, at most.
+const RECORD_BYTES: usize = 32;
+/// Entries that are written before other tasks run.
+const ENTRIES_AT_ONCE: usize = 256;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SnapshotDue {
+    /// When the log is so long.
+    AtBytes(u64),
+    /// The log has refused records, and lacks what the state has, or the reverse.
+    Now,
+}
+
+impl<M: StateMachine, P: Platform> Instance<M, P> {
+    /// Replaces the log by a snapshot now, unless it takes no records.
+    pub async fn snapshot(&self) {
+        let _turn = self.turn.acquire(1).await;
+        if self.snapshot_due.get() != SnapshotDue::Now {
+            self.snapshot_due.set(SnapshotDue::AtBytes(0));
+        }
+        self.snapshot_if_due().await;
+    }
+
+    /// Replaces a log that differs from the state. The next append does so, too.
+    pub async fn repair(&self) {
+        if self.snapshot_due.get() == SnapshotDue::Now {
+            let _turn = self.turn.acquire(1).await;
+            self.snapshot_if_due().await;
+        }
+    }
+
+    pub(super) fn is_snapshot_due(&self) -> bool {
+        match self.snapshot_due.get() {
+            SnapshotDue::Now => true,
+            SnapshotDue::AtBytes(due) => {
+                (self.context().engine.partition(&self.key)).is_some_and(|log| log.size_bytes() >= due)
+            }
+        }
+    }
+
+    /// The caller holds `turn`.
+    pub(super) async fn snapshot_if_due(&self) {
+        let log = self.context().engine.partition(&self.key);
+        let Some(log) = log.filter(|_| self.is_snapshot_due()) else {
+            return;
+        };
+        // Commits in flight reach the state first.
+        let _applying = self.applying.acquire(1).await;
+        match self.replace(&log).await {
+            Ok(()) => self.unwritten.borrow_mut().clear(),
+            // It stays due.
+            Err(error) if is_refusal(&error) || self.check_active().is_err() => return,
+            Err(error) => tracing::warn!(
+                topic = M::TOPIC,
+                partition = self.key.partition,
+                %error,
+                "cannot replace a coordinator's log by a snapshot; trying again later"
+            ),
+        }
+        if self.unwritten.borrow().is_empty() {
+            self.snapshot_due
+                .set(SnapshotDue::AtBytes(log.size_bytes() + SNAPSHOT_BYTES));
+        }
+    }
+
+    /// Appends the state, and deletes the log before it.
+    async fn replace(&self, log: &Rc<Partition>) -> Result<(), BrokerError> {
+        // A state that is not loaded yet, or not any more, would look like an empty one.
+        let check_whole = || self.check_active().map_err(|_| BrokerError::NotLeader);
+        check_whole()?;
+        let (mut first, mut last) = (None, None);
+        for entries in self.look(M::entries).chunks(ENTRIES_AT_ONCE) {
+            for batch in batches(self.look(|state| state.snapshot(entries))) {
+                let in_flight = self.append(batch).await?;
+                first.get_or_insert(in_flight.appended.base_offset);
+                last = Some(in_flight);
+            }
+            self.context().host.yield_now().await;
+        }
+        if let Some(last) = last {
+            self.committed(&last).await?;
+        }
+        check_whole()?;
+        // Without entries nothing of the log is needed.
+        let start = first.unwrap_or_else(|| log.status().high_watermark);
+        assert!(
+            start <= log.status().high_watermark,
+            "the snapshot of {} is not committed",
+            self.key
+        );
+        self.context().engine.delete_records(log, start).await?;
+        Ok(())
+    }
+}
+
+/// Splits records into batches of at most [`BATCH_BYTES`], or of one larger record.
+fn batches(records: Vec<Record>) -> Vec<Vec<Record>> {
+    let (mut batches, mut bytes): (Vec<Vec<Record>>, _) = (Vec::new(), 0);
+    for record in records {
+        let size = RECORD_BYTES + record.0.len() + record.1.as_ref().map_or(0, |value| value.len());
+        bytes += size;
+        match batches.last_mut() {
+            Some(batch) if bytes <= BATCH_BYTES => batch.push(record),
+            _ => {
+                bytes = size;
+                batches.push(vec![record]);
+            }
+        }
+    }
+    batches
+}

@@ -1,0 +1,54 @@
+//! What the coordinator's drivers need beyond a shard: other nodes and the data folder. Brokers have
+//! them in `linux.rs`, and `tests/simulation` has models.
+
+use std::{io, rc::Rc};
+
+use millrace_cluster::metadata::{NodeId, Registration};
+use millrace_net::quic::LinkError;
+
+use super::{node::Node, quorum::QuorumLink};
+use crate::{
+    peers::Members,
+    replication::{
+        Replication,
+        services::{Platform, Stream},
+    },
+};
+
+/// A platform on which a whole node runs.
+pub trait NodePlatform: Platform {
+    /// A shard's way to other nodes.
+    type Peers: Surroundings<Self>;
+}
+
+/// A shard's way to other nodes, and to what its data folder knows of the cluster.
+pub trait Surroundings<P: NodePlatform>: 'static {
+    /// The replicas of the shard.
+    fn replication(&self) -> &Rc<Replication<P>>;
+
+    /// The nodes that the cluster begins with.
+    fn members(&self) -> &Members;
+
+    /// The nodes whose addresses are known.
+    fn contacts(&self) -> Vec<NodeId>;
+
+    /// Opens a stream for messages of the quorum.
+    ///
+    /// # Errors
+    /// The node cannot be reached, or refuses this one.
+    fn open_quorum_stream(self: &Rc<Self>, to: NodeId) -> impl Future<Output = Result<Stream<P>, LinkError>>;
+
+    /// Whether a node's host says that no process listens at its address.
+    fn is_refused(self: &Rc<Self>, peer: NodeId) -> impl Future<Output = bool>;
+
+    /// Reports to [`suspicion`](super::suspicion) when a member's process ends or is there, until
+    /// its link ends.
+    fn watch(node: Rc<Node<P>>, peer: NodeId, link: Rc<QuorumLink>) -> impl Future<Output = ()>;
+
+    /// Notes in the data folder that it registers now. Returns the ids of its earlier registrations,
+    /// if it knows them.
+    ///
+    /// # Errors
+    /// The folder cannot be written.
+    fn begin_registration(&self, registration: &Registration) -> io::Result<Option<Vec<[u8; 16]>>>;
+}
