@@ -5,16 +5,21 @@ use std::{cell::RefCell, collections::BTreeMap, ops::Range, rc::Rc, time::Durati
 use bytes::Bytes;
 use millrace::{
     error::BrokerError,
-    replication::partition_operations::{self, Append, Read, Wait},
+    replication::partition_operations::{self, Append, Lookup, Read, Wait},
 };
 use millrace_engine::{
-    LeaderEpoch, Offset, PartitionKey, ReadError,
+    BatchError, LeaderEpoch, Offset, PartitionKey, ReadError,
     disk::sim::SimRng,
     host::Host,
-    kafka_batch::{self, NewRecord},
+    kafka_batch::{self, BatchInfo, NewRecord},
+    shard::RecordTimes,
 };
 
-use super::{controller::MIN_INSYNC, node::Broker, world::key};
+use super::{
+    admin::SCRATCH,
+    cluster::Cluster,
+    node::{Broker, MIN_INSYNC, key},
+};
 
 /// Time that a producer waits for an acknowledgement.
 const PATIENCE: Duration = Duration::from_millis(400);
@@ -35,8 +40,7 @@ pub(crate) struct Known {
 /// All clients of the cluster.
 pub(crate) struct Clients {
     pub(crate) partitions: RefCell<Vec<Known>>,
-    /// What was seen first that must not be.
-    violation: RefCell<Option<String>>,
+    cluster: Rc<Cluster>,
     next_value: RefCell<u64>,
 }
 
@@ -58,6 +62,15 @@ pub(crate) fn records(mut batches: &[u8]) -> Vec<(Offset, u64)> {
     found
 }
 
+/// No batch is compressed.
+struct NoTimes;
+
+impl RecordTimes for NoTimes {
+    async fn each(&self, _: &BatchInfo, _: Bytes, _: &mut dyn FnMut(i32, i64) -> bool) -> Result<(), BatchError> {
+        unreachable!("nothing is looked up by time")
+    }
+}
+
 /// A batch of a produce request.
 struct Produced {
     partition: u32,
@@ -67,10 +80,10 @@ struct Produced {
 }
 
 impl Clients {
-    pub(crate) fn new(partitions: u32) -> Rc<Self> {
+    pub(crate) fn new(cluster: &Rc<Cluster>, partitions: u32) -> Rc<Self> {
         Rc::new(Self {
             partitions: RefCell::new((0..partitions).map(|_| Known::default()).collect()),
-            violation: RefCell::default(),
+            cluster: Rc::clone(cluster),
             next_value: RefCell::default(),
         })
     }
@@ -79,13 +92,8 @@ impl Clients {
         self.partitions.borrow().iter().map(|p| p.acknowledged.len()).sum()
     }
 
-    /// What was seen first that must not be.
-    pub(crate) fn violation(&self) -> Option<String> {
-        self.violation.borrow().clone()
-    }
-
     fn violate(&self, text: String) {
-        self.violation.borrow_mut().get_or_insert(text);
+        self.cluster.violate(text);
     }
 
     /// Sends a request to a broker, which may lead the partition or not. Some have a batch for another
@@ -97,7 +105,7 @@ impl Clients {
             batches.push(self.batch(broker, other, rng));
         }
         let (clients, broker) = (Rc::clone(self), Rc::clone(broker));
-        broker.host.clone().spawn(async move {
+        broker.context.host.clone().spawn(async move {
             let appends = batches.iter().map(|batch| Append {
                 key: key(batch.partition),
                 epoch: leader_epoch(&broker, batch.partition),
@@ -126,7 +134,7 @@ impl Clients {
                 NewRecord {
                     key: None,
                     value: Some(bytes.into()),
-                    timestamp: broker.host.now_ms(),
+                    timestamp: broker.context.host.now_ms(),
                 }
             })
             .collect();
@@ -159,7 +167,7 @@ impl Clients {
         known.epoch = epoch;
         let from = known.position;
         let (clients, broker) = (Rc::clone(self), Rc::clone(broker));
-        broker.host.clone().spawn(async move {
+        broker.context.host.clone().spawn(async move {
             let read = Read {
                 key: key(partition),
                 epoch,
@@ -180,6 +188,57 @@ impl Clients {
                     "partition {partition} ends at {log_end} in epoch {epoch}, and a consumer has read up to {from}"
                 )),
                 _ => {}
+            }
+        });
+    }
+
+    /// Asks a broker for the end of a partition, without naming an epoch. No acknowledged record may
+    /// lie beyond the answer.
+    pub(crate) fn look_up_end(self: &Rc<Self>, broker: &Broker, partition: u32) {
+        let last = self.partitions.borrow()[partition as usize]
+            .acknowledged
+            .keys()
+            .next_back()
+            .copied();
+        let (clients, broker) = (Rc::clone(self), Rc::clone(broker));
+        broker.context.host.clone().spawn(async move {
+            let epoch = leader_epoch(&broker, partition);
+            let end = partition_operations::lookup(&broker, key(partition), epoch, Lookup::Latest, &NoTimes).await;
+            if let (Ok(end), Some(last)) = (end, last)
+                && end.offset <= last
+            {
+                clients.violate(format!(
+                    "partition {partition} ends at {}, and {last} was acknowledged",
+                    end.offset
+                ));
+            }
+        });
+    }
+
+    /// Writes the id of the topic [`SCRATCH`] to it, and reads it from its start: it must have nothing
+    /// of an earlier topic of that name.
+    pub(crate) fn use_scratch(self: &Rc<Self>, broker: &Broker) {
+        let view = broker.context.view();
+        let Some(topic) = view.image.topic(SCRATCH) else { return };
+        let (key, epoch, mark) = (topic.key(0), topic.partitions[0].leader_epoch, topic.id.as_u64_pair().1);
+        let (clients, broker) = (Rc::clone(self), Rc::clone(broker));
+        broker.context.host.clone().spawn(async move {
+            let record = NewRecord {
+                key: None,
+                value: Some(mark.to_le_bytes().repeat(200).into()),
+                timestamp: broker.context.host.now_ms(),
+            };
+            let append = Append {
+                key,
+                epoch,
+                batches: kafka_batch::split(kafka_batch::build(&[record], (-1, -1, -1))).expect("built here"),
+                min_insync: MIN_INSYNC,
+            };
+            partition_operations::append(&broker, vec![append], Wait::InSync(PATIENCE), || ()).await;
+            if let Ok(read) = broker.context.engine.read(key, Offset(0), 4_000, true).await
+                && let Some((offset, other)) = records(&read.bytes).into_iter().find(|(_, value)| *value != mark)
+            {
+                clients.violate(format!("topic {mark} has a record of topic {other} at {offset}"));
             }
         });
     }
@@ -209,9 +268,9 @@ pub(crate) fn delete_records(broker: &Broker, partition: u32, rng: &mut SimRng) 
     };
     let to = slot.partition.status().log_start + 1 + rng.below(5) as i64;
     let broker = Rc::clone(broker);
-    broker.host.clone().spawn(async move {
+    broker.context.host.clone().spawn(async move {
         // A log that has failed keeps them.
-        _ = broker.engine.delete_records(&slot.partition, to).await;
+        _ = broker.context.engine.delete_records(&slot.partition, to).await;
     });
 }
 
@@ -226,7 +285,7 @@ fn check_same(clients: &Clients, partition: u32, offset: Offset, value: u64, oth
 /// The leader epoch that a broker knows: clients that it has told send it back.
 fn leader_epoch(broker: &Broker, partition: u32) -> LeaderEpoch {
     let PartitionKey { topic, partition } = key(partition);
-    let view = broker.view();
+    let view = broker.context.view();
     view.image
         .partition(&topic, partition)
         .map_or(LeaderEpoch::NONE, |p| p.leader_epoch)

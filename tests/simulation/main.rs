@@ -1,19 +1,22 @@
 //! Seeded histories of a cluster of three brokers, whose partitions have three replicas.
 //!
-//! Storage, recovery and replication are the code that brokers run, drivers included; disks, clocks
-//! and the network are models. Brokers are killed, lose power, have disks that fail, stand still
-//! until they are fenced, lose connections and learn of metadata late. Followers are removed and
-//! taken on again, and records deleted up to the middle of a batch. Then the faults end, and
-//! everything has to make progress.
+//! Storage, recovery, replication, the metadata quorum, the controller, registration, leases and the
+//! group coordinator are the code that brokers run, drivers included; disks, clocks and the network
+//! are models. Brokers are killed with writes in flight, lose power, have disks that fail, are paused
+//! or cut off until they are fenced, and lose connections. Followers are removed and taken on again,
+//! a topic is deleted and created again, and records are deleted up to the middle of a batch. Then
+//! the faults end, and everything has to make progress.
 //!
 //! Checked all the time:
 //!
 //! 1. A record that was acknowledged with acks=all is at its offset for every later consumer, unless
-//!    it was deleted.
+//!    it was deleted, and no node says that the log ends before it.
 //! 2. Consumers never see two values at one offset, and the log never ends below what they saw.
+//! 3. Reads of committed offsets are linearizable (`groups.rs`).
+//! 4. Leader epochs never go back, and none has two leaders.
 //!
 //! And in the end: all replicas are in sync and hold the same records, every acknowledged one that
-//! was not deleted among them.
+//! was not deleted among them. No offset of a deleted topic is left, and no healthy broker is fenced.
 //!
 //! `cluster/sim` has the same histories of the state machines alone: hundreds of times as many in
 //! the same time, with consumer groups, idempotent producers and planted bugs.
@@ -21,18 +24,18 @@
 //! `MILLRACE_SEED=7 cargo test --test simulation -- --nocapture` repeats one history, with the
 //! brokers' logs.
 
+mod admin;
 mod clients;
-mod controller;
+mod cluster;
+mod groups;
 mod network;
 mod node;
+mod peers;
 mod world;
 
 use std::thread;
 
-use self::{
-    controller::Mistake,
-    world::{Outcome, World},
-};
+use self::world::{Mistake, Outcome, World};
 
 /// Seeds of a run without `MILLRACE_SEED`.
 const SEEDS: u64 = 60;
@@ -78,7 +81,9 @@ fn nothing_acknowledged_is_lost_by_brokers() {
     });
     let sum = |part: fn(&Outcome) -> usize| outcomes.iter().map(part).sum::<usize>();
     let (acknowledged, elections, crashes) = (sum(|o| o.acknowledged), sum(|o| o.elections), sum(|o| o.crashes));
-    println!("{acknowledged} records acknowledged, {elections} elections, {crashes} crashes");
+    let (commits, reads) = (sum(|o| o.commits), sum(|o| o.reads));
+    println!("{acknowledged} records, {commits} commits, {reads} reads, {elections} elections, {crashes} crashes");
+    assert!(commits > 2_000 && reads > 5_000, "{commits} {reads}");
     // The histories are worth something only if things happen in them.
     assert!(
         acknowledged > 10_000 && elections > 500 && crashes > 100,

@@ -163,13 +163,18 @@ impl Network {
         self.0.rng.borrow_mut().below(n)
     }
 
+    /// Whether two nodes can reach each other now.
+    pub(crate) fn is_open(&self, a: usize, b: usize) -> bool {
+        (self.0.outages.borrow().get(&pair(a, b))).is_none_or(|until| self.0.now.get() >= *until)
+    }
+
     /// Connects two nodes by a stream: the connection, and the ends at either node.
     ///
     /// # Errors
     /// They cannot reach each other now.
     pub(crate) fn connect(&self, from: usize, to: usize) -> Result<(Rc<Link>, Ends, Ends), LinkError> {
         let ends = pair(from, to);
-        if (self.0.outages.borrow().get(&ends)).is_some_and(|until| self.0.now.get() < *until) {
+        if !self.is_open(from, to) {
             return Err(LinkError::Lost("no route".into()));
         }
         let link = Rc::new(Link {
@@ -194,8 +199,12 @@ impl Network {
 
     /// Breaks the connections of two nodes. What is on its way is lost, or read later.
     pub(crate) fn cut(&self, a: usize, b: usize) {
-        let ends = pair(a, b);
-        let until = self.0.now.get() + self.below(OUTAGE_MS) as i64;
+        self.cut_for(a, b, self.below(OUTAGE_MS) as i64);
+    }
+
+    /// As [`cut`](Self::cut), with an outage of this length.
+    pub(crate) fn cut_for(&self, a: usize, b: usize, ms: i64) {
+        let (ends, until) = (pair(a, b), self.0.now.get() + ms);
         self.0.outages.borrow_mut().insert(ends, until);
         for pipe in self.pipes().into_iter().filter(|pipe| pipe.link.ends == ends) {
             pipe.link.end_within(SILENCE_MS);

@@ -1,12 +1,11 @@
-//! A broker on a simulated machine: it recovers its folder, registers, and takes the roles that the
-//! metadata gives it, as `src/server/` has real ones do.
+//! A broker on a simulated machine: it recovers its folder, joins the quorum, registers, and takes
+//! the roles that the metadata gives it, as `src/server/` has real ones do.
 
 use std::{
-    cell::{Cell, RefCell},
     collections::HashMap,
-    convert::Infallible,
+    error::Error,
     path::PathBuf,
-    rc::{Rc, Weak},
+    rc::Rc,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64},
@@ -14,59 +13,79 @@ use std::{
     time::Duration,
 };
 
-use futures_lite::future::BoxedLocal;
 use millrace::{
-    config::StaticSettings,
-    replication::{
-        self, Replication, following,
-        services::{Connector, Stream},
+    config::{Sources, StaticSettings},
+    coordinator::{
+        brokers::{self, Cause},
+        member,
+        node::Node,
+        quorum,
     },
-    shard::context::{Context, Shared},
+    power_loss::PowerLoss,
+    replication::{self, Replication, high_watermark_checkpoints},
+    router::Router,
+    shard::{
+        context::{Context, Shared},
+        topics::METADATA_KEY,
+    },
 };
 use millrace_cluster::{
-    metadata::{Delta, NodeId},
-    peer::VERSIONS,
+    group::GroupMemory,
+    metadata::{ConfigResource, Delta, FEATURE_LEVELS, Member, MetadataRecord, NodeId, PartitionImage, Registration},
+    raft,
 };
 use millrace_engine::{
-    ShardId, StorageError,
+    PartitionKey, ShardId,
     disk::sim::SimHost,
     host::Host,
     recovery,
     shard::{Shard, ShardConfig},
 };
-use millrace_net::quic::LinkError;
 use uuid::Uuid;
 
 use super::{
-    controller::{self, Controller},
-    network::{Network, Simulated},
+    admin::all_replicas,
+    cluster::{Cluster, Life, NODES},
+    network::Simulated,
+    peers::Peers,
 };
 
-/// Brokers of the cluster.
-pub(crate) const NODES: usize = 3;
+/// The topic whose records are checked.
+pub(crate) const TOPIC: Uuid = Uuid::from_u128(7);
+pub(crate) const TOPIC_NAME: &str = "records";
+pub(crate) const PARTITIONS: u32 = 3;
+/// `min.insync.replicas`.
+pub(crate) const MIN_INSYNC: usize = 2;
+/// `broker.session.timeout.ms`.
+pub(crate) const SESSION_MS: i64 = 450;
 /// Free space below which clients' appends are refused.
 pub(crate) const FREE_BYTES_MIN: u64 = 4 << 20;
-/// Time between heartbeats.
-const HEARTBEAT: Duration = Duration::from_millis(20);
 
-/// A running broker.
+/// The replicas of a running broker.
 pub(crate) type Broker = Rc<Replication<Simulated>>;
 
-/// What brokers share: the controller, the network, and how to reach each other.
-pub(crate) struct Surroundings {
-    pub(crate) controller: Rc<Controller>,
-    pub(crate) network: Network,
-    /// Those that accept connections.
-    pub(crate) brokers: RefCell<Vec<Option<Broker>>>,
-    /// Those that could not start, since their disk has failed.
-    pub(crate) given_up: RefCell<Vec<bool>>,
+pub(crate) fn key(partition: u32) -> PartitionKey {
+    PartitionKey {
+        topic: TOPIC,
+        partition,
+    }
 }
 
-impl Surroundings {
-    /// Whether a broker could not start. It counts as tried again from here on.
-    pub(crate) fn has_given_up(&self, node: usize) -> bool {
-        std::mem::take(&mut self.given_up.borrow_mut()[node])
+/// Timeouts at which much happens in some seconds.
+fn settings() -> StaticSettings {
+    let mut sources = Sources::default();
+    for (name, value) in [
+        ("broker.session.timeout.ms", SESSION_MS),
+        ("controller.quorum.election.timeout.ms", 100),
+        ("group.initial.rebalance.delay.ms", 0),
+        ("group.min.session.timeout.ms", 100),
+        ("min.insync.replicas", MIN_INSYNC as i64),
+        ("offsets.topic.num.partitions", 2),
+        ("offsets.topic.segment.bytes", 40_960),
+    ] {
+        sources.set("--set", name, &value.to_string()).expect("a setting");
     }
+    sources.finish().expect("valid settings")
 }
 
 /// Sizes at which segments roll and records leave the memory soon.
@@ -95,7 +114,7 @@ fn config(incarnation: u64) -> ShardConfig {
 fn shared(node: usize) -> Arc<Shared> {
     Arc::new(Shared {
         client_listeners: Vec::new(),
-        static_settings: StaticSettings::default(),
+        static_settings: settings(),
         own_cluster_id: "simulated".into(),
         folder_is_new: false,
         node_id: NodeId(node as i32),
@@ -111,44 +130,56 @@ fn shared(node: usize) -> Arc<Shared> {
     })
 }
 
-struct Peers {
-    around: Weak<Surroundings>,
-    node: usize,
-    host: SimHost,
+/// The first record of every node's metadata log: three voters, and a topic whose partitions are led
+/// by different brokers.
+fn founding() -> Vec<u8> {
+    let member = |node: usize| Member {
+        node: NodeId(node as i32),
+        directory: Uuid::from_u128(node as u128).into_bytes(),
+        generation: 0,
+        address: Peers::address(node),
+        voter: true,
+    };
+    let mut records = vec![
+        MetadataRecord::Topic {
+            id: TOPIC.into_bytes(),
+            name: TOPIC_NAME.into(),
+        },
+        MetadataRecord::Config {
+            resource: ConfigResource::Topic(TOPIC_NAME.into()),
+            name: "segment.bytes".into(),
+            value: Some("40960".into()),
+        },
+    ];
+    records.extend((0..PARTITIONS).map(|partition| MetadataRecord::Partition {
+        topic: TOPIC.into_bytes(),
+        partition,
+        state: PartitionImage::new(all_replicas(partition)),
+    }));
+    raft::found("simulated", (0..NODES).map(member).collect(), FEATURE_LEVELS.1, records)
 }
 
-impl Connector<Simulated> for Peers {
-    fn open(&self, follower: NodeId, _shard: ShardId) -> BoxedLocal<Result<Stream<Simulated>, LinkError>> {
-        let (around, from, host) = (self.around.clone(), self.node, self.host.clone());
-        Box::pin(async move {
-            host.sleep(Duration::from_millis(2)).await;
-            let to = follower.0 as usize;
-            let lost = || LinkError::Lost("nobody answers".into());
-            let around = around.upgrade().ok_or_else(lost)?;
-            let peer = around.brokers.borrow()[to].clone().ok_or_else(lost)?;
-            let (connection, (tx, rx), theirs) = around.network.connect(from, to)?;
-            peer.host.clone().spawn(async move {
-                // Why it ended is the leader's to tell.
-                let _ = following::serve(&peer, NodeId(from as i32), VERSIONS.1, theirs.0, theirs.1).await;
-            });
-            Ok(Stream {
-                connection,
-                tx,
-                rx,
-                version: VERSIONS.1,
-            })
-        })
+/// Starts a broker, whose tasks run until its process ends. It gives up if its disk fails while it
+/// starts.
+pub(crate) async fn run(cluster: Rc<Cluster>, node: usize, host: SimHost, has_lost_power: bool) {
+    match start(&cluster, node, host, has_lost_power).await {
+        Ok(()) => {}
+        Err(error) if matches!(error.downcast_ref(), Some(brokers::RegisterError::Refused(_))) => {
+            cluster.violate(format!("node {node} is refused: {error}"));
+        }
+        Err(error) => {
+            tracing::info!(node, %error, "does not start");
+            cluster.set_life(node, Life::GivenUp);
+        }
     }
 }
 
-/// Starts a broker and runs it until its process ends, or until its disk fails while it starts.
-pub(crate) async fn run(around: Rc<Surroundings>, node: usize, host: SimHost) {
-    let Err(error) = serve(&around, node, host).await;
-    tracing::info!(node, %error, "does not start");
-    around.given_up.borrow_mut()[node] = true;
-}
-
-async fn serve(around: &Rc<Surroundings>, node: usize, host: SimHost) -> Result<Infallible, StorageError> {
+async fn start(
+    cluster: &Rc<Cluster>,
+    number: usize,
+    host: SimHost,
+    has_lost_power: bool,
+) -> Result<(), Box<dyn Error>> {
     let recovered = recovery::recover(&host, &config(0), 1).await?;
     let start = recovered.incarnation;
     let engine = Shard::open(host.clone(), config(start)).await?;
@@ -156,43 +187,48 @@ async fn serve(around: &Rc<Surroundings>, node: usize, host: SimHost) -> Result<
     host.spawn(async move { e.run_commits().await });
     let e = engine.clone();
     host.spawn_background(async move { e.run_housekeeping().await });
-    let context = Context::new(0, shared(node), engine, host.clone(), start);
-    let broker = Replication::new(context);
-    let installed = Rc::new(Cell::new(0));
-    broker.connect_by(Peers {
-        around: Rc::downgrade(around),
-        node,
-        host: host.clone(),
-    });
-    broker.controlled_by(controller::Link {
-        controller: Rc::clone(&around.controller),
-        node,
-        host: host.clone(),
-        installed: Rc::clone(&installed),
-    });
-    let high_watermarks = replication::high_watermark_checkpoints::find(&broker).await?;
-    replication::high_watermark_checkpoints::remember(&broker, high_watermarks);
-    let view = around.controller.join(node, start);
-    let logs: HashMap<_, _> = recovered.partitions.into_iter().map(|log| (log.key, log)).collect();
-    let version = view.image.version;
-    broker.install(view, &Delta::everything(), logs, &broker).await;
-    installed.set(version);
-    host.spawn(replication::leading::run(Rc::clone(&broker)));
-    host.spawn_background(replication::high_watermark_checkpoints::run(Rc::clone(&broker)));
-    around.brokers.borrow_mut()[node] = Some(Rc::clone(&broker));
-    let (beating, controller) = (host.clone(), Rc::clone(&around.controller));
-    host.spawn(async move {
-        loop {
-            controller.hear(node, start);
-            beating.sleep(HEARTBEAT).await;
-        }
-    });
-    loop {
-        let (view, changed) = (around.controller.arrivals)
-            .wait(|| around.controller.next_view(node))
-            .await;
-        let version = view.image.version;
-        broker.install(view, &changed, HashMap::new(), &broker).await;
-        installed.set(version);
+    let context = Context::new(0, shared(number), engine, host.clone(), start);
+    let broker = Replication::new(Rc::clone(&context));
+    let node = Node::on_platform(Peers::new(cluster, &broker), Router::new(1).0.on(0));
+    high_watermark_checkpoints::remember(&broker, high_watermark_checkpoints::find(&broker).await?);
+    let mut logs: HashMap<_, _> = recovered.partitions.into_iter().map(|log| (log.key, log)).collect();
+    let metadata = logs.remove(&METADATA_KEY);
+    let mut stored = quorum::open_log(&context.engine, metadata.clone()).await?;
+    if stored.is_empty() {
+        stored = quorum::begin_log(&context.engine, founding()).await?;
     }
+    let groups_memory = GroupMemory {
+        members: 1 << 20,
+        offsets: 1 << 20,
+    };
+    member::start(&node, &stored, 0, groups_memory)?;
+    host.spawn(replication::leading::run(Rc::clone(&broker)));
+    host.spawn_background(high_watermark_checkpoints::run(Rc::clone(&broker)));
+    cluster.set_life(number, Life::Joining(Rc::clone(&node)));
+
+    let registration = Registration {
+        node: context.shared.node_id,
+        incarnation: u128::from(start).to_be_bytes(),
+        directory: context.shared.directory_id.into_bytes(),
+        clients: Vec::new(),
+        peers: Vec::new(),
+        rack: None,
+        min_insync: MIN_INSYNC as u32,
+        start,
+        levels: FEATURE_LEVELS,
+    };
+    let power_loss = has_lost_power.then_some(PowerLoss { was_unflushed: false });
+    brokers::register(&node, &registration, Cause::Start { power_loss }).await?;
+    node.coordinator().controller.remember(recovered.homes);
+    let (view, _) = node.coordinator().controller.next_view(&context.shared);
+    let logs = context
+        .keep_assigned(&config(start), &view, logs, metadata.as_ref())
+        .await?;
+    let logs = logs.into_iter().map(|log| (log.key, log)).collect();
+    context
+        .install(Arc::clone(&view), &Delta::everything(), logs, &broker)
+        .await;
+    member::coordinate(&node, registration, &view);
+    cluster.set_life(number, Life::Serving(node));
+    Ok(())
 }

@@ -2,30 +2,28 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
+use millrace_cluster::controller::reassign;
 use millrace_engine::{
     Offset, PartitionKey, ReadError,
     disk::sim::{Fault, Process, SimHost, SimRng},
     host::Host,
 };
-use uuid::Uuid;
 
 use super::{
+    admin::{Admin, SCRATCH},
     clients::{self, Clients, records},
-    controller::{Controller, Mistake},
-    network::Network,
-    node::{self, Broker, FREE_BYTES_MIN, NODES, Surroundings},
+    cluster::{Cluster, Life, Member, NODES},
+    groups::{GROUPS, Groups},
+    node::{self, Broker, FREE_BYTES_MIN, PARTITIONS, SESSION_MS, TOPIC, key},
 };
 
-/// The topic.
-pub(crate) const TOPIC: Uuid = Uuid::from_u128(7);
-const PARTITIONS: u32 = 3;
 /// Most times that woken tasks are polled in 1 ms. A disk operation takes 1 to 17 turns, so on slow
 /// machines the network is the faster one.
 const TURNS_MAX: u64 = 4;
 /// Time between looks for brokers that have to be started again, ms.
 const RESTART_MS: i64 = 500;
 /// Time with faults, ms.
-const FAULTS_MS: i64 = 3_000;
+const FAULTS_MS: i64 = 5_000;
 /// Longest time that anything may take after that, ms. A broker whose journal is full because a
 /// segment cannot be written takes 10 s to give up.
 const RECOVERY_MS: i64 = 40_000;
@@ -34,18 +32,24 @@ const RECOVERY_MS: i64 = 40_000;
 const RECONNECTION_MS: i64 = 2_000;
 /// Time after which brokers with full disks have settled who leads, ms.
 const FULL_MS: i64 = 5_000;
+/// A pause of all machines, ms. Nodes notice pauses of more than a second.
+const COMMON_PAUSE_MS: i64 = 1_200;
 
-pub(crate) fn key(partition: u32) -> PartitionKey {
-    PartitionKey {
-        topic: TOPIC,
-        partition,
-    }
+/// A mistake of the operator's, to show that the checks find it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Mistake {
+    None,
+    /// Any replica may lead, whatever it lacks.
+    UncleanElections,
 }
 
 /// What happened in a history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Outcome {
     pub(crate) acknowledged: usize,
+    /// Offsets that were committed, and reads of offsets that were answered.
+    pub(crate) commits: usize,
+    pub(crate) reads: usize,
     pub(crate) elections: usize,
     pub(crate) crashes: usize,
     /// Operations of all disks, by which two histories can be compared.
@@ -56,6 +60,8 @@ struct Machine {
     host: SimHost,
     /// `None` while it is down.
     process: Option<Process>,
+    /// It has lost power since a broker last started on it.
+    has_lost_power: bool,
     /// It stands still until then.
     paused_until: i64,
     /// Turns in 1 ms.
@@ -65,9 +71,12 @@ struct Machine {
 pub(crate) struct World {
     rng: SimRng,
     now: i64,
-    around: Rc<Surroundings>,
+    mistake: Mistake,
+    cluster: Rc<Cluster>,
     machines: Vec<Machine>,
     clients: Rc<Clients>,
+    groups: Rc<Groups>,
+    admin: Admin,
     has_clients: bool,
     crashes: usize,
 }
@@ -75,24 +84,24 @@ pub(crate) struct World {
 impl World {
     /// Three brokers that start.
     fn new(seed: u64, mistake: Mistake) -> Self {
+        let cluster = Cluster::new(seed ^ 0xae);
         let mut world = Self {
             rng: SimRng::new(seed),
             now: 0,
-            around: Rc::new(Surroundings {
-                controller: Controller::new(seed ^ 0xc0, PARTITIONS, mistake),
-                network: Network::new(seed ^ 0xae),
-                brokers: (0..NODES).map(|_| None).collect::<Vec<_>>().into(),
-                given_up: vec![false; NODES].into(),
-            }),
+            mistake,
             machines: (0..NODES)
                 .map(|_| Machine {
                     host: SimHost::new(),
                     process: None,
+                    has_lost_power: false,
                     paused_until: 0,
                     turns: 1,
                 })
                 .collect(),
-            clients: Clients::new(PARTITIONS),
+            clients: Clients::new(&cluster, PARTITIONS),
+            groups: Groups::new(&cluster),
+            admin: Admin::new(&cluster),
+            cluster,
             has_clients: true,
             crashes: 0,
         };
@@ -113,15 +122,19 @@ impl World {
         world.heal();
         world.recover()?;
         world.has_clients = false;
+        world.check_offsets()?;
+        world.check_nobody_is_fenced_in_vain()?;
         // No later append repairs what a lost connection leaves open.
-        world.around.network.cut(0, 1);
-        world.around.network.cut(0, 2);
-        world.around.network.cut(1, 2);
+        world.cluster.network.cut(0, 1);
+        world.cluster.network.cut(0, 2);
+        world.cluster.network.cut(1, 2);
         world.step_until("all replicas are equal", RECONNECTION_MS, Self::are_equal)?;
         world.compare_logs()?;
         Ok(Outcome {
             acknowledged: world.clients.acknowledged(),
-            elections: world.around.controller.elections(),
+            commits: world.groups.commits.get(),
+            reads: world.groups.reads.get(),
+            elections: world.cluster.elections(),
             crashes: world.crashes,
             operations: world.machines.iter().map(|m| m.host.operations()).sum(),
         })
@@ -141,7 +154,7 @@ impl World {
         world.step_for(FULL_MS)?;
         world.has_clients = false;
         world.step_for(FULL_MS)?;
-        let elections = world.around.controller.elections();
+        let elections = world.cluster.elections();
         for node in 0..NODES {
             let Some(broker) = world.broker(node) else { continue };
             for partition in 0..PARTITIONS {
@@ -149,7 +162,7 @@ impl World {
             }
         }
         world.step_for(FULL_MS)?;
-        let more = world.around.controller.elections() - elections;
+        let more = world.cluster.elections() - elections;
         if more > 0 {
             return Err(format!(
                 "{more} elections among brokers without disk space: {}",
@@ -165,11 +178,69 @@ impl World {
 
     /// Waits until everything is well again.
     fn recover(&mut self) -> Result<(), String> {
-        let before = self.clients.acknowledged();
-        let what = "all replicas are in sync, and records are acknowledged";
+        let what = "all replicas are in sync";
         self.step_until(what, RECOVERY_MS, |world| {
-            world.clients.acknowledged() > before && world.are_in_sync()
+            let image = world.cluster.image();
+            let lacks_followers = |p: &u32| {
+                image
+                    .partition(&TOPIC, *p)
+                    .is_some_and(|p| reassign::target(p).len() < NODES)
+            };
+            let short: Vec<u32> = (0..PARTITIONS).filter(lacks_followers).collect();
+            if let (Some(member), 0) = (world.cluster.serving(0), world.now % RESTART_MS) {
+                short.iter().for_each(|p| world.admin.restore_followers(&member, *p));
+            }
+            short.is_empty() && world.cluster.is_healthy()
+        })?;
+        let progress = |world: &Self| {
+            [
+                world.clients.acknowledged(),
+                world.groups.commits.get(),
+                world.groups.syncs.get(),
+            ]
+        };
+        let before = progress(self);
+        self.step_until("records, commits and members are acknowledged", RECOVERY_MS, |world| {
+            progress(world).iter().zip(before).all(|(now, before)| *now > before) && world.are_in_sync()
         })
+    }
+
+    /// Reads every group's offsets until none is of a deleted topic.
+    fn check_offsets(&mut self) -> Result<(), String> {
+        let reads = self.groups.reads.get();
+        self.step_until("no offset of a deleted topic is left", RECONNECTION_MS, |world| {
+            for member in (0..NODES).filter_map(|node| world.cluster.serving(node)) {
+                (0..GROUPS).for_each(|group| world.groups.read(&member, group));
+            }
+            let scratch = world.cluster.image().topic(SCRATCH).map(|topic| topic.id);
+            let are_current = world
+                .groups
+                .of_scratch
+                .borrow()
+                .iter()
+                .all(|id| id.is_none() || *id == scratch);
+            are_current && world.groups.reads.get() >= reads + 2 * GROUPS
+        })
+    }
+
+    /// In a healthy cluster the quorum gets other leaders, and then all machines stand still at once.
+    /// No partition may get another leader by that.
+    fn check_nobody_is_fenced_in_vain(&mut self) -> Result<(), String> {
+        self.step_for(SESSION_MS)?;
+        self.step_until("all replicas are in sync", RECOVERY_MS, Self::are_in_sync)?;
+        let (elections, offline) = (self.cluster.elections(), self.crashes);
+        for _ in 0..2 {
+            let members = (0..NODES).filter_map(|node| self.cluster.member(node));
+            members.for_each(|member| member.coordinator().controller.quorum.hand_over());
+            self.step_for(100)?;
+        }
+        (self.machines.iter_mut()).for_each(|machine| machine.paused_until = self.now + COMMON_PAUSE_MS);
+        self.step_for(COMMON_PAUSE_MS + SESSION_MS)?;
+        // A disk may still fail for a fault that was arranged earlier.
+        match self.cluster.elections() == elections || self.crashes > offline {
+            true => Ok(()),
+            false => Err(format!("a healthy broker was fenced: {}", self.state())),
+        }
     }
 
     fn step_for(&mut self, ms: i64) -> Result<(), String> {
@@ -179,8 +250,8 @@ impl World {
     /// A millisecond.
     fn step(&mut self) -> Result<(), String> {
         self.now += 1;
-        self.around.network.advance(self.now);
-        self.around.controller.advance(self.now);
+        self.cluster.network.advance(self.now);
+        self.cluster.observe();
         if self.now % RESTART_MS == 0 {
             self.restart_failed();
         }
@@ -198,63 +269,93 @@ impl World {
                 }
             }
         }
-        match self.clients.violation() {
+        match self.cluster.violation() {
             Some(violation) => Err(format!("at {} ms: {violation}; {}", self.now, self.state())),
             None => Ok(()),
         }
     }
 
     fn broker(&self, node: usize) -> Option<Broker> {
-        self.around.brokers.borrow()[node].clone()
+        Some(Rc::clone(&self.cluster.serving(node)?.replication))
+    }
+
+    /// A node that serves clients, or none.
+    fn any_node(&mut self) -> Option<Member> {
+        self.cluster.serving(self.rng.below(NODES as u64) as usize)
     }
 
     fn run_clients(&mut self) {
         for partition in 0..PARTITIONS {
-            let node = self.rng.below(NODES as u64) as usize;
-            let Some(broker) = self.broker(node) else { continue };
+            let Some(member) = self.any_node() else { continue };
+            let broker = &member.replication;
             match self.rng.below(4) {
-                0 => self.clients.consume(&broker, partition),
-                1 | 2 => self.clients.produce(&broker, partition, &mut self.rng),
-                _ if self.rng.below(100) == 0 => clients::delete_records(&broker, partition, &mut self.rng),
-                _ => {}
+                0 => self.clients.consume(broker, partition),
+                1 | 2 => self.clients.produce(broker, partition, &mut self.rng),
+                _ => match self.rng.below(100) {
+                    0 => clients::delete_records(broker, partition, &mut self.rng),
+                    1..=5 => self.clients.use_scratch(broker),
+                    6..=30 => self.clients.look_up_end(broker, partition),
+                    _ => {}
+                },
             }
+        }
+        let Some(member) = self.any_node() else { return };
+        let group = self.rng.below(GROUPS as u64) as usize;
+        match self.rng.below(100) {
+            0..=11 => self.groups.commit(&member, group),
+            12..=49 => self.groups.read(&member, group),
+            50 => self.groups.delete(&member, group),
+            51 | 52 => self.groups.join(&member),
+            53 => (member.context.host.clone()).spawn(async move { member.coordinator().groups.snapshot().await }),
+            _ => {}
         }
     }
 
     fn start(&mut self, node: usize) {
         let machine = &mut self.machines[node];
-        let around = Rc::clone(&self.around);
+        let (cluster, has_lost_power) = (Rc::clone(&self.cluster), std::mem::take(&mut machine.has_lost_power));
+        cluster.set_life(node, Life::NoProcess);
         let process = Process::new(&machine.host);
-        machine.host.spawn(node::run(around, node, machine.host.clone()));
+        machine
+            .host
+            .spawn(node::run(cluster, node, machine.host.clone(), has_lost_power));
         machine.process = Some(process);
     }
 
-    /// The process of a broker ends, mostly because its machine loses power.
+    /// The process of a broker ends: it is killed, or its machine loses power.
     fn crash(&mut self, node: usize) {
-        self.around.controller.forget(node);
-        self.around.brokers.borrow_mut()[node] = None;
         let machine = &mut self.machines[node];
-        if machine.process.take().is_some() {
-            self.crashes += 1;
-            machine.host = match self.rng.below(4) {
-                0 => machine.host.after_kill(),
-                _ => machine.host.after_power_cut(&mut self.rng),
-            };
-            tracing::info!(node, at = self.now, "crashed");
-        }
+        let Some(process) = machine.process.take() else { return };
+        // Its writes are still in flight.
+        let (host, life) = match self.rng.below(6) {
+            0 | 1 => (machine.host.after_kill(), Life::NoProcess),
+            2 => (
+                machine
+                    .host
+                    .after_kill_with_late_writes(Duration::from_millis(self.rng.below(500))),
+                Life::NoProcess,
+            ),
+            _ => (machine.host.after_power_cut(&mut self.rng), Life::Off),
+        };
+        machine.has_lost_power |= matches!(life, Life::Off);
+        self.cluster.set_life(node, life);
+        drop(process);
+        machine.host = host;
+        self.crashes += 1;
+        tracing::info!(node, at = self.now, "crashed");
     }
 
     fn inject_fault(&mut self) {
         let node = self.rng.below(NODES as u64) as usize;
-        match self.rng.below(600) {
+        match self.rng.below(1_500) {
             0 => self.crash(node),
             // Power is lost everywhere.
-            1 if self.rng.below(3) == 0 => (0..NODES).for_each(|node| self.crash(node)),
-            2..=7 if self.machines[node].process.is_none() => self.start(node),
-            8 => self.machines[node].paused_until = self.now + self.rng.below(400) as i64,
-            9 => self.machines[node].turns = 1 + self.rng.below(TURNS_MAX),
+            1 if self.rng.below(4) == 0 => (0..NODES).for_each(|node| self.crash(node)),
+            2..=21 if self.machines[node].process.is_none() => self.start(node),
+            22 => self.machines[node].paused_until = self.now + self.rng.below(3 * SESSION_MS as u64) as i64,
+            23 | 24 => self.machines[node].turns = 1 + self.rng.below(TURNS_MAX),
             // The next process finds what was durable before.
-            10 if self.rng.below(2) == 0 => {
+            25 if self.rng.below(2) == 0 => {
                 let operations = self.rng.below(30);
                 let fault = match self.rng.below(2) {
                     0 => Fault::WriteError(operations),
@@ -262,15 +363,35 @@ impl World {
                 };
                 self.machines[node].host.inject(fault);
             }
-            11..=13 => self.around.network.cut(node, self.rng.below(NODES as u64) as usize),
-            14 => (self.around.controller).replace_followers(self.rng.below(u64::from(PARTITIONS)) as u32),
+            26..=29 => self.cluster.network.cut(node, self.rng.below(NODES as u64) as usize),
+            // It is cut off from all others, and clients still reach it.
+            30 => {
+                let ms = self.rng.below(3 * SESSION_MS as u64) as i64;
+                (0..NODES).for_each(|other| self.cluster.network.cut_for(node, other, ms));
+            }
+            operation => {
+                if let Some(member) = self.cluster.serving(node) {
+                    self.operate(operation, &member);
+                }
+            }
+        }
+    }
+
+    fn operate(&mut self, operation: u64, member: &Member) {
+        match operation {
+            31..=33 => {
+                let (partition, followers) = (self.rng.below(u64::from(PARTITIONS)) as u32, self.rng.below(1 << NODES));
+                self.admin.replace_followers(member, partition, followers);
+            }
+            34..=37 => self.admin.recreate_topic(member),
+            38..=41 => self.admin.elect_preferred(member),
+            42..=141 if self.mistake == Mistake::UncleanElections => self.admin.elect_unclean(member),
             _ => {}
         }
     }
 
     fn heal(&mut self) {
-        self.around.controller.heal();
-        self.around.network.heal();
+        self.cluster.network.heal();
         for node in 0..NODES {
             self.machines[node].paused_until = 0;
             if self.machines[node].process.is_none() {
@@ -282,8 +403,11 @@ impl World {
     /// Restarts brokers whose disk has failed, as a service manager does.
     fn restart_failed(&mut self) {
         for node in 0..NODES {
-            let is_offline = |broker: Broker| broker.engine.offline_cause().is_some();
-            if self.around.has_given_up(node) || self.broker(node).is_some_and(is_offline) {
+            let has_failed = |member: Member| {
+                member.context.engine.offline_cause().is_some()
+                    || member.coordinator().controller.quorum.failed().is_some()
+            };
+            if matches!(self.cluster.life(node), Life::GivenUp) || self.cluster.member(node).is_some_and(has_failed) {
                 self.crash(node);
                 self.start(node);
             }
@@ -302,23 +426,22 @@ impl World {
     }
 
     fn are_in_sync(&self) -> bool {
-        let image = self.around.controller.image();
-        image.partitions().all(|(_, _, p)| p.isr.len() == NODES)
+        self.cluster.is_healthy()
     }
 
     /// Whether all replicas have all that their leaders have, and know that it is committed.
     fn are_equal(&self) -> bool {
         self.are_in_sync()
             && (0..PARTITIONS).all(|partition| {
-                let mut ends = (0..NODES).map(|node| self.log_ends(node, partition));
+                let mut ends = (0..NODES).map(|node| self.log_ends(node, key(partition)));
                 let first = ends.next().flatten();
                 first.is_some_and(|(log_end, high_watermark)| log_end == high_watermark) && ends.all(|end| end == first)
             })
     }
 
     /// Log end offset and high watermark of a replica.
-    fn log_ends(&self, node: usize, partition: u32) -> Option<(Offset, Offset)> {
-        let status = self.broker(node)?.slot(&key(partition))?.partition.status();
+    fn log_ends(&self, node: usize, key: PartitionKey) -> Option<(Offset, Offset)> {
+        let status = self.broker(node)?.slot(&key)?.partition.status();
         Some((status.log_end, status.high_watermark))
     }
 
@@ -353,10 +476,10 @@ impl World {
         let broker = self.broker(node).ok_or("it is up")?;
         let read = Rc::new(RefCell::new(None));
         let result = Rc::clone(&read);
-        broker.host.clone().spawn(async move {
+        broker.context.host.clone().spawn(async move {
             let (mut all, mut next) = (Vec::new(), Offset(0));
             let outcome = loop {
-                match broker.engine.read(key(partition), next, 100_000, true).await {
+                match broker.context.engine.read(key(partition), next, 100_000, true).await {
                     Ok(some) if some.bytes.is_empty() => break Ok(all),
                     Ok(some) => {
                         all.extend(records(&some.bytes));
@@ -378,15 +501,15 @@ impl World {
     }
 
     fn state(&self) -> String {
-        let image = self.around.controller.image();
+        let image = self.cluster.image();
         let partitions: Vec<String> = (image.partitions())
-            .map(|(_, index, p)| {
-                let ends: Vec<_> = (0..NODES).map(|node| self.log_ends(node, index)).collect();
-                format!("partition {index} {p:?}, log ends {ends:?}")
+            .map(|(topic, index, p)| {
+                let ends: Vec<_> = (0..NODES).map(|node| self.log_ends(node, topic.key(index))).collect();
+                format!("{}-{index} {p:?}, log ends {ends:?}", topic.name)
             })
             .collect();
         let brokers = (0..NODES).map(|node| match self.broker(node) {
-            Some(broker) => format!("node {node}: journal {:?}", broker.engine.journal_usage()),
+            Some(broker) => format!("node {node}: journal {:?}", broker.context.engine.journal_usage()),
             None => format!("node {node} is down"),
         });
         partitions.into_iter().chain(brokers).collect::<Vec<_>>().join("; ")

@@ -1,0 +1,138 @@
+//! An operator's changes of the metadata. Each is asked of one node, and may fail.
+
+use std::{cell::Cell, rc::Rc};
+
+use millrace::{config::Alterable, coordinator::controller};
+use millrace_cluster::{
+    controller::{
+        ControllerError, brokers,
+        reassign::{self, Reassignment},
+        topics::{self, NewTopic},
+    },
+    metadata::{Image, MetadataRecord, NodeId},
+};
+use millrace_engine::host::Host;
+use uuid::Uuid;
+
+use super::{
+    cluster::{Cluster, Member, NODES},
+    node::TOPIC,
+};
+
+/// The topic that is deleted and created again.
+pub(crate) const SCRATCH: &str = "scratch";
+
+pub(crate) struct Admin {
+    cluster: Rc<Cluster>,
+    /// Topics that were asked for. Their ids count up.
+    created: Cell<u128>,
+}
+
+async fn change(member: &Member, decide: impl Fn(&Image) -> Vec<MetadataRecord>) {
+    _ = (member.coordinator().controller)
+        .change(member, |image| (decide(image), ()))
+        .await;
+}
+
+fn spawn<F: Future<Output = ()> + 'static>(member: &Member, task: impl FnOnce(Member) -> F) {
+    member.context.host.spawn(task(Rc::clone(member)));
+}
+
+impl Admin {
+    pub(crate) fn new(cluster: &Rc<Cluster>) -> Self {
+        Self {
+            cluster: Rc::clone(cluster),
+            created: Cell::new(100),
+        }
+    }
+
+    /// Deletes [`SCRATCH`], and creates it under a new id.
+    pub(crate) fn recreate_topic(&self, member: &Member) {
+        let id = Uuid::from_u128(self.created.replace(self.created.get() + 1));
+        let cluster = Rc::clone(&self.cluster);
+        let topic = NewTopic {
+            name: SCRATCH.into(),
+            partitions: 1,
+            replication_factor: NODES as i16,
+            assignments: Vec::new(),
+            configs: vec![("segment.bytes".into(), Some("40960".into()))],
+        };
+        spawn(member, |member| async move {
+            change(&member, |image| {
+                image.topic(SCRATCH).map_or_else(Vec::new, |t| topics::delete(t.id))
+            })
+            .await;
+            let create = |image: &Image| match topics::create(
+                image,
+                &controller::defaults(&member, image),
+                &Alterable,
+                &topic,
+                id,
+            ) {
+                Ok(records) => (records, Ok(())),
+                Err(error) => (Vec::new(), Err((error, image.topic(SCRATCH).map(|t| t.id)))),
+            };
+            let created = member.coordinator().controller.change(&member, create).await;
+            if matches!(created, Ok(Err((ControllerError::TopicExists { .. }, Some(found)))) if found == id) {
+                cluster.violate(format!("the request that created topic {id} is told that it exists"));
+            }
+        });
+    }
+
+    /// Removes the followers of a partition whose bit is set, if the others are enough, and takes them
+    /// on again at once.
+    pub(crate) fn replace_followers(&self, member: &Member, partition: u32, bits: u64) {
+        let all = all_replicas(partition);
+        spawn(member, |member| async move {
+            let fewer = |image: &Image| {
+                let leader = image.partition(&TOPIC, partition).and_then(|p| p.leader);
+                let stays = |node: &NodeId| leader == Some(*node) || bits & (1 << node.0) == 0;
+                assign(image, partition, all.iter().copied().filter(stays).collect())
+            };
+            change(&member, fewer).await;
+            change(&member, |image| assign(image, partition, all.clone())).await;
+        });
+    }
+
+    /// Gives a partition all its replicas back, in case [`replace_followers`](Self::replace_followers)
+    /// was interrupted.
+    pub(crate) fn restore_followers(&self, member: &Member, partition: u32) {
+        spawn(member, |member| async move {
+            change(&member, |image| assign(image, partition, all_replicas(partition))).await;
+        });
+    }
+
+    pub(crate) fn elect_preferred(&self, member: &Member) {
+        spawn(member, |member| async move {
+            change(&member, |image| brokers::elect_preferred(image, image.partitions())).await;
+        });
+    }
+
+    /// Lets any replica lead, whatever it lacks.
+    pub(crate) fn elect_unclean(&self, member: &Member) {
+        spawn(member, |member| async move {
+            change(&member, |image| brokers::elect_unclean(image, image.partitions())).await;
+        });
+    }
+}
+
+/// The replicas of a partition of [`TOPIC`]; each partition prefers another leader.
+pub(crate) fn all_replicas(partition: u32) -> Vec<NodeId> {
+    (0..NODES)
+        .map(|n| NodeId(((n + partition as usize) % NODES) as i32))
+        .collect()
+}
+
+/// Nothing, if a node has yet to register for the first time.
+fn assign(image: &Image, partition: u32, replicas: Vec<NodeId>) -> Vec<MetadataRecord> {
+    let wish = Reassignment {
+        topic: TOPIC,
+        partition,
+        replicas: Some(replicas),
+    };
+    let record = reassign::alter(image, &wish).ok().flatten();
+    record
+        .filter(|_| image.brokers().count() == NODES)
+        .into_iter()
+        .collect()
+}

@@ -1,0 +1,185 @@
+//! How a simulated node reaches the others, and notices that their processes end.
+
+use std::{
+    io,
+    rc::{Rc, Weak},
+    time::Duration,
+};
+
+use futures_lite::future::BoxedLocal;
+use millrace::{
+    coordinator::{
+        node::Node,
+        quorum::QuorumLink,
+        services::{NodePlatform, Surroundings},
+        suspicion,
+    },
+    peers::Members,
+    replication::{
+        following,
+        services::{Connector, ReceiveFrames, Stream},
+    },
+};
+use millrace_cluster::{
+    metadata::{NodeId, Registration},
+    peer::VERSIONS,
+};
+use millrace_engine::{ShardId, disk::sim::SimHost, host::Host};
+use millrace_net::quic::LinkError;
+
+use super::{
+    cluster::{Cluster, Life, Member, NODES},
+    network::{Ends, Simulated},
+    node::Broker,
+};
+
+/// Time that a connection attempt takes.
+const HANDSHAKE: Duration = Duration::from_millis(2);
+/// Time in which a node notices that a liveness connection has ended or can be made.
+const LOOK: Duration = Duration::from_millis(10);
+
+/// Opens streams for one node.
+#[derive(Clone)]
+struct Dialer {
+    cluster: Weak<Cluster>,
+    from: usize,
+    host: SimHost,
+}
+
+impl Dialer {
+    fn cluster(&self) -> Rc<Cluster> {
+        self.cluster.upgrade().expect("it outlives its processes")
+    }
+
+    /// Connects, and has the other node run `serve` with its ends of the stream.
+    async fn open<F: Future<Output = ()> + 'static>(
+        &self,
+        to: NodeId,
+        serve: impl FnOnce(Member, NodeId, Ends) -> F,
+    ) -> Result<Stream<Simulated>, LinkError> {
+        self.host.sleep(HANDSHAKE).await;
+        let (cluster, to) = (self.cluster(), to.0 as usize);
+        let peer = cluster
+            .member(to)
+            .ok_or_else(|| LinkError::Lost("nobody answers".into()))?;
+        let (connection, (tx, rx), theirs) = cluster.network.connect(self.from, to)?;
+        (peer.context.host.clone()).spawn(serve(peer, NodeId(self.from as i32), theirs));
+        Ok(Stream {
+            connection,
+            tx,
+            rx,
+            version: VERSIONS.1,
+        })
+    }
+
+    /// What can be seen of another machine from here.
+    fn life(&self, of: NodeId) -> Life {
+        let (cluster, of) = (self.cluster(), of.0 as usize);
+        match cluster.network.is_open(self.from, of) {
+            true => cluster.life(of),
+            false => Life::Off,
+        }
+    }
+}
+
+impl Connector<Simulated> for Dialer {
+    fn open(&self, follower: NodeId, _shard: ShardId) -> BoxedLocal<Result<Stream<Simulated>, LinkError>> {
+        let dialer = self.clone();
+        let serve = |peer: Member, from, (tx, rx): Ends| async move {
+            // Why it ended is the leader's to tell.
+            let _ = following::serve(&peer.replication, from, VERSIONS.1, tx, rx).await;
+        };
+        Box::pin(async move { dialer.open(follower, serve).await })
+    }
+}
+
+pub(crate) struct Peers {
+    broker: Broker,
+    members: Members,
+    dialer: Dialer,
+}
+
+impl Peers {
+    pub(crate) fn new(cluster: &Rc<Cluster>, broker: &Broker) -> Rc<Self> {
+        let dialer = Dialer {
+            cluster: Rc::downgrade(cluster),
+            from: broker.context.shared.node_id.0 as usize,
+            host: broker.context.host.clone(),
+        };
+        broker.connect_by(dialer.clone());
+        let addresses = (0..NODES)
+            .map(|node| (NodeId(node as i32), Self::address(node)))
+            .collect();
+        Rc::new(Self {
+            broker: Rc::clone(broker),
+            members: Members { addresses },
+            dialer,
+        })
+    }
+
+    pub(crate) fn address(node: usize) -> String {
+        format!("node-{node}:9192")
+    }
+}
+
+impl NodePlatform for Simulated {
+    type Peers = Peers;
+}
+
+impl Surroundings<Simulated> for Peers {
+    fn replication(&self) -> &Broker {
+        &self.broker
+    }
+
+    fn members(&self) -> &Members {
+        &self.members
+    }
+
+    fn contacts(&self) -> Vec<NodeId> {
+        self.members.addresses.keys().copied().collect()
+    }
+
+    async fn open_quorum_stream(self: &Rc<Self>, to: NodeId) -> Result<Stream<Simulated>, LinkError> {
+        let cluster = self.dialer.cluster.clone();
+        let serve = |peer: Member, from, (tx, mut rx): Ends| async move {
+            let _keeps_it_open = tx;
+            while let Ok(Some(frame)) = rx.next().await {
+                if let Err(error) = peer.coordinator().controller.quorum.receive(from, &frame)
+                    && let Some(cluster) = cluster.upgrade()
+                {
+                    cluster.violate(format!("node {to} refuses a message of node {from}: {error}"));
+                }
+            }
+        };
+        self.dialer.open(to, serve).await
+    }
+
+    async fn is_refused(self: &Rc<Self>, peer: NodeId) -> bool {
+        self.dialer.host.sleep(HANDSHAKE).await;
+        matches!(self.dialer.life(peer), Life::NoProcess)
+    }
+
+    /// A machine that loses power, or is cut off, closes nothing.
+    async fn watch(node: Rc<Node<Simulated>>, peer: NodeId, link: Rc<QuorumLink>) {
+        let mut is_connected = false;
+        while !link.has_ended() {
+            node.context.sleep(LOOK).await;
+            match node.peers.dialer.life(peer) {
+                Life::Joining(_) | Life::Serving(_) if !is_connected => {
+                    is_connected = true;
+                    suspicion::trust(&node, peer).await;
+                }
+                Life::NoProcess if is_connected => {
+                    is_connected = false;
+                    suspicion::suspect(&node, peer).await;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn begin_registration(&self, _: &Registration) -> io::Result<Option<Vec<[u8; 16]>>> {
+        // No simulated folder is an old copy.
+        Ok(None)
+    }
+}
