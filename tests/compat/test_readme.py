@@ -1,5 +1,5 @@
 """Runs the commands of README.md, in network and process namespaces of their own, because they use
-fixed ports and names."""
+fixed ports."""
 
 import os
 import pathlib
@@ -36,16 +36,15 @@ def run(folder, script):
 
 
 def test_the_first_commands_and_the_examples_of_one_broker(tmp_path):
-    start, use, kill = blocks()[:3]
+    start, install, use, kill = blocks()[:4]
     assert start.splitlines()[0].startswith(SERVE)
     assert start.splitlines()[1].startswith("scripts/test.sh"), "what runs this"
-    script = "millrace serve --cores 1 2> log &\nlistens 127.0.0.1:9092\n" + use + "rm -f lines\n" + kill
-    printed = run(tmp_path, script.replace(SERVE, "millrace serve --cores 1 2>> log"))
-    assert "hello\n" in printed
+    assert install.startswith("cargo install --git"), "what scripts/check-install.sh runs"
+    script = "export MILLRACE_CORES=1\nmillrace serve 2> log & first=$!\nlistens 127.0.0.1:9092\n"
+    printed = run(tmp_path, script + use + kill + "millrace consume greetings\nkill -0 $first\n")
+    assert printed.count("hello\n") == 2, "the first broker is left alone"
     assert re.search(r"^2000000$", printed, re.MULTILINE), printed[-500:]
-    assert printed.count("millrace: ready") == 2, "it was killed and started again"
-    members = [line for line in printed.splitlines()[-5:] if re.fullmatch(r"\d+", line)]
-    assert len(members) == 5, printed[-500:]
+    assert printed.count("millrace: ready") == 3, "the second broker was killed and started again"
 
 
 def test_three_nodes(tmp_path):
