@@ -17,7 +17,6 @@ use std::{
 };
 
 use indicatif::{ProgressBar, ProgressStyle};
-use serde::{Deserialize, Serialize};
 
 use crate::{
     Outcome,
@@ -25,7 +24,7 @@ use crate::{
     floor,
     load::{self, Measured},
     process, report,
-    result::{self, RunResult},
+    result::{self, Circumstances, RunResult},
     target::{Broker, Running, Target},
     workload::{self, Client, Workload},
 };
@@ -70,29 +69,6 @@ const SETTLE: Duration = Duration::from_secs(1);
 /// minutes after thousands of files were deleted, which the next target would suffer from
 /// (docs/measurements/building-and-benchmarks.md#deleted-inodes).
 const FEW_PARTITIONS: i32 = 1000;
-
-/// How and where the results were measured.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Circumstances {
-    /// The command line.
-    pub command: String,
-    /// Time of the start, in seconds since 1970.
-    pub started: u64,
-    /// Processor, cores, memory, kernel, file system.
-    pub machine: Vec<String>,
-    /// Each target with its command line.
-    pub targets: Vec<String>,
-    /// Each variant's name with its topic settings.
-    pub variants: Vec<(String, String)>,
-    /// Pairs of variants to compare: ours, theirs, and what the comparison shows.
-    pub pairs: Vec<(String, String, String)>,
-    /// Disk and network without a broker, before the first round.
-    pub floor: Vec<String>,
-    /// Seconds of warm-up load after each start.
-    pub warm_up: u64,
-    /// Rounds asked for.
-    pub rounds: usize,
-}
 
 static TOPICS: AtomicU64 = AtomicU64::new(0);
 

@@ -13,8 +13,7 @@ use std::{
 
 use crate::{
     Outcome,
-    compare::Circumstances,
-    result::{Latency, RunResult},
+    result::{Circumstances, Latency, RunResult},
 };
 
 /// One line for the terminal.

@@ -7,6 +7,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Outcome, load::Measured, process::Usage, workload::Workload};
 
+/// How and where the results were measured.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Circumstances {
+    /// The command line.
+    pub command: String,
+    /// Time of the start, in seconds since 1970.
+    pub started: u64,
+    /// Processor, cores, memory, kernel, file system.
+    pub machine: Vec<String>,
+    /// Each target with its command line.
+    pub targets: Vec<String>,
+    /// Each variant's name with its topic settings.
+    pub variants: Vec<(String, String)>,
+    /// Pairs of variants to compare: ours, theirs, and what the comparison shows.
+    pub pairs: Vec<(String, String, String)>,
+    /// Disk and network without a broker, before the first round.
+    pub floor: Vec<String>,
+    /// Seconds of warm-up load after each start.
+    pub warm_up: u64,
+    /// Rounds asked for.
+    pub rounds: usize,
+}
+
 /// Latencies in microseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Latency {

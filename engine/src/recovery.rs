@@ -34,6 +34,7 @@ use std::{
 use crate::{
     batch::{Batch, BatchHeader, RecordKind},
     checkpoint::{self, Captured, Name},
+    config::ShardConfig,
     error::StorageError,
     host::{Host, HostFile},
     journal::{
@@ -43,7 +44,6 @@ use crate::{
     },
     log::{LogState, Truncation},
     segment::{self, FileCache, Missing, segment_path},
-    shard::ShardConfig,
     sync::concurrently,
     types::{Offset, PartitionKey, ShardId},
 };

@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use crate::{
     batch::{self, Batch, BatchHeader, RecordKind},
+    damage::{self, Damage},
     error::StorageError,
     host::{Host, HostFile, OpenMode},
     journal::{
@@ -26,7 +27,6 @@ use crate::{
     late_writes,
     layout::{BLOCK, FileHeader, FileKind},
     log::Truncation,
-    salvage::{self, Damage},
     types::{PartitionKey, ShardId, align_up},
 };
 
@@ -310,7 +310,7 @@ async fn read_slots<H: Host>(host: &H, dir: &Path, prefix: &str, purpose: Purpos
                 }
                 file.read_at(0, len as usize).await
             }
-            Purpose::Salvage => salvage::read_around(&file, 0, align_up(len, BLOCK) as usize).await,
+            Purpose::Salvage => damage::read_around(&file, 0, align_up(len, BLOCK) as usize).await,
         };
         let bytes = bytes.map_err(StorageError::io("read", &path))?;
         // A file whose blocks were not all written once never held a group.

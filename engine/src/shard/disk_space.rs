@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, path::PathBuf};
 
-use crate::{host::Host, log::LogConfig, shard::ShardConfig, types::ShardId};
+use crate::{config::ShardConfig, host::Host, log::LogConfig, types::ShardId};
 
 /// The broker's own logs are refused only when less than this part of `free_bytes_min` is free.
 /// What is left then is for metadata, which goes on as long as there is any space.

@@ -17,7 +17,6 @@
 
 mod append;
 mod commit;
-mod config;
 mod core_transfer;
 mod disk_space;
 mod file_reaper;
@@ -36,6 +35,7 @@ mod segment_writes;
 mod small_segments;
 mod time_lookup;
 mod write_back;
+mod write_back_schedule;
 
 use std::{
     cell::{Cell, RefCell},
@@ -47,7 +47,6 @@ use std::{
 
 pub use self::{
     append::Appended,
-    config::ShardConfig,
     partition::{BytesBehind, Partition, PartitionStatus, Traffic, Waits},
     read::Records,
     time_lookup::{FoundTime, RecordTimes},
@@ -55,8 +54,9 @@ pub use self::{
 use self::{
     disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer, producer_shares::ProducerShares,
     read_memory::ReadMemory, recent_memory::RecentMemory, replica_removal::ReplicaRemoval,
-    small_segments::SmallSegments, write_back::WriteBack,
+    small_segments::SmallSegments, write_back_schedule::WriteBack,
 };
+pub use crate::config::ShardConfig;
 use crate::{
     arena::{self, Arena},
     cache::ReadCache,

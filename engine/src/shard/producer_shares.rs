@@ -5,10 +5,7 @@
 //! stored: on a follower and after a restart it counts for its topic, until it next writes to this
 //! node as the leader.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
@@ -38,9 +35,6 @@ impl Owner {
         user.map_or(Self::Topic(partition.key.topic), Self::User)
     }
 }
-
-/// The producers of a partition that its shard has counted, by user.
-pub(super) type Counted = RefCell<BTreeMap<Option<User>, usize>>;
 
 /// How many producers a shard remembers, as of each partition's last new one.
 #[derive(Default)]

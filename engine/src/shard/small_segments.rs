@@ -5,10 +5,7 @@
 //! pass are limited. At the limit, appends to the partitions that make them wait for the pass; a
 //! follower, which would hold up its leader's other partitions, lets its segment grow instead.
 
-use std::{
-    cell::{Cell, OnceCell},
-    rc::Rc,
-};
+use std::cell::Cell;
 
 use crate::{
     host::Host,
@@ -32,15 +29,6 @@ pub(super) struct SmallSegments {
     /// Passes that have ended well.
     passes: Cell<u64>,
     pass_ended: WaitList,
-}
-
-/// The small segments of a partition.
-#[derive(Default)]
-pub(super) struct Rolls {
-    /// A number of passes, and how many small segments were closed after so many.
-    closed: Cell<(u64, usize)>,
-    /// Held by the first append that is held back, so that none overtakes another.
-    turn: OnceCell<Rc<Budget>>,
 }
 
 impl SmallSegments {

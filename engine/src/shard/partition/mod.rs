@@ -6,6 +6,7 @@ mod direct_writes;
 mod indexes;
 mod lifecycle;
 mod recent;
+mod shares;
 mod unpersisted;
 mod waits;
 
@@ -14,6 +15,7 @@ use std::{
     ops::ControlFlow,
 };
 
+use self::shares::{Counted, Rolls};
 pub use self::waits::Waits;
 pub(super) use self::{
     cursors::Cursor,
@@ -26,7 +28,6 @@ use self::{
 use crate::{
     error::StorageError,
     log::{LogConfig, LogState, SegmentMeta},
-    shard::{producer_shares::Counted, small_segments::Rolls},
     types::{LeaderEpoch, Offset, PartitionKey},
 };
 

@@ -5,7 +5,7 @@
 //! has replay begin where that pass began. While the disk is full the copies would otherwise fill
 //! the journal, pass by pass.
 
-use std::{cell::Cell, rc::Rc, time::Duration};
+use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use futures_lite::future;
@@ -17,32 +17,11 @@ use crate::{
     journal::{Entry, Position, Priority},
     log::Truncation,
     shard::{Shard, commit::Completion, partition::Partition},
-    sync::WaitList,
     types::Offset,
 };
 
 /// How long a pass waits until the journal has room for what it carries forward.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// What was carried forward since the last pass that succeeded.
-#[derive(Default)]
-pub(in crate::shard) struct Carried {
-    /// Where the first pass began that did so: all of it is in the journal behind that.
-    pub(super) from: Cell<Option<Position>>,
-    /// Entries that are still to be completed.
-    left: Cell<usize>,
-    /// What the batches take in the journal.
-    pub(super) bytes: Cell<u64>,
-    pub(super) changed: WaitList,
-}
-
-impl Carried {
-    /// Notes that the journal holds one of the entries.
-    pub(in crate::shard) fn complete_one(&self) {
-        self.left.set(self.left.get() - 1);
-        self.changed.wake_all();
-    }
-}
 
 impl<H: Host> Shard<H> {
     /// Puts into the journal again, behind `began`, what it holds of an offline partition and no

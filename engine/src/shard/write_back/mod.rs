@@ -6,13 +6,11 @@
 //! waits for room in the journal, which may be waiting for the pass.
 
 mod carry_forward;
-mod schedule;
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
 use futures_lite::future;
 
-pub(super) use self::schedule::WriteBack;
 use crate::{
     batch::Batch,
     checkpoint::{self, Captured, Name},

@@ -6,7 +6,6 @@ use std::{
     rc::Rc,
 };
 
-use super::carry_forward::Carried;
 use crate::{
     journal::Position,
     shard::partition::Partition,
@@ -17,7 +16,7 @@ use crate::{
 /// pass stores their indexes, and a checkpoint that proves them written.
 const LARGE_BYTES: u64 = 1 << 30;
 
-pub(in crate::shard) struct WriteBack {
+pub(super) struct WriteBack {
     /// Partitions with something that no checkpoint says yet.
     unpersisted: RefCell<Vec<Rc<Partition>>>,
     is_wanted: Cell<bool>,
@@ -31,7 +30,7 @@ pub(in crate::shard) struct WriteBack {
     /// Where replay would begin, by the last checkpoint.
     replay_from: Cell<Position>,
     /// What is in the journal again since then.
-    pub(in crate::shard) carried: Carried,
+    pub(super) carried: Carried,
 }
 
 impl Default for WriteBack {
@@ -51,19 +50,19 @@ impl Default for WriteBack {
 
 impl WriteBack {
     /// Notes that a partition has something that no checkpoint says yet.
-    pub(in crate::shard) fn add(&self, partition: &Rc<Partition>) {
+    pub(super) fn add(&self, partition: &Rc<Partition>) {
         if partition.unpersisted.borrow_mut().list() {
             self.unpersisted.borrow_mut().push(Rc::clone(partition));
         }
     }
 
     /// Partitions with something to write.
-    pub(in crate::shard) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.unpersisted.borrow().len()
     }
 
     /// Counts bytes of large batches that went straight to their segments.
-    pub(in crate::shard) fn add_large(&self, bytes: u64) {
+    pub(super) fn add_large(&self, bytes: u64) {
         self.large_bytes.set(self.large_bytes.get() + bytes);
         if self.large_bytes.get() >= LARGE_BYTES {
             self.want();
@@ -73,7 +72,7 @@ impl WriteBack {
     /// Asks for a pass if there were large batches, and none since the last call. No later record may
     /// say that the last ones were written, and after a crash damage of them would look like an
     /// unfinished write.
-    pub(in crate::shard) fn want_for_large(&self) {
+    pub(super) fn want_for_large(&self) {
         let bytes = self.large_bytes.get();
         if bytes > 0 && self.large_bytes_before.replace(bytes) == bytes {
             self.want();
@@ -87,7 +86,7 @@ impl WriteBack {
     }
 
     /// Asks for a pass; it runs in the background.
-    pub(in crate::shard) fn want(&self) {
+    pub(super) fn want(&self) {
         if !self.is_wanted.replace(true) {
             self.wanted.wake_all();
         }
@@ -103,7 +102,7 @@ impl WriteBack {
     }
 
     /// Has all tasks that wait here look again whether the shard closes or is offline.
-    pub(in crate::shard) fn wake(&self) {
+    pub(super) fn wake(&self) {
         self.wanted.wake_all();
         self.carried.changed.wake_all();
     }
@@ -115,16 +114,36 @@ impl WriteBack {
     }
 
     /// Waits until a pass that may be running has ended.
-    pub(in crate::shard) async fn wait_pass(&self) {
+    pub(super) async fn wait_pass(&self) {
         self.turn.acquire(1).await;
     }
 
     /// Where replay would begin, by the last checkpoint.
-    pub(in crate::shard) fn replay_from(&self) -> Position {
+    pub(super) fn replay_from(&self) -> Position {
         self.replay_from.get()
     }
 
     pub(super) fn set_replay_from(&self, position: Position) {
         self.replay_from.set(position);
+    }
+}
+
+/// What was carried forward since the last pass that succeeded.
+#[derive(Default)]
+pub(super) struct Carried {
+    /// Where the first pass began that did so: all of it is in the journal behind that.
+    pub(super) from: Cell<Option<Position>>,
+    /// Entries that are still to be completed.
+    pub(super) left: Cell<usize>,
+    /// What the batches take in the journal.
+    pub(super) bytes: Cell<u64>,
+    pub(super) changed: WaitList,
+}
+
+impl Carried {
+    /// Notes that the journal holds one of the entries.
+    pub(super) fn complete_one(&self) {
+        self.left.set(self.left.get() - 1);
+        self.changed.wake_all();
     }
 }

@@ -27,7 +27,7 @@ pub struct ShardConfig {
     /// Segments at least this long are lengthened ahead of the next writes; shorter ones by each
     /// write.
     pub room_ahead_min: u64,
-    /// Bytes of appends that wait for the disk; above it [`Shard::admit`](super::Shard::admit)
+    /// Bytes of appends that wait for the disk; above it [`Shard::admit`](crate::shard::Shard::admit)
     /// waits.
     pub queue_bytes: u64,
     /// Bytes of recent batches kept in memory; above it the oldest that are in segments are
