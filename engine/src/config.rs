@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{layout, types::ShardId};
+use crate::{format::layout, types::ShardId};
 
 /// Sizes of a shard. All are limits: what happens at each is said here.
 #[derive(Clone, Debug)]

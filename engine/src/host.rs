@@ -15,7 +15,7 @@ use std::{
 use bytes::BytesMut;
 use uuid::Uuid;
 
-use crate::{layout::BLOCK, types::align_up};
+use crate::types::{BLOCK, align_up};
 
 /// An open file. Writes and reads are direct: positions and lengths are multiples of [`BLOCK`].
 pub trait HostFile: 'static {

@@ -5,44 +5,39 @@
 //! of sockets, Kafka's requests or clusters; of Kafka it knows record batches alone
 //! ([`kafka_batch`]).
 //!
-//! Reading order: [`layout`] and [`batch`] (formats on disk) → [`journal`] (how an append becomes
-//! durable) → [`log`] (one partition) → [`shard`] (all partitions: appends, reads, write-back) →
-//! [`recovery`].
+//! Reading order: [`mod@format`] (formats on disk) → [`journal`] (how an append becomes durable) →
+//! [`log`] (one partition) → [`segment`] (its files) → [`shard`] (all partitions: appends, reads,
+//! write-back) → [`recovery`].
 
-mod archive;
-pub mod arena;
-pub mod batch;
-pub mod cache;
-pub mod checkpoint;
 pub mod checksum;
+pub mod collections;
 mod config;
-pub mod cow_vec;
-mod damage;
 pub mod delays;
 pub mod disk;
 pub mod error;
-pub mod high_watermark_checkpoint;
+pub mod format;
 pub mod host;
-pub mod index;
-pub mod index_cache;
 pub mod journal;
 pub mod kafka_batch;
 pub mod late_writes;
 pub mod latencies;
-pub mod layout;
 pub mod log;
-mod lru;
-pub mod paged;
 pub mod record_walk;
 pub mod recovery;
-pub mod retention;
-pub mod salvage;
 pub mod segment;
 pub mod shard;
-pub mod slab;
 pub mod stream;
 pub mod sync;
 pub mod types;
 
 pub use error::{AppendError, BatchError, ReadError, StorageError};
 pub use types::{LeaderEpoch, Offset, PartitionKey, PartitionMap, PartitionSet, ProducerEpoch, ProducerId, ShardId};
+
+// Shorter paths, which are part of the public interface.
+pub use self::{
+    collections::{arena, cow_vec, paged, slab},
+    format::{batch, layout},
+    log::retention,
+    recovery::{checkpoint, high_watermark_checkpoint, salvage},
+    segment::{cache, index, index_cache},
+};

@@ -160,6 +160,11 @@ impl fmt::Display for PartitionKey {
     }
 }
 
+/// Positions and lengths of direct writes are multiples of this. 4,096 bytes is the logical or
+/// physical block of every device in use. As only whole blocks are written, none with acknowledged
+/// bytes is written again.
+pub const BLOCK: u64 = 4096;
+
 /// `n` rounded up to a multiple of `to`, a power of two.
 #[must_use]
 pub const fn align_up(n: u64, to: u64) -> u64 {

@@ -24,7 +24,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BINARY, Broker
 from frozen_folders import AUTHORIZER, EXPECTED, FROZEN, PASSWORDS, SETTINGS, digest, partition
 
-# Kinds of journal records, and the byte of a batch's header that has the kind (engine/src/batch.rs).
+# Kinds of journal records, and the byte of a batch's header that has the kind (engine/src/format/batch.rs).
 BATCH, LOG_START, TRUNCATE, RESTART, PENDING_EXTENT = 1, 3, 4, 5, 6
 KIND_AT = 108
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]

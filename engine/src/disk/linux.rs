@@ -20,8 +20,8 @@ use millrace_runtime::{AlignedBuffer, fs::File, writers};
 use uuid::Uuid;
 
 use crate::{
+    format::layout::BLOCK,
     host::{Host, HostFile, OpenMode},
-    layout::BLOCK,
 };
 
 /// Permissions of a new file, less the umask.

@@ -6,7 +6,7 @@
 //! │                      │ (8-byte aligned)        │ block of 4,096 bytes  │
 //! └──────────────────────┴──────────┴──────────┴───┴───────────────────────┘
 //! ```
-//! A record is a [`BatchHeader`](crate::batch::BatchHeader), followed by its payload if its kind is
+//! A record is a [`BatchHeader`](crate::format::batch::BatchHeader), followed by its payload if its kind is
 //! `Batch`. The header names incarnation, shard and position, so that groups of an earlier use of
 //! the file are not read again, and the random id of the file, so that nobody can send records in
 //! which replay finds a group. It also states up to where the journal was flushed when the group
@@ -20,8 +20,8 @@ use rkyv::{Archive, Deserialize, Serialize, rancor, ser::writer::Buffer};
 use uuid::Uuid;
 
 use crate::{
+    format::layout::BLOCK,
     journal::Position,
-    layout::BLOCK,
     types::{ShardId, align_up},
 };
 
@@ -53,7 +53,7 @@ const _: () = assert!(size_of::<ArchivedRaw>() == HEADER_LEN);
 /// Header of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupHeader {
-    /// Id of the file ([`FileHeader::id`](crate::layout::FileHeader::id)).
+    /// Id of the file ([`FileHeader::id`](crate::format::layout::FileHeader::id)).
     pub file: Uuid,
     /// Number of the broker's start.
     pub incarnation: u64,

@@ -27,12 +27,14 @@ use std::{
 use uuid::Uuid;
 
 use crate::{
-    batch::Batch,
     error::StorageError,
+    format::{
+        batch::Batch,
+        layout::{BLOCK, FileHeader, FileKind},
+    },
     host::{Host, HostFile, OpenMode},
     journal::{format::GroupHeader, ring::Ring},
     late_writes,
-    layout::{BLOCK, FileHeader, FileKind},
     sync::{Budget, Permit, WaitList},
     types::ShardId,
 };
@@ -58,7 +60,7 @@ pub struct JournalConfig {
 
 /// A record to be made durable.
 pub struct Entry<C> {
-    /// Header and payload. Only [`RecordKind::Batch`](crate::batch::RecordKind::Batch) has its payload
+    /// Header and payload. Only [`RecordKind::Batch`](crate::format::batch::RecordKind::Batch) has its payload
     /// written.
     pub batch: Batch,
     /// Whether it is flushed before it is completed.

@@ -9,11 +9,13 @@ use std::{
 };
 
 use crate::{
-    batch::{Batch, BatchHeader, HEADER_LEN, RecordKind},
     error::{StorageError, is_unreadable},
+    format::{
+        batch::{Batch, BatchHeader, HEADER_LEN, RecordKind},
+        layout::BLOCK,
+    },
     host::{Host, HostFile, OpenMode},
     late_writes,
-    layout::BLOCK,
     log::Truncation,
     segment::segment_path,
     types::{Offset, PartitionKey},

@@ -15,9 +15,12 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::{
-    batch::{self, Batch, BatchHeader, RecordKind},
-    damage::{self, Damage},
     error::StorageError,
+    format::{
+        batch::{self, Batch, BatchHeader, RecordKind},
+        damage::{self, Damage},
+        layout::{BLOCK, FileHeader, FileKind},
+    },
     host::{Host, HostFile, OpenMode},
     journal::{
         Position,
@@ -25,7 +28,6 @@ use crate::{
         parse_slot_name, slot_path,
     },
     late_writes,
-    layout::{BLOCK, FileHeader, FileKind},
     log::Truncation,
     types::{PartitionKey, ShardId, align_up},
 };

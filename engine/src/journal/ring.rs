@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use crate::layout::BLOCK;
+use crate::format::layout::BLOCK;
 
 /// A position in the journal. Sequence numbers count uses of files and never repeat within an
 /// incarnation, so that a position names one group, whatever file it is in.

@@ -10,9 +10,9 @@ use super::{
     slot_path,
 };
 use crate::{
-    batch::RecordKind,
     checksum,
     error::StorageError,
+    format::batch::RecordKind,
     host::{Host, HostFile},
     stream,
 };

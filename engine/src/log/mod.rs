@@ -5,6 +5,7 @@
 
 pub mod epoch_cache;
 pub mod producer_state;
+pub mod retention;
 pub mod state;
 
 pub use epoch_cache::EpochCache;

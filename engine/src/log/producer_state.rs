@@ -11,10 +11,10 @@ use std::{
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::{
-    batch::BatchHeader,
+    collections::slab::{Slab, Snapshot},
     error::AppendError,
+    format::batch::BatchHeader,
     kafka_batch::BatchInfo,
-    slab::{Slab, Snapshot},
     types::{Offset, ProducerEpoch, ProducerId},
 };
 
@@ -420,7 +420,7 @@ impl ProducerStates {
 mod tests {
     use super::*;
     use crate::{
-        batch::{PayloadFormat, RecordKind},
+        format::batch::{PayloadFormat, RecordKind},
         types::{LeaderEpoch, PartitionKey},
     };
 

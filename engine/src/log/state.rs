@@ -2,8 +2,10 @@
 //! in order. Does no I/O.
 
 use crate::{
-    batch::{BatchHeader, RecordKind},
-    layout::BLOCK,
+    format::{
+        batch::{BatchHeader, RecordKind},
+        layout::BLOCK,
+    },
     log::{EpochCache, ProducerStates},
     types::{Offset, PartitionKey, align_up},
 };

@@ -11,11 +11,11 @@ use std::{
 use rustc_hash::FxHashSet;
 
 use crate::{
+    collections::lru::Lru,
     error::StorageError,
+    format::layout::BLOCK,
     host::{Host, HostFile, OpenMode},
     late_writes,
-    layout::BLOCK,
-    lru::Lru,
     segment::{partition_dir, segment_path, topic_dir},
     sync::WaitList,
     types::{Offset, PartitionKey, align_up},

@@ -1,6 +1,10 @@
-//! Segment files: their names, the cache of open ones, and writes of whole blocks.
+//! Segment files: their names, the cache of open ones, writes of whole blocks, their [`index`], and
+//! the caches of what was read ([`cache`], [`index_cache`]).
 
+pub mod cache;
 mod file_cache;
+pub mod index;
+pub mod index_cache;
 mod write;
 
 use std::path::{Path, PathBuf};

@@ -3,10 +3,12 @@
 use std::{cell::Cell, path::Path, rc::Rc};
 
 use crate::{
-    batch::Batch,
     error::StorageError,
+    format::{
+        batch::Batch,
+        layout::{BLOCK, FileHeader, FileKind},
+    },
     host::{Host, HostFile},
-    layout::{BLOCK, FileHeader, FileKind},
     sync::{Budget, Permit},
     types::align_up,
 };

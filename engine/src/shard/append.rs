@@ -9,9 +9,9 @@ use std::{rc::Rc, time::Duration};
 use bytes::Bytes;
 
 use crate::{
-    arena::PLACED_MAX,
-    batch::{Batch, BatchHeader, PayloadFormat, RecordKind},
+    collections::arena::PLACED_MAX,
     error::{AppendError, StorageError},
+    format::batch::{Batch, BatchHeader, PayloadFormat, RecordKind},
     host::Host,
     journal::{Entry, Priority},
     kafka_batch::BatchInfo,

@@ -20,8 +20,8 @@
 use std::{cell::Cell, rc::Rc};
 
 use crate::{
-    batch::{BatchHeader, RecordKind},
     error::StorageError,
+    format::batch::{BatchHeader, RecordKind},
     host::Host,
     log::{LogConfig, LogState, ProducerStates},
     shard::{PAUSE, Shard, commit::Completion, partition::Partition},

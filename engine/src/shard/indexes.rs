@@ -8,12 +8,16 @@
 use std::rc::Rc;
 
 use crate::{
-    batch::{self, BatchHeader},
     error::ReadError,
+    format::{
+        batch::{self, BatchHeader},
+        layout::BLOCK,
+    },
     host::Host,
-    index::{INTERVAL, IndexEntry, SegmentIndex},
-    layout::BLOCK,
-    segment::index_path,
+    segment::{
+        index::{INTERVAL, IndexEntry, SegmentIndex},
+        index_path,
+    },
     shard::{
         Shard,
         partition::{Partition, SegmentSnapshot},

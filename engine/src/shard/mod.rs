@@ -58,18 +58,15 @@ use self::{
 };
 pub use crate::config::ShardConfig;
 use crate::{
-    arena::{self, Arena},
-    cache::ReadCache,
+    collections::arena::{self, Arena},
     delays::Delays,
     error::StorageError,
+    format::layout,
     host::Host,
-    index_cache::IndexCache,
     journal::{Grown, Journal, JournalConfig, Position},
     latencies::Latencies,
-    layout,
-    log::{LogConfig, LogState},
-    retention::ExpiryClock,
-    segment::{FileCache, Pace},
+    log::{LogConfig, LogState, retention::ExpiryClock},
+    segment::{FileCache, Pace, cache::ReadCache, index_cache::IndexCache},
     sync::{Budget, Permit, Usage, WaitList},
     types::{PartitionKey, PartitionMap},
 };

@@ -3,12 +3,14 @@
 use std::{cell::Cell, rc::Rc};
 
 use crate::{
-    batch::{self, Batch, BatchHeader},
-    cache::{CHUNK, ChunkKey},
     error::{ReadError, StorageError},
+    format::{
+        batch::{self, Batch, BatchHeader},
+        layout::BLOCK,
+    },
     host::Host,
-    layout::BLOCK,
     log::LogState,
+    segment::cache::{CHUNK, ChunkKey},
     shard::{
         Shard,
         partition::{Cursor, Partition, SegmentSnapshot},

@@ -6,7 +6,7 @@
 use std::rc::Rc;
 
 use crate::{
-    cache::CHUNK,
+    segment::cache::CHUNK,
     sync::{Budget, Permit},
 };
 

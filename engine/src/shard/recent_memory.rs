@@ -7,9 +7,9 @@ use std::{
 };
 
 use crate::{
-    batch::Batch,
+    collections::paged::PagedDeque,
+    format::batch::Batch,
     host::Host,
-    paged::PagedDeque,
     shard::{
         Shard,
         partition::{Eviction, Partition, RecentBatches},

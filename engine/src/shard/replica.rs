@@ -6,10 +6,12 @@ use std::{cell::RefCell, rc::Rc};
 use bytes::Bytes;
 
 use crate::{
-    batch::{Batch, BatchHeader},
     error::{AppendError, BatchError, ReadError, StorageError},
+    format::{
+        batch::{Batch, BatchHeader},
+        layout::BLOCK,
+    },
     host::Host,
-    layout::BLOCK,
     log::{LogState, SegmentMeta, Truncation},
     segment::{Missing, index_path, segment_path},
     shard::{

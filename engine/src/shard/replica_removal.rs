@@ -27,8 +27,8 @@ use bytes::Bytes;
 use rustc_hash::FxHashSet;
 
 use crate::{
-    batch::Batch,
     error::StorageError,
+    format::batch::Batch,
     host::Host,
     journal::Entry,
     log::Truncation,

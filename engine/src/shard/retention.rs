@@ -3,11 +3,13 @@
 use std::rc::Rc;
 
 use crate::{
-    batch::{BatchHeader, RecordKind},
     error::StorageError,
+    format::batch::{BatchHeader, RecordKind},
     host::Host,
-    log::SegmentMeta,
-    retention::{self, SEGMENTS_AT_ONCE},
+    log::{
+        SegmentMeta,
+        retention::{self, SEGMENTS_AT_ONCE},
+    },
     segment::{index_path, segment_path},
     shard::{Shard, commit::Completion, partition::Partition},
     types::Offset,

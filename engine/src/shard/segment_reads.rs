@@ -3,12 +3,17 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::{
-    batch::{self, BatchHeader, HeaderError},
-    cache::{CHUNK, ChunkKey},
     error::{ReadError, StorageError},
+    format::{
+        batch::{self, BatchHeader, HeaderError},
+        layout::BLOCK,
+    },
     host::{self, Host, HostFile},
-    layout::BLOCK,
-    segment::{Missing, segment_path},
+    segment::{
+        Missing,
+        cache::{CHUNK, ChunkKey},
+        segment_path,
+    },
     shard::{
         Shard,
         partition::{Partition, SegmentSnapshot},

@@ -3,11 +3,10 @@
 use std::{path::Path, rc::Rc, time::Duration};
 
 use crate::{
-    batch::Batch,
     error::StorageError,
+    format::{batch::Batch, layout::BLOCK},
     host::{Host, HostFile},
     journal::Entry,
-    layout::BLOCK,
     segment::{self, Missing, Pace, SegmentFile, segment_path},
     shard::{Shard, commit::Completion, partition::Partition},
     types::{Offset, align_up},

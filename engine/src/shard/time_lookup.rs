@@ -5,8 +5,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use crate::{
-    batch::{Batch, PayloadFormat},
     error::{BatchError, ReadError},
+    format::batch::{Batch, PayloadFormat},
     host::Host,
     kafka_batch::{self, BATCH_HEADER_LEN, BatchInfo},
     log::{LogState, SegmentMeta},

@@ -12,9 +12,9 @@ use futures_lite::future;
 use millrace_engine::{
     LeaderEpoch, Offset,
     disk::sim::{Fault, SimHost},
+    format::layout::BLOCK,
     host::Host,
     kafka_batch::{self, NewRecord},
-    layout::BLOCK,
     log::{LogConfig, LogState},
     recovery,
     shard::{Partition, Shard, ShardConfig},

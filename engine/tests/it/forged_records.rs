@@ -4,8 +4,8 @@ use crate::common::{LOG, append, key, open_shards, recover};
 use millrace_engine::{
     Offset, ShardId,
     disk::sim::SimHost,
+    format::layout::BLOCK,
     journal::{Position, format::GroupHeader},
-    layout::BLOCK,
     log::LogState,
 };
 use uuid::Uuid;

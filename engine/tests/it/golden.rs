@@ -7,15 +7,19 @@ use std::{fs, path::Path, sync::Arc};
 
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, ShardId,
-    batch::{BatchHeader, PayloadFormat, RecordKind},
-    checkpoint,
     disk::sim::SimHost,
-    high_watermark_checkpoint::{self, HighWatermarkCheckpoint},
+    format::{
+        batch::{BatchHeader, PayloadFormat, RecordKind},
+        layout::{BLOCK, FileHeader, FileKind},
+    },
     host::{Host, HostFile, OpenMode},
-    index::SegmentIndex,
     journal::{Position, format::GroupHeader},
-    layout::{BLOCK, FileHeader, FileKind},
     log::{LogConfig, LogState, SequenceCheck},
+    recovery::{
+        checkpoint,
+        high_watermark_checkpoint::{self, HighWatermarkCheckpoint},
+    },
+    segment::index::SegmentIndex,
 };
 use uuid::Uuid;
 

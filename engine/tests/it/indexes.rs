@@ -8,8 +8,8 @@ use std::cell::RefCell;
 use crate::common::{LOG, Plain, after_cut, config, key, seeds};
 use millrace_engine::{
     LeaderEpoch, Offset, StorageError,
-    batch::{Batch, BatchHeader},
     disk::sim::{Fault, SimHost, SimRng},
+    format::batch::{Batch, BatchHeader},
     host::Host,
     kafka_batch::{self, NewRecord},
     log::{LogConfig, LogState},

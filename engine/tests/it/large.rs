@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::common::{LOG, append, config, key, open_shards, recover};
 use millrace_engine::{
-    Offset, disk::sim::SimHost, host::Host, layout::BLOCK, log::LogState, recovery, sync::concurrently,
+    Offset, disk::sim::SimHost, format::layout::BLOCK, host::Host, log::LogState, recovery, sync::concurrently,
 };
 
 const PARTITIONS: u32 = 6;

@@ -19,8 +19,7 @@ use millrace_engine::{
     host::Host,
     late_writes::WAIT_MAX,
     log::{LogConfig, LogState},
-    recovery,
-    salvage::Salvage,
+    recovery::{self, salvage::Salvage},
     shard::{Shard, ShardConfig},
 };
 

@@ -6,12 +6,12 @@ use std::{cell::Cell, time::Duration};
 use bytes::Bytes;
 use millrace_engine::{
     AppendError, LeaderEpoch, Offset, PartitionKey,
-    batch::{Batch, BatchHeader},
-    cache::CHUNK,
     disk::sim::{Fault, SimHost, SimRng},
+    format::batch::{Batch, BatchHeader},
     host::Host,
     kafka_batch::{self, NewRecord},
     log::{LogConfig, LogState},
+    segment::cache::CHUNK,
     shard::{Appended, Shard, ShardConfig},
     sync::concurrently,
 };

@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use crate::common::{LOG, append, config, key};
 use millrace_engine::{
     Offset, StorageError,
-    batch::Batch,
     disk::sim::{SimHost, SimRng},
+    format::batch::Batch,
     host::Host,
     log::LogState,
-    recovery,
-    salvage::{Damage, Salvage},
+    recovery::{
+        self,
+        salvage::{Damage, Salvage},
+    },
     shard::Shard,
 };
 

@@ -10,13 +10,15 @@ use bytes::Bytes;
 use futures_lite::future;
 use millrace_engine::{
     LeaderEpoch, Offset, ReadError, StorageError,
-    batch::{Batch, BatchHeader},
     disk::sim::{Fault, SimHost, SimRng},
+    format::batch::{Batch, BatchHeader},
     host::Host,
     kafka_batch::{self, NewRecord},
     log::LogState,
-    recovery,
-    salvage::{Damage, Salvage},
+    recovery::{
+        self,
+        salvage::{Damage, Salvage},
+    },
     shard::{Shard, ShardConfig},
 };
 

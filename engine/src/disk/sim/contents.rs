@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use super::SimRng;
-use crate::layout::BLOCK;
+use crate::format::layout::BLOCK;
 
 #[derive(Default, Clone)]
 pub(super) struct Inode {

@@ -6,8 +6,8 @@ use bytes::BytesMut;
 
 use super::{SimHost, contents::Submitted, count_down, eio, enospc};
 use crate::{
+    format::layout::BLOCK,
     host::{HostFile, OpenMode},
-    layout::BLOCK,
 };
 
 /// A file of the simulated disk.

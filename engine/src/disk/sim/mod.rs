@@ -322,7 +322,7 @@ impl SimHost {
     pub fn spoil_block(&self, path: &Path, position: u64) {
         let mut s = self.0.borrow_mut();
         let id = s.names[path];
-        s.unreadable.insert((id, position / crate::layout::BLOCK));
+        s.unreadable.insert((id, position / crate::format::layout::BLOCK));
     }
 
     /// Moves the clock forward.

@@ -3,7 +3,7 @@
 
 use std::{collections::VecDeque, rc::Rc};
 
-use crate::{batch::Batch, sync::Permit, types::Offset};
+use crate::{format::batch::Batch, sync::Permit, types::Offset};
 
 /// Bytes written between two flushes.
 const GROUP_BYTES: u64 = 4 << 20;

@@ -1,6 +1,10 @@
 //! Indexes of a partition's segments that have no index file yet, or one that lags behind.
 
-use crate::{batch::BatchHeader, index::SegmentIndex, layout::BLOCK, types::Offset};
+use crate::{
+    format::{batch::BatchHeader, layout::BLOCK},
+    segment::index::SegmentIndex,
+    types::Offset,
+};
 
 #[derive(Default)]
 pub(crate) struct UnstoredIndexes {

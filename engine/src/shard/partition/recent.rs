@@ -2,9 +2,9 @@
 //! longer.
 
 use crate::{
-    batch::{Batch, BatchHeader},
+    collections::paged::PagedDeque,
+    format::batch::{Batch, BatchHeader},
     log::{SegmentMeta, Truncation},
-    paged::PagedDeque,
     types::Offset,
 };
 

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use crate::{
-    batch::BatchHeader,
-    checkpoint::Captured,
+    format::batch::BatchHeader,
     journal::Position,
     log::{LogConfig, LogState, Truncation},
+    recovery::checkpoint::Captured,
     types::Offset,
 };
 

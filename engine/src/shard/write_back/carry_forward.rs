@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures_lite::future;
 
 use crate::{
-    batch::{Batch, BatchHeader, RecordKind},
     error::StorageError,
+    format::batch::{Batch, BatchHeader, RecordKind},
     host::Host,
     journal::{Entry, Position, Priority},
     log::Truncation,

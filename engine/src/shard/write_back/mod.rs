@@ -12,12 +12,12 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 use futures_lite::future;
 
 use crate::{
-    batch::Batch,
-    checkpoint::{self, Captured, Name},
     error::StorageError,
+    format::batch::Batch,
     host::Host,
     journal::Position,
     log::LogState,
+    recovery::checkpoint::{self, Captured, Name},
     segment::segment_path,
     shard::{Shard, partition::Partition, segment_writes::segment_failed},
     sync::concurrently,

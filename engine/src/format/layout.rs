@@ -16,11 +16,7 @@ use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
 use crate::error::StorageError;
-
-/// Positions and lengths of direct writes are multiples of this. 4,096 bytes is the logical or
-/// physical block of every device in use. As only whole blocks are written, none with acknowledged
-/// bytes is written again.
-pub const BLOCK: u64 = 4096;
+pub use crate::types::BLOCK;
 
 /// First bytes of every file.
 pub const MAGIC: [u8; 8] = *b"MILLRACE";

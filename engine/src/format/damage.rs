@@ -6,8 +6,8 @@ use bytes::BytesMut;
 
 use crate::{
     error::is_unreadable,
+    format::layout::BLOCK,
     host::HostFile,
-    layout::BLOCK,
     types::{Offset, PartitionKey},
 };
 

@@ -3,8 +3,8 @@
 use std::{cell::RefCell, rc::Rc};
 
 use crate::{
-    index::{IndexEntry, SegmentIndex},
-    lru::Lru,
+    collections::lru::Lru,
+    segment::index::{IndexEntry, SegmentIndex},
     types::{Offset, PartitionKey},
 };
 

@@ -1,6 +1,6 @@
 //! Values at fixed indexes. Copies are cheap, and may go to another thread ([`CowVec`]).
 
-use crate::cow_vec::CowVec;
+use crate::collections::cow_vec::CowVec;
 
 /// Values by index; a value keeps its index until it is removed.
 #[derive(Clone, Debug)]

@@ -25,17 +25,21 @@
 //! 1. If they do not come, an acknowledged batch is missing: corruption.
 //! 2. The partition had left the shard.
 
+pub mod checkpoint;
+pub mod high_watermark_checkpoint;
+pub mod salvage;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
     sync::Arc,
 };
 
+use self::checkpoint::{Captured, Name};
 use crate::{
-    batch::{Batch, BatchHeader, RecordKind},
-    checkpoint::{self, Captured, Name},
     config::ShardConfig,
     error::StorageError,
+    format::batch::{Batch, BatchHeader, RecordKind},
     host::{Host, HostFile},
     journal::{
         Position,

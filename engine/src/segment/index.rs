@@ -8,11 +8,13 @@ use std::path::Path;
 use rkyv::{Archive, Deserialize, Serialize, rancor};
 
 use crate::{
-    archive::{self, Packed},
-    batch::BatchHeader,
     error::StorageError,
+    format::{
+        archive::{self, Packed},
+        batch::BatchHeader,
+        layout::{BLOCK, FileHeader, FileKind},
+    },
     host::Host,
-    layout::{BLOCK, FileHeader, FileKind},
     types::{Offset, PartitionKey},
 };
 

@@ -7,9 +7,9 @@ use rkyv::{Serialize, api::high::HighSerializer, rancor, ser::allocator::ArenaHa
 
 use crate::{
     error::StorageError,
+    format::layout::{BLOCK, FileHeader, FileKind},
     host::{Host, HostFile, OpenMode},
     late_writes,
-    layout::{BLOCK, FileHeader, FileKind},
     types::align_up,
 };
 

@@ -19,21 +19,22 @@ use std::{
 use bytes::Bytes;
 use uuid::Uuid;
 
-pub use crate::damage::Damage;
+pub use crate::format::damage::Damage;
 use crate::{
-    batch::{self, BATCH_ALIGN, Batch, BatchHeader, HeaderError, RecordKind},
-    checkpoint,
-    damage::read_around,
     error::{StorageError, is_unreadable},
+    format::{
+        batch::{self, BATCH_ALIGN, Batch, BatchHeader, HeaderError, RecordKind},
+        damage::read_around,
+        layout::{self, BLOCK},
+    },
     host::{Host, HostFile, OpenMode},
     journal::{
         Position, pending_extents,
         replay::{self, Salvaged},
     },
     late_writes,
-    layout::{self, BLOCK},
     log::{LogState, Truncation},
-    recovery,
+    recovery::{self, checkpoint},
     segment::{partition_dir, segment_path},
     types::{LeaderEpoch, Offset, PartitionKey, ShardId, align_up},
 };

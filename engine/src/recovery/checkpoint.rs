@@ -12,13 +12,15 @@ use rkyv::{Archive, Deserialize, Serialize, rancor};
 use uuid::Uuid;
 
 use crate::{
-    archive::{self, Packed},
+    collections::slab::Snapshot,
     error::StorageError,
+    format::{
+        archive::{self, Packed},
+        layout::{BLOCK, FileHeader, FileKind},
+    },
     host::Host,
     journal::Position,
-    layout::{BLOCK, FileHeader, FileKind},
     log::{EpochCache, LogState, ProducerEntry, SegmentMeta},
-    slab::Snapshot,
     types::{Offset, PartitionKey, ProducerId, ShardId},
 };
 

@@ -109,7 +109,7 @@ pub fn future_timestamp(state: &LogState, config: &LogConfig, now_ms: i64) -> Op
 mod tests {
     use super::*;
     use crate::{
-        batch::{BatchHeader, RecordKind},
+        format::batch::{BatchHeader, RecordKind},
         log::{EpochCache, ProducerStates, SegmentMeta},
         types::PartitionKey,
     };

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    lru::Lru,
+    collections::lru::Lru,
     sync::WaitList,
     types::{Offset, PartitionKey},
 };
