@@ -13,6 +13,7 @@ use std::{
 use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_net::kafka::messages::{FetchRequest, ProduceRequest};
+use millrace_records::fetched;
 
 use crate::{
     Outcome,
@@ -105,7 +106,7 @@ pub(crate) fn read(
             }
             let Some(bytes) = &partition.records else { continue };
             out.bytes += bytes.len() as u64;
-            if let Some(next) = wire::next_offset(bytes)
+            if let Some(next) = fetched::next_offset(bytes)
                 && let Some(offset) = offsets.iter_mut().find(|(p, _)| *p == partition.partition_index)
             {
                 offset.1 = next;

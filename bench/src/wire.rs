@@ -11,7 +11,7 @@ use std::{
 
 use crate::Outcome;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_net::kafka::{
     codec,
@@ -24,14 +24,16 @@ use millrace_net::kafka::{
         produce::{PartitionProduceData, TopicProduceData},
     },
 };
+use millrace_records::{
+    fetched,
+    writer::{BatchWriter, NO_PRODUCER},
+};
 use serde::{Deserialize, Serialize};
 
 /// Produce version: the last without flexible fields.
 pub(crate) const PRODUCE: i16 = 7;
 /// Fetch version: the last without flexible fields.
 pub(crate) const FETCH: i16 = 11;
-/// Bytes of a batch's header.
-pub(crate) const BATCH_HEADER: usize = 61;
 /// How long an answer is waited for.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Most bytes of an answer; more is not one.
@@ -263,33 +265,6 @@ pub(crate) fn fetch(topic: &ByteString, offsets: &[(i32, i64)], wait_ms: i32) ->
     request(FETCH, &body)
 }
 
-fn put_varint(out: &mut BytesMut, value: i64) {
-    let mut n = ((value << 1) ^ (value >> 63)) as u64;
-    while n >= 0x80 {
-        out.put_u8(n as u8 | 0x80);
-        n >>= 7;
-    }
-    out.put_u8(n as u8);
-}
-
-fn varint_len(value: i64) -> usize {
-    let n = ((value << 1) ^ (value >> 63)) as u64;
-    (64 - (n | 1).leading_zeros() as usize).div_ceil(7)
-}
-
-fn varint(bytes: &mut &[u8]) -> Option<i64> {
-    let mut value = 0_u64;
-    for shift in (0..64).step_by(7) {
-        let (first, rest) = bytes.split_first()?;
-        *bytes = rest;
-        value |= u64::from(first & 0x7f) << shift;
-        if first & 0x80 == 0 {
-            return Some((value >> 1) as i64 ^ -((value & 1) as i64));
-        }
-    }
-    None
-}
-
 /// How a batch's records are packed.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -303,113 +278,37 @@ pub(crate) enum Codec {
     Zstd,
 }
 
-/// Packs records in place.
-fn pack(records: &mut BytesMut, codec: Codec) -> Outcome<()> {
-    let packed = match codec {
-        Codec::None => return Ok(()),
-        Codec::Lz4 => compression::compress(3, Level(4), records)?,
-        Codec::Zstd => compression::compress(4, Level(3), records)?,
-    };
-    *records = BytesMut::from(packed);
-    Ok(())
-}
-
 /// A record batch: a record for each of `times`, which its value of `size` bytes begins with; the
 /// rest is `filler`.
 ///
 /// # Errors
 /// The codec's.
 pub(crate) fn batch(times: &[u64], size: usize, filler: &[u8], codec: Codec) -> Outcome<Bytes> {
-    let mut out = BytesMut::with_capacity(BATCH_HEADER + times.len() * (size + 20));
-    out.put_i64(0);
-    out.put_i32(0);
-    out.put_i32(-1);
-    out.put_i8(2);
-    out.put_u32(0);
-    let checked_from = out.len();
-    // The codecs' numbers in a batch's attributes.
-    out.put_i16(match codec {
-        Codec::None => 0,
-        Codec::Lz4 => 3,
-        Codec::Zstd => 4,
-    });
-    out.put_i32(times.len() as i32 - 1);
     // Records of 1970 would be deleted by retention.
     let wall = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |d| d.as_millis() as i64);
-    out.put_i64(wall);
-    out.put_i64(wall);
-    out.put_i64(-1);
-    out.put_i16(-1);
-    out.put_i32(-1);
-    out.put_i32(times.len() as i32);
-    let mut records = out.split_off(BATCH_HEADER);
-    for (n, time) in times.iter().enumerate() {
-        let delta = n as i64;
-        // attributes, timestamp delta, offset delta, no key, value, no headers
-        let len = 1 + 1 + varint_len(delta) + 1 + varint_len(size as i64) + size + 1;
-        put_varint(&mut records, len as i64);
-        records.put_u8(0);
-        put_varint(&mut records, 0);
-        put_varint(&mut records, delta);
-        put_varint(&mut records, -1);
-        put_varint(&mut records, size as i64);
-        records.put_u64(*time);
-        records.put_slice(&filler[..size - 8]);
-        put_varint(&mut records, 0);
+    let mut batch = BatchWriter::new(wall, times.len() * (size + 20));
+    for time in times {
+        batch.push(wall, None, Some([&time.to_be_bytes()[..], &filler[..size - 8]]), &[]);
     }
-    pack(&mut records, codec)?;
-    out.unsplit(records);
-    let length = out.len() as i32 - 12;
-    out[8..12].copy_from_slice(&length.to_be_bytes());
-    let crc = crc32c::crc32c(&out[checked_from..]);
-    out[17..21].copy_from_slice(&crc.to_be_bytes());
-    Ok(out.freeze())
-}
-
-/// The offset after the last whole batch of fetched bytes.
-pub(crate) fn next_offset(mut bytes: &[u8]) -> Option<i64> {
-    let mut next = None;
-    while bytes.len() >= BATCH_HEADER {
-        let length = 12 + u32::from_be_bytes(*bytes[8..].first_chunk()?) as usize;
-        let base = i64::from_be_bytes(*bytes.first_chunk()?);
-        let last_delta = i32::from_be_bytes(*bytes[23..].first_chunk()?);
-        let Some(rest) = bytes.get(length..) else { break };
-        next = Some(base + i64::from(last_delta) + 1);
-        bytes = rest;
-    }
-    next
+    // The codecs' numbers in a batch's attributes.
+    let (number, level) = match codec {
+        Codec::None => return Ok(batch.finish(NO_PRODUCER)),
+        Codec::Lz4 => (3, Level(4)),
+        Codec::Zstd => (4, Level(3)),
+    };
+    let packed = compression::compress(number, level, batch.records())?;
+    Ok(batch.finish_compressed(NO_PRODUCER, number, &packed))
 }
 
 /// Shows the time that each record of fetched batches begins with; returns the offset after the
 /// last whole batch.
-pub(crate) fn for_each_time(mut bytes: &[u8], mut see: impl FnMut(u64)) -> Option<i64> {
-    let mut next = None;
-    while bytes.len() >= BATCH_HEADER {
-        let length = 12 + u32::from_be_bytes(*bytes[8..].first_chunk()?) as usize;
-        if bytes.len() < length {
-            break;
-        }
-        let base = i64::from_be_bytes(*bytes.first_chunk()?);
-        let last_delta = i32::from_be_bytes(*bytes[23..].first_chunk()?);
-        let count = u32::from_be_bytes(*bytes[57..].first_chunk()?);
-        let mut records = &bytes[BATCH_HEADER..length];
-        for _ in 0..count {
-            let len = varint(&mut records)? as usize;
-            let (mut record, rest) = records.split_at_checked(len)?;
-            records = rest;
-            record = record.get(1..)?;
-            let (_, _) = (varint(&mut record)?, varint(&mut record)?);
-            let key = varint(&mut record)?;
-            record = record.get(usize::try_from(key).unwrap_or(0)..)?;
-            let _ = varint(&mut record)?;
-            see(u64::from_be_bytes(*record.first_chunk()?));
-        }
-        next = Some(base + i64::from(last_delta) + 1);
-        bytes = &bytes[length..];
-    }
-    next
+pub(crate) fn for_each_time(bytes: &[u8], mut see: impl FnMut(u64)) -> Option<i64> {
+    fetched::for_each_value(bytes, |value| {
+        see(u64::from_be_bytes(*value.first_chunk()?));
+        Some(())
+    })
 }
 
 #[cfg(test)]
@@ -426,7 +325,7 @@ mod tests {
             let cut = batch(&times, size, &[b'x'; 1000], Codec::None).expect("packs");
             bytes.extend_from_slice(&cut[..cut.len() - 1]);
             let mut seen = Vec::new();
-            assert_eq!(next_offset(&bytes), Some(340));
+            assert_eq!(fetched::next_offset(&bytes), Some(340));
             assert_eq!(for_each_time(&bytes, |t| seen.push(t)), Some(340));
             assert_eq!(seen, times);
         }

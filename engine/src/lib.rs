@@ -9,7 +9,6 @@
 //! [`log`] (one partition) → [`segment`] (its files) → [`shard`] (all partitions: appends, reads,
 //! write-back) → [`recovery`].
 
-pub mod checksum;
 pub mod collections;
 mod config;
 pub mod delays;
@@ -22,7 +21,6 @@ pub mod kafka_batch;
 pub mod late_writes;
 pub mod latencies;
 pub mod log;
-pub mod record_walk;
 pub mod recovery;
 pub mod segment;
 pub mod shard;
@@ -31,6 +29,7 @@ pub mod sync;
 pub mod types;
 
 pub use error::{AppendError, BatchError, ReadError, StorageError};
+pub use millrace_records::{checksum, record_walk};
 pub use types::{LeaderEpoch, Offset, PartitionKey, PartitionMap, PartitionSet, ProducerEpoch, ProducerId, ShardId};
 
 // Shorter paths, which are part of the public interface.

@@ -2,6 +2,8 @@
 
 use std::{collections::VecDeque, rc::Rc};
 
+use millrace_records::checksum;
+
 use super::{
     Group, Journal, JournalFile, Priority, WriteMode, Written,
     format::{self, GroupHeader},
@@ -10,7 +12,6 @@ use super::{
     slot_path,
 };
 use crate::{
-    checksum,
     error::StorageError,
     format::batch::RecordKind,
     host::{Host, HostFile},

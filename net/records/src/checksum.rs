@@ -42,6 +42,7 @@ const fn multiply(a: u32, mut b: u32) -> u32 {
 /// The checksum of bytes with checksum `first` followed by `second`, whose own checksum is
 /// `second_crc`.
 #[must_use]
+#[inline]
 pub fn append(first: u32, second: &[u8], second_crc: u32) -> u32 {
     if second.len() < COMBINED_MIN {
         return crc32c::crc32c_append(first, second);

@@ -9,7 +9,7 @@
 //! [`for_each_record`](crate::kafka_batch::for_each_record).
 
 use crate::{
-    error::BatchError,
+    error::{BatchError, invalid},
     kafka_batch::{BatchInfo, Times},
 };
 
@@ -48,10 +48,6 @@ pub struct RecordWalk {
     headers: i64,
     times: Times,
     first_without_key: Option<i32>,
-}
-
-fn invalid(reason: &'static str) -> BatchError {
-    BatchError::Invalid { reason }
 }
 
 impl RecordWalk {
@@ -233,7 +229,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::kafka_batch::{self, BATCH_HEADER_LEN, NewRecord};
+    use crate::{
+        kafka_batch::{self, BATCH_HEADER_LEN},
+        writer::{NewRecord, build},
+    };
 
     /// Walks bytes in pieces.
     fn walk(info: &BatchInfo, records: &[u8], piece: usize) -> Result<Times, BatchError> {
@@ -261,7 +260,7 @@ mod tests {
             broken in prop::option::of((any::<prop::sample::Index>(), 1_u8..)),
             cut in 0_usize..3,
         ) {
-            let batch = kafka_batch::build(&records, (-1, -1, -1));
+            let batch = build(&records, (-1, -1, -1));
             let (info, _) = kafka_batch::parse(&batch).expect("built");
             let mut bytes = batch[BATCH_HEADER_LEN..].to_vec();
             if let Some((at, change)) = broken {

@@ -1,0 +1,20 @@
+//! Kafka's record batch, magic 2, for the broker, the client and the benchmarks. No I/O, and no
+//! compression codecs.
+//!
+//! [`kafka_batch`] is the header and the checks of what a producer sends; [`record_walk`] makes the
+//! same checks of records that come out of a decompressor. [`writer`] builds batches, and [`fetched`]
+//! reads them as a consumer does. [`checksum`] combines checksums.
+
+// A length or count that is stored or sent must not wrap.
+#![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
+
+pub mod checksum;
+mod error;
+pub mod fetched;
+pub mod kafka_batch;
+mod record;
+pub mod record_walk;
+pub mod writer;
+
+pub use error::BatchError;
+pub use record::Record;

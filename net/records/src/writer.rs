@@ -1,0 +1,225 @@
+//! Builds batches.
+
+use bytes::{BufMut, Bytes};
+
+use crate::{
+    kafka_batch::{BATCH_HEADER_LEN, LENGTH_PREFIX, seal},
+    record::Record,
+};
+
+/// Producer id, epoch and first sequence of a batch without idempotence.
+pub const NO_PRODUCER: (i64, i16, i32) = (-1, -1, -1);
+
+/// A batch that is being built. Each byte of a record is copied once.
+#[derive(Debug)]
+pub struct BatchWriter {
+    /// Room for the header, then the records.
+    out: Vec<u8>,
+    count: i32,
+    codec: i16,
+    base_timestamp: i64,
+    max_timestamp: i64,
+}
+
+impl BatchWriter {
+    /// Begins a batch whose first record has this timestamp, with room for so many bytes of records.
+    #[must_use]
+    #[inline]
+    pub fn new(base_timestamp: i64, capacity: usize) -> Self {
+        let mut out = Vec::with_capacity(BATCH_HEADER_LEN + capacity);
+        out.resize(BATCH_HEADER_LEN, 0);
+        Self {
+            out,
+            count: 0,
+            codec: 0,
+            base_timestamp,
+            max_timestamp: base_timestamp,
+        }
+    }
+
+    /// Adds a record whose value is the concatenation of `value`'s parts.
+    #[inline]
+    pub fn push<const PARTS: usize>(
+        &mut self,
+        timestamp: i64,
+        key: Option<&[u8]>,
+        value: Option<[&[u8]; PARTS]>,
+        headers: &[(Bytes, Option<Bytes>)],
+    ) {
+        let key = key.map(|key| [key]);
+        let header_fields = || {
+            let pairs = headers.iter().map(|(name, value)| [Some(&name[..]), value.as_deref()]);
+            pairs.flatten().map(|field| field.map(|field| [field]))
+        };
+        let (timestamp_delta, offset_delta) = (timestamp - self.base_timestamp, i64::from(self.count));
+        let len = 1
+            + varint_len(timestamp_delta)
+            + varint_len(offset_delta)
+            + field_len(key)
+            + field_len(value)
+            + varint_len(headers.len() as i64)
+            + header_fields().map(field_len).sum::<usize>();
+        let out = &mut self.out;
+        put_varint(out, len as i64);
+        // Attributes, of which none are defined.
+        out.push(0);
+        put_varint(out, timestamp_delta);
+        put_varint(out, offset_delta);
+        put_field(out, key);
+        put_field(out, value);
+        put_varint(out, headers.len() as i64);
+        header_fields().for_each(|field| put_field(out, field));
+        self.count += 1;
+        self.max_timestamp = self.max_timestamp.max(timestamp);
+    }
+
+    /// The encoded records so far.
+    #[must_use]
+    pub fn records(&self) -> &[u8] {
+        &self.out[BATCH_HEADER_LEN..]
+    }
+
+    /// Ends the batch; `producer` is id, epoch and first sequence.
+    ///
+    /// # Panics
+    /// If the batch is longer than 2 GiB.
+    #[must_use]
+    pub fn finish(mut self, producer: (i64, i16, i32)) -> Bytes {
+        let length = i32::try_from(self.out.len() - LENGTH_PREFIX).expect("a batch is below 2 GiB");
+        let mut header = &mut self.out[..BATCH_HEADER_LEN];
+        // Base offset, length, leader epoch, magic and CRC.
+        header.put_i64(0);
+        header.put_i32(length);
+        header.put_i32(-1);
+        header.put_i8(2);
+        header.put_u32(0);
+        header.put_i16(self.codec);
+        header.put_i32(self.count - 1);
+        header.put_i64(self.base_timestamp);
+        header.put_i64(self.max_timestamp);
+        header.put_i64(producer.0);
+        header.put_i16(producer.1);
+        header.put_i32(producer.2);
+        header.put_i32(self.count);
+        seal(&mut self.out);
+        self.out.into()
+    }
+
+    /// As [`finish`](Self::finish), with what the codec of this number made of
+    /// [`records`](Self::records) in their place.
+    #[must_use]
+    pub fn finish_compressed(mut self, producer: (i64, i16, i32), codec: i16, compressed: &[u8]) -> Bytes {
+        self.out.truncate(BATCH_HEADER_LEN);
+        self.out.extend_from_slice(compressed);
+        self.codec = codec;
+        self.finish(producer)
+    }
+}
+
+#[inline]
+fn zigzag(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)).cast_unsigned()
+}
+
+#[inline]
+fn varint_len(value: i64) -> usize {
+    (64 - (zigzag(value) | 1).leading_zeros() as usize).div_ceil(7)
+}
+
+#[inline]
+fn put_varint(out: &mut Vec<u8>, value: i64) {
+    let mut n = zigzag(value);
+    while n >= 0x80 {
+        out.push((n & 0x7f) as u8 | 0x80);
+        n >>= 7;
+    }
+    out.push((n & 0x7f) as u8);
+}
+
+#[inline]
+fn total_len(parts: &[&[u8]]) -> usize {
+    parts.iter().map(|part| part.len()).sum()
+}
+
+/// Bytes that [`put_field`] writes.
+#[inline]
+fn field_len<const PARTS: usize>(field: Option<[&[u8]; PARTS]>) -> usize {
+    let len = field.map(|parts| total_len(&parts));
+    len.map_or(varint_len(-1), |len| varint_len(len as i64) + len)
+}
+
+/// Writes bytes after their length, or -1 for null.
+#[inline]
+fn put_field<const PARTS: usize>(out: &mut Vec<u8>, field: Option<[&[u8]; PARTS]>) {
+    let Some(parts) = field else {
+        return put_varint(out, -1);
+    };
+    put_varint(out, total_len(&parts) as i64);
+    for part in parts {
+        out.extend_from_slice(part);
+    }
+}
+
+/// A record of a batch that the broker writes.
+#[derive(Clone, Debug, Default)]
+pub struct NewRecord {
+    /// Key, or `None` for a null one.
+    pub key: Option<Bytes>,
+    /// Value, or `None` for a tombstone.
+    pub value: Option<Bytes>,
+    /// Timestamp, ms since 1970.
+    pub timestamp: i64,
+}
+
+/// Builds an uncompressed batch; `producer` is id, epoch and first sequence (-1 each for none).
+#[must_use]
+pub fn build(records: &[NewRecord], producer: (i64, i16, i32)) -> Bytes {
+    let mut batch = BatchWriter::new(records.first().map_or(0, |r| r.timestamp), 0);
+    for record in records {
+        let value = record.value.as_deref().map(|value| [value]);
+        batch.push(record.timestamp, record.key.as_deref(), value, &[]);
+    }
+    batch.finish(producer)
+}
+
+/// Builds an uncompressed batch of an idempotent producer (its id and epoch).
+#[must_use]
+pub fn encode(records: &[Record], producer: (i64, i16), sequence: i32) -> Bytes {
+    let capacity = records.iter().map(|r| r.size() + 8).sum();
+    let mut batch = BatchWriter::new(records.first().map_or(0, |r| r.timestamp), capacity);
+    for record in records {
+        let value = record.value.as_deref().map(|value| [value]);
+        batch.push(record.timestamp, record.key.as_deref(), value, &record.headers);
+    }
+    batch.finish((producer.0, producer.1, sequence))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kafka_batch;
+
+    #[test]
+    fn records_have_the_bytes_of_the_protocol() {
+        let mut batch = BatchWriter::new(1000, 0);
+        batch.push(1000, None, Some([&b"a"[..], b"bc"]), &[]);
+        batch.push::<1>(935, Some(b"k"), None, &[(Bytes::from("h"), None)]);
+        let first = [18, 0, 0, 0, 1, 6, b'a', b'b', b'c', 0];
+        let second = [22, 0, 0x81, 1, 2, 2, b'k', 1, 2, 2, b'h', 1];
+        assert_eq!(batch.records(), [&first[..], &second].concat());
+        let (info, len) = kafka_batch::parse(&batch.finish((7, 1, 40))).expect("sound");
+        assert_eq!((len, info.record_count), (BATCH_HEADER_LEN + 22, 2));
+        assert_eq!((info.min_timestamp, info.max_timestamp), (935, 1000));
+        assert_eq!((info.producer_id, info.producer_epoch, info.base_sequence), (7, 1, 40));
+    }
+
+    #[test]
+    fn compressed_records_replace_the_plain_ones() {
+        let mut batch = BatchWriter::new(5, 0);
+        batch.push(5, None, Some([&b"value"[..]]), &[]);
+        let batch = batch.finish_compressed(NO_PRODUCER, 4, b"zstd");
+        let (info, len) = kafka_batch::parse(&batch).expect("sound");
+        assert_eq!((info.compression(), info.record_count), (4, 1));
+        assert_eq!(&batch[BATCH_HEADER_LEN..len], b"zstd");
+    }
+}
