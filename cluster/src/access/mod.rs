@@ -8,5 +8,6 @@
 pub mod acl;
 pub mod principal;
 pub mod quota;
-pub mod scram;
 pub mod token;
+
+pub use millrace_scram as scram;
