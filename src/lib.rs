@@ -13,7 +13,6 @@
 //!
 //! [`command_line`] has the commands that are clients of a running cluster, through [`client`].
 
-pub mod address;
 pub mod admin;
 pub mod client;
 pub mod command_line;
@@ -44,3 +43,5 @@ pub mod router;
 pub mod server;
 pub mod shard;
 pub mod tune;
+
+pub use millrace_net::address;

@@ -4,11 +4,13 @@
 //! sockets that carry them, [`tls`] their encryption, and [`traffic`] what is to be seen of
 //! that; [`quic`] what nodes say to each other. [`certificates`] reads keys and certificates and
 //! judges them, [`reloaded`] loads them again when their files change, and [`text`] decodes such
-//! files. Records are opaque bytes here.
+//! files. [`address`] and [`settings`] read what users give to brokers and to clients alike. Records
+//! are opaque bytes here.
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 
+pub mod address;
 #[cfg(feature = "runtime")]
 pub mod certificates;
 pub mod kafka;
@@ -17,6 +19,7 @@ pub mod listener;
 #[cfg(feature = "runtime")]
 pub mod quic;
 pub mod reloaded;
+pub mod settings;
 pub mod text;
 #[cfg(feature = "runtime")]
 pub mod tls;

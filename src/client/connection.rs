@@ -8,19 +8,23 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
+use bytestring::ByteString;
 use millrace_net::kafka::{
     codec,
-    messages::{ApiVersionsRequest, Request, api_versions::ApiVersion},
+    messages::{ApiVersionsRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest, api_versions::ApiVersion},
     versions::{self, ApiKey},
 };
+use millrace_scram::ClientExchange;
 use rustix::{
     event::{self, PollFd, PollFlags, Timespec},
     io::Errno,
 };
+use uuid::Uuid;
 
 use super::{
     error::ClientError,
-    security::{Security, Stream, Target},
+    security::{Login, Mechanism, Security, Stream, Target},
 };
 use crate::address;
 
@@ -131,8 +135,54 @@ impl Connection {
             Err(ClientError::Response(reason)) => return Err(not_kafka(reason)),
             Err(other) => return Err(other),
         }
-        security.log_in(&mut connection)?;
+        if let Some(login) = security.login() {
+            connection.log_in(login)?;
+        }
         Ok(connection)
+    }
+
+    fn log_in(&mut self, login: &Login) -> Result<(), ClientError> {
+        let name = ByteString::from_static(login.mechanism.name());
+        let agreed = self.call(
+            1,
+            &SaslHandshakeRequest {
+                mechanism: name.clone(),
+            },
+        )?;
+        if agreed.error_code != 0 {
+            let enabled = agreed
+                .mechanisms
+                .iter()
+                .map(|m| m.as_str())
+                .collect::<Vec<_>>()
+                .join(", ");
+            let reason = format!("the broker does not let clients log in by {name}; it enables: {enabled}");
+            return Err(ClientError::Refused(reason));
+        }
+        let scram = match login.mechanism {
+            Mechanism::Plain => {
+                let token = format!("\0{}\0{}", login.user, login.password);
+                self.send_token(token.into())?;
+                return Ok(());
+            }
+            Mechanism::Scram(scram) => scram,
+        };
+        let nonce = Uuid::new_v4().simple().to_string();
+        let (exchange, first) = ClientExchange::begin(scram, &login.user, &nonce);
+        let answer = self.send_token(first.into())?;
+        let wrong = |reason: String| ClientError::Refused(format!("the log-in failed: {reason}"));
+        let proof = exchange.prove(&answer, &login.password);
+        let (last, expected) = proof.map_err(|e| wrong(e.to_string()))?;
+        if self.send_token(last.into())? != expected {
+            return Err(wrong("the broker does not know this user's password itself".into()));
+        }
+        Ok(())
+    }
+
+    fn send_token(&mut self, auth_bytes: Bytes) -> Result<Bytes, ClientError> {
+        let answer = self.call(2, &SaslAuthenticateRequest { auth_bytes })?;
+        ClientError::check(answer.error_code, answer.error_message.as_ref())?;
+        Ok(answer.auth_bytes)
     }
 
     /// Sends a request and waits for the response.

@@ -2,16 +2,13 @@
 
 use std::path::Path;
 
-use millrace_net::text;
+use millrace_net::{
+    settings::properties::{self, Line},
+    text,
+};
 use toml::de::{DeTable, DeValue};
 
-use super::{
-    errors::ConfigError,
-    kafka_names::of_listener,
-    properties::{self, Line},
-    registry::find_broker_setting,
-    value::Kind,
-};
+use super::{errors::ConfigError, kafka_names::of_listener, registry::find_broker_setting, value::Kind};
 
 /// What to do about two names of which TOML takes one only.
 const NAME_HINT: &str = "Remove the line if the setting is there twice. If the name continues that of another \
@@ -85,9 +82,7 @@ fn line_at(text: &str, position: usize) -> usize {
 /// # Errors
 /// [`ConfigError::File`].
 pub fn read_properties(path: &Path) -> Result<Vec<(String, String)>, ConfigError> {
-    let lines = properties::read(&read_text(path)?).map_err(|e| failed(path, e))?;
-    let trimmed = |line: Line| (line.name, line.value.trim().to_owned());
-    Ok(lines.into_iter().map(trimmed).collect())
+    properties::read_file(path).map_err(|e| failed(path, e))
 }
 
 fn flatten(prefix: &str, table: &DeTable<'_>, text: &str, lines: &mut Vec<Line>) -> Result<(), String> {

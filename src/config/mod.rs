@@ -5,28 +5,26 @@
 //! environment and command line say; [`StaticSettings`] is what counts of it. Names are Kafka's
 //! where Kafka has the setting; its other names are in `kafka_names.rs`.
 //!
-//! `sources.rs` reads `files.rs` (TOML, and Java's `properties.rs`), `value.rs` parses and
+//! `sources.rs` reads `files.rs` (TOML, and Java's properties), `value.rs` parses and
 //! `suggestions.rs` finds the name that was meant. `listeners.rs` understands Kafka's `listeners`,
 //! `listener_settings.rs` what is set for one of them, and [`Alterable`] are the settings that can
-//! change while the broker runs. `restrictions.rs` has the values that must not be ignored, `jaas.rs`
-//! reads `sasl.jaas.config`, and `tls.rs` makes stores of the `ssl.…` settings; clients use these, too.
+//! change while the broker runs. `restrictions.rs` has the values that must not be ignored, and `tls.rs`
+//! makes stores of the `ssl.…` settings. What clients need too is in [`millrace_net::settings`].
 
 mod alterable;
 mod entries;
 mod errors;
 mod files;
-pub(crate) mod jaas;
 mod kafka_names;
 mod listener_settings;
 mod listeners;
-mod properties;
 mod reference;
 pub mod registry;
 pub(crate) mod restrictions;
 mod sources;
 mod static_settings;
 mod suggestions;
-pub(crate) mod tls;
+mod tls;
 mod value;
 
 pub use alterable::Alterable;
@@ -36,8 +34,8 @@ pub use entries::{
 };
 pub use errors::{ConfigError, Origin};
 pub use files::read_properties;
+pub use millrace_net::settings::stores::StoreError;
 pub use reference::{as_toml, for_terminal};
 pub use sources::Sources;
 pub use static_settings::StaticSettings;
-pub use tls::StoreError;
 pub use value::{ByteSize, Kind};

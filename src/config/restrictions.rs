@@ -1,39 +1,12 @@
 //! Settings of Kafka that have no effect here, though some of their values would restrict or
 //! identify somebody, or change what is kept. Those values are refused.
 
-use super::jaas;
-
-/// A setting, the values that can be ignored besides the empty one, and why others cannot.
-type Restriction = (&'static str, &'static [&'static str], &'static str);
+use millrace_net::settings::{
+    jaas,
+    restrictions::{NO_LOGIN, OF_BOTH, Restriction, check},
+};
 
 const NO_POLICY: &str = "Java classes cannot be loaded, so the policy would not be enforced";
-const NO_LOGIN: &str = "Java classes cannot be loaded, so log-ins would not work as this class has them: remove the \
-                        setting to use Kafka's own mechanisms";
-const NO_TLS: &str = "Java classes and providers cannot be loaded, so their rules for TLS would not be enforced: \
-                      remove the setting to use rustls";
-
-/// For brokers and clients.
-const OF_BOTH: &[Restriction] = &[
-    (
-        "config.providers",
-        &[],
-        "references in values are not resolved: write the values themselves",
-    ),
-    ("security.providers", &[], NO_TLS),
-    (
-        "ssl.engine.factory.class",
-        &["org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"],
-        NO_TLS,
-    ),
-    ("ssl.keymanager.algorithm", &["SunX509", "NewSunX509", "PKIX"], NO_TLS),
-    ("ssl.provider", &["SunJSSE"], NO_TLS),
-    (
-        "ssl.trustmanager.algorithm",
-        &["PKIX", "SunPKIX", "SunX509", "X509", "X.509"],
-        NO_TLS,
-    ),
-];
-
 const OF_BROKERS: &[Restriction] = &[
     ("alter.config.policy.class.name", &[], NO_POLICY),
     ("client.quota.callback.class", &[], NO_POLICY),
@@ -88,20 +61,6 @@ const OF_BROKERS: &[Restriction] = &[
     ),
 ];
 
-const NOT_ENFORCED: &str = "it would not be enforced: remove it from the file for this program";
-
-/// Names of Kafka's clients, and of librdkafka.
-const OF_CLIENTS: &[Restriction] = &[
-    ("sasl.client.callback.handler.class", &[], NO_LOGIN),
-    ("sasl.login.callback.handler.class", &[], NO_LOGIN),
-    ("sasl.login.class", &[], NO_LOGIN),
-    ("ssl.crl.location", &[], NOT_ENFORCED),
-    ("ssl.curves.list", &[], NOT_ENFORCED),
-    ("ssl.engine.location", &[], NOT_ENFORCED),
-    ("ssl.providers", &["default"], NOT_ENFORCED),
-    ("ssl.sigalgs.list", &[], NOT_ENFORCED),
-];
-
 /// Longest request that a broker takes before the log-in.
 pub(crate) const LOGIN_REQUEST_BYTES_MAX: usize = 64 << 10;
 
@@ -113,19 +72,6 @@ pub(super) fn is_of_broker(name: &str) -> bool {
 /// Fails with the reason if a broker must not ignore this value.
 pub(super) fn check_broker(name: &str, value: &str) -> Result<(), String> {
     check(OF_BROKERS, name, value)
-}
-
-/// Fails with the reason if a client must not ignore this value.
-pub(crate) fn check_client(name: &str, value: &str) -> Result<(), String> {
-    check(OF_CLIENTS, name, value)
-}
-
-fn check(own: &[Restriction], name: &str, value: &str) -> Result<(), String> {
-    let allows = |allowed: &[&str]| value.is_empty() || allowed.iter().any(|a| value.eq_ignore_ascii_case(a));
-    match own.iter().chain(OF_BOTH).find(|(known, ..)| *known == name) {
-        Some((_, allowed, reason)) if !allows(allowed) => Err((*reason).into()),
-        _ => Ok(()),
-    }
 }
 
 /// Fails for a `sasl.server.max.receive.size` below the fixed limit.

@@ -1,65 +1,11 @@
-//! What Kafka's `ssl.…` settings say, for brokers and for clients.
-
-use std::path::PathBuf;
+//! What a broker's `ssl.…` settings say.
 
 use millrace_net::{
-    certificates::{KeyStore, Policy, Source, TrustStore},
-    text::Secret,
+    certificates::{KeyStore, Policy, TrustStore},
+    settings::stores::{StoreError, key_store, source},
 };
-use thiserror::Error;
 
 use super::entries::{BrokerSettings, TlsVersion};
-
-/// Settings that name no one key store or trust store.
-#[derive(Debug, Error)]
-pub enum StoreError {
-    /// Two settings for the same.
-    #[error("{file} and {inline} are both set: leave one of them")]
-    Both {
-        /// The one that names a file.
-        file: &'static str,
-        /// The one that has PEM.
-        inline: &'static str,
-    },
-    /// A key without certificates.
-    #[error("a private key is given without its certificates: set ssl.keystore.certificate.chain")]
-    NoChain,
-    /// Certificates in a setting, and no key.
-    #[error("a certificate chain is given without its private key: set ssl.keystore.key")]
-    NoKey,
-}
-
-/// The one that is given of a setting with a path and a setting with PEM, each with its name.
-pub(crate) fn source(
-    (file, path): (&'static str, Option<PathBuf>),
-    (inline, pem): (&'static str, Option<Secret>),
-) -> Result<Option<Source>, StoreError> {
-    match (path, pem) {
-        (Some(_), Some(_)) => Err(StoreError::Both { file, inline }),
-        (Some(path), None) => Ok(Some(Source::File(path))),
-        (None, pem) => Ok(pem.map(|pem| Source::Inline { setting: inline, pem })),
-    }
-}
-
-/// The key store, if there are certificates or a key.
-pub(crate) fn key_store(
-    certificates: Option<Source>,
-    key: Option<Source>,
-    password: Option<Secret>,
-    key_password: Option<Secret>,
-) -> Result<Option<KeyStore>, StoreError> {
-    match (certificates, &key) {
-        (None, None) => Ok(None),
-        (None, Some(_)) => Err(StoreError::NoChain),
-        (Some(Source::Inline { .. }), None) => Err(StoreError::NoKey),
-        (Some(certificates), _) => Ok(Some(KeyStore {
-            certificates,
-            key,
-            password,
-            key_password,
-        })),
-    }
-}
 
 impl BrokerSettings {
     /// The key and the certificates that clients are shown, if any are set.

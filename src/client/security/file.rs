@@ -3,24 +3,26 @@
 
 use std::{
     collections::BTreeMap,
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use millrace_net::{
     certificates::{Policy, Source, TlsFileError, TrustStore},
+    settings::{
+        jaas::{self, JaasError},
+        properties, restrictions,
+        stores::{StoreError, key_store, source},
+    },
     text::Secret,
 };
+use millrace_scram::ScramMechanism;
 use rustls::{ClientConfig, sign::SingleCertAndKey};
 use thiserror::Error;
 
-use crate::config::{
-    self, ConfigError, SaslMechanism, SecurityProtocol, StoreError,
-    jaas::{self, JaasError},
-    restrictions,
-    tls::{key_store, source},
-};
-
+/// The values of `security.protocol`.
+const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 /// The CAs that this host trusts, on Debian, Red Hat and Alpine.
 const CAS_OF_HOST: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
@@ -29,7 +31,7 @@ const CAS_OF_HOST: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/
 pub(super) enum FileError {
     #[error("{name} is not supported: {reason}")]
     Unsupported { name: String, reason: String },
-    #[error("security.protocol is {0}; it must be one of {known}", known = SecurityProtocol::WORDS.join(", "))]
+    #[error("security.protocol is {0}; it must be one of {known}", known = PROTOCOLS.join(", "))]
     Protocol(String),
     #[error("sasl.mechanism is {0}, which this program does not know")]
     Mechanism(String),
@@ -49,19 +51,42 @@ pub(super) enum FileError {
     Tls(#[from] rustls::Error),
 }
 
+/// How this client can log in.
+#[derive(Clone, Copy)]
+pub(crate) enum Mechanism {
+    Plain,
+    Scram(ScramMechanism),
+}
+
+impl Mechanism {
+    const ALL: [Self; 3] = [
+        Self::Scram(ScramMechanism::Sha256),
+        Self::Scram(ScramMechanism::Sha512),
+        Self::Plain,
+    ];
+
+    /// Name in SASL.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::Scram(scram) => scram.name(),
+        }
+    }
+}
+
 /// Name and password.
-pub(super) struct Login {
-    pub(super) mechanism: SaslMechanism,
-    pub(super) user: String,
-    pub(super) password: String,
+pub(crate) struct Login {
+    pub(crate) mechanism: Mechanism,
+    pub(crate) user: String,
+    pub(crate) password: String,
 }
 
 /// The settings in a file; of two with the same name the last.
 pub(super) struct ClientFile(BTreeMap<String, String>);
 
 impl ClientFile {
-    pub(super) fn read(path: &Path) -> Result<Self, ConfigError> {
-        Ok(Self(config::read_properties(path)?.into_iter().collect()))
+    pub(super) fn read(path: &Path) -> io::Result<Self> {
+        Ok(Self(properties::read_file(path)?.into_iter().collect()))
     }
 
     /// The value of the first of these names that has one.
@@ -89,7 +114,7 @@ impl ClientFile {
     pub(super) fn security(&self) -> Result<(Option<ClientConfig>, Option<Login>), FileError> {
         let protocol = self.get(&["security.protocol"]).unwrap_or("PLAINTEXT");
         let protocol = protocol.to_ascii_uppercase();
-        if !SecurityProtocol::WORDS.contains(&protocol.as_str()) {
+        if !PROTOCOLS.contains(&protocol.as_str()) {
             return Err(FileError::Protocol(protocol));
         }
         let (has_tls, has_login) = (protocol.ends_with("SSL"), protocol.starts_with("SASL"));
@@ -110,12 +135,7 @@ impl ClientFile {
         let name = self
             .get(&["sasl.mechanism", "sasl.mechanisms"])
             .unwrap_or("SCRAM-SHA-256");
-        let all = [
-            SaslMechanism::ScramSha256,
-            SaslMechanism::ScramSha512,
-            SaslMechanism::Plain,
-        ];
-        let mechanism = all.into_iter().find(|m| m.name() == name);
+        let mechanism = Mechanism::ALL.into_iter().find(|m| m.name() == name);
         let mechanism = mechanism.ok_or_else(|| FileError::Mechanism(name.to_owned()))?;
         let modules = jaas::read(self.get(&["sasl.jaas.config"]).unwrap_or_default())?;
         let option = |name| modules.first()?.option(name);

@@ -10,19 +10,12 @@ use std::{
     sync::Arc,
 };
 
-use bytes::Bytes;
-use bytestring::ByteString;
-use millrace_cluster::access::scram::{ClientExchange, ScramMechanism};
-use millrace_net::{
-    certificates::explain,
-    kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest},
-};
+use millrace_net::certificates::explain;
 use rustls::{ClientConfig, ClientConnection, StreamOwned, pki_types::ServerName};
-use uuid::Uuid;
 
-use self::file::{ClientFile, Login};
-use super::{connection::Connection, error::ClientError};
-use crate::config::SaslMechanism;
+use self::file::ClientFile;
+pub(crate) use self::file::{Login, Mechanism};
+use super::error::ClientError;
 
 /// A cluster and how to connect to it.
 #[derive(Clone, Debug)]
@@ -58,7 +51,7 @@ impl Security {
     /// # Errors
     /// [`ClientError::Refused`] with what is wrong.
     pub fn load(path: &Path) -> Result<Self, ClientError> {
-        let file = ClientFile::read(path).map_err(|e| ClientError::Refused(e.to_string()))?;
+        let file = ClientFile::read(path).map_err(|e| ClientError::Refused(format!("{}: {e}", path.display())))?;
         let (tls, login) = (file.security()).map_err(|e| ClientError::Refused(format!("{}: {e}", path.display())))?;
         Ok(Self {
             tls: tls.map(Arc::new),
@@ -78,6 +71,10 @@ impl Security {
     #[must_use]
     pub fn brokers(&self) -> Option<&str> {
         self.brokers.as_deref()
+    }
+
+    pub(super) fn login(&self) -> Option<&Login> {
+        self.login.as_ref()
     }
 
     pub(super) fn has_tls(&self) -> bool {
@@ -105,54 +102,6 @@ impl Security {
         }
         Ok(Stream::Tls(Box::new(stream)))
     }
-
-    /// Logs in, if that is asked for.
-    pub(super) fn log_in(&self, connection: &mut Connection) -> Result<(), ClientError> {
-        let Some(login) = &self.login else { return Ok(()) };
-        let name = ByteString::from_static(login.mechanism.name());
-        let agreed = connection.call(
-            1,
-            &SaslHandshakeRequest {
-                mechanism: name.clone(),
-            },
-        )?;
-        if agreed.error_code != 0 {
-            let enabled = agreed
-                .mechanisms
-                .iter()
-                .map(|m| m.as_str())
-                .collect::<Vec<_>>()
-                .join(", ");
-            let reason = format!("the broker does not let clients log in by {name}; it enables: {enabled}");
-            return Err(ClientError::Refused(reason));
-        }
-        let scram = match login.mechanism {
-            SaslMechanism::Plain => {
-                let token = format!("\0{}\0{}", login.user, login.password);
-                send_token(connection, token.into())?;
-                return Ok(());
-            }
-            SaslMechanism::ScramSha256 => ScramMechanism::Sha256,
-            SaslMechanism::ScramSha512 => ScramMechanism::Sha512,
-            SaslMechanism::OauthBearer => unreachable!("this client does not read tokens"),
-        };
-        let nonce = Uuid::new_v4().simple().to_string();
-        let (exchange, first) = ClientExchange::begin(scram, &login.user, &nonce);
-        let answer = send_token(connection, first.into())?;
-        let wrong = |reason: String| ClientError::Refused(format!("the log-in failed: {reason}"));
-        let proof = exchange.prove(&answer, &login.password);
-        let (last, expected) = proof.map_err(|e| wrong(e.to_string()))?;
-        if send_token(connection, last.into())? != expected {
-            return Err(wrong("the broker does not know this user's password itself".into()));
-        }
-        Ok(())
-    }
-}
-
-fn send_token(connection: &mut Connection, auth_bytes: Bytes) -> Result<Bytes, ClientError> {
-    let answer = connection.call(2, &SaslAuthenticateRequest { auth_bytes })?;
-    ClientError::check(answer.error_code, answer.error_message.as_ref())?;
-    Ok(answer.auth_bytes)
 }
 
 /// A connection, encrypted or not.

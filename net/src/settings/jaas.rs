@@ -3,30 +3,37 @@
 
 use std::{iter::Peekable, str::Chars};
 
-use millrace_net::text::Secret;
 use thiserror::Error;
+
+use crate::text::Secret;
 
 /// Why a JAAS configuration cannot be read. No text quotes it, because it has passwords.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub(crate) enum JaasError {
+pub enum JaasError {
+    /// No login module, or no flag.
     #[error("it must begin with a login module and `required`")]
     Start,
+    /// A malformed option.
     #[error("option {number} is not NAME=\"VALUE\"; in a properties file, write a quote in a value as \\\\\"")]
-    Option { number: usize },
+    Option {
+        /// Which one, counted from 1.
+        number: usize,
+    },
+    /// No semicolon.
     #[error("it must end with a semicolon; a value with a slash needs quotes")]
     End,
 }
 
 /// One entry of a JAAS configuration.
 #[derive(Debug)]
-pub(crate) struct LoginModule {
+pub struct LoginModule {
     class: String,
     options: Vec<(String, Secret)>,
 }
 
 impl LoginModule {
     /// Whether it is one of Kafka's. Any other is Java code that decides who somebody is.
-    pub(crate) fn is_of_kafka(&self) -> bool {
+    pub fn is_of_kafka(&self) -> bool {
         let name = self.class.rsplit('.').next().unwrap_or_default();
         // Libraries that shade Kafka's client put a prefix before its packages.
         let is_in_package = self.class == name || self.class.contains("org.apache.kafka.common.security.");
@@ -35,19 +42,23 @@ impl LoginModule {
     }
 
     /// The value of an option; the last one if it is there twice.
-    pub(crate) fn option(&self, name: &str) -> Option<&str> {
+    pub fn option(&self, name: &str) -> Option<&str> {
         let found = self.options.iter().rfind(|(option, _)| option == name);
         found.map(|(_, value)| value.expose())
     }
 
-    pub(super) fn has_option_with_prefix(&self, prefix: &str) -> bool {
+    /// Whether the name of any option begins so.
+    pub fn has_option_with_prefix(&self, prefix: &str) -> bool {
         self.options.iter().any(|(name, _)| name.starts_with(prefix))
     }
 }
 
 /// Reads all entries. Unlike in Kafka, a word may begin with a digit, and the last semicolon may be
 /// missing after a quote.
-pub(crate) fn read(text: &str) -> Result<Vec<LoginModule>, JaasError> {
+///
+/// # Errors
+/// [`JaasError`].
+pub fn read(text: &str) -> Result<Vec<LoginModule>, JaasError> {
     let mut tokens = Tokens(text.chars().peekable());
     let mut modules = Vec::new();
     while let Some(first) = tokens.next() {

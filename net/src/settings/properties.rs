@@ -1,28 +1,43 @@
 //! Java properties, as in Kafka's `server.properties`.
 
+use std::{fmt, io, path::Path};
+
 use thiserror::Error;
+
+use crate::text;
 
 /// Java's white space in these files.
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
 /// A setting in a file.
-#[cfg_attr(test, derive(Debug))]
-pub(super) struct Line {
+pub struct Line {
     /// Where it is, counted from 1.
-    pub(super) number: usize,
-    pub(super) name: String,
-    pub(super) value: String,
+    pub number: usize,
+    /// Its name.
+    pub name: String,
+    /// Its value, which may be a secret.
+    pub value: String,
+}
+
+/// Leaves out the value.
+impl fmt::Debug for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {}: {}", self.number, self.name)
+    }
 }
 
 /// An escape that stands for no character.
 #[derive(PartialEq, Eq, Debug, Error)]
 #[error("line {line}: \\u must be followed by the four hexadecimal digits of a character; write a backslash as \\\\")]
-pub(super) struct BadEscape {
+pub struct BadEscape {
     line: usize,
 }
 
 /// Reads them in order, as `java.util.Properties` does, from decoded text whose lines end with `\n`.
-pub(super) fn read(text: &str) -> Result<Vec<Line>, BadEscape> {
+///
+/// # Errors
+/// [`BadEscape`].
+pub fn read(text: &str) -> Result<Vec<Line>, BadEscape> {
     let mut found = Vec::new();
     let mut lines = text.lines().map(|line| line.trim_start_matches(BLANKS)).zip(1..);
     while let Some((line, number)) = lines.next() {
@@ -41,6 +56,17 @@ pub(super) fn read(text: &str) -> Result<Vec<Line>, BadEscape> {
         found.push(Line { number, name, value });
     }
     Ok(found)
+}
+
+/// Reads a file: names, and values without white space around them.
+///
+/// # Errors
+/// Those of [`text::read_file`]; [`BadEscape`] as [`io::ErrorKind::InvalidData`].
+pub fn read_file(path: &Path) -> io::Result<Vec<(String, String)>> {
+    let lines = read(&text::decode(&text::read_file(path)?));
+    let lines = lines.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
+    let trimmed = |line: Line| (line.name, line.value.trim().to_owned());
+    Ok(lines.into_iter().map(trimmed).collect())
 }
 
 /// A name ends at the first `=`, `:` or white space that is not escaped by a backslash.

@@ -1,0 +1,67 @@
+//! The key store and the trust store that Kafka's `ssl.…` settings name.
+
+use std::path::PathBuf;
+
+use thiserror::Error;
+
+use crate::{
+    certificates::{KeyStore, Source},
+    text::Secret,
+};
+
+/// Settings that name no one key store or trust store.
+#[derive(Debug, Error)]
+pub enum StoreError {
+    /// Two settings for the same.
+    #[error("{file} and {inline} are both set: leave one of them")]
+    Both {
+        /// The one that names a file.
+        file: &'static str,
+        /// The one that has PEM.
+        inline: &'static str,
+    },
+    /// A key without certificates.
+    #[error("a private key is given without its certificates: set ssl.keystore.certificate.chain")]
+    NoChain,
+    /// Certificates in a setting, and no key.
+    #[error("a certificate chain is given without its private key: set ssl.keystore.key")]
+    NoKey,
+}
+
+/// The one that is given of a setting with a path and a setting with PEM, each with its name.
+///
+/// # Errors
+/// [`StoreError`].
+pub fn source(
+    (file, path): (&'static str, Option<PathBuf>),
+    (inline, pem): (&'static str, Option<Secret>),
+) -> Result<Option<Source>, StoreError> {
+    match (path, pem) {
+        (Some(_), Some(_)) => Err(StoreError::Both { file, inline }),
+        (Some(path), None) => Ok(Some(Source::File(path))),
+        (None, pem) => Ok(pem.map(|pem| Source::Inline { setting: inline, pem })),
+    }
+}
+
+/// The key store, if there are certificates or a key.
+///
+/// # Errors
+/// [`StoreError`].
+pub fn key_store(
+    certificates: Option<Source>,
+    key: Option<Source>,
+    password: Option<Secret>,
+    key_password: Option<Secret>,
+) -> Result<Option<KeyStore>, StoreError> {
+    match (certificates, &key) {
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(StoreError::NoChain),
+        (Some(Source::Inline { .. }), None) => Err(StoreError::NoKey),
+        (Some(certificates), _) => Ok(Some(KeyStore {
+            certificates,
+            key,
+            password,
+            key_password,
+        })),
+    }
+}
