@@ -14,7 +14,6 @@
 //! [`command_line`] has the commands that are clients of a running cluster, through [`client`].
 
 pub mod admin;
-pub mod client;
 pub mod command_line;
 pub mod config;
 pub mod container;
@@ -44,4 +43,5 @@ pub mod server;
 pub mod shard;
 pub mod tune;
 
+pub use millrace_client as client;
 pub use millrace_net::address;

@@ -12,12 +12,13 @@ use std::{
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use millrace_client::wire;
 use millrace_net::kafka::messages::{FetchRequest, ProduceRequest};
 use millrace_records::fetched;
 
 use crate::{
     Outcome,
-    wire::{self, Codec, now_ns},
+    payload::{self, Codec, now_ns},
 };
 
 /// Bytes of a batch of the backlog, and of its records.
@@ -34,11 +35,11 @@ const IN_FLIGHT: usize = 5;
 pub(crate) fn fill(address: &str, topic: &ByteString, partitions: &[i32], bytes: u64) -> Outcome<i64> {
     let mut stream = wire::connect(address)?;
     let per_batch = BATCH / RECORD;
-    let batch = wire::batch(&vec![0; per_batch], RECORD, &vec![b'x'; RECORD], Codec::None)?;
+    let batch = payload::batch(&vec![0; per_batch], RECORD, &vec![b'x'; RECORD], Codec::None)?;
     let requests: Vec<Bytes> = partitions
         .iter()
         .map(|p| wire::produce(topic, -1, vec![(*p, batch.clone())]))
-        .collect::<Outcome<_>>()?;
+        .collect::<Result<_, _>>()?;
     let rounds = bytes.div_ceil((batch.len() * partitions.len()) as u64);
     let total = rounds as usize * partitions.len();
     for n in 0..total + IN_FLIGHT {

@@ -11,13 +11,13 @@ mod floor;
 mod floor_ring;
 mod floor_server;
 mod load;
+mod payload;
 mod process;
 mod protocol;
 mod report;
 mod result;
 mod target;
 mod tune;
-mod wire;
 mod workload;
 
 use std::{error::Error, path::PathBuf, process::ExitCode};

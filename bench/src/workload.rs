@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{Outcome, wire::Codec};
+use crate::{Outcome, payload::Codec};
 
 use serde::{Deserialize, Serialize};
 

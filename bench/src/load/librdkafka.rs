@@ -23,7 +23,7 @@ use rdkafka::{
 use super::{BEHIND_MAX, Produced, Schedule, Share, Times, filler, histogram, partition_of, sleep_until};
 use crate::{
     Outcome,
-    wire::{Codec, now_ns},
+    payload::{Codec, now_ns},
     workload::Workload,
 };
 

@@ -19,12 +19,13 @@ use std::{
 
 use bytestring::ByteString;
 use hdrhistogram::Histogram;
+use millrace_client::wire;
 
 use crate::{
     Outcome, catch_up,
+    payload::{Codec, now_ns},
     protocol::{Kafka, Nats, Protocol, Redis},
     target::Broker,
-    wire::{self, Codec, now_ns},
     workload::{Client, Workload},
 };
 

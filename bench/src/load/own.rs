@@ -17,13 +17,14 @@ use std::{
 use bytes::Bytes;
 use bytestring::ByteString;
 use hdrhistogram::Histogram;
+use millrace_client::wire;
 use millrace_net::kafka::messages::FetchRequest;
 
 use super::{BEHIND_MAX, Produced, Schedule, Share, Times, filler, histogram, partition_of, sleep_until};
 use crate::{
     Outcome,
+    payload::{self, now_ns},
     protocol::Producing,
-    wire::{self, now_ns},
     workload::Workload,
 };
 
@@ -361,7 +362,7 @@ pub(super) fn consume(
                 .into());
             }
             let Some(records) = &partition.records else { continue };
-            let next = wire::for_each_time(records, |time| {
+            let next = payload::for_each_time(records, |time| {
                 received += 1;
                 if time >= times.measure_from && time < times.end {
                     latency.saturating_record(now.saturating_sub(time));

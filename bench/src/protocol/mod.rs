@@ -6,10 +6,11 @@ mod redis;
 use std::{io::BufReader, net::TcpStream};
 
 use bytes::Bytes;
+use millrace_client::wire;
 use millrace_net::kafka::messages::ProduceRequest;
 
 pub(crate) use self::{nats::Nats, redis::Redis};
-use crate::{Outcome, wire, workload::Workload};
+use crate::{Outcome, payload, workload::Workload};
 
 /// What a target speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,7 +36,7 @@ impl Protocol {
         configs: &[(String, String)],
     ) -> Outcome<()> {
         match self {
-            Self::Kafka => wire::create_topic(address, topic, w.partitions, w.replicas, configs),
+            Self::Kafka => Ok(wire::create_topic(address, topic, w.partitions, w.replicas, configs)?),
             Self::Nats => nats::create_stream(address, topic),
             // The first record makes it.
             Self::Redis => Ok(()),
@@ -48,7 +49,7 @@ impl Protocol {
     /// The target fails.
     pub(crate) fn delete_topic(self, address: &str, topic: &str, w: &Workload) -> Outcome<()> {
         match self {
-            Self::Kafka => wire::delete_topic(address, topic),
+            Self::Kafka => Ok(wire::delete_topic(address, topic)?),
             Self::Nats => nats::delete_stream(address, topic),
             Self::Redis => redis::delete(address, topic, w.partitions),
         }
@@ -78,11 +79,11 @@ impl Producing for Kafka {
 
     fn request(&self, topic: &str, w: &Workload, batches: &[(i32, Vec<u64>)], filler: &[u8]) -> Outcome<Bytes> {
         let encode = |(partition, times): &(i32, Vec<u64>)| {
-            let batch = wire::batch(times, w.record_bytes, filler, w.compression)?;
+            let batch = payload::batch(times, w.record_bytes, filler, w.compression)?;
             Ok((*partition, batch))
         };
         let batches = batches.iter().map(encode).collect::<Outcome<_>>()?;
-        wire::produce(&topic.into(), w.acks, batches)
+        Ok(wire::produce(&topic.into(), w.acks, batches)?)
     }
 
     fn acknowledged(answers: &mut BufReader<TcpStream>, _records: usize) -> Outcome<()> {

@@ -6,9 +6,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use millrace_client::wire;
 
 use super::{Producing, value};
-use crate::{Outcome, wire, workload::Workload};
+use crate::{Outcome, workload::Workload};
 
 /// Redis.
 pub(crate) struct Redis;

@@ -8,8 +8,8 @@ use super::{
     metric_table, ratio_tables, shown, verdict, where_they_win,
 };
 use crate::Outcome;
+use crate::payload::Codec;
 use crate::result::{Latency, RunResult};
-use crate::wire::Codec;
 
 const STYLE: &str = "\
 body{font:15px/1.5 system-ui,sans-serif;max-width:1100px;margin:2rem auto;padding:0 1rem;color:#1c1c1c}\

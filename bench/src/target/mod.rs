@@ -15,8 +15,8 @@ use std::{
 
 use crate::{
     Outcome,
+    payload::Codec,
     protocol::Protocol,
-    wire::Codec,
     workload::{Client, Workload},
 };
 

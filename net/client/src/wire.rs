@@ -3,19 +3,15 @@
 
 use std::{
     collections::BTreeMap,
-    io::{ErrorKind, Read, Write},
+    io::{self, ErrorKind, Read, Write},
     net::TcpStream,
-    sync::OnceLock,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
-
-use crate::Outcome;
 
 use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_net::kafka::{
     codec,
-    compression::{self, Level},
     messages::{
         CreateTopicsRequest, DeleteTopicsRequest, FetchRequest, MetadataRequest, ProduceRequest, Request,
         create_topics::{CreatableTopic, CreatableTopicConfig},
@@ -24,68 +20,108 @@ use millrace_net::kafka::{
         produce::{PartitionProduceData, TopicProduceData},
     },
 };
-use millrace_records::{
-    fetched,
-    writer::{BatchWriter, NO_PRODUCER},
-};
-use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
 /// Produce version: the last without flexible fields.
-pub(crate) const PRODUCE: i16 = 7;
+pub const PRODUCE: i16 = 7;
 /// Fetch version: the last without flexible fields.
-pub(crate) const FETCH: i16 = 11;
+pub const FETCH: i16 = 11;
 /// How long an answer is waited for.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Most bytes of an answer; more is not one.
 const ANSWER_MAX: usize = 256 << 20;
 
-/// Nanoseconds on a clock that all threads of this process share.
-pub(crate) fn now_ns() -> u64 {
-    static BEGIN: OnceLock<Instant> = OnceLock::new();
-    BEGIN.get_or_init(Instant::now).elapsed().as_nanos() as u64
+/// Why a request of a load failed. Every function here that can fail returns it.
+#[derive(Debug, Error)]
+pub enum WireError {
+    /// No connection.
+    #[error("{address}: {source}")]
+    Connect {
+        /// The broker.
+        address: String,
+        /// The operating system's error.
+        source: io::Error,
+    },
+    /// A connection failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// A request cannot be encoded.
+    #[error(transparent)]
+    Encode(#[from] codec::EncodeError),
+    /// A response cannot be decoded.
+    #[error(transparent)]
+    Decode(#[from] codec::DecodeError),
+    /// The broker is silent.
+    #[error("no answer within {} s", PATIENCE.as_secs())]
+    Timeout,
+    /// A response is longer than any of a broker.
+    #[error("an answer claims {length} bytes")]
+    TooLong {
+        /// The length that it states.
+        length: usize,
+    },
+    /// The broker refused a new topic.
+    #[error("topic {name} cannot be made: error {code} {message}")]
+    NotCreated {
+        /// The topic.
+        name: String,
+        /// Kafka's error code.
+        code: i16,
+        /// The broker's text.
+        message: String,
+    },
+    /// A new topic did not become ready.
+    #[error("topic {name} has partitions without a leader")]
+    NoLeader {
+        /// The topic.
+        name: String,
+    },
 }
 
 /// A connection.
-pub(crate) fn connect(address: &str) -> Outcome<TcpStream> {
-    let stream = TcpStream::connect(address).map_err(|e| format!("{address}: {e}"))?;
+pub fn connect(address: &str) -> Result<TcpStream, WireError> {
+    let stream = TcpStream::connect(address).map_err(|source| WireError::Connect {
+        address: address.to_owned(),
+        source,
+    })?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     Ok(stream)
 }
 
 /// A request, ready to be sent.
-pub(crate) fn request<Q: Request>(version: i16, body: &Q) -> Outcome<Bytes> {
+pub fn request<Q: Request>(version: i16, body: &Q) -> Result<Bytes, WireError> {
     Ok(codec::encode_request(body, version, 0, "millrace-bench")?.freeze())
 }
 
 /// What [`answer`] read, decoded.
-pub(crate) fn response<Q: Request>(frame: Bytes, version: i16) -> Outcome<Q::Response> {
+pub fn response<Q: Request>(frame: Bytes, version: i16) -> Result<Q::Response, WireError> {
     let (_, response) = codec::decode_response::<Q>(&frame, version)?;
     Ok(response)
 }
 
 /// Reads one answer without its length; it begins with the correlation id.
-pub(crate) fn answer(stream: &mut impl Read, buffer: &mut Vec<u8>) -> Outcome<()> {
+pub fn answer(stream: &mut impl Read, buffer: &mut Vec<u8>) -> Result<(), WireError> {
     let mut length = [0; 4];
     read(stream, &mut length)?;
     let length = u32::from_be_bytes(length) as usize;
     if length > ANSWER_MAX {
-        return Err(format!("an answer claims {length} bytes").into());
+        return Err(WireError::TooLong { length });
     }
     buffer.resize(length, 0);
     read(stream, buffer)
 }
 
-fn read(stream: &mut impl Read, into: &mut [u8]) -> Outcome<()> {
+fn read(stream: &mut impl Read, into: &mut [u8]) -> Result<(), WireError> {
     stream.read_exact(into).map_err(|e| match e.kind() {
         // Linux's word for a timeout.
-        ErrorKind::WouldBlock => format!("no answer within {} s", PATIENCE.as_secs()).into(),
+        ErrorKind::WouldBlock => WireError::Timeout,
         _ => e.into(),
     })
 }
 
 /// Sends and waits.
-pub(crate) fn call<Q: Request>(stream: &mut TcpStream, version: i16, body: &Q) -> Outcome<Q::Response> {
+pub fn call<Q: Request>(stream: &mut TcpStream, version: i16, body: &Q) -> Result<Q::Response, WireError> {
     stream.write_all(&request(version, body)?)?;
     let mut buffer = Vec::new();
     answer(stream, &mut buffer)?;
@@ -93,13 +129,13 @@ pub(crate) fn call<Q: Request>(stream: &mut TcpStream, version: i16, body: &Q) -
 }
 
 /// Makes a topic and waits until every partition has a leader.
-pub(crate) fn create_topic(
+pub fn create_topic(
     address: &str,
     name: &str,
     partitions: i32,
     replicas: i16,
     configs: &[(String, String)],
-) -> Outcome<()> {
+) -> Result<(), WireError> {
     let mut stream = connect(address)?;
     let configs = configs
         .iter()
@@ -123,7 +159,11 @@ pub(crate) fn create_topic(
     let made = call(&mut stream, 4, &wanted)?;
     if let Some(failed) = made.topics.iter().find(|t| t.error_code != 0) {
         let message = failed.error_message.as_ref().map_or("", |m| m.as_str());
-        return Err(format!("topic {name} cannot be made: error {} {message}", failed.error_code).into());
+        return Err(WireError::NotCreated {
+            name: name.to_owned(),
+            code: failed.error_code,
+            message: message.to_owned(),
+        });
     }
     let ask = MetadataRequest {
         topics: Some(vec![MetadataRequestTopic {
@@ -146,11 +186,11 @@ pub(crate) fn create_topic(
         }
         std::thread::sleep(Duration::from_millis(100));
     }
-    Err(format!("topic {name} has partitions without a leader").into())
+    Err(WireError::NoLeader { name: name.to_owned() })
 }
 
 /// The brokers that lead a topic's partitions, each with those it leads.
-pub(crate) fn leaders(address: &str, name: &ByteString) -> Outcome<Vec<(String, Vec<i32>)>> {
+pub fn leaders(address: &str, name: &ByteString) -> Result<Vec<(String, Vec<i32>)>, WireError> {
     let ask = MetadataRequest {
         topics: Some(vec![MetadataRequestTopic {
             name: Some(name.clone()),
@@ -179,7 +219,7 @@ pub(crate) fn leaders(address: &str, name: &ByteString) -> Outcome<Vec<(String, 
 }
 
 /// Whether every partition answers: a leader in the metadata may not know yet that it is one.
-fn serves(address: &str, name: &str) -> Outcome<bool> {
+fn serves(address: &str, name: &str) -> Result<bool, WireError> {
     for (leader, partitions) in leaders(address, &ByteString::from(name))? {
         let offsets: Vec<(i32, i64)> = partitions.iter().map(|p| (*p, 0)).collect();
         let mut stream = connect(&leader)?;
@@ -200,7 +240,7 @@ fn serves(address: &str, name: &str) -> Outcome<bool> {
 }
 
 /// Deletes a topic, so that its bytes do not stay behind.
-pub(crate) fn delete_topic(address: &str, name: &str) -> Outcome<()> {
+pub fn delete_topic(address: &str, name: &str) -> Result<(), WireError> {
     let mut stream = connect(address)?;
     let wanted = DeleteTopicsRequest {
         topic_names: vec![ByteString::from(name)],
@@ -212,7 +252,7 @@ pub(crate) fn delete_topic(address: &str, name: &str) -> Outcome<()> {
 }
 
 /// A Produce request of one topic.
-pub(crate) fn produce(topic: &ByteString, acks: i16, batches: Vec<(i32, Bytes)>) -> Outcome<Bytes> {
+pub fn produce(topic: &ByteString, acks: i16, batches: Vec<(i32, Bytes)>) -> Result<Bytes, WireError> {
     let data = batches
         .into_iter()
         .map(|(partition, batch)| PartitionProduceData {
@@ -235,7 +275,7 @@ pub(crate) fn produce(topic: &ByteString, acks: i16, batches: Vec<(i32, Bytes)>)
 }
 
 /// A Fetch request of one topic that waits so many milliseconds for anything.
-pub(crate) fn fetch(topic: &ByteString, offsets: &[(i32, i64)], wait_ms: i32) -> Outcome<Bytes> {
+pub fn fetch(topic: &ByteString, offsets: &[(i32, i64)], wait_ms: i32) -> Result<Bytes, WireError> {
     let partitions = offsets
         .iter()
         .map(|(partition, offset)| FetchPartition {
@@ -263,71 +303,4 @@ pub(crate) fn fetch(topic: &ByteString, offsets: &[(i32, i64)], wait_ms: i32) ->
         ..Default::default()
     };
     request(FETCH, &body)
-}
-
-/// How a batch's records are packed.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Codec {
-    /// Not at all.
-    #[default]
-    None,
-    /// LZ4.
-    Lz4,
-    /// Zstandard.
-    Zstd,
-}
-
-/// A record batch: a record for each of `times`, which its value of `size` bytes begins with; the
-/// rest is `filler`.
-///
-/// # Errors
-/// The codec's.
-pub(crate) fn batch(times: &[u64], size: usize, filler: &[u8], codec: Codec) -> Outcome<Bytes> {
-    // Records of 1970 would be deleted by retention.
-    let wall = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |d| d.as_millis() as i64);
-    let mut batch = BatchWriter::new(wall, times.len() * (size + 20));
-    for time in times {
-        batch.push(wall, None, Some([&time.to_be_bytes()[..], &filler[..size - 8]]), &[]);
-    }
-    // The codecs' numbers in a batch's attributes.
-    let (number, level) = match codec {
-        Codec::None => return Ok(batch.finish(NO_PRODUCER)),
-        Codec::Lz4 => (3, Level(4)),
-        Codec::Zstd => (4, Level(3)),
-    };
-    let packed = compression::compress(number, level, batch.records())?;
-    Ok(batch.finish_compressed(NO_PRODUCER, number, &packed))
-}
-
-/// Shows the time that each record of fetched batches begins with; returns the offset after the
-/// last whole batch.
-pub(crate) fn for_each_time(bytes: &[u8], mut see: impl FnMut(u64)) -> Option<i64> {
-    fetched::for_each_value(bytes, |value| {
-        see(u64::from_be_bytes(*value.first_chunk()?));
-        Some(())
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_a_batch_holds_is_found_again() {
-        for size in [8, 100, 1000] {
-            let times: Vec<u64> = (0..300).map(|n| n * 1_000_003).collect();
-            let mut bytes = batch(&times, size, &[b'x'; 1000], Codec::None).expect("packs").to_vec();
-            // Behind another batch, and cut inside a third.
-            bytes[..8].copy_from_slice(&40_i64.to_be_bytes());
-            let cut = batch(&times, size, &[b'x'; 1000], Codec::None).expect("packs");
-            bytes.extend_from_slice(&cut[..cut.len() - 1]);
-            let mut seen = Vec::new();
-            assert_eq!(fetched::next_offset(&bytes), Some(340));
-            assert_eq!(for_each_time(&bytes, |t| seen.push(t)), Some(340));
-            assert_eq!(seen, times);
-        }
-    }
 }

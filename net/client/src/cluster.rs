@@ -3,16 +3,18 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytestring::ByteString;
-use millrace_net::kafka::{
-    errors::ResponseError,
-    messages::{
-        FindCoordinatorRequest, MetadataRequest, MetadataResponse, Request,
-        metadata::{MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic},
+use millrace_net::{
+    address,
+    kafka::{
+        errors::ResponseError,
+        messages::{
+            FindCoordinatorRequest, MetadataRequest, MetadataResponse, Request,
+            metadata::{MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic},
+        },
     },
 };
 
 use super::{attempts::Attempts, connection::Connection, error::ClientError, security::Target};
-use crate::address;
 
 /// How long a command waits for a leader or a coordinator before it gives up: longer than an
 /// election, and than `broker.session.timeout.ms`, after which a node that is cut off is replaced.

@@ -3,11 +3,10 @@
 use std::io;
 
 use bytestring::ByteString;
-use millrace_net::kafka::errors::ResponseError;
+use millrace_net::{address::AddressError, kafka::errors::ResponseError};
 use thiserror::Error;
 
 use super::{records::RecordsError, terminal::escaped};
-use crate::address::AddressError;
 
 /// Why a command failed.
 #[derive(Debug, Error)]

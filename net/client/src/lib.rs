@@ -1,11 +1,13 @@
-//! A blocking Kafka client for the commands of this program. It works with any broker that speaks
-//! the protocol.
+//! A blocking Kafka client for Millrace's commands and benchmarks. It works with any broker that
+//! speaks the protocol, and knows no engine and no settings of brokers.
 //!
 //! [`connection`] is one connection, in the versions that both sides know, secured as [`security`]
 //! says; [`cluster`] finds the broker that a request is for. On these stand [`offsets`],
 //! [`committed`], [`producer`], [`consumer`] and [`member`], which joins a consumer group.
 //! [`records`], [`partitioner`] and [`assignors`] do no I/O; [`attempts`] says how often something is
 //! tried; [`terminal`] prints for people.
+//!
+//! Beside them, [`wire`] is for load generators, which own their sockets and pipeline requests.
 
 pub mod assignors;
 pub mod attempts;
@@ -21,6 +23,7 @@ pub mod producer;
 pub mod records;
 pub mod security;
 pub mod terminal;
+pub mod wire;
 
 pub use cluster::Cluster;
 pub use connection::Connection;

@@ -10,10 +10,15 @@ use std::{
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use millrace_net::kafka::{
-    codec,
-    messages::{ApiVersionsRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest, api_versions::ApiVersion},
-    versions::{self, ApiKey},
+use millrace_net::{
+    address,
+    kafka::{
+        codec,
+        messages::{
+            ApiVersionsRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest, api_versions::ApiVersion,
+        },
+        versions::{self, ApiKey},
+    },
 };
 use millrace_scram::ClientExchange;
 use rustix::{
@@ -26,7 +31,6 @@ use super::{
     error::ClientError,
     security::{Login, Mechanism, Security, Stream, Target},
 };
-use crate::address;
 
 /// Timeout for connecting to an address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
