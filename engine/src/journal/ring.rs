@@ -143,6 +143,7 @@ impl Ring {
 
     /// Frees the files before that of `tail`.
     pub fn release(&mut self, tail: Position) {
+        assert!(tail <= self.head, "replay never begins behind the journal's head");
         self.tail = self.tail.max(tail);
         while let Some(file) = self.live.pop_front_if(|file| file.seq < tail.seq) {
             self.free.push_back(file.slot);

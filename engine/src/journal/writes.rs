@@ -94,6 +94,7 @@ impl<H: Host, C> Journal<H, C> {
             offset: position.offset + group.bytes,
         };
         let before = self.allocated.replace(end);
+        assert!(before <= position, "two writes of the journal never overlap");
         if before.seq != end.seq {
             // The first group of a file states where the file before it ended.
             self.written_changed
@@ -133,6 +134,10 @@ impl<H: Host, C> Journal<H, C> {
             body_crc,
             crc32c::crc32c(&buf[format::HEADER_LEN..at]),
             "a header states another checksum than its payload has"
+        );
+        assert!(
+            self.flushed.get() <= position,
+            "a group never states that it is flushed itself"
         );
         GroupHeader {
             file: *id,
@@ -178,6 +183,10 @@ impl<H: Host, C> Journal<H, C> {
 
     /// Notes that the oldest group in flight is written.
     pub fn finish(&self, written: Written) {
+        assert!(
+            self.written.get() < written.end && written.end <= self.allocated.get(),
+            "groups are finished in the order of their positions"
+        );
         self.written.set(written.end);
         if written.flushed {
             self.flushed.set(written.end);

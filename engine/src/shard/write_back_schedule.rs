@@ -124,7 +124,11 @@ impl WriteBack {
     }
 
     pub(super) fn set_replay_from(&self, position: Position) {
-        self.replay_from.set(position);
+        let before = self.replay_from.replace(position);
+        assert!(
+            before <= position,
+            "no checkpoint needs journal files that an earlier one released"
+        );
     }
 }
 
