@@ -107,7 +107,7 @@ fn format(source: &str) -> Result<String, Box<dyn std::error::Error>> {
 
 fn messages(served: &[(&Api, Versions)]) -> Result<String, std::fmt::Error> {
     let mut out = String::from(
-        "//! Requests and responses of the APIs served. Made from `net/protocol/messages.txt`.\n\n\
+        "// @generated\n//! Requests and responses of the APIs served. Made from `net/protocol/messages.txt`.\n\n\
          #![allow(missing_docs, reason = \"Kafka's protocol guide explains fields; docs name their versions\")]\n\n",
     );
     for (api, _) in served {
@@ -149,7 +149,7 @@ fn messages(served: &[(&Api, Versions)]) -> Result<String, std::fmt::Error> {
 
 fn versions(served: &[(&Api, Versions)]) -> Result<String, std::fmt::Error> {
     let mut out = String::from(
-        "//! Which APIs are served, in which versions. Made from `net/protocol/messages.txt`.\n\n\
+        "// @generated\n//! Which APIs are served, in which versions. Made from `net/protocol/messages.txt`.\n\n\
          /// An API that is served, with its number.\n\
          #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]\n\
          #[allow(missing_docs, reason = \"they are those of Kafka's protocol guide\")]\npub enum ApiKey {\n",
@@ -201,7 +201,7 @@ fn errors() -> Result<String, Box<dyn std::error::Error>> {
         writeln!(arms, "{code} => Self::{name},")?;
     }
     Ok(format!(
-        "//! Kafka's error codes. Made from `net/protocol/errors.txt`.\n\nuse std::fmt;\n\n\
+        "// @generated\n//! Kafka's error codes. Made from `net/protocol/errors.txt`.\n\nuse std::fmt;\n\n\
          /// An error by its name in Kafka's protocol guide.\n#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]\n\
          #[allow(missing_docs, reason = \"Kafka's protocol guide says what they mean\")]\npub enum ResponseError {{\n\
          {variants}}}\n\nimpl ResponseError {{\n/// The number in a response.\n#[must_use]\n\

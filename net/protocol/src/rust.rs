@@ -265,7 +265,7 @@ pub(crate) fn module(api: &Api, served: Versions) -> Result<String, String> {
         }
     };
     Ok(format!(
-        "//! {name}, versions {served}. Made from `net/protocol/messages.txt`.\n\n{}{}{}\n\
+        "// @generated\n//! {name}, versions {served}. Made from `net/protocol/messages.txt`.\n\n{}{}{}\n\
          use super::Request;\n\
          use crate::kafka::{{versions::ApiKey, wire::{{ReadError, Reader, Wire, WriteError, Writer, {}}}}};\n\n\
          impl Request for {request} {{ const API: ApiKey = ApiKey::{name}; type Response = {response}; }}\n{body}",

@@ -1,3 +1,4 @@
+// @generated
 //! Kafka's error codes. Made from `net/protocol/errors.txt`.
 
 use std::fmt;

@@ -1,3 +1,4 @@
+// @generated
 //! Which APIs are served, in which versions. Made from `net/protocol/messages.txt`.
 
 /// An API that is served, with its number.

@@ -1,3 +1,4 @@
+// @generated
 //! AlterConfigs, versions 0–2. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

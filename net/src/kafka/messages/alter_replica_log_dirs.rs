@@ -1,3 +1,4 @@
+// @generated
 //! AlterReplicaLogDirs, versions 1–2. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

@@ -1,3 +1,4 @@
+// @generated
 //! AlterUserScramCredentials, versions 0. Made from `net/protocol/messages.txt`.
 
 use bytes::Bytes;

@@ -1,3 +1,4 @@
+// @generated
 //! ApiVersions, versions 0–4. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

@@ -1,3 +1,4 @@
+// @generated
 //! CreatePartitions, versions 0–3. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

@@ -1,3 +1,4 @@
+// @generated
 //! CreateTopics, versions 2–7. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

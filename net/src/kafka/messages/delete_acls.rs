@@ -1,3 +1,4 @@
+// @generated
 //! DeleteAcls, versions 1–3. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

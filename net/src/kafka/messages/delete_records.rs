@@ -1,3 +1,4 @@
+// @generated
 //! DeleteRecords, versions 0–2. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

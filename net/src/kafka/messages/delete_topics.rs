@@ -1,3 +1,4 @@
+// @generated
 //! DeleteTopics, versions 1–6. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

@@ -1,3 +1,4 @@
+// @generated
 //! DescribeAcls, versions 1–3. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

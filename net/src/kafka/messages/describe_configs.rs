@@ -1,3 +1,4 @@
+// @generated
 //! DescribeConfigs, versions 1–4. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

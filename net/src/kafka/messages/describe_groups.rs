@@ -1,3 +1,4 @@
+// @generated
 //! DescribeGroups, versions 0–6. Made from `net/protocol/messages.txt`.
 
 use bytes::Bytes;

@@ -1,3 +1,4 @@
+// @generated
 //! DescribeLogDirs, versions 1–5. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

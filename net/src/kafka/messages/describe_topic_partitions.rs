@@ -1,3 +1,4 @@
+// @generated
 //! DescribeTopicPartitions, versions 0. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

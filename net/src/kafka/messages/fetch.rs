@@ -1,3 +1,4 @@
+// @generated
 //! Fetch, versions 4–18. Made from `net/protocol/messages.txt`.
 
 use bytes::Bytes;

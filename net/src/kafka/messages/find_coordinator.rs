@@ -1,3 +1,4 @@
+// @generated
 //! FindCoordinator, versions 0–6. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

@@ -1,3 +1,4 @@
+// @generated
 //! Heartbeat, versions 0–4. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

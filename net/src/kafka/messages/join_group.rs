@@ -1,3 +1,4 @@
+// @generated
 //! JoinGroup, versions 0–9. Made from `net/protocol/messages.txt`.
 
 use bytes::Bytes;

@@ -1,3 +1,4 @@
+// @generated
 //! LeaveGroup, versions 0–5. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

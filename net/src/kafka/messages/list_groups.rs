@@ -1,3 +1,4 @@
+// @generated
 //! ListGroups, versions 0–5. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

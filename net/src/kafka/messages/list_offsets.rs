@@ -1,3 +1,4 @@
+// @generated
 //! ListOffsets, versions 1–11. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

@@ -1,3 +1,4 @@
+// @generated
 //! Metadata, versions 0–13. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

@@ -1,3 +1,4 @@
+// @generated
 //! Requests and responses of the APIs served. Made from `net/protocol/messages.txt`.
 
 #![allow(

@@ -1,3 +1,4 @@
+// @generated
 //! OffsetCommit, versions 2–10. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

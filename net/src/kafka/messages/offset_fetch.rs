@@ -1,3 +1,4 @@
+// @generated
 //! OffsetFetch, versions 1–10. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

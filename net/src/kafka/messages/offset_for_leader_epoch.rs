@@ -1,3 +1,4 @@
+// @generated
 //! OffsetForLeaderEpoch, versions 2–4. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

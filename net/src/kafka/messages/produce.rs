@@ -1,3 +1,4 @@
+// @generated
 //! Produce, versions 3–13. Made from `net/protocol/messages.txt`.
 
 use bytes::Bytes;

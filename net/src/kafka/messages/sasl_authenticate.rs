@@ -1,3 +1,4 @@
+// @generated
 //! SaslAuthenticate, versions 0–2. Made from `net/protocol/messages.txt`.
 
 use bytes::Bytes;

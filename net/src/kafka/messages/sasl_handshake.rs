@@ -1,3 +1,4 @@
+// @generated
 //! SaslHandshake, versions 0–1. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;

@@ -1,3 +1,4 @@
+// @generated
 //! SyncGroup, versions 0–5. Made from `net/protocol/messages.txt`.
 
 use bytes::Bytes;

@@ -1,3 +1,4 @@
+// @generated
 //! UnregisterBroker, versions 0. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;
