@@ -188,39 +188,36 @@ define_broker_settings! {
             /// Id of this broker in the cluster. It is stored in the data folder and cannot change
             /// afterwards.
             node_id: i32 = "node.id", Int(0, INT), "0";
-            /// Number of shards. Each is a thread with a core, partitions and connections of its
-            /// own. 0 takes all cores that CPU affinity and quota allow except one, which is left
-            /// to the kernel's disk and network work.
+            /// Number of shards. Each is a thread with its own core, partitions and connections. 0
+            /// uses all available cores except one, which is left for the kernel's disk and network
+            /// work.
             cores: usize = "cores", Int(0, 1024), "0";
-            /// Whether each shard stays on its core. On `auto` shards may leave their cores while other
-            /// programs use them and other cores are idle.
+            /// Whether each shard is pinned to its core. With `auto`, a shard may move if other
+            /// programs use its core while other cores are idle.
             shard_placement: ShardPlacement = "shard.placement", OneOf(ShardPlacement::WORDS), "auto";
-            /// How shards wait for disk and network. `ring` needs Linux 6.1. `glommio` also runs on
-            /// older kernels, from 5.8 on, and takes more CPU. `auto` takes `ring` where the kernel
-            /// has what it needs.
+            /// How shards wait for I/O. `ring` needs Linux 6.1. `glommio` runs on Linux 5.8 or
+            /// later and uses more CPU. `auto` picks `ring` if the kernel supports it.
             runtime: Runtime = "runtime", OneOf(Runtime::WORDS), "auto";
-            /// Memory for recent batches, caches, requests and responses of all shards together. If
-            /// the host or cgroup allows less than 2GiB, the default is half of that; more than it
-            /// allows is refused at start.
+            /// Total memory for recent batches, caches, requests and responses. If the host or
+            /// cgroup limit is below 2GiB, the default is half of it. The broker does not start
+            /// with a value above that limit.
             memory: ByteSize = "memory", Size(MEMORY_MIN), "1GiB";
             /// Time that an idle shard polls for work before it sleeps. A higher value saves
             /// wake-ups, and keeps the core busy.
             spin: Duration = "spin.us", Int(0, 1_000_000), "0";
         }
-        "Messages of the broker" {
-            /// What is written to standard error: error, warn, info, debug, trace or off, or levels
-            /// by module such as `info,millrace_engine=debug`.
+        "Logging" {
+            /// Log level: error, warn, info, debug, trace or off. Levels can be set per module, as
+            /// in `info,millrace_engine=debug`.
             logging_level: String = "logging.level", Levels, "info", dynamic;
-            /// `json` writes an object a line.
+            /// Log format. `json` writes one object per line.
             logging_format: LogFormat = "logging.format", OneOf(LogFormat::WORDS), "text";
             /// Requests that take longer are logged, with the time of each stage; 0 logs none.
             slow_request_log: Duration = "slow.request.log.ms", Long(0, MAX), "1000", dynamic;
-            /// File for the audit log, an object a line: who changed what, or was refused. Without
-            /// it the log on standard error has these lines. To rotate the file, copy and truncate
-            /// it.
+            /// File for the audit log of changes and denials, with one JSON object per line. If
+            /// empty, entries go to standard error. To rotate the file, copy and truncate it.
             audit_log_path: Option<PathBuf> = "audit.log.path", Text, "";
-            /// Whether the file also has reading and writing of topics and groups, once for each
-            /// connection, and log-ins.
+            /// Also audits logins, and reads and writes of topics and groups, once per connection.
             audit_log_data_access: bool = "audit.log.data.access", Bool, "false";
         }
         "Client connections" {
@@ -229,10 +226,9 @@ define_broker_settings! {
             /// HOST:PORT that clients are told to connect to. Needed if it differs from
             /// `kafka.listen`: behind a NAT, or when the broker listens on 0.0.0.0.
             advertise: Option<String> = "advertise", Text, "";
-            /// Gives each core a port of its own (those after the port of `kafka.listen`) and lists
-            /// it in Metadata as a broker, so that clients connect to the core that has the
-            /// partition. The first core has the id `node.id`, the next ones `node.id` + 100000, +
-            /// 200000 and so on; admin tools show as many brokers.
+            /// Lists each core as a broker in Metadata, so that clients connect to the core that
+            /// owns a partition. Cores use consecutive ports from that of `kafka.listen`. A core's
+            /// broker id is `node.id` plus 100000 times the core's number.
             core_endpoints: bool = "core.endpoints", Bool, "false";
             /// Maximum number of client connections. Further ones are closed at once. The limit is
             /// lower if `ulimit -Hn` does not allow that many open files.
@@ -240,7 +236,8 @@ define_broker_settings! {
             /// Maximum number of client connections from one IP address. Further ones are closed at
             /// once.
             max_connections_per_ip: usize = "max.connections.per.ip", Int(1, INT), "2147483647";
-            /// Addresses with another maximum, for example `10.0.0.1:500,10.0.0.2:100`.
+            /// Per-address overrides of `max.connections.per.ip`, for example
+            /// `10.0.0.1:500,10.0.0.2:100`.
             max_connections_per_ip_overrides: Vec<String> = "max.connections.per.ip.overrides", List, "";
             /// Connections without traffic for this long are closed; -1 keeps them open. A
             /// connection that is stuck in the middle of a request or response is closed after 30
@@ -248,34 +245,34 @@ define_broker_settings! {
             connections_max_idle: Option<Duration> = "connections.max.idle.ms", Int(-1, MAX), "600000";
             /// Maximum size of a request. A connection that sends a larger one is closed.
             socket_request_max_bytes: ByteSize = "socket.request.max.bytes", Int(1024, INT), "104857600";
-            /// Maximum number of Produce requests of one connection that are processed at once.
-            /// When it is reached, the broker reads the connection again after a response.
+            /// Maximum number of concurrent Produce requests per connection. At the limit, the
+            /// broker stops reading the connection until one completes.
             max_inflight_requests_per_connection: usize =
                 "max.inflight.requests.per.connection", Int(1, 10_000), "100";
         }
-        "Security of clients" {
+        "Client security" {
             /// Whether clients use TLS (`SSL`) and log in (`SASL_…`). `listeners` sets it, too.
             security_protocol: SecurityProtocol =
                 "security.protocol", OneOf(SecurityProtocol::WORDS), "PLAINTEXT";
-            /// File with the private key and the certificate chain that clients are shown: PEM,
-            /// PKCS#12 or JKS, whatever `ssl.keystore.type` says. It is loaded again when it changes.
+            /// File with the broker's private key and certificate chain: PEM, PKCS#12 or JKS,
+            /// whatever `ssl.keystore.type` says. It is reloaded when it changes.
             ssl_keystore_location: Option<PathBuf> = "ssl.keystore.location", Text, "";
             /// Password of a key store in PKCS#12 or JKS.
             ssl_keystore_password: Option<Secret> = "ssl.keystore.password", Password, "";
-            /// Password of a private key in PEM or JKS, if it is not that of the key store.
+            /// Password of a PEM or JKS private key, if it differs from the key store's.
             ssl_key_password: Option<Secret> = "ssl.key.password", Password, "";
             /// The private key as PEM text, in place of `ssl.keystore.location`.
             ssl_keystore_key: Option<Secret> = "ssl.keystore.key", Password, "";
             /// The certificates of `ssl.keystore.key` as PEM text.
             ssl_keystore_certificate_chain: Option<Secret> = "ssl.keystore.certificate.chain", Password, "";
-            /// File with the CAs that clients' certificates are from, or with those certificates
-            /// themselves: PEM, PKCS#12 or JKS. It is loaded again when it changes.
+            /// File with the trusted CAs or client certificates: PEM, PKCS#12 or JKS. It is
+            /// reloaded when it changes.
             ssl_truststore_location: Option<PathBuf> = "ssl.truststore.location", Text, "";
             /// Password of a trust store in PKCS#12 or JKS.
             ssl_truststore_password: Option<Secret> = "ssl.truststore.password", Password, "";
             /// The trusted certificates as PEM text, in place of `ssl.truststore.location`.
             ssl_truststore_certificates: Option<Secret> = "ssl.truststore.certificates", Password, "";
-            /// Whether clients show certificates.
+            /// Whether clients must present a certificate.
             ssl_client_auth: SslClientAuth = "ssl.client.auth", OneOf(SslClientAuth::WORDS), "none";
             /// Versions of TLS that clients can use. Those before 1.2 are never served.
             ssl_enabled_protocols: Vec<TlsVersion> =
@@ -283,24 +280,24 @@ define_broker_settings! {
             /// Cipher suites that clients can use, by Java's names; empty for all. Only those with
             /// AES-GCM or ChaCha20 are supported, in TLS 1.2 with ECDHE.
             ssl_cipher_suites: Vec<String> = "ssl.cipher.suites", List, "";
-            /// Rules that make a user's name of the distinguished name in its certificate (KIP-371).
+            /// Rules that map a certificate's distinguished name to a user name (KIP-371).
             ssl_principal_mapping_rules: String = "ssl.principal.mapping.rules", Text, "DEFAULT";
-            /// Mechanisms by which clients can log in. `millrace user` sets their passwords.
+            /// SASL mechanisms that clients can use. `millrace user` sets passwords.
             sasl_enabled_mechanisms: Vec<SaslMechanism> =
                 "sasl.enabled.mechanisms", ListOf(SaslMechanism::WORDS), "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN";
-            /// Allows PLAIN and OAUTHBEARER without TLS, which send passwords and tokens readably.
+            /// Allows PLAIN and OAUTHBEARER without TLS. Passwords and tokens are then sent in
+            /// clear text.
             sasl_plain_without_tls: bool = "sasl.plain.without.tls", Bool, "false";
-            /// Where the keys are by which tokens of OAUTHBEARER are checked, a JWKS: the
-            /// `https://` address of the identity provider, or `file:///PATH`. A file is loaded
-            /// again when it changes.
+            /// Location of the keys (JWKS) that verify OAUTHBEARER tokens: the identity provider's
+            /// `https://` address, or `file:///PATH`. A file is reloaded when it changes.
             sasl_oauthbearer_jwks_endpoint_url: String = "sasl.oauthbearer.jwks.endpoint.url", Text, "";
-            /// Time after which keys are fetched again. That happens earlier for a token with an
-            /// unknown key.
+            /// How often the keys are fetched. A token with an unknown key triggers an earlier
+            /// fetch.
             sasl_oauthbearer_jwks_endpoint_refresh: Duration =
                 "sasl.oauthbearer.jwks.endpoint.refresh.ms", Long(1, MAX), "3600000";
-            /// Who must have issued tokens (claim `iss`).
+            /// Required value of a token's `iss` claim.
             sasl_oauthbearer_expected_issuer: Option<String> = "sasl.oauthbearer.expected.issuer", Text, "";
-            /// Whom tokens must be for: one of these (claim `aud`).
+            /// Accepted values of a token's `aud` claim.
             sasl_oauthbearer_expected_audience: Vec<String> = "sasl.oauthbearer.expected.audience", List, "";
             /// Accepts tokens of any issuer if `sasl.oauthbearer.expected.issuer` is empty.
             sasl_oauthbearer_allow_unverified_issuer: bool =
@@ -308,17 +305,18 @@ define_broker_settings! {
             /// Accepts tokens made for any application if `sasl.oauthbearer.expected.audience` is empty.
             sasl_oauthbearer_allow_unverified_audience: bool =
                 "sasl.oauthbearer.allow.unverified.audience", Bool, "false";
-            /// The claim that has the user's name.
+            /// The claim that holds the user name.
             sasl_oauthbearer_sub_claim_name: String = "sasl.oauthbearer.sub.claim.name", Text, "sub";
-            /// By how much the clocks of the provider and the broker may differ.
+            /// Allowed difference between the provider's and the broker's clocks.
             sasl_oauthbearer_clock_skew: Duration =
                 "sasl.oauthbearer.clock.skew.seconds", Int(0, 3_600), "30";
             /// Time after which clients must log in again; 0 for never (KIP-368).
             connections_max_reauth: Duration = "connections.max.reauth.ms", Long(0, MAX), "0";
-            /// Mechanisms with another such time, for example `OAUTHBEARER:3600000`. Kafka's
-            /// `listener.name.LISTENER.MECHANISM.connections.max.reauth.ms` adds to it.
+            /// Per-mechanism overrides of `connections.max.reauth.ms`, for example
+            /// `OAUTHBEARER:3600000`. Kafka's
+            /// `listener.name.LISTENER.MECHANISM.connections.max.reauth.ms` adds an entry.
             connections_max_reauth_overrides: Vec<String> = "connections.max.reauth.ms.overrides", List, "";
-            /// Time until a failed log-in is answered.
+            /// Delay before the response to a failed login.
             connection_failed_authentication_delay: Duration =
                 "connection.failed.authentication.delay.ms", Int(0, 10_000), "100";
             /// With Kafka's `StandardAuthorizer`, clients may only do what ACLs allow. Without it
@@ -328,25 +326,24 @@ define_broker_settings! {
             /// Users that may do everything whatever ACLs say, as `User:NAME`, separated by
             /// semicolons.
             super_users: String = "super.users", Text, "";
-            /// Allows everybody to use resources that no ACL is about.
+            /// Allows anyone to use a resource that has no ACLs.
             allow_everyone_if_no_acl_found: bool = "allow.everyone.if.no.acl.found", Bool, "false";
         }
         "Metrics and health" {
-            /// Address for metrics (`/metrics`) and health checks (`/livez`, `/readyz`) over HTTP.
-            /// Empty serves none. If another process uses the default address, the broker starts
-            /// without them.
+            /// HTTP address for metrics (`/metrics`) and health checks (`/livez`, `/readyz`). Empty
+            /// disables them. If the default address is in use, the broker starts without them.
             admin_listen: Option<String> = "admin.listen", Text, "127.0.0.1:9644";
-            /// How metrics are protected: as `security.protocol`. With `SSL` they are served over
-            /// HTTPS; with `SASL_SSL` users also give their password (HTTP Basic), and need the right
-            /// to describe the cluster if there are ACLs. Health checks need no password. The default
-            /// is PLAINTEXT on this machine's own addresses, and `security.protocol` on others.
+            /// Protection of `admin.listen`. `SSL` uses HTTPS. `SASL_SSL` also requires a password
+            /// (HTTP Basic) and, with ACLs, Describe on the cluster. Health checks need no
+            /// password. The default is PLAINTEXT on loopback addresses, and `security.protocol` on
+            /// others.
             admin_security_protocol: AdminProtocol =
                 "admin.security.protocol", OneOf(AdminProtocol::WORDS), "";
         }
         "Cluster" {
-            /// HOST:PORT on which other nodes reach this one; empty for a single broker. The first
-            /// shard uses this UDP port, the others the ports after it. The TCP port of the same
-            /// number shows other nodes at once when the process dies.
+            /// HOST:PORT on which other nodes reach this one; empty for a single broker. Shards use
+            /// consecutive UDP ports starting here. The same TCP port lets other nodes detect at
+            /// once that the process has died.
             cluster_listen: Option<String> = "cluster.listen", Text, "";
             /// Nodes that found the cluster, including this one, as ID@HOST:PORT with their
             /// `cluster.listen`. To join an existing cluster, name one or more of its nodes and
@@ -393,9 +390,9 @@ define_broker_settings! {
                 "replica.selector.class", OneOf(ReplicaSelector::WORDS), "";
         }
         "Storage" {
-            /// Size of the journal of each shard: the write-ahead log that batches go to before
-            /// they are in segments. Appends wait while it is full. A larger journal takes longer
-            /// to replay after a crash. At most a quarter of the shard's memory is used.
+            /// Size of each shard's journal (write-ahead log), capped at a quarter of the shard's
+            /// memory. Appends wait while it is full. A larger journal takes longer to replay after
+            /// a crash.
             journal_bytes: ByteSize = "journal.bytes", Long(1 << 20, 1 << 40), "134217728";
             /// Free disk space below which Produce fails with KAFKA_STORAGE_ERROR. Offset commits
             /// fail below a quarter of it.
@@ -432,9 +429,9 @@ define_broker_settings! {
             auto_create_topics_enable: bool = "auto.create.topics.enable", Bool, "true";
             /// Allows clients to delete topics.
             delete_topic_enable: bool = "delete.topic.enable", Bool, "true";
-            /// Number of partitions of topics that are created without a number.
+            /// Default number of partitions for new topics.
             num_partitions: i32 = "num.partitions", Int(1, INT), "1";
-            /// Replication factor of topics that are created without one.
+            /// Default replication factor for new topics.
             default_replication_factor: i16 = "default.replication.factor", Int(1, 32767), "1";
         }
         "Consumer groups" {
@@ -507,15 +504,15 @@ define_topic_settings! {
             /// Maximum size of a segment. The next batch starts a new one.
             segment_bytes: ByteSize =
                 "segment.bytes", Int(1 << 14, INT), "1073741824", default in "log.segment.bytes";
-            /// Maximum age of the segment that takes appends. The next append starts a new one.
+            /// Maximum age of the active segment. The next append starts a new one.
             segment: Duration = "segment.ms", Long(1, MAX), "604800000", default in "log.roll.ms";
             /// Number of records after which the log is flushed to disk. 1 flushes before each
-            /// acknowledgement. With a higher value, acknowledged records can be lost when the
-            /// machine fails. Kafka's default never flushes.
+            /// acknowledgement. With a higher value the broker still waits for the write, but a
+            /// power failure can lose acknowledged records. Kafka's default never flushes.
             flush_messages: i64 =
                 "flush.messages", Long(1, MAX), "1", default in "log.flush.interval.messages";
-            /// Maximum time that an appended record stays unflushed, if `flush.messages` is above
-            /// 1.
+            /// Maximum time that a record stays unflushed if `flush.messages` is above 1. By
+            /// default there is no limit.
             flush: Duration =
                 "flush.ms", Long(0, MAX), "9223372036854775807", default in "log.flush.interval.ms";
             /// Minimum size of the ISR for producers with acks=all. With fewer replicas in sync
@@ -572,7 +569,7 @@ define_topic_settings! {
         "Accepted without effect" {
             /// For compaction, which is not supported yet.
             "delete.retention.ms", Long(0, MAX), "86400000";
-            /// Names of deleted files are free at once; their space follows in the background.
+            /// Deleted files are renamed at once, and their space is freed in the background.
             "file.delete.delay.ms", Long(0, MAX), "60000";
             /// The offset index has an entry every 128 KiB.
             "index.interval.bytes", Int(0, INT), "4096";
