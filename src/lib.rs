@@ -15,6 +15,8 @@
 
 pub mod admin;
 pub mod command_line;
+#[cfg(not(test))]
+mod compat;
 pub mod config;
 pub mod container;
 pub mod coordinator;

@@ -191,24 +191,22 @@ pub fn bind_all(
 ///
 /// # Errors
 /// A shard has stopped.
-pub async fn accept(node: &Rc<Service>, all: Vec<Bound>) -> Result<(), ListenError> {
+pub async fn accept(service: &Rc<Service>, all: Vec<Bound>) -> Result<(), ListenError> {
     let endpoints: Vec<Arc<Endpoints>> = all.iter().map(|bound| Arc::clone(&bound.endpoints)).collect();
-    for shard in 0..node.router.shards() {
+    for shard in 0..service.router.shards() {
         let endpoints = endpoints.clone();
-        let told = node.router.call(
-            node,
-            shard,
-            move |n| async move { *n.endpoints.borrow_mut() = endpoints },
-        );
+        let told = service.router.call(service, shard, move |service| async move {
+            *service.endpoints.borrow_mut() = endpoints
+        });
         told.await.map_err(|e| ListenError::new(&all[0].address, e))?;
     }
     for (listener, bound) in all.into_iter().enumerate() {
         for (shard, sockets) in bound.sockets.into_iter().enumerate() {
-            let accepting = node.router.call(node, shard, move |n| async move {
+            let accepting = service.router.call(service, shard, move |service| async move {
                 // The first socket is shared by all shards.
                 for (index, socket) in sockets.into_iter().enumerate() {
                     let to_core = index > 0;
-                    spawn_accept(&n, socket.into(), Entrance { listener, to_core });
+                    spawn_accept(&service, socket.into(), Entrance { listener, to_core });
                 }
             });
             accepting.await.map_err(|e| ListenError::new(&bound.address, e))?;
@@ -217,26 +215,30 @@ pub async fn accept(node: &Rc<Service>, all: Vec<Bound>) -> Result<(), ListenErr
     Ok(())
 }
 
-fn spawn_accept(node: &Rc<Service>, listener: Listener, at: Entrance) {
-    let node = Rc::clone(node);
+fn spawn_accept(service: &Rc<Service>, listener: Listener, at: Entrance) {
+    let service = Rc::clone(service);
     millrace_runtime::spawn(async move {
-        while !node.is_stopping() {
+        while !service.context.is_stopping() {
             let stopped = async {
-                node.stop.wait(|| node.is_stopping().then_some(())).await;
+                service
+                    .context
+                    .stop
+                    .wait(|| service.context.is_stopping().then_some(()))
+                    .await;
                 None
             };
             let accepted = futures_lite::future::or(async { Some(listener.accept().await) }, stopped).await;
             match accepted {
                 None => return,
                 Some(Ok(stream)) => {
-                    millrace_runtime::spawn(connection::serve(Rc::clone(&node), stream, at)).detach();
+                    millrace_runtime::spawn(connection::serve(Rc::clone(&service), stream, at)).detach();
                 }
                 Some(Err(error)) => {
                     // Often the process is out of open files for a moment.
-                    if let Some(before) = node.refusals.note() {
+                    if let Some(before) = service.refusals.note() {
                         tracing::warn!(%error, before, "cannot accept a connection");
                     }
-                    node.host.sleep(Duration::from_millis(50)).await;
+                    service.context.host.sleep(Duration::from_millis(50)).await;
                 }
             }
         }

@@ -63,14 +63,6 @@ pub struct Coordinator<P: NodePlatform = LinuxQuic> {
     pub core_transfers: CoreTransfers,
 }
 
-impl std::ops::Deref for Node {
-    type Target = Rc<Peers>;
-
-    fn deref(&self) -> &Rc<Peers> {
-        &self.peers
-    }
-}
-
 impl Node {
     /// A shard without a coordinator.
     #[must_use]

@@ -17,8 +17,8 @@ const MATCH: i8 = 2;
 ///
 /// # Errors
 /// SECURITY_DISABLED.
-pub fn check_authorizer(node: &Service) -> Result<(), Failure> {
-    if node.clients.authorizer.is_on {
+pub fn check_authorizer(service: &Service) -> Result<(), Failure> {
+    if service.clients.authorizer.is_on {
         return Ok(());
     }
     Err(Failure::new(

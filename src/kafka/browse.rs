@@ -55,7 +55,7 @@ pub struct Found {
     pub high_watermark: i64,
 }
 
-async fn offset_at(node: &Rc<Service>, topic: &str, partition: i32, timestamp: i64) -> Result<i64, Failure> {
+async fn offset_at(service: &Rc<Service>, topic: &str, partition: i32, timestamp: i64) -> Result<i64, Failure> {
     let asked = ListOffsetsPartition {
         partition_index: partition,
         current_leader_epoch: -1,
@@ -69,7 +69,7 @@ async fn offset_at(node: &Rc<Service>, topic: &str, partition: i32, timestamp: i
         }],
         ..Default::default()
     };
-    let response = list_offsets::handle(node, 4, request).await;
+    let response = list_offsets::handle(service, 4, request).await;
     let answer = response.topics.first().and_then(|t| t.partitions.first());
     let answer = answer.ok_or_else(Failure::unknown_partition)?;
     match ResponseError::from_code(answer.error_code) {
@@ -83,22 +83,22 @@ async fn offset_at(node: &Rc<Service>, topic: &str, partition: i32, timestamp: i
 /// # Errors
 /// The user may not, or Kafka's errors of ListOffsets and Fetch.
 pub async fn read(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     reader: (Option<&str>, IpAddr),
     topic: &str,
     partition: i32,
     start: Start,
 ) -> Result<Found, Failure> {
-    if !access::may(node, reader, Operation::Read, ResourceType::Topic, topic) {
+    if !access::may(service, reader, Operation::Read, ResourceType::Topic, topic) {
         let reason = "an ACL must allow you to read this topic";
         return Err(Failure::new(ResponseError::TopicAuthorizationFailed, reason));
     }
-    let log_start = offset_at(node, topic, partition, EARLIEST).await?;
-    let end = offset_at(node, topic, partition, LATEST).await?;
+    let log_start = offset_at(service, topic, partition, EARLIEST).await?;
+    let end = offset_at(service, topic, partition, LATEST).await?;
     let from = match start {
         Start::Offset(offset) => offset,
         Start::Last(count) => end.saturating_sub(count),
-        Start::Time(time) => match offset_at(node, topic, partition, time.max(0)).await? {
+        Start::Time(time) => match offset_at(service, topic, partition, time.max(0)).await? {
             -1 => end,
             offset => offset,
         },
@@ -122,7 +122,7 @@ pub async fn read(
         followers: false,
         rack: None,
     };
-    let mut reads = Reads::new(node, Rc::new(vec![(partition, wanted)]), asked);
+    let mut reads = Reads::new(service, Rc::new(vec![(partition, wanted)]), asked);
     let (outcomes, _permit) = reads.read_within(BYTES_MAX).await;
     let given = outcomes.into_iter().next().ok_or_else(Failure::unknown_partition)??;
     Ok(Found {

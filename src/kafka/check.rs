@@ -74,8 +74,8 @@ const fn repacked_here(codec: i16, level: Level) -> usize {
 }
 
 /// Bytes that a batch may have after decompression.
-fn decompressed_max(node: &Service, topic: &TopicSettings) -> usize {
-    let of_broker = node.settings().decompress_max_bytes;
+fn decompressed_max(service: &Service, topic: &TopicSettings) -> usize {
+    let of_broker = service.context.settings().decompress_max_bytes;
     of_broker.min(topic.max_decompressed_message_bytes).as_usize()
 }
 
@@ -88,7 +88,7 @@ fn sets_append_time(topic: &TopicSettings) -> bool {
 /// # Errors
 /// [`Refused`].
 pub async fn batch(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     info: BatchInfo,
     batch: Bytes,
     topic: &TopicSettings,
@@ -104,7 +104,7 @@ pub async fn batch(
             let mut walk = RecordWalk::new(&info);
             for (n, piece) in batch[BATCH_HEADER_LEN..].chunks(TURN).enumerate() {
                 if n > 0 {
-                    node.host.yield_now().await;
+                    service.context.host.yield_now().await;
                 }
                 walk.push(piece, &mut |index, timestamp| late.note(index, timestamp))?;
             }
@@ -113,9 +113,9 @@ pub async fn batch(
         }
         (times, batch.len() - BATCH_HEADER_LEN)
     } else {
-        let (packed, limit) = (batch.slice(BATCH_HEADER_LEN..), decompressed_max(node, topic));
-        let mut unpacker = node.unpacking.take(info.compression(), &packed, limit).await;
-        let (walk, unpacked) = open(node, topic, &mut unpacker, &info, &batch, &mut late).await?;
+        let (packed, limit) = (batch.slice(BATCH_HEADER_LEN..), decompressed_max(service, topic));
+        let mut unpacker = service.unpacking.take(info.compression(), &packed, limit).await;
+        let (walk, unpacked) = open(service, topic, &mut unpacker, &info, &batch, &mut late).await?;
         without_key = walk.first_without_key();
         (walk.finish()?, unpacked)
     };
@@ -130,7 +130,7 @@ pub async fn batch(
         });
     }
     let batch = match codec(topic).filter(|(codec, _)| *codec != info.compression()) {
-        Some(to) => repack(node, info.compression(), batch, to, unpacked, topic).await?,
+        Some(to) => repack(service, info.compression(), batch, to, unpacked, topic).await?,
         None => batch,
     };
     let (times, batch) = if sets_append_time(topic) {
@@ -251,7 +251,7 @@ fn unpack_failure(error: CompressionError) -> Failure {
 
 /// Reads the records of a compressed batch. Returns the walk over them, at its end, and their size.
 async fn open(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     topic: &TopicSettings,
     unpacker: &mut Unpacker,
     info: &BatchInfo,
@@ -265,7 +265,7 @@ async fn open(
         }));
     }
     let mut pieces = unpacker
-        .begin(info.compression(), packed, decompressed_max(node, topic))
+        .begin(info.compression(), packed, decompressed_max(service, topic))
         .map_err(unpack_failure)?;
     let mut walk = RecordWalk::new(info);
     let (mut bytes, mut turn) = (0, 0);
@@ -279,7 +279,7 @@ async fn open(
             })?;
         if turn >= TURN {
             turn = 0;
-            node.host.yield_now().await;
+            service.context.host.yield_now().await;
         }
     }
     Ok((walk, bytes))
@@ -287,14 +287,14 @@ async fn open(
 
 /// Recompresses the records of a batch with the topic's codec.
 async fn repack(
-    node: &Service,
+    service: &Service,
     from: i16,
     batch: Bytes,
     (to, level): (i16, Level),
     unpacked: usize,
     topic: &TopicSettings,
 ) -> Result<Bytes, Refused> {
-    let unpack_max = decompressed_max(node, topic);
+    let unpack_max = decompressed_max(service, topic);
     let records = batch.slice(BATCH_HEADER_LEN..);
     let work = move || {
         let plain = match from {
@@ -304,12 +304,12 @@ async fn repack(
         compression::compress(to, level, &plain)
     };
     let packed = if unpacked > repacked_here(to, level) {
-        let _turn = node.repacking.acquire(1).await;
+        let _turn = service.repacking.acquire(1).await;
         millrace_runtime::spawn_blocking(work).await
     } else {
         let packed = work();
         // A request may have thousands of small batches.
-        node.host.yield_now().await;
+        service.context.host.yield_now().await;
         packed
     };
     let packed = packed.map_err(unpack_failure)?;

@@ -116,21 +116,21 @@ const fn derived(name: &'static str, doc: &'static str) -> Entry {
 
 /// The values of [`DERIVED`].
 #[must_use]
-pub fn derived_entries(node: &Service) -> Vec<Effective> {
-    let endpoints = node.endpoints.borrow();
+pub fn derived_entries(service: &Service) -> Vec<Effective> {
+    let endpoints = service.endpoints.borrow();
     let advertised = endpoints.iter().flat_map(|listener| {
         let all = listener.all().iter();
         all.map(|e| format!("{}://{}", listener.listener(), address::join(&e.host, e.port)))
     });
-    let listeners = node.shared.static_settings.listeners();
+    let listeners = service.context.shared.static_settings.listeners();
     let listeners = listeners
         .iter()
         .map(|(name, settings)| format!("{name}://{}", settings.kafka_listen));
     let values = [
         advertised.collect::<Vec<_>>().join(","),
         listeners.collect::<Vec<_>>().join(","),
-        node.shared.data_dir.display().to_string(),
-        node.shared.node_id.to_string(),
+        service.context.shared.data_dir.display().to_string(),
+        service.context.shared.node_id.to_string(),
         "4.0-IV3".to_owned(),
     ];
     DERIVED
@@ -181,7 +181,7 @@ pub type Named = (i8, ByteString);
 /// Alters the settings of resources. Each has a result of its own; a resource that is named more
 /// than once is refused. `decide` makes the records for what is asked of one resource.
 pub async fn alter<C, F>(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     asked: Vec<(Named, C)>,
     validate_only: bool,
     decide: F,
@@ -197,7 +197,7 @@ where
             ResponseError::InvalidRequest,
             "Levels of the broker's messages are set with its setting logging.level.",
         )),
-        repeats::Named::Once => resource(name.0, &name.1, node),
+        repeats::Named::Once => resource(name.0, &name.1, service),
         _ => Err(Failure::new(
             ResponseError::InvalidRequest,
             "Each resource must appear at most once.",
@@ -208,7 +208,7 @@ where
         let records = decide(image, resource.as_ref().map_err(Failure::clone)?, change)?;
         Ok::<_, Failure>((records, ()))
     };
-    let changed = propose_each(node, items, validate_only, decide).await;
+    let changed = propose_each(&service.node, items, validate_only, decide).await;
     names.into_iter().zip(changed).collect()
 }
 
@@ -216,9 +216,9 @@ where
 ///
 /// # Errors
 /// INVALID_REQUEST for an unknown type or broker.
-pub fn resource(kind: i8, name: &ByteString, node: &Service) -> Result<ConfigResource, Failure> {
+pub fn resource(kind: i8, name: &ByteString, service: &Service) -> Result<ConfigResource, Failure> {
     let invalid = |reason: String| Failure::new(ResponseError::InvalidRequest, reason);
-    let is_known = |id: NodeId| node.view().image.broker(id).is_some();
+    let is_known = |id: NodeId| service.context.view().image.broker(id).is_some();
     match kind {
         TOPIC if name.is_empty() => Err(invalid("Default topic resources are not allowed.".into())),
         TOPIC => {
@@ -228,11 +228,13 @@ pub fn resource(kind: i8, name: &ByteString, node: &Service) -> Result<ConfigRes
         BROKER if name.is_empty() => Ok(ConfigResource::Broker(None)),
         BROKER | BROKER_LOGGER => match name.parse::<i32>() {
             // The broker id of a core stands for its node, which has the settings.
-            Ok(id) if node.endpoints().is_ours(id) => Ok(ConfigResource::Broker(Some(node.shared.node_id))),
+            Ok(id) if service.endpoints().is_ours(id) => {
+                Ok(ConfigResource::Broker(Some(service.context.shared.node_id)))
+            }
             Ok(id) if is_known(node_of(id, is_known)) => Ok(ConfigResource::Broker(Some(node_of(id, is_known)))),
             Ok(id) => Err(invalid(format!(
                 "Unexpected broker id, expected {} but received {id}",
-                node.shared.node_id
+                service.context.shared.node_id
             ))),
             Err(_) => Err(invalid(format!("Broker id must be an integer, but it is: {name}"))),
         },

@@ -219,29 +219,32 @@ impl Gathered {
 }
 
 /// Serves a connection until either side closes it.
-pub async fn serve(node: Rc<Service>, stream: TcpStream, at: Entrance) {
+pub async fn serve(service: Rc<Service>, stream: TcpStream, at: Entrance) {
     let Ok(address) = stream.peer_addr() else {
         return; // The client has gone.
     };
-    match node.clients.connections.admit(address.ip()) {
+    match service.clients.connections.admit(address.ip()) {
         Ok(admitted) => {
-            let excess = admitted.excess(node.view().image.quotas(), quotas::now(&node));
+            let excess = admitted.excess(service.context.view().image.quotas(), quotas::now(&service));
             if let Some(held) = excess {
-                refuse(&node, &format!("too many from {} a second, by its quota", address.ip()));
+                refuse(
+                    &service,
+                    &format!("too many from {} a second, by its quota", address.ip()),
+                );
                 // Whoever is closed at once tries again at once.
-                node.sleep(held).await;
-            } else if let Err(error) = run(&node, stream, address, at).await {
-                log_end(&node, address, &error);
+                service.context.sleep(held).await;
+            } else if let Err(error) = run(&service, stream, address, at).await {
+                log_end(&service, address, &error);
             }
         }
-        Err(reason) => refuse(&node, &reason.to_string()),
+        Err(reason) => refuse(&service, &reason.to_string()),
     }
 }
 
 /// Notes that a new connection is closed because of a limit.
-fn refuse(node: &Service, reason: &str) {
-    node.clients.connections.note_refused(RefusalReason::Limit);
-    if let Some(before) = node.refusals.note() {
+fn refuse(service: &Service, reason: &str) {
+    service.clients.connections.note_refused(RefusalReason::Limit);
+    if let Some(before) = service.refusals.note() {
         tracing::warn!(before, "closed a new connection: {reason}");
     }
 }
@@ -252,22 +255,22 @@ fn is_hang_up(error: &io::Error) -> bool {
     matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
 }
 
-fn log_end(node: &Service, peer: SocketAddr, error: &io::Error) {
+fn log_end(service: &Service, peer: SocketAddr, error: &io::Error) {
     if is_hang_up(error) {
         tracing::debug!(%peer, %error, "connection ended");
-    } else if let Some(before) = node.bad_connections.note() {
+    } else if let Some(before) = service.bad_connections.note() {
         tracing::warn!(%peer, %error, before, "closed a client's connection");
     }
 }
 
 /// Makes the TLS handshake, if this listener uses TLS.
-async fn encrypt(node: &Rc<Service>, security: &Security, stream: &mut TcpStream) -> io::Result<Option<TlsSession>> {
+async fn encrypt(service: &Rc<Service>, security: &Security, stream: &mut TcpStream) -> io::Result<Option<TlsSession>> {
     let Some(acceptor) = &security.tls else {
         return Ok(None);
     };
-    let turn = async || node.handshakes.acquire(1).await;
+    let turn = async || service.handshakes.acquire(1).await;
     let in_time = async {
-        node.sleep(HANDSHAKE_MAX).await;
+        service.context.sleep(HANDSHAKE_MAX).await;
         let reason = "the client did not finish the TLS handshake in time";
         Err(io::Error::new(io::ErrorKind::TimedOut, reason))
     };
@@ -286,22 +289,22 @@ fn access_of(security: &Security, session: Option<&TlsSession>, address: SocketA
     Ok(Access::of_certificate(user, address.ip()))
 }
 
-async fn run(node: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, at: Entrance) -> io::Result<()> {
-    let frame_limit = node.settings().socket_request_max_bytes.as_usize();
-    let security = &node.clients.listeners[at.listener];
-    let session = encrypt(node, security, &mut stream).await;
+async fn run(service: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, at: Entrance) -> io::Result<()> {
+    let frame_limit = service.context.settings().socket_request_max_bytes.as_usize();
+    let security = &service.clients.listeners[at.listener];
+    let session = encrypt(service, security, &mut stream).await;
     let identified = session.and_then(|session| Ok((access_of(security, session.as_ref(), address)?, session)));
     let (access, session) = identified.inspect_err(|error| {
         if !is_hang_up(error) {
-            node.clients.connections.note_refused(RefusalReason::Tls);
+            service.clients.connections.note_refused(RefusalReason::Tls);
         }
     })?;
     let (mut reader, writer) = listener::split(stream, session, frame_limit);
-    node.connections.add(address, reader.traffic());
+    service.connections.add(address, reader.traffic());
     let watch = reader
         .traffic()
         .socket()
-        .map(|socket| node.clients.hangups.watch(socket));
+        .map(|socket| service.clients.hangups.watch(socket));
     let mut peer = Peer {
         address,
         to_core: at.to_core,
@@ -312,10 +315,10 @@ async fn run(node: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, at:
         quotas: Rc::default(),
         held_back: Arc::default(),
     };
-    let unread = ConnectionUnread::new(&node.unread, reader.traffic());
+    let unread = ConnectionUnread::new(&service.unread, reader.traffic());
     let answers = Rc::new(Answers::new(unread));
     let sender = millrace_runtime::spawn(send_answers(Rc::clone(&answers), writer));
-    let result = read_requests(node, &mut reader, &answers, &mut peer).await;
+    let result = read_requests(service, &mut reader, &answers, &mut peer).await;
     answers.closed.set(true);
     answers.changed.wake_all();
     let sent = sender.await;
@@ -323,14 +326,14 @@ async fn run(node: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, at:
 }
 
 async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     reader: &mut listener::FrameReader<R>,
     answers: &Rc<Answers>,
     peer: &mut Peer,
 ) -> io::Result<()> {
     let mut first_metadata: Option<Instant> = None;
-    let mut login = Login::new(&node.clients.listeners[peer.listener]);
-    let in_flight_max = node.settings().max_inflight_requests_per_connection;
+    let mut login = Login::new(&service.clients.listeners[peer.listener]);
+    let in_flight_max = service.context.settings().max_inflight_requests_per_connection;
     let mut was_answered_here = false;
     while !answers.closed.get() {
         if std::mem::replace(&mut was_answered_here, true) && reader.has_more() {
@@ -338,7 +341,7 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
             millrace_runtime::yield_now().await;
         }
         if let Some(pause) = peer.quotas.take_pause() {
-            node.sleep(pause).await;
+            service.context.sleep(pause).await;
         }
         answers
             .changed
@@ -347,13 +350,13 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
         let Some(length) = reader.next_length().await? else {
             return Ok(());
         };
-        if node.is_stopping() {
+        if service.context.is_stopping() {
             // What is in progress is answered. The client sends this again, elsewhere or later.
             return Ok(());
         }
         login.check_length(length)?;
         let mut stages = Stages::begin();
-        let mut held = node.requests.begin(length);
+        let mut held = service.requests.begin(length);
         let is_trusted = !login.is_awaited();
         let frame = reader
             .frame(length, is_trusted, async |needed, useful| {
@@ -361,12 +364,12 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
             })
             .await?;
         let refuse = |peer: &Peer, reason: String| {
-            node.clients.connections.note_refused(RefusalReason::Login);
+            service.clients.connections.note_refused(RefusalReason::Login);
             peer.access.note_refused_login(&reason);
             Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
         };
         if login.awaits_bare_token() {
-            match login.take_bare_token(node, frame, &peer.access).await {
+            match login.take_bare_token(service, frame, &peer.access).await {
                 Ok(answer) => answers.fill(&answers.reserve(), Reply::Bytes(answer)),
                 Err(reason) => return refuse(peer, reason),
             }
@@ -380,12 +383,12 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
                 ..
             }) => {
                 let slot = answers.reserve();
-                answers.fill(&slot, dispatch::unsupported_api_versions(node, correlation_id));
+                answers.fill(&slot, dispatch::unsupported_api_versions(service, correlation_id));
                 continue;
             }
             Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
         };
-        held = node.requests.for_elements(held, length, checked.elements()).await;
+        held = service.requests.for_elements(held, length, checked.elements()).await;
         let request = checked
             .decode()
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
@@ -400,7 +403,7 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
             .await;
         let api = request.api;
         let slot = answers.reserve();
-        match login.step(node, &request, &peer.access).await {
+        match login.step(service, &request, &peer.access).await {
             Step::PassOn => {}
             Step::Answer(reply) => {
                 answers.fill(&slot, reply);
@@ -411,7 +414,7 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
                 return refuse(peer, reason);
             }
         }
-        if let Err(over) = peer.quotas.admit(node, peer, &request).await {
+        if let Err(over) = peer.quotas.admit(service, peer, &request).await {
             answers.fill(&slot, Reply::Close);
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, over));
         }
@@ -424,27 +427,27 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
                 ..
             } => {
                 // Batches are checked one request at a time, so that their order is kept.
-                let preparing = pin!(produce::prepare(node, version, peer, frame_len, body));
-                let prepared = peer.quotas.timed(node, preparing).await;
+                let preparing = pin!(produce::prepare(service, version, peer, frame_len, body));
+                let prepared = peer.quotas.timed(service, preparing).await;
                 stages.check();
                 was_answered_here = false;
                 answers.in_flight.set(answers.in_flight.get() + 1);
-                node.in_flight.set(node.in_flight.get() + 1);
-                let (node, answers, address) = (Rc::clone(node), Rc::clone(answers), peer.address);
+                service.in_flight.set(service.in_flight.get() + 1);
+                let (service, answers, address) = (Rc::clone(service), Rc::clone(answers), peer.address);
                 millrace_runtime::spawn(async move {
-                    let reply = dispatch::produce(&node, version, id, prepared, held).await;
+                    let reply = dispatch::produce(&service, version, id, prepared, held).await;
                     answers.in_flight.set(answers.in_flight.get() - 1);
-                    node.in_flight.set(node.in_flight.get() - 1);
-                    stages.end(&node, api, address);
+                    service.in_flight.set(service.in_flight.get() - 1);
+                    stages.end(&service, api, address);
                     answers.fill(&slot, reply);
                 })
                 .detach();
             }
             other => {
                 peer.is_first_contact = first_metadata.is_none_or(|first| first.elapsed() < FIRST_CONTACT);
-                let handling = dispatch::handle(node, other, held, peer);
-                let reply = peer.quotas.timed(node, handling).await;
-                stages.end(node, api, peer.address);
+                let handling = dispatch::handle(service, other, held, peer);
+                let reply = peer.quotas.timed(service, handling).await;
+                stages.end(service, api, peer.address);
                 answers.fill(&slot, reply);
             }
         }

@@ -21,7 +21,7 @@ pub type Created = Result<Uuid, Failure>;
 
 /// Creates topics, in as few changes of the metadata as possible. With `validate_only` nothing is
 /// changed.
-pub async fn topics(node: &Rc<Service>, new: Vec<NewTopic>, validate_only: bool) -> Vec<Created> {
+pub async fn topics(service: &Rc<Service>, new: Vec<NewTopic>, validate_only: bool) -> Vec<Created> {
     let mut repeats = Repeats::among(new.iter().map(|t| t.name.clone()));
     let new = new.into_iter().map(|t| (repeats.next(&t.name), t)).collect();
     let create = |defaults: &Defaults, image: &Image, (times, topic): &(Named, NewTopic)| {
@@ -32,22 +32,25 @@ pub async fn topics(node: &Rc<Service>, new: Vec<NewTopic>, validate_only: bool)
         let records = topics::create(image, defaults, &Alterable, topic, id)?;
         Ok((records, id))
     };
-    propose_each(node, new, validate_only, create).await
+    propose_each(&service.node, new, validate_only, create).await
 }
 
 /// Creates topics with default settings because a client asked for their metadata. Returns those
 /// that were refused.
-pub async fn automatically(node: &Rc<Service>, names: Vec<String>) -> Vec<(String, Failure)> {
+pub async fn automatically(service: &Rc<Service>, names: Vec<String>) -> Vec<(String, Failure)> {
     let wants_offsets = names.iter().any(|n| n == OFFSETS_TOPIC);
     let mut refused = Vec::new();
     if wants_offsets {
-        let made = node
+        let made = service
             .router
-            .call(
-                node,
-                0,
-                |n| async move { n.coordinator().groups.create_topic(&n).await },
-            )
+            .call(service, 0, |service| async move {
+                service
+                    .node
+                    .coordinator()
+                    .groups
+                    .create_topic(&service.replication)
+                    .await
+            })
             .await;
         if let Err(failure) = (made.map_err(Failure::controller_stopping)).and_then(|r| r.map_err(Failure::from)) {
             refused.push((OFFSETS_TOPIC.to_owned(), failure));
@@ -66,14 +69,14 @@ pub async fn automatically(node: &Rc<Service>, names: Vec<String>) -> Vec<(Strin
             configs: Vec::new(),
         })
         .collect();
-    let results = topics(node, new, false).await;
+    let results = topics(service, new, false).await;
     for (name, result) in names.into_iter().zip(results) {
         match result {
             Ok(_) => tracing::info!(topic = name, "created a topic automatically"),
             // Another request has created it in the meantime.
             Err(f) if f.error == ResponseError::TopicAlreadyExists => {}
             Err(failure) => {
-                if let Some(before) = node.refused_creations.note() {
+                if let Some(before) = service.refused_creations.note() {
                     tracing::warn!(
                         topic = name,
                         reason = failure.message,

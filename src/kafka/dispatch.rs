@@ -34,14 +34,14 @@ impl Reply {
     /// An encoded response to a request of `api`, whose errors are counted. An encoding error
     /// closes the connection, since it cannot be answered.
     pub fn of<T>(
-        node: &Service,
+        service: &Service,
         api: ApiKey,
         encoded: Result<Encoded<T>, EncodeError>,
         reply: impl FnOnce(T) -> Self,
     ) -> Self {
         match encoded {
             Ok(encoded) => {
-                node.stats.note_errors(api, &encoded.errors);
+                service.stats.note_errors(api, &encoded.errors);
                 reply(encoded.bytes)
             }
             Err(error) => {
@@ -65,19 +65,19 @@ impl Reply {
 /// Response to an ApiVersions request of an unknown version: error 35 and the supported versions,
 /// in version 0 (KIP-511).
 #[must_use]
-pub fn unsupported_api_versions(node: &Service, correlation_id: i32) -> Reply {
+pub fn unsupported_api_versions(service: &Service, correlation_id: i32) -> Reply {
     let answer = h::api_versions::unsupported();
     let encoded = codec::encode::<ApiVersionsRequest>(&answer, 0, correlation_id);
-    Reply::of(node, ApiKey::ApiVersions, encoded, Reply::Bytes)
+    Reply::of(service, ApiKey::ApiVersions, encoded, Reply::Bytes)
 }
 
 /// Handles a Produce request whose batches were checked. Of all APIs only this one runs in a task
 /// of its own, which is therefore small.
-pub async fn produce(node: &Rc<Service>, version: i16, id: i32, prepared: Prepared, held: RequestPermit) -> Reply {
-    match h::produce::append(node, prepared, held).await {
+pub async fn produce(service: &Rc<Service>, version: i16, id: i32, prepared: Prepared, held: RequestPermit) -> Reply {
+    match h::produce::append(service, prepared, held).await {
         h::produce::Outcome::Answer(response) => {
             let encoded = codec::encode::<ProduceRequest>(&response, version, id);
-            Reply::of(node, ApiKey::Produce, encoded, Reply::Bytes)
+            Reply::of(service, ApiKey::Produce, encoded, Reply::Bytes)
         }
         h::produce::Outcome::Silent => Reply::Nothing,
         h::produce::Outcome::Close => Reply::Close,
@@ -98,20 +98,20 @@ fn encoder<Q: Request>(_: &Q) -> Encoder<Q> {
 /// In a box, because its state is as large as that of the largest handler (5.6 kB), and would
 /// otherwise be part of each idle connection.
 pub fn handle<'a>(
-    node: &'a Rc<Service>,
+    service: &'a Rc<Service>,
     request: ClientRequest,
     held: RequestPermit,
     peer: &'a Peer,
 ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
-    Box::pin(respond(node, request, held, peer))
+    Box::pin(respond(service, request, held, peer))
 }
 
-async fn respond(node: &Rc<Service>, request: ClientRequest, held: RequestPermit, peer: &Peer) -> Reply {
+async fn respond(service: &Rc<Service>, request: ClientRequest, held: RequestPermit, peer: &Peer) -> Reply {
     let (api, version, id) = (request.api, request.version, request.correlation_id);
     macro_rules! answer {
         ($request:ident, $response:expr) => {{
             let encode = encoder(&$request);
-            let (refused, correct) = access::guard(node, peer, version, &mut $request).await.parts();
+            let (refused, correct) = access::guard(service, peer, version, &mut $request).await.parts();
             let response = match refused {
                 Some(refused) => refused,
                 None => {
@@ -122,74 +122,85 @@ async fn respond(node: &Rc<Service>, request: ClientRequest, held: RequestPermit
                     response
                 }
             };
-            Reply::of(node, api, encode(&response, version, id), Reply::Bytes)
+            Reply::of(service, api, encode(&response, version, id), Reply::Bytes)
         }};
     }
     // The client id keeps the memory of the whole request.
     let client_id = request.client_id.filter(|_| request.api == ApiKey::JoinGroup);
     match request.body {
         RequestBody::Produce(r) => {
-            let prepared = h::produce::prepare(node, version, peer, request.frame_len, r).await;
-            produce(node, version, id, prepared, held).await
+            let prepared = h::produce::prepare(service, version, peer, request.frame_len, r).await;
+            produce(service, version, id, prepared, held).await
         }
-        RequestBody::Fetch(r) => h::fetch::handle(node, version, id, peer, held, r).await,
-        RequestBody::ListOffsets(mut r) => answer!(r, h::list_offsets::handle(node, version, r).await),
-        RequestBody::Metadata(mut r) => answer!(r, h::metadata::handle(node, version, peer, r).await),
+        RequestBody::Fetch(r) => h::fetch::handle(service, version, id, peer, held, r).await,
+        RequestBody::ListOffsets(mut r) => answer!(r, h::list_offsets::handle(service, version, r).await),
+        RequestBody::Metadata(mut r) => answer!(r, h::metadata::handle(service, version, peer, r).await),
         RequestBody::OffsetCommit(mut r) => answer!(
             r,
-            h::offset_commit::handle_as(node, version, peer.access.principal(), r).await
+            h::offset_commit::handle_as(service, version, peer.access.principal(), r).await
         ),
-        RequestBody::OffsetFetch(mut r) => answer!(r, h::offset_fetch::handle(node, version, r).await),
-        RequestBody::FindCoordinator(mut r) => answer!(r, h::find_coordinator::handle(node, version, peer, r).await),
+        RequestBody::OffsetFetch(mut r) => answer!(r, h::offset_fetch::handle(service, version, r).await),
+        RequestBody::FindCoordinator(mut r) => answer!(r, h::find_coordinator::handle(service, version, peer, r).await),
         RequestBody::JoinGroup(mut r) => {
-            answer!(r, h::join_group::handle(node, version, client_id, peer, held, r).await)
+            answer!(
+                r,
+                h::join_group::handle(service, version, client_id, peer, held, r).await
+            )
         }
-        RequestBody::Heartbeat(mut r) => answer!(r, h::heartbeat::handle(node, r).await),
-        RequestBody::LeaveGroup(mut r) => answer!(r, h::leave_group::handle(node, version, r).await),
-        RequestBody::SyncGroup(mut r) => answer!(r, h::sync_group::handle(node, peer, held, r).await),
-        RequestBody::DescribeGroups(mut r) => answer!(r, h::describe_groups::handle(node, version, r).await),
-        RequestBody::ListGroups(mut r) => answer!(r, h::list_groups::handle(node, version, r, peer).await),
-        RequestBody::ApiVersions(mut r) => answer!(r, h::api_versions::handle(node, version, &r)),
-        RequestBody::CreateTopics(mut r) => answer!(r, h::create_topics::handle(node, version, peer, r).await),
-        RequestBody::DeleteTopics(mut r) => answer!(r, h::delete_topics::handle(node, version, peer, r).await),
-        RequestBody::DeleteRecords(mut r) => answer!(r, h::delete_records::handle(node, r).await),
-        RequestBody::InitProducerId(mut r) => answer!(r, h::init_producer_id::handle(node, r).await),
-        RequestBody::OffsetForLeaderEpoch(mut r) => answer!(r, h::offset_for_leader_epoch::handle(node, r).await),
-        RequestBody::DescribeAcls(mut r) => answer!(r, h::describe_acls::handle(node, &r)),
-        RequestBody::CreateAcls(mut r) => answer!(r, h::create_acls::handle(node, r).await),
-        RequestBody::DeleteAcls(mut r) => answer!(r, h::delete_acls::handle(node, r).await),
+        RequestBody::Heartbeat(mut r) => answer!(r, h::heartbeat::handle(service, r).await),
+        RequestBody::LeaveGroup(mut r) => answer!(r, h::leave_group::handle(service, version, r).await),
+        RequestBody::SyncGroup(mut r) => answer!(r, h::sync_group::handle(service, peer, held, r).await),
+        RequestBody::DescribeGroups(mut r) => answer!(r, h::describe_groups::handle(service, version, r).await),
+        RequestBody::ListGroups(mut r) => answer!(r, h::list_groups::handle(service, version, r, peer).await),
+        RequestBody::ApiVersions(mut r) => answer!(r, h::api_versions::handle(service, version, &r)),
+        RequestBody::CreateTopics(mut r) => answer!(r, h::create_topics::handle(service, version, peer, r).await),
+        RequestBody::DeleteTopics(mut r) => answer!(r, h::delete_topics::handle(service, version, peer, r).await),
+        RequestBody::DeleteRecords(mut r) => answer!(r, h::delete_records::handle(service, r).await),
+        RequestBody::InitProducerId(mut r) => answer!(r, h::init_producer_id::handle(service, r).await),
+        RequestBody::OffsetForLeaderEpoch(mut r) => answer!(r, h::offset_for_leader_epoch::handle(service, r).await),
+        RequestBody::DescribeAcls(mut r) => answer!(r, h::describe_acls::handle(service, &r)),
+        RequestBody::CreateAcls(mut r) => answer!(r, h::create_acls::handle(service, r).await),
+        RequestBody::DeleteAcls(mut r) => answer!(r, h::delete_acls::handle(service, r).await),
         RequestBody::DescribeUserScramCredentials(mut r) => {
-            answer!(r, h::describe_user_scram_credentials::handle(node, r))
+            answer!(r, h::describe_user_scram_credentials::handle(service, r))
         }
         RequestBody::AlterUserScramCredentials(mut r) => {
-            answer!(r, h::alter_user_scram_credentials::handle(node, r).await)
+            answer!(r, h::alter_user_scram_credentials::handle(service, r).await)
         }
-        RequestBody::DescribeClientQuotas(mut r) => answer!(r, h::describe_client_quotas::handle(node, &r)),
-        RequestBody::AlterClientQuotas(mut r) => answer!(r, h::alter_client_quotas::handle(node, r).await),
+        RequestBody::DescribeClientQuotas(mut r) => answer!(r, h::describe_client_quotas::handle(service, &r)),
+        RequestBody::AlterClientQuotas(mut r) => answer!(r, h::alter_client_quotas::handle(service, r).await),
         RequestBody::SaslHandshake(_) | RequestBody::SaslAuthenticate(_) => {
             unreachable!("the connection's log-in handles these")
         }
-        RequestBody::DescribeConfigs(mut r) => answer!(r, h::describe_configs::handle(node, version, &r).await),
-        RequestBody::AlterConfigs(mut r) => answer!(r, h::alter_configs::handle(node, r).await),
-        RequestBody::IncrementalAlterConfigs(mut r) => answer!(r, h::incremental_alter_configs::handle(node, r).await),
-        RequestBody::AlterReplicaLogDirs(mut r) => answer!(r, h::alter_replica_log_dirs::handle(node, r).await),
-        RequestBody::DescribeLogDirs(mut r) => answer!(r, h::describe_log_dirs::handle(node, version, peer, r).await),
-        RequestBody::CreatePartitions(mut r) => answer!(r, h::create_partitions::handle(node, version, peer, r).await),
-        RequestBody::DeleteGroups(mut r) => answer!(r, h::delete_groups::handle(node, r).await),
-        RequestBody::OffsetDelete(mut r) => answer!(r, h::offset_delete::handle(node, r).await),
-        RequestBody::DescribeCluster(mut r) => answer!(r, h::describe_cluster::handle(node, version, peer, &r)),
-        RequestBody::DescribeProducers(mut r) => answer!(r, h::describe_producers::handle(node, r).await),
-        RequestBody::ElectLeaders(mut r) => answer!(r, h::elect_leaders::handle(node, version, r).await),
-        RequestBody::DescribeQuorum(mut r) => answer!(r, h::describe_quorum::handle(node, version, r).await),
-        RequestBody::AlterPartitionReassignments(mut r) => {
-            answer!(r, h::alter_partition_reassignments::handle(node, version, r).await)
+        RequestBody::DescribeConfigs(mut r) => answer!(r, h::describe_configs::handle(service, version, &r).await),
+        RequestBody::AlterConfigs(mut r) => answer!(r, h::alter_configs::handle(service, r).await),
+        RequestBody::IncrementalAlterConfigs(mut r) => {
+            answer!(r, h::incremental_alter_configs::handle(service, r).await)
         }
-        RequestBody::ListPartitionReassignments(mut r) => answer!(r, h::list_partition_reassignments::handle(node, &r)),
-        RequestBody::UpdateFeatures(mut r) => answer!(r, h::update_features::handle(node, version, r).await),
-        RequestBody::UnregisterBroker(mut r) => answer!(r, h::unregister_broker::handle(node, r).await),
-        RequestBody::AddRaftVoter(mut r) => answer!(r, h::add_raft_voter::handle(node, r).await),
-        RequestBody::RemoveRaftVoter(mut r) => answer!(r, h::remove_raft_voter::handle(node, r).await),
-        RequestBody::ListConfigResources(mut r) => answer!(r, h::list_config_resources::handle(node, version, &r)),
-        RequestBody::DescribeTopicPartitions(mut r) => answer!(r, h::describe_topic_partitions::handle(node, &r)),
+        RequestBody::AlterReplicaLogDirs(mut r) => answer!(r, h::alter_replica_log_dirs::handle(service, r).await),
+        RequestBody::DescribeLogDirs(mut r) => {
+            answer!(r, h::describe_log_dirs::handle(service, version, peer, r).await)
+        }
+        RequestBody::CreatePartitions(mut r) => {
+            answer!(r, h::create_partitions::handle(service, version, peer, r).await)
+        }
+        RequestBody::DeleteGroups(mut r) => answer!(r, h::delete_groups::handle(service, r).await),
+        RequestBody::OffsetDelete(mut r) => answer!(r, h::offset_delete::handle(service, r).await),
+        RequestBody::DescribeCluster(mut r) => answer!(r, h::describe_cluster::handle(service, version, peer, &r)),
+        RequestBody::DescribeProducers(mut r) => answer!(r, h::describe_producers::handle(service, r).await),
+        RequestBody::ElectLeaders(mut r) => answer!(r, h::elect_leaders::handle(service, version, r).await),
+        RequestBody::DescribeQuorum(mut r) => answer!(r, h::describe_quorum::handle(service, version, r).await),
+        RequestBody::AlterPartitionReassignments(mut r) => {
+            answer!(r, h::alter_partition_reassignments::handle(service, version, r).await)
+        }
+        RequestBody::ListPartitionReassignments(mut r) => {
+            answer!(r, h::list_partition_reassignments::handle(service, &r))
+        }
+        RequestBody::UpdateFeatures(mut r) => answer!(r, h::update_features::handle(service, version, r).await),
+        RequestBody::UnregisterBroker(mut r) => answer!(r, h::unregister_broker::handle(service, r).await),
+        RequestBody::AddRaftVoter(mut r) => answer!(r, h::add_raft_voter::handle(service, r).await),
+        RequestBody::RemoveRaftVoter(mut r) => answer!(r, h::remove_raft_voter::handle(service, r).await),
+        RequestBody::ListConfigResources(mut r) => answer!(r, h::list_config_resources::handle(service, version, &r)),
+        RequestBody::DescribeTopicPartitions(mut r) => answer!(r, h::describe_topic_partitions::handle(service, &r)),
     }
 }

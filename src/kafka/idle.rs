@@ -132,9 +132,9 @@ impl Connections {
 
 /// Closes connections whose clients do not read, those with the longest responses first, until all
 /// unread responses are within their memory.
-async fn make_room(node: &Service) {
-    let before = node.connections.reading();
-    node.sleep(READING_PAUSE).await;
+async fn make_room(service: &Service) {
+    let before = service.connections.reading();
+    service.context.sleep(READING_PAUSE).await;
     let least = (RATE_MIN as f64 * READING_PAUSE.as_secs_f64()) as u64;
     let still = before.into_iter().filter_map(|(traffic, bytes)| {
         let traffic = traffic.upgrade()?;
@@ -144,7 +144,7 @@ async fn make_room(node: &Service) {
     still.sort_unstable_by_key(|traffic| std::cmp::Reverse(traffic.unread()));
     // One response may be larger than the memory for all.
     let largest = still.first().map_or(0, |traffic| traffic.unread());
-    let (mut excess, mut closed) = (node.unread.excess().saturating_sub(largest), 0);
+    let (mut excess, mut closed) = (service.unread.excess().saturating_sub(largest), 0);
     for traffic in still.into_iter().skip(1) {
         if excess == 0 {
             break;
@@ -154,7 +154,7 @@ async fn make_room(node: &Service) {
         closed += 1;
     }
     if closed > 0
-        && let Some(before) = node.connections.crowded.note()
+        && let Some(before) = service.connections.crowded.note()
     {
         tracing::warn!(
             closed,
@@ -164,36 +164,38 @@ async fn make_room(node: &Service) {
     }
 }
 
-fn idle_max(node: &Service) -> Option<Duration> {
-    node.settings().connections_max_idle
+fn idle_max(service: &Service) -> Option<Duration> {
+    service.context.settings().connections_max_idle
 }
 
 /// Longest time that a request may wait for data or acknowledgements. The response then shows
 /// whether the client is still there, and a waiting client does not count as idle.
 #[must_use]
-pub fn wait_max(node: &Service) -> Duration {
-    idle_max(node).map_or(Duration::MAX, |max| max / 2)
+pub fn wait_max(service: &Service) -> Duration {
+    idle_max(service).map_or(Duration::MAX, |max| max / 2)
 }
 
 /// Closes idle connections of this shard while the broker runs.
-pub async fn watch(node: &Service) {
-    let idle_max = idle_max(node);
+pub async fn watch(service: &Service) {
+    let idle_max = idle_max(service);
     let stuck_max = idle_max.map_or(STUCK, |max| max.min(STUCK));
     let pause = stuck_max / LOOKS;
     let mut next_look = Instant::now() + pause;
-    while !node.is_stopping() {
-        let until_look = node.sleep(next_look.saturating_duration_since(Instant::now()));
-        future::or(until_look, node.unread.wait_exceeded()).await;
-        if node.unread.excess() > 0 {
-            make_room(node).await;
+    while !service.context.is_stopping() {
+        let until_look = service
+            .context
+            .sleep(next_look.saturating_duration_since(Instant::now()));
+        future::or(until_look, service.unread.wait_exceeded()).await;
+        if service.unread.excess() > 0 {
+            make_room(service).await;
         }
         if Instant::now() < next_look {
             continue;
         }
         next_look = Instant::now() + pause;
-        let to_receive = Patience::new(stuck_max, node.requests.is_waited_for(), HURRY_TO_SEND);
-        let to_send = Patience::new(stuck_max, node.answers.is_waited_for(), HURRY_TO_READ);
-        node.connections.look(Instant::now(), to_receive, to_send, idle_max);
+        let to_receive = Patience::new(stuck_max, service.requests.is_waited_for(), HURRY_TO_SEND);
+        let to_send = Patience::new(stuck_max, service.answers.is_waited_for(), HURRY_TO_READ);
+        service.connections.look(Instant::now(), to_receive, to_send, idle_max);
     }
 }
 

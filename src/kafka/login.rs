@@ -128,7 +128,7 @@ impl Login {
     }
 
     /// Handles requests that log in, and refuses others before that.
-    pub async fn step(&mut self, node: &Rc<Service>, request: &ClientRequest, access: &Access) -> Step {
+    pub async fn step(&mut self, service: &Rc<Service>, request: &ClientRequest, access: &Access) -> Step {
         let is_offered = !self.offered.is_empty();
         let (version, id) = (request.version, request.correlation_id);
         match &request.body {
@@ -137,7 +137,7 @@ impl Login {
                 let is_refused = response.error_code != 0;
                 self.has_bare_tokens = version == 0;
                 let encoded = codec::encode::<SaslHandshakeRequest>(&response, version, id);
-                let reply = Reply::of(node, ApiKey::SaslHandshake, encoded, Reply::Bytes);
+                let reply = Reply::of(service, ApiKey::SaslHandshake, encoded, Reply::Bytes);
                 if is_refused && is_offered {
                     let name: String = asked.mechanism.chars().take(SHOWN_MAX).collect();
                     return Step::End(reply, format!("SASL mechanism {name:?} is not enabled"));
@@ -145,7 +145,7 @@ impl Login {
                 Step::Answer(reply)
             }
             RequestBody::SaslAuthenticate(asked) => {
-                let result = self.authenticate(node, asked.auth_bytes.clone(), access).await;
+                let result = self.authenticate(service, asked.auth_bytes.clone(), access).await;
                 let response = match &result {
                     Ok(bytes) => SaslAuthenticateResponse {
                         error_message: None,
@@ -160,7 +160,7 @@ impl Login {
                     },
                 };
                 let encoded = codec::encode::<SaslAuthenticateRequest>(&response, version, id);
-                let reply = Reply::of(node, ApiKey::SaslAuthenticate, encoded, Reply::Bytes);
+                let reply = Reply::of(service, ApiKey::SaslAuthenticate, encoded, Reply::Bytes);
                 match result {
                     Ok(_) => Step::Answer(reply),
                     Err(refused) => Step::End(reply, refused.to_string()),
@@ -196,12 +196,12 @@ impl Login {
     /// Why the log-in failed. The client can only be told by closing the connection.
     pub async fn take_bare_token(
         &mut self,
-        node: &Rc<Service>,
+        service: &Rc<Service>,
         token: Bytes,
         access: &Access,
     ) -> Result<BytesMut, String> {
         let answer = self
-            .authenticate(node, token, access)
+            .authenticate(service, token, access)
             .await
             .map_err(|r| r.to_string())?;
         let mut frame = BytesMut::with_capacity(4 + answer.len());
@@ -233,23 +233,25 @@ impl Login {
         }
     }
 
-    async fn authenticate(&mut self, node: &Rc<Service>, token: Bytes, access: &Access) -> Result<Bytes, Refused> {
-        let result = self.check(node, token, access).await;
+    async fn authenticate(&mut self, service: &Rc<Service>, token: Bytes, access: &Access) -> Result<Bytes, Refused> {
+        let result = self.check(service, token, access).await;
         if result.is_err() {
             // Slows down whoever tries passwords.
-            node.host
-                .sleep(node.settings().connection_failed_authentication_delay)
+            service
+                .context
+                .host
+                .sleep(service.context.settings().connection_failed_authentication_delay)
                 .await;
         }
         result
     }
 
-    async fn check(&mut self, node: &Rc<Service>, token: Bytes, access: &Access) -> Result<Bytes, Refused> {
+    async fn check(&mut self, service: &Rc<Service>, token: Bytes, access: &Access) -> Result<Bytes, Refused> {
         let mut lifetime = Some(self.max_reauth).filter(|max| !max.is_zero());
         let (user, answer) = match std::mem::replace(&mut self.state, State::Begin) {
             State::Begin => return Err(Refused("SaslHandshake must come first".into())),
-            State::Chosen(SaslMechanism::Plain) => (check_password(node, &token).await?, Bytes::new()),
-            State::Chosen(SaslMechanism::OauthBearer) => match self.check_token(node, &token).await {
+            State::Chosen(SaslMechanism::Plain) => (check_password(service, &token).await?, Bytes::new()),
+            State::Chosen(SaslMechanism::OauthBearer) => match self.check_token(service, &token).await {
                 Ok((user, left)) => {
                     lifetime = Some(lifetime.map_or(left, |max| max.min(left)));
                     (user, Bytes::new())
@@ -265,7 +267,7 @@ impl Login {
                     SaslMechanism::ScramSha512 => ScramMechanism::Sha512,
                     _ => ScramMechanism::Sha256,
                 };
-                let view = node.view();
+                let view = service.context.view();
                 let find = |user: &str| credential(&view.image, user, mechanism);
                 let nonce = String::from_utf8(readable(&random::bytes())).expect("letters and digits");
                 let (exchange, answer) = Exchange::begin(mechanism, &token, &nonce, find)?;
@@ -288,7 +290,7 @@ impl Login {
 
     /// Checks the token in a message of OAUTHBEARER. Returns the user, and for how long the token is
     /// valid.
-    async fn check_token(&self, node: &Rc<Service>, message: &[u8]) -> Result<(String, Duration), TokenError> {
+    async fn check_token(&self, service: &Rc<Service>, message: &[u8]) -> Result<(String, Duration), TokenError> {
         let (token, acts_for) = token::read_message(message)?;
         let keys = self
             .token_keys
@@ -296,8 +298,8 @@ impl Login {
             .expect("a listener that offers tokens can check them");
         let token: Arc<str> = token.into();
         let check = async || {
-            let (token, keys, now_s) = (Arc::clone(&token), Arc::clone(&keys), node.wall_ms() / 1_000);
-            let _turn = node.handshakes.acquire(1).await;
+            let (token, keys, now_s) = (Arc::clone(&token), Arc::clone(&keys), service.context.wall_ms() / 1_000);
+            let _turn = service.handshakes.acquire(1).await;
             let checked = millrace_runtime::spawn_blocking(move || keys.check(&token, now_s));
             checked.await
         };
@@ -309,7 +311,7 @@ impl Login {
             return Err(TokenError::Malformed("a user can only act as itself"));
         }
         // At least a second, if it is valid only because clocks may differ: 0 would mean for ever.
-        let left_s = (bearer.expires_s - node.wall_ms() / 1_000).clamp(1, TOKEN_S_MAX);
+        let left_s = (bearer.expires_s - service.context.wall_ms() / 1_000).clamp(1, TOKEN_S_MAX);
         Ok((bearer.user, Duration::from_secs(left_s.unsigned_abs())))
     }
 }
@@ -324,7 +326,7 @@ fn credential(image: &Image, user: &str, mechanism: ScramMechanism) -> ScramCred
 }
 
 /// Checks the name and the password in a message of PLAIN (RFC 4616). Returns the name.
-async fn check_password(node: &Rc<Service>, token: &[u8]) -> Result<String, Refused> {
+async fn check_password(service: &Rc<Service>, token: &[u8]) -> Result<String, Refused> {
     let malformed = || Refused("the PLAIN message is malformed".into());
     let text = std::str::from_utf8(token).map_err(|_| malformed())?;
     // A fourth part is malformed, and there may be millions.
@@ -338,7 +340,7 @@ async fn check_password(node: &Rc<Service>, token: &[u8]) -> Result<String, Refu
     if !acts_for.is_empty() && acts_for != user {
         return Err(Refused("a user can only act as itself".into()));
     }
-    if is_password(node, user, password).await {
+    if is_password(service, user, password).await {
         Ok(user.to_owned())
     } else {
         Err(ScramError::Denied.into())
@@ -346,14 +348,14 @@ async fn check_password(node: &Rc<Service>, token: &[u8]) -> Result<String, Refu
 }
 
 /// Whether this is the password of a user.
-pub async fn is_password(node: &Rc<Service>, user: &str, password: &str) -> bool {
-    let view = node.view();
+pub async fn is_password(service: &Rc<Service>, user: &str, password: &str) -> bool {
+    let view = service.context.view();
     let is_known = |m: &ScramMechanism| view.image.credential(user, *m).is_some();
     let mechanism = ScramMechanism::ALL.into_iter().find(is_known);
     let mechanism = mechanism.unwrap_or(ScramMechanism::Sha256);
     let credential = credential(&view.image, user, mechanism);
     let password = password.to_owned();
     // It takes milliseconds.
-    let _turn = node.handshakes.acquire(1).await;
+    let _turn = service.handshakes.acquire(1).await;
     millrace_runtime::spawn_blocking(move || credential.is_of(mechanism, &password)).await
 }

@@ -223,7 +223,7 @@ struct Limits {
 impl Limits {
     /// The limit whose turn a request has to wait for longest, and that time; `None` if there is
     /// none.
-    fn awaited(&self, node: &Service, request: &ClientRequest) -> Option<(QuotaKey, Duration)> {
+    fn awaited(&self, service: &Service, request: &ClientRequest) -> Option<(QuotaKey, Duration)> {
         let of_api = match (request.api, request.version) {
             (ApiKey::Produce, _) => Some((QuotaKey::ProducerByteRate, &self.produce)),
             // Later versions have an error for it (KIP-599).
@@ -235,7 +235,7 @@ impl Limits {
         let all = of_api
             .into_iter()
             .chain([(QuotaKey::RequestPercentage, &self.requests)]);
-        let waits = all.filter_map(|(key, limit)| Some((key, limit.as_ref()?.until_turn(now(node)))));
+        let waits = all.filter_map(|(key, limit)| Some((key, limit.as_ref()?.until_turn(now(service)))));
         waits.filter(|(_, wait)| !wait.is_zero()).max_by_key(|(_, wait)| *wait)
     }
 }
@@ -251,8 +251,8 @@ pub struct Excess<T> {
 
 impl ClientQuotas {
     /// Finds the limits of a client.
-    pub async fn update(&self, node: &Rc<Service>, peer: &Peer, client_id: Option<&ByteString>) {
-        let view = node.view();
+    pub async fn update(&self, service: &Rc<Service>, peer: &Peer, client_id: Option<&ByteString>) {
+        let view = service.context.view();
         let quotas = view.image.quotas();
         if quotas.is_empty() {
             if !self.limits.borrow().found_in.is_empty() {
@@ -278,10 +278,10 @@ impl ClientQuotas {
             QuotaKey::ControllerMutationRate,
         ];
         let found = keys.map(|key| find(key).map(|(entity, rate)| (key, entity, rate)));
-        let buckets = node.router.call(node, 0, move |n| async move {
+        let buckets = service.router.call(service, 0, move |service| async move {
             found.map(|found| {
                 found.map(|(key, entity, rate)| {
-                    let bucket = n.buckets.get(now(&n), key, entity, rate);
+                    let bucket = service.buckets.get(now(&service), key, entity, rate);
                     match key {
                         QuotaKey::RequestPercentage => Limit::new(bucket, rate.saturating_mul(PERCENT_US)),
                         _ => Limit::new(bucket, rate),
@@ -313,21 +313,21 @@ impl ClientQuotas {
     /// # Errors
     /// The turn has not come in time, or other requests need the memory. The connection is to be
     /// closed: its client then sends this request and those behind it again, in their order.
-    pub async fn admit(&self, node: &Rc<Service>, peer: &Peer, request: &ClientRequest) -> Result<(), OverQuota> {
+    pub async fn admit(&self, service: &Rc<Service>, peer: &Peer, request: &ClientRequest) -> Result<(), OverQuota> {
         let mut deadline = None;
         loop {
-            self.update(node, peer, request.client_id.as_ref()).await;
-            let Some((key, wait)) = self.limits.borrow().awaited(node, request) else {
+            self.update(service, peer, request.client_id.as_ref()).await;
+            let Some((key, wait)) = self.limits.borrow().awaited(service, request) else {
                 return Ok(());
             };
             // At random, or the same clients would come back at the right moment each time.
-            let latest = || now(node) + HOLD_MAX.mul_f64(0.5 + fastrand::f64() / 2.0);
+            let latest = || now(service) + HOLD_MAX.mul_f64(0.5 + fastrand::f64() / 2.0);
             let deadline = *deadline.get_or_insert_with(latest);
-            node.sleep(wait.min(HOLD_STEP)).await;
+            service.context.sleep(wait.min(HOLD_STEP)).await;
             // Nobody waits for it, and nobody would send it again.
             let is_unanswered = matches!(&request.body, RequestBody::Produce(produce) if produce.acks == 0);
-            let is_late = now(node) >= deadline && !is_unanswered;
-            if wait > HOLD_STEP && (is_late || node.requests.is_waited_for() || node.is_stopping()) {
+            let is_late = now(service) >= deadline && !is_unanswered;
+            if wait > HOLD_STEP && (is_late || service.requests.is_waited_for() || service.context.is_stopping()) {
                 let (principal, client_id) = &self.limits.borrow().client;
                 return Err(OverQuota {
                     key,
@@ -341,8 +341,8 @@ impl ClientQuotas {
 
     /// If a fetch comes before the connection's turn, and must return no records: the pause that the
     /// client is told, ms.
-    pub fn defer_fetch(&self, node: &Service) -> Option<i32> {
-        let wait = self.limits.borrow().fetch.as_ref()?.until_turn(now(node));
+    pub fn defer_fetch(&self, service: &Service) -> Option<i32> {
+        let wait = self.limits.borrow().fetch.as_ref()?.until_turn(now(service));
         // Clients know such a response by a pause above 0.
         (!wait.is_zero()).then(|| self.pause(wait.min(PAUSE_MAX)).max(1))
     }
@@ -362,13 +362,13 @@ impl ClientQuotas {
     }
 
     /// Counts produced bytes. Returns the pause that the client is told, ms.
-    pub fn produced(&self, node: &Service, bytes: usize) -> i32 {
-        self.count(node, self.limits.borrow().produce.as_ref(), bytes as u64, &STEADY)
+    pub fn produced(&self, service: &Service, bytes: usize) -> i32 {
+        self.count(service, self.limits.borrow().produce.as_ref(), bytes as u64, &STEADY)
     }
 
     /// Counts fetched bytes. Returns the pause that the client is told, ms.
-    pub fn fetched(&self, node: &Service, bytes: usize) -> i32 {
-        self.count(node, self.limits.borrow().fetch.as_ref(), bytes as u64, &STEADY)
+    pub fn fetched(&self, service: &Service, bytes: usize) -> i32 {
+        self.count(service, self.limits.borrow().fetch.as_ref(), bytes as u64, &STEADY)
     }
 
     /// Takes out of a request what would create or delete more partitions than the client may
@@ -376,7 +376,7 @@ impl ClientQuotas {
     /// is made to pause afterwards instead.
     pub fn take_excess<T>(
         &self,
-        node: &Service,
+        service: &Service,
         is_strict: bool,
         all: &mut Vec<T>,
         partitions: impl Fn(&T) -> usize,
@@ -389,15 +389,15 @@ impl ClientQuotas {
         let Some(limit) = &limits.changes else { return excess };
         let mut admitted = Vec::with_capacity(all.len());
         for item in all.drain(..) {
-            if is_strict && !limit.bucket.is_paid(now(node)) {
+            if is_strict && !limit.bucket.is_paid(now(service)) {
                 excess.items.push(item);
                 continue;
             }
-            excess.pause_ms = self.count(node, Some(limit), partitions(&item) as u64, &SELDOM);
+            excess.pause_ms = self.count(service, Some(limit), partitions(&item) as u64, &SELDOM);
             admitted.push(item);
         }
         if excess.pause_ms == 0 && !excess.items.is_empty() {
-            excess.pause_ms = self.count(node, Some(limit), 0, &SELDOM);
+            excess.pause_ms = self.count(service, Some(limit), 0, &SELDOM);
         }
         *all = admitted;
         excess
@@ -405,7 +405,7 @@ impl ClientQuotas {
 
     /// Handles a request, and counts the time that it takes this shard if that is limited. What it
     /// waits for is not counted.
-    pub async fn timed<T>(&self, node: &Service, mut work: impl Future<Output = T> + Unpin) -> T {
+    pub async fn timed<T>(&self, service: &Service, mut work: impl Future<Output = T> + Unpin) -> T {
         if self.limits.borrow().requests.is_none() {
             return work.await;
         }
@@ -418,13 +418,13 @@ impl ClientQuotas {
         })
         .await;
         let limits = self.limits.borrow();
-        self.count(node, limits.requests.as_ref(), micros(spent), &STEADY);
+        self.count(service, limits.requests.as_ref(), micros(spent), &STEADY);
         done
     }
 
-    fn count(&self, node: &Service, limit: Option<&Limit>, amount: u64, tolerance: &Tolerance) -> i32 {
+    fn count(&self, service: &Service, limit: Option<&Limit>, amount: u64, tolerance: &Tolerance) -> i32 {
         let Some(limit) = limit else { return 0 };
-        self.pause(limit.take(now(node), amount, tolerance))
+        self.pause(limit.take(now(service), amount, tolerance))
     }
 
     /// Notes that the connection is not to be read for some time. Returns what the client is told,
@@ -447,8 +447,8 @@ impl ClientQuotas {
 
 /// Time on the clock of the buckets, which all shards share.
 #[must_use]
-pub fn now(node: &Service) -> Duration {
-    Duration::from_millis(node.monotonic_ms().max(0) as u64)
+pub fn now(service: &Service) -> Duration {
+    Duration::from_millis(service.context.monotonic_ms().max(0) as u64)
 }
 
 #[cfg(test)]

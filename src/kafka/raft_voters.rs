@@ -14,7 +14,7 @@ use crate::coordinator::controller::propose;
 /// # Errors
 /// [`Failure`]; REQUEST_TIMED_OUT if the change is committed but not in effect yet.
 pub async fn set(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     cluster_id: Option<&str>,
     voter: NodeId,
     directory: Uuid,
@@ -22,28 +22,28 @@ pub async fn set(
     patience: Duration,
 ) -> Result<(), Failure> {
     if let Some(id) = cluster_id.filter(|id| !id.is_empty())
-        && *id != node.cluster_id()
+        && *id != service.node.peers.cluster_id()
     {
         return Err(Failure::new(
             ResponseError::InconsistentClusterId,
-            format!("this is cluster {}", node.cluster_id()),
+            format!("this is cluster {}", service.node.peers.cluster_id()),
         ));
     }
-    propose(node, false, move |_, image| {
+    propose(&service.node, false, move |_, image| {
         members::set_voter(image, voter, directory, votes).map_err(Failure::from)
     })
     .await?;
-    let holds = node.router.call(node, 0, move |n| async move {
-        let coordinator = n.coordinator();
+    let holds = service.router.call(service, 0, move |service| async move {
+        let coordinator = service.node.coordinator();
         let quorum = &coordinator.controller.quorum;
         let holds = async {
             while quorum.with(|q| q.members().0.contains(&voter) != votes) {
-                n.sleep(Duration::from_millis(20)).await;
+                service.context.sleep(Duration::from_millis(20)).await;
             }
             true
         };
         let patience = async {
-            n.sleep(patience).await;
+            service.context.sleep(patience).await;
             false
         };
         futures_lite::future::or(holds, patience).await

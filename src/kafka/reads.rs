@@ -41,7 +41,7 @@ struct Part {
 
 /// The reads of a fetch under one version of the metadata.
 pub struct Reads<'a> {
-    node: &'a Rc<Service>,
+    service: &'a Rc<Service>,
     partitions: Partitions,
     asked: Asked,
     view: Arc<View>,
@@ -52,12 +52,12 @@ pub struct Reads<'a> {
 impl<'a> Reads<'a> {
     /// Prepares the reads of `partitions`.
     #[must_use]
-    pub fn new(node: &'a Rc<Service>, partitions: Partitions, asked: Asked) -> Self {
+    pub fn new(service: &'a Rc<Service>, partitions: Partitions, asked: Asked) -> Self {
         let mut reads = Self {
-            node,
+            service,
             partitions,
             asked,
-            view: node.view(),
+            view: service.context.view(),
             parts: Vec::new(),
         };
         reads.plan();
@@ -110,7 +110,7 @@ impl<'a> Reads<'a> {
 
     /// Prepares the reads again if the metadata has changed.
     fn renew(&mut self) {
-        let view = self.node.view();
+        let view = self.service.context.view();
         if !Arc::ptr_eq(&view, &self.view) {
             self.view = view;
             self.plan();
@@ -119,7 +119,10 @@ impl<'a> Reads<'a> {
 
     /// Reads all partitions, together up to `max_bytes` or the free response memory.
     pub async fn read_within(&mut self, max_bytes: usize) -> (Outcomes, Permit) {
-        let mut permit = response_memory::take(&self.node.answers, max_bytes, |time| self.node.sleep(time)).await;
+        let mut permit = response_memory::take(&self.service.answers, max_bytes, |time| {
+            self.service.context.sleep(time)
+        })
+        .await;
         let outcomes = self.read(permit.bytes() as usize).await;
         permit.resize(outcomes.iter().flatten().map(|g| g.bytes.len() as u64).sum());
         (outcomes, permit)
@@ -137,7 +140,7 @@ impl<'a> Reads<'a> {
             if !self.parts.iter().any(|part| part.places.iter().any(not_there)) {
                 break;
             }
-            self.node.sleep(MOVING_PAUSE).await;
+            self.service.context.sleep(MOVING_PAUSE).await;
             self.renew();
             outcomes = self.pass(max_bytes).await;
         }
@@ -195,9 +198,10 @@ impl<'a> Reads<'a> {
     /// Reads at most `room` bytes on one shard.
     async fn ask(&self, part: &Part, room: usize, at_least_one: bool) -> Outcomes {
         let reads = Arc::clone(&part.reads);
-        let read_there =
-            move |n: Rc<Service>| async move { partition_operations::read(&n, &reads, room, at_least_one).await };
-        match self.node.router.call(self.node, part.shard, read_there).await {
+        let read_there = move |service: Rc<Service>| async move {
+            partition_operations::read(&service.replication, &reads, room, at_least_one).await
+        };
+        match self.service.router.call(self.service, part.shard, read_there).await {
             Ok(given) => given,
             Err(Stopping) => part.places.iter().map(|_| Err(BrokerError::Stopping)).collect(),
         }
@@ -218,12 +222,12 @@ impl<'a> Reads<'a> {
             .map(|part| {
                 let waiting = Arc::new(Waiting::new(Arc::clone(&together)));
                 let (reads, there) = (Arc::clone(&part.reads), Arc::clone(&waiting));
-                let wait_there = move |n: Rc<Service>| async move {
-                    partition_operations::wait_for_bytes(&n, &reads, time, there).await
+                let wait_there = move |service: Rc<Service>| async move {
+                    partition_operations::wait_for_bytes(&service.replication, &reads, time, there).await
                 };
                 (
                     waiting,
-                    Box::pin(self.node.router.call(self.node, part.shard, wait_there)),
+                    Box::pin(self.service.router.call(self.service, part.shard, wait_there)),
                 )
             })
             .unzip();

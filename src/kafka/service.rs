@@ -3,7 +3,6 @@
 use std::{
     cell::{Cell, RefCell},
     net::IpAddr,
-    ops::Deref,
     rc::Rc,
     sync::Arc,
     time::Instant,
@@ -25,7 +24,10 @@ use super::{
     sessions::Sessions,
     unpacking_memory::UnpackingMemory,
 };
-use crate::{coordinator::node::Node, hangups::Hangups, log_rate_limiter::LogRateLimiter, router::Router};
+use crate::{
+    coordinator::node::Node, hangups::Hangups, log_rate_limiter::LogRateLimiter, replication::Replication,
+    router::Router, shard::context::Context,
+};
 
 /// TLS handshakes and checks of passwords of one shard that compute at the same time, on helper
 /// threads that others need, too.
@@ -73,7 +75,12 @@ pub struct Buffers {
 
 /// One shard, serving clients.
 pub struct Service {
-    node: Rc<Node>,
+    /// Storage, clock, settings and view.
+    pub context: Rc<Context>,
+    /// The replicas of this shard.
+    pub replication: Rc<Replication>,
+    /// This shard as the coordinator knows it.
+    pub node: Rc<Node>,
     /// Runs work on other shards.
     pub router: Router<Service>,
     /// The clients of all shards.
@@ -120,25 +127,20 @@ pub struct Service {
     pub slow_requests: LogRateLimiter,
 }
 
-impl Deref for Service {
-    type Target = Rc<Node>;
-
-    fn deref(&self) -> &Rc<Node> {
-        &self.node
-    }
-}
-
 impl Service {
     /// A shard without connections.
     #[must_use]
     pub fn new(node: Rc<Node>, router: Router<Self>, clients: Arc<Clients>, buffers: Buffers) -> Rc<Self> {
-        let slots = node.settings().max_incremental_fetch_session_cache_slots;
-        let sessions = Sessions::new(slots.div_ceil(node.shared.shards), buffers.sessions);
+        let slots = node.context.settings().max_incremental_fetch_session_cache_slots;
+        let sessions = Sessions::new(slots.div_ceil(node.context.shared.shards), buffers.sessions);
         let departures = Rc::new(RefCell::new(Departures::default()));
         let noting = Rc::clone(&departures);
         let unread = UnreadResponses::new(buffers.unread);
-        node.on_new_view(move |before, after| noting.borrow_mut().note(&before.image, &after.image, Instant::now()));
+        node.context
+            .on_new_view(move |before, after| noting.borrow_mut().note(&before.image, &after.image, Instant::now()));
         Rc::new(Self {
+            context: Rc::clone(&node.context),
+            replication: Rc::clone(&node.replication),
             node,
             router,
             clients,

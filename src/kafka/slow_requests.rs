@@ -56,20 +56,20 @@ impl Stages {
 
     /// The response is ready: notes its latency, and writes a line if the request was slow. Requests
     /// that wait for records or for members of a group are as slow as their clients want.
-    pub fn end(self, node: &Service, api: ApiKey, peer: SocketAddr) {
+    pub fn end(self, service: &Service, api: ApiKey, peer: SocketAddr) {
         let now = Instant::now();
-        node.stats.note(api, now - self.admitted);
-        let limit = node.settings().slow_request_log;
+        service.stats.note(api, now - self.admitted);
+        let limit = service.context.settings().slow_request_log;
         let waits = matches!(api, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup);
         if limit.is_zero() || now - self.began < limit || waits {
             return;
         }
-        let Some(left_out) = node.slow_requests.note() else {
+        let Some(left_out) = service.slow_requests.note() else {
             return;
         };
         let ms = |from: Instant, to: Instant| (to - from).as_millis();
-        let began = node.host.uptime().saturating_sub(now - self.began);
-        let journal = node.engine.counters().journal_delays.longest_since(began);
+        let began = service.context.host.uptime().saturating_sub(now - self.began);
+        let journal = service.context.engine.counters().journal_delays.longest_since(began);
         tracing::warn!(
             ?api,
             %peer,
@@ -79,7 +79,7 @@ impl Stages {
             check_ms = self.checked.map(|checked| ms(self.admitted, checked)),
             handle_ms = ms(self.checked.unwrap_or(self.admitted), now),
             longest_journal_write_ms = journal.as_millis(),
-            longest_pause_ms = node.pauses.longest_since(began).as_millis(),
+            longest_pause_ms = service.pauses.longest_since(began).as_millis(),
             left_out,
             "slow request"
         );
@@ -88,11 +88,11 @@ impl Stages {
 
 /// Notes when the shard's thread did not run its tasks for a while: one of them held it, or the host
 /// ran something else.
-pub async fn watch_pauses(node: &Service) {
-    while !node.is_stopping() {
-        let due = node.host.uptime() + LOOK;
-        node.sleep(LOOK).await;
-        let now = node.host.uptime();
-        node.pauses.note(now, now.saturating_sub(due));
+pub async fn watch_pauses(service: &Service) {
+    while !service.context.is_stopping() {
+        let due = service.context.host.uptime() + LOOK;
+        service.context.sleep(LOOK).await;
+        let now = service.context.host.uptime();
+        service.pauses.note(now, now.saturating_sub(due));
     }
 }

@@ -19,7 +19,7 @@ impl RecordTimes for Unpacked<'_> {
         packed: Bytes,
         visit: &mut dyn FnMut(i32, i64) -> bool,
     ) -> Result<(), BatchError> {
-        let limit = self.0.settings().decompress_max_bytes.as_usize();
+        let limit = self.0.context.settings().decompress_max_bytes.as_usize();
         let mut unpacker = self.0.unpacking.take(info.compression(), &packed, limit).await;
         self.walk(&mut unpacker, info, &packed, visit).await
     }
@@ -34,7 +34,7 @@ impl Unpacked<'_> {
         visit: &mut dyn FnMut(i32, i64) -> bool,
     ) -> Result<(), BatchError> {
         let failed = |e: CompressionError| BatchError::Decompress { reason: e.to_string() };
-        let limit = self.0.settings().decompress_max_bytes.as_usize();
+        let limit = self.0.context.settings().decompress_max_bytes.as_usize();
         let mut pieces = unpacker.begin(info.compression(), packed, limit).map_err(failed)?;
         let mut walk = RecordWalk::new(info);
         let (mut goes_on, mut turn) = (true, 0);
@@ -45,7 +45,7 @@ impl Unpacked<'_> {
             })?;
             if turn >= TURN {
                 turn = 0;
-                self.0.host.yield_now().await;
+                self.0.context.host.yield_now().await;
             }
         }
         Ok(())

@@ -11,9 +11,9 @@ use crate::{coordinator::controller::CaughtUp, shard::view::View};
 /// The metadata to answer a request with. If it lacks a topic of the request, this node first
 /// catches up with the quorum: another one may have just created the topic. It does so after a
 /// pause, too.
-pub async fn view_for<'a>(node: &Rc<Service>, mut topics: impl Iterator<Item = (&'a str, Uuid)>) -> Arc<View> {
-    node.wait_for_lease().await;
-    let view = node.view();
+pub async fn view_for<'a>(service: &Rc<Service>, mut topics: impl Iterator<Item = (&'a str, Uuid)>) -> Arc<View> {
+    service.context.wait_for_lease().await;
+    let view = service.context.view();
     let is_known = |(name, id): (&str, Uuid)| match id.is_nil() {
         true => view.image.topic(name).is_some(),
         false => view.image.topic_by_id(&id).is_some(),
@@ -21,17 +21,15 @@ pub async fn view_for<'a>(node: &Rc<Service>, mut topics: impl Iterator<Item = (
     if topics.all(is_known) {
         return view;
     }
-    catch_up(node).await;
-    node.view()
+    catch_up(service).await;
+    service.context.view()
 }
 
 /// Waits until this node has all metadata that was committed before the call.
-pub async fn catch_up(node: &Rc<Service>) -> CaughtUp {
-    let caught_up = (node.router).call(
-        node,
-        0,
-        |n| async move { n.coordinator().controller.catch_up(&n).await },
-    );
+pub async fn catch_up(service: &Rc<Service>) -> CaughtUp {
+    let caught_up = (service.router).call(service, 0, |service| async move {
+        service.node.coordinator().controller.catch_up(&service.node).await
+    });
     // This broker is stopping.
     caught_up.await.unwrap_or(CaughtUp::NoQuorum)
 }

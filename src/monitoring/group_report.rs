@@ -67,8 +67,8 @@ pub(super) struct Commit {
 }
 
 /// Looks at every group, a few at a time.
-pub(super) async fn of_node(node: Rc<Service>, ends: Ends) -> Groups {
-    let (groups, view) = (&node.coordinator().groups, node.view());
+pub(super) async fn of_node(service: Rc<Service>, ends: Ends) -> Groups {
+    let (groups, view) = (&service.node.coordinator().groups, service.context.view());
     let mut ids = Vec::new();
     groups.for_each(|group| ids.push(group.id.clone()));
     let (mut reports, mut looked_at) = (Vec::with_capacity(ids.len()), 0);
@@ -78,7 +78,7 @@ pub(super) async fn of_node(node: Rc<Service>, ends: Ends) -> Groups {
         reports.extend(report.map(|report| (id, report)));
         if looked_at >= LOOKED_AT_ONCE {
             looked_at = 0;
-            node.host.yield_now().await;
+            service.context.host.yield_now().await;
         }
     }
     // Sorting 100,000 groups would stop the shard for tens of milliseconds.

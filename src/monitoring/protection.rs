@@ -105,7 +105,7 @@ impl Protection {
                 service.clients.connections.note_refused(RefusalReason::Login);
                 Access::new(ANONYMOUS, from.ip())
                     .note_refused_login("HTTP authentication failed: the user or the password is wrong");
-                return Err(service.settings().connection_failed_authentication_delay);
+                return Err(service.context.settings().connection_failed_authentication_delay);
             }
             let (described, cluster) = (Operation::Describe, ResourceType::Cluster);
             match access::may(&service, (Some(&user), from.ip()), described, cluster, CLUSTER) {

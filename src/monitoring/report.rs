@@ -96,14 +96,14 @@ pub(super) struct CoordinatorReport {
 
 /// What is wrong with this shard: for life only what a restart may mend. Takes as long however many
 /// partitions there are.
-pub(super) fn obstacles(node: &Service, for_readiness: bool) -> Vec<String> {
-    let offline = node.engine.offline_cause();
+pub(super) fn obstacles(service: &Service, for_readiness: bool) -> Vec<String> {
+    let offline = service.context.engine.offline_cause();
     let mut obstacles: Vec<String> = offline
-        .map(|cause| format!("shard {} is offline: {cause}", node.shard))
+        .map(|cause| format!("shard {} is offline: {cause}", service.context.shard))
         .into_iter()
         .collect();
-    if for_readiness && node.is_coordinator() {
-        let (coordinator, view) = (node.coordinator(), node.view());
+    if for_readiness && service.node.is_coordinator() {
+        let (coordinator, view) = (service.node.coordinator(), service.context.view());
         let leader = coordinator.controller.quorum.with(|quorum| quorum.leader());
         if leader.is_none() {
             obstacles.push("the metadata quorum has no leader".to_owned());
@@ -116,17 +116,17 @@ pub(super) fn obstacles(node: &Service, for_readiness: bool) -> Vec<String> {
 }
 
 /// Looks at this shard.
-pub(super) async fn of_shard(node: Rc<Service>) -> ShardReport {
-    let (engine, counters) = (&node.engine, node.engine.counters());
+pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
+    let (engine, counters) = (&service.context.engine, service.context.engine.counters());
     let mut partitions = Vec::new();
     for (n, some) in engine.partitions().chunks(LOOKED_AT_ONCE).enumerate() {
         if n > 0 {
-            node.host.yield_now().await;
+            service.context.host.yield_now().await;
         }
         let clients = some.iter().filter(|p| p.key != METADATA_KEY);
-        partitions.extend(clients.map(|p| of_partition(&node, p)));
+        partitions.extend(clients.map(|p| of_partition(&service, p)));
     }
-    let now = node.host.uptime();
+    let now = service.context.host.uptime();
     let ago = |delays: &Delays| {
         let all = delays.recent().into_iter();
         all.map(|d| (now.saturating_sub(d.ended), d.took)).collect()
@@ -134,35 +134,35 @@ pub(super) async fn of_shard(node: Rc<Service>) -> ShardReport {
     let [appends, recent_batches, read_cache] = engine.memory();
     ShardReport {
         busy: millrace_runtime::busy(),
-        produces_in_flight: node.in_flight.get(),
+        produces_in_flight: service.in_flight.get(),
         journal_bytes: engine.journal_usage(),
         memory: [
             ("appends", appends),
             ("recent_batches", recent_batches),
             ("read_cache", read_cache),
-            ("requests", node.requests.usage()),
-            ("fetch_responses", node.answers.usage()),
-            ("other_responses", node.unread.usage()),
+            ("requests", service.requests.usage()),
+            ("fetch_responses", service.answers.usage()),
+            ("other_responses", service.unread.usage()),
         ],
-        disk: node.host.disk_counts(),
-        paths: node.replication.paths(),
+        disk: service.context.host.disk_counts(),
+        paths: service.replication.paths(),
         journal_groups: counters.groups.get(),
         batches: counters.batches.get(),
         reads: (counters.memory_reads.get(), counters.segment_reads.get()),
         journal_writes: counters.journal_writes.snapshot(),
         delays: [
             ("journal write", ago(&counters.journal_delays)),
-            ("pause", ago(&node.pauses)),
+            ("pause", ago(&service.pauses)),
         ],
         offline: engine.offline_cause(),
-        requests: node.stats.report(),
+        requests: service.stats.report(),
         partitions,
-        coordinator: node.is_coordinator().then(|| of_coordinator(&node)),
+        coordinator: service.node.is_coordinator().then(|| of_coordinator(&service)),
     }
 }
 
-fn of_partition(node: &Service, partition: &Rc<Partition>) -> PartitionReport {
-    let slot = node.replication.slot(&partition.key);
+fn of_partition(service: &Service, partition: &Rc<Partition>) -> PartitionReport {
+    let slot = service.replication.slot(&partition.key);
     PartitionReport {
         key: partition.key,
         status: partition.status(),
@@ -173,8 +173,8 @@ fn of_partition(node: &Service, partition: &Rc<Partition>) -> PartitionReport {
     }
 }
 
-fn of_coordinator(node: &Service) -> CoordinatorReport {
-    let coordinator = node.coordinator();
+fn of_coordinator(service: &Service) -> CoordinatorReport {
+    let coordinator = service.node.coordinator();
     let (quorum_leader, term, committed) =
         (coordinator.controller.quorum).with(|quorum| (quorum.leader(), quorum.term(), quorum.commit_index()));
     let mut groups = BTreeMap::new();
@@ -184,7 +184,7 @@ fn of_coordinator(node: &Service) -> CoordinatorReport {
         members += group.members.len();
     });
     CoordinatorReport {
-        view: node.view(),
+        view: service.context.view(),
         quorum_leader,
         term,
         elections: coordinator.controller.quorum.elections(),

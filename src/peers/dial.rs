@@ -36,47 +36,50 @@ impl Connector for Rc<Peers> {
 ///
 /// # Errors
 /// [`LinkError`]: the node cannot be reached, or refuses, with its reason.
-pub async fn open(node: &Rc<Peers>, to: NodeId, shard: ShardId, kind: StreamKind) -> Result<Stream, LinkError> {
-    let dialed = address(node, to, shard)?;
+pub async fn open(peers: &Rc<Peers>, to: NodeId, shard: ShardId, kind: StreamKind) -> Result<Stream, LinkError> {
+    let dialed = address(peers, to, shard)?;
     let reached = Cell::new(false);
-    let opening = open_now(node, (to, shard), kind, &dialed, &reached);
+    let opening = open_now(peers, (to, shard), kind, &dialed, &reached);
     let patience = async {
-        node.host.sleep(PATIENCE).await;
+        peers.context.host.sleep(PATIENCE).await;
         Err(LinkError::Lost(format!("node {to} does not answer at {dialed}")))
     };
     let opened = futures_lite::future::or(opening, patience).await;
     // A node that refuses is at this address.
     if !reached.get() && shard == ShardId::FIRST {
-        let registered = registered(node, to);
-        node.contacts.borrow_mut().failed(to, &dialed, registered.as_deref());
+        let registered = registered(peers, to);
+        peers.contacts.borrow_mut().failed(to, &dialed, registered.as_deref());
     }
     opened
 }
 
 async fn open_now(
-    node: &Rc<Peers>,
+    peers: &Rc<Peers>,
     (to, shard): (NodeId, ShardId),
     kind: StreamKind,
     dialed: &str,
     reached: &Cell<bool>,
 ) -> Result<Stream, LinkError> {
-    let endpoint = node
+    let endpoint = peers
         .endpoint
         .borrow()
         .clone()
         .ok_or_else(|| LinkError::Lost("this node has no endpoint".into()))?;
-    let address = resolve(node, dialed).await?;
+    let address = resolve(peers, dialed).await?;
     let connection = endpoint.connect(address, to.0).await?;
     reached.set(true);
     let (mut tx, mut rx) = connection.open(FRAME_MAX).await?;
     let hello = Hello {
         versions: VERSIONS,
         kind,
-        cluster_id: node.cluster_id(),
-        node: node.shared.node_id,
-        directory: node.shared.directory_id.into_bytes(),
-        start: node.start.min(node.shared.registered_start.load(Ordering::Relaxed)),
-        address: node.members.own_address(node.shared.node_id),
+        cluster_id: peers.cluster_id(),
+        node: peers.context.shared.node_id,
+        directory: peers.context.shared.directory_id.into_bytes(),
+        start: peers
+            .context
+            .start
+            .min(peers.context.shared.registered_start.load(Ordering::Relaxed)),
+        address: peers.members.own_address(peers.context.shared.node_id),
         to_node: to,
         to_shard: shard,
     };
@@ -121,17 +124,17 @@ async fn open_now(
 }
 
 /// Address of a node's first shard in the metadata.
-fn registered(node: &Rc<Peers>, to: NodeId) -> Option<String> {
-    node.known_image().member(to).map(|m| m.address.clone())
+fn registered(peers: &Rc<Peers>, to: NodeId) -> Option<String> {
+    peers.known_image().member(to).map(|m| m.address.clone())
 }
 
 /// Address of a shard: for the first shard the next one of all known addresses, for others the
 /// registered one.
-fn address(node: &Rc<Peers>, to: NodeId, shard: ShardId) -> Result<String, LinkError> {
-    let (contacts, registered) = (node.contacts.borrow(), registered(node, to));
+fn address(peers: &Rc<Peers>, to: NodeId, shard: ShardId) -> Result<String, LinkError> {
+    let (contacts, registered) = (peers.contacts.borrow(), registered(peers, to));
     let found = match shard {
         ShardId::FIRST => contacts.address(to, registered.as_deref()),
-        _ => (node.known_image().broker(to))
+        _ => (peers.known_image().broker(to))
             .and_then(|b| b.registration.peers.get(shard.index()))
             .map(|a| {
                 let moved_to = contacts.moved_to(to, registered.as_deref());
@@ -145,17 +148,17 @@ fn address(node: &Rc<Peers>, to: NodeId, shard: ShardId) -> Result<String, LinkE
 ///
 /// # Errors
 /// [`LinkError`]: no address is known, or its name cannot be resolved.
-pub async fn first_shard(node: &Rc<Peers>, to: NodeId) -> Result<SocketAddr, LinkError> {
-    resolve(node, &address(node, to, ShardId::FIRST)?).await
+pub async fn first_shard(peers: &Rc<Peers>, to: NodeId) -> Result<SocketAddr, LinkError> {
+    resolve(peers, &address(peers, to, ShardId::FIRST)?).await
 }
 
 /// The first address of a name that this shard's port can reach. The other node listens on addresses
 /// of the same kind, for liveness connections too.
-pub(super) async fn resolve(node: &Peers, text: &str) -> Result<SocketAddr, LinkError> {
+pub(super) async fn resolve(peers: &Peers, text: &str) -> Result<SocketAddr, LinkError> {
     if let Ok(address) = text.parse() {
         return Ok(address);
     }
-    let or_ipv6 = node.endpoint.borrow().as_ref().is_none_or(|e| e.reaches_ipv6());
+    let or_ipv6 = peers.endpoint.borrow().as_ref().is_none_or(|e| e.reaches_ipv6());
     // Resolving a name can take seconds. It has a thread of its own, since the executor's helper
     // threads serve the disk.
     let (name, (tx, found)) = (text.to_owned(), flume::bounded(1));

@@ -29,24 +29,24 @@ const TELL_FIRST: Duration = Duration::from_secs(1);
 
 /// Finds the cluster that this node is to join or found. `None` if the broker is told to stop;
 /// [`Arrival::Wait`] if it must not found one, since it is a member of another.
-pub async fn find_cluster(node: &Rc<Peers>) -> Option<Arrival> {
-    let shared = &node.shared;
+pub async fn find_cluster(peers: &Rc<Peers>) -> Option<Arrival> {
+    let shared = &peers.context.shared;
     let me = shared.node_id;
-    let founders: Vec<NodeId> = node.members.addresses.keys().copied().collect();
+    let founders: Vec<NodeId> = peers.members.addresses.keys().copied().collect();
     let directory = shared.directory_id.into_bytes();
-    let address = node.members.own_address(me);
+    let address = peers.members.own_address(me);
     let heard: Rc<RefCell<BTreeMap<NodeId, Introduction>>> = Rc::default();
     let failures: Rc<RefCell<BTreeMap<NodeId, String>>> = Rc::default();
     let news: Rc<WaitList> = Rc::default();
-    node.arriving.set(true);
+    peers.arriving.set(true);
     if founders == [me] {
         // With its data folder it has lost the addresses of the nodes that joined it.
-        let stopped = node.stop.wait(|| node.is_stop_wanted().then_some(()));
-        futures_lite::future::or(node.sleep(CALLS), stopped).await;
-        if node.is_stop_wanted() {
+        let stopped = peers.context.stop.wait(|| peers.context.is_stop_wanted().then_some(()));
+        futures_lite::future::or(peers.context.sleep(CALLS), stopped).await;
+        if peers.context.is_stop_wanted() {
             return None;
         }
-        if let Some((caller, cluster)) = node.called_by.take() {
+        if let Some((caller, cluster)) = peers.called_by.take() {
             return Some(Arrival::Wait(format!(
                 "the data folder is empty, and node {caller} takes this node for a member of cluster {cluster}: check \
                  that the disk is mounted and --data-dir is right; or add node {caller} to --peers, and this node joins \
@@ -56,12 +56,12 @@ pub async fn find_cluster(node: &Rc<Peers>) -> Option<Arrival> {
     }
     let mut asking = Vec::new();
     for peer in founders.iter().copied().filter(|n| *n != me) {
-        let (node, heard, news) = (Rc::clone(node), Rc::clone(&heard), Rc::clone(&news));
+        let (peers, heard, news) = (Rc::clone(peers), Rc::clone(&heard), Rc::clone(&news));
         let failures = Rc::clone(&failures);
         asking.push(millrace_runtime::spawn(async move {
             let mut pause = AGAIN;
             loop {
-                match ask(&node, peer).await {
+                match ask(&peers, peer).await {
                     Ok(said) => {
                         failures.borrow_mut().remove(&peer);
                         heard.borrow_mut().insert(peer, said);
@@ -75,7 +75,7 @@ pub async fn find_cluster(node: &Rc<Peers>) -> Option<Arrival> {
                 news.wake_all();
                 // It may wait for an operator, and each refusal is work for the peer.
                 pause = if is_refused { (pause * 2).min(AGAIN * 10) } else { AGAIN };
-                node.sleep(pause).await;
+                peers.context.sleep(pause).await;
             }
         }));
     }
@@ -90,18 +90,22 @@ pub async fn find_cluster(node: &Rc<Peers>) -> Option<Arrival> {
     };
     let arrived = news.wait(|| Some(decided()).filter(|a| !matches!(a, Arrival::Wait(_))));
     let telling = async {
-        node.sleep(TELL_FIRST).await;
+        peers.context.sleep(TELL_FIRST).await;
         loop {
             if let Arrival::Wait(reason) = decided() {
                 let failures = failures.borrow();
                 let failures: Vec<&str> = failures.values().map(String::as_str).collect();
                 tracing::warn!(failures = failures.join("; "), "waiting for a cluster: {reason}");
             }
-            node.sleep(TELL).await;
+            peers.context.sleep(TELL).await;
         }
     };
     let stopped = async {
-        node.stop.wait(|| node.is_stop_wanted().then_some(())).await;
+        peers
+            .context
+            .stop
+            .wait(|| peers.context.is_stop_wanted().then_some(()))
+            .await;
         None
     };
     let arrival = futures_lite::future::or(
@@ -109,16 +113,16 @@ pub async fn find_cluster(node: &Rc<Peers>) -> Option<Arrival> {
         futures_lite::future::or(telling, stopped),
     );
     let arrival = arrival.await;
-    node.arriving.set(false);
+    peers.arriving.set(false);
     for task in asking {
         task.cancel().await;
     }
     arrival
 }
 
-async fn ask(node: &Rc<Peers>, peer: NodeId) -> Result<Introduction, LinkError> {
+async fn ask(peers: &Rc<Peers>, peer: NodeId) -> Result<Introduction, LinkError> {
     let asked = async {
-        let mut stream = dial::open(node, peer, ShardId::FIRST, StreamKind::Introduce).await?;
+        let mut stream = dial::open(peers, peer, ShardId::FIRST, StreamKind::Introduce).await?;
         let garbage = || LinkError::Garbage("no introduction".into());
         let frame = stream.rx.next().await?.ok_or_else(garbage)?;
         let said = record::decode(&frame).map_err(|_| garbage());
@@ -126,7 +130,7 @@ async fn ask(node: &Rc<Peers>, peer: NodeId) -> Result<Introduction, LinkError> 
         said
     };
     let patience = async {
-        node.sleep(PATIENCE).await;
+        peers.context.sleep(PATIENCE).await;
         Err(LinkError::Lost(format!("node {peer} does not answer")))
     };
     futures_lite::future::or(asked, patience).await
@@ -135,32 +139,32 @@ async fn ask(node: &Rc<Peers>, peer: NodeId) -> Result<Introduction, LinkError> 
 /// Whether a connection to this address is refused, which proves that the process there has ended
 /// ([`liveness`](crate::coordinator::liveness)): a paused process still accepts connections, and
 /// one that is cut off does not answer.
-pub async fn is_refused(node: &Peers, address: &str) -> bool {
+pub async fn is_refused(peers: &Peers, address: &str) -> bool {
     let connecting = async {
-        let address = dial::resolve(node, address).await.ok()?;
+        let address = dial::resolve(peers, address).await.ok()?;
         let connected = TcpStream::connect(address).await;
         Some(matches!(connected, Err(e) if e.kind() == ErrorKind::ConnectionRefused))
     };
     let patience = async {
-        node.sleep(PROBE).await;
+        peers.context.sleep(PROBE).await;
         None
     };
     futures_lite::future::or(connecting, patience).await.unwrap_or(false)
 }
 
 /// Answers a node with a new data folder.
-pub(super) async fn answer(node: &Peers, hello: Hello) -> Introduction {
-    if let Some(quorum) = node.quorum() {
+pub(super) async fn answer(peers: &Peers, hello: Hello) -> Introduction {
+    if let Some(quorum) = peers.quorum() {
         return quorum.admit(hello).await;
     }
-    if node.arriving.get() {
-        node.shared.undo_is_due.store(false, Ordering::Release);
+    if peers.arriving.get() {
+        peers.context.shared.undo_is_due.store(false, Ordering::Release);
     }
-    match node.arriving.get() {
+    match peers.arriving.get() {
         true => Introduction::New {
-            directory: node.shared.directory_id.into_bytes(),
-            address: node.members.own_address(node.shared.node_id),
-            founders: node.members.addresses.keys().copied().collect(),
+            directory: peers.context.shared.directory_id.into_bytes(),
+            address: peers.members.own_address(peers.context.shared.node_id),
+            founders: peers.members.addresses.keys().copied().collect(),
         },
         false => Introduction::NotNow {
             reason: "it is starting".into(),

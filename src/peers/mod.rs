@@ -15,7 +15,6 @@ use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
     net::{IpAddr, ToSocketAddrs},
-    ops::Deref,
     rc::Rc,
 };
 
@@ -29,7 +28,10 @@ use millrace_net::quic::Endpoint;
 use thiserror::Error;
 
 use self::contacts::Contacts;
-use crate::{address, config::BrokerSettings, log_rate_limiter::LogRateLimiter, replication::Replication};
+use crate::{
+    address, config::BrokerSettings, log_rate_limiter::LogRateLimiter, replication::Replication,
+    shard::context::Context,
+};
 
 /// Largest frame, bytes: a snapshot of the metadata.
 pub const FRAME_MAX: usize = 256 << 20;
@@ -154,6 +156,8 @@ pub trait QuorumMember {
 
 /// Connections of a shard to other nodes, and what it knows of them.
 pub struct Peers {
+    /// Storage, clock, settings and view.
+    pub context: Rc<Context>,
     /// Replicas of this shard.
     pub replication: Rc<Replication>,
     /// The nodes that the cluster begins with.
@@ -175,19 +179,12 @@ pub struct Peers {
     quorum: RefCell<Option<Rc<dyn QuorumMember>>>,
 }
 
-impl Deref for Peers {
-    type Target = Rc<Replication>;
-
-    fn deref(&self) -> &Rc<Replication> {
-        &self.replication
-    }
-}
-
 impl Peers {
     /// A shard without connections.
     #[must_use]
     pub fn new(replication: Rc<Replication>, members: Members) -> Rc<Self> {
         let peers = Rc::new(Self {
+            context: Rc::clone(&replication.context),
             replication,
             contacts: RefCell::new(Contacts::new(members.addresses.clone())),
             members,
@@ -217,7 +214,7 @@ impl Peers {
     pub fn known_image(&self) -> Image {
         match self.quorum() {
             Some(quorum) => quorum.image(),
-            None => self.view().image.clone(),
+            None => self.context.view().image.clone(),
         }
     }
 
@@ -228,10 +225,10 @@ impl Peers {
         if !agreed.is_empty() {
             return agreed;
         }
-        if self.shared.folder_is_new {
+        if self.context.shared.folder_is_new {
             return String::new();
         }
-        self.shared.own_cluster_id.clone()
+        self.context.shared.own_cluster_id.clone()
     }
 }
 

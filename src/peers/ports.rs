@@ -82,27 +82,33 @@ pub fn bind(settings: &BrokerSettings, members: &Members, node_id: NodeId, shard
 ///
 /// # Errors
 /// [`PortsError`].
-pub fn open(node: &Rc<Peers>, ports: &Ports, credentials: Option<&Arc<NodeCredentials>>) -> Result<(), PortsError> {
-    let (Some((socket, address)), Some(credentials)) = (ports.get(node.shard), credentials) else {
+pub fn open(peers: &Rc<Peers>, ports: &Ports, credentials: Option<&Arc<NodeCredentials>>) -> Result<(), PortsError> {
+    let (Some((socket, address)), Some(credentials)) = (ports.get(peers.context.shard), credentials) else {
         return Ok(());
     };
     let socket = socket.try_clone().map_err(|e| PortsError::Bind {
         address: address::join(&address.host, address.port),
-        shard: node.shard,
+        shard: peers.context.shard,
         shards: ports.len(),
         reason: e.to_string(),
     })?;
     let used = credentials.current();
     let endpoint = Rc::new(Endpoint::new(socket, &used.credentials)?);
-    *node.endpoint.borrow_mut() = Some(Rc::clone(&endpoint));
-    let (n, credentials, e) = (Rc::clone(node), Arc::clone(credentials), Rc::clone(&endpoint));
-    millrace_runtime::spawn(async move { credentials.follow(e, used, async |time| n.sleep(time).await).await })
-        .detach();
-    millrace_runtime::spawn(serve::run(Rc::clone(node), endpoint)).detach();
-    millrace_runtime::spawn(replication::leading::run(Rc::clone(&node.replication))).detach();
-    node.host
+    *peers.endpoint.borrow_mut() = Some(Rc::clone(&endpoint));
+    let (context, credentials, e) = (Rc::clone(&peers.context), Arc::clone(credentials), Rc::clone(&endpoint));
+    millrace_runtime::spawn(async move {
+        credentials
+            .follow(e, used, async |time| context.sleep(time).await)
+            .await
+    })
+    .detach();
+    millrace_runtime::spawn(serve::run(Rc::clone(peers), endpoint)).detach();
+    millrace_runtime::spawn(replication::leading::run(Rc::clone(&peers.replication))).detach();
+    peers
+        .context
+        .host
         .spawn_background(replication::high_watermark_checkpoints::run(Rc::clone(
-            &node.replication,
+            &peers.replication,
         )));
     Ok(())
 }

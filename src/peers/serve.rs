@@ -24,25 +24,25 @@ const FIRST_FRAME_MAX: usize = 64 << 10;
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Accepts connections on this shard's port while the broker runs.
-pub async fn run(node: Rc<Peers>, endpoint: Rc<Endpoint>) {
+pub async fn run(peers: Rc<Peers>, endpoint: Rc<Endpoint>) {
     while let Some(handshake) = endpoint.accept().await {
-        if node.is_stopping() {
+        if peers.context.is_stopping() {
             return;
         }
-        let node = Rc::clone(&node);
+        let peers = Rc::clone(&peers);
         millrace_runtime::spawn(async move {
             let late = async {
-                node.sleep(HANDSHAKE).await;
+                peers.context.sleep(HANDSHAKE).await;
                 None
             };
             let finished = future::or(async { Some(handshake.finish().await) }, late).await;
             let Some(finished) = finished else { return };
             match finished {
-                Ok(connection) => streams(&node, connection).await,
+                Ok(connection) => streams(&peers, connection).await,
                 // Happens while this node starts: the other side gives up and tries again.
                 Err(error @ LinkError::GaveUp { .. }) => tracing::debug!(%error, "a node gave up its handshake"),
                 Err(error) => {
-                    if let Some(before) = node.refused_handshakes.note() {
+                    if let Some(before) = peers.refused_handshakes.note() {
                         tracing::warn!(%error, before, "refused a node without a valid certificate");
                     }
                 }
@@ -52,11 +52,11 @@ pub async fn run(node: Rc<Peers>, endpoint: Rc<Endpoint>) {
     }
 }
 
-async fn streams(node: &Rc<Peers>, connection: Connection) {
+async fn streams(peers: &Rc<Peers>, connection: Connection) {
     while let Ok((tx, rx)) = connection.accept(FIRST_FRAME_MAX).await {
-        let (node, connection) = (Rc::clone(node), connection.clone());
+        let (peers, connection) = (Rc::clone(peers), connection.clone());
         millrace_runtime::spawn(async move {
-            if let Err(error) = stream(&node, &connection, tx, rx).await {
+            if let Err(error) = stream(&peers, &connection, tx, rx).await {
                 tracing::debug!(%error, peer = %connection.address(), "a node's stream has ended");
             }
         })
@@ -65,7 +65,7 @@ async fn streams(node: &Rc<Peers>, connection: Connection) {
 }
 
 async fn stream(
-    node: &Rc<Peers>,
+    peers: &Rc<Peers>,
     connection: &Connection,
     mut tx: FrameSender,
     mut rx: FrameReceiver,
@@ -73,31 +73,31 @@ async fn stream(
     let garbage = |what: &str| LinkError::Garbage(what.into());
     let first = rx.next().await?.ok_or_else(|| garbage("nothing"))?;
     let hello: Hello = record::decode(&first).map_err(|_| garbage("an invalid handshake"))?;
-    let is_for_this = hello.to_node == node.shared.node_id && connection.is_node(hello.node.0);
-    if node.arriving.get() && is_for_this && !hello.cluster_id.is_empty() {
-        node.called_by.replace(Some((hello.node, hello.cluster_id.clone())));
+    let is_for_this = hello.to_node == peers.context.shared.node_id && connection.is_node(hello.node.0);
+    if peers.arriving.get() && is_for_this && !hello.cluster_id.is_empty() {
+        peers.called_by.replace(Some((hello.node, hello.cluster_id.clone())));
     }
-    if hello.kind == StreamKind::Quorum && node.shard == 0 {
+    if hello.kind == StreamKind::Quorum && peers.context.shard == 0 {
         // This node may become a member in a moment.
         let until = Instant::now() + PATIENCE;
-        while node.quorum().is_none() && Instant::now() < until {
-            node.sleep(Duration::from_millis(10)).await;
+        while peers.quorum().is_none() && Instant::now() < until {
+            peers.context.sleep(Duration::from_millis(10)).await;
         }
     }
-    let objection = match node.quorum() {
+    let objection = match peers.quorum() {
         Some(quorum) => latest_objection(quorum.as_ref(), &hello).await,
         // Other shards than the first cannot tell: their metadata may be old.
         None => None,
     };
-    let answer = match check(node, connection, &hello) {
+    let answer = match check(peers, connection, &hello) {
         // Also without a quorum: the copy does not know how it has voted since.
-        Ok(_) if is_old_copy(node, &hello) => HelloAnswer::OldCopy,
+        Ok(_) if is_old_copy(peers, &hello) => HelloAnswer::OldCopy,
         Ok(version) => objection.unwrap_or(HelloAnswer::Welcome { version }),
         Err(reason) => HelloAnswer::Refused { reason },
     };
     tx.send([vec![record::encode(&answer).into()]]).await?;
     let HelloAnswer::Welcome { version } = answer else {
-        if let Some(before) = node.refused_handshakes.note() {
+        if let Some(before) = peers.refused_handshakes.note() {
             tracing::warn!(peer = %hello.node, address = %connection.address(), ?answer, before, "refused a node");
         }
         tx.finish();
@@ -105,13 +105,13 @@ async fn stream(
     };
     if hello.kind != StreamKind::Introduce {
         let caller = connection.address().ip();
-        node.contacts.borrow_mut().hear(hello.node, &hello.address, caller);
+        peers.contacts.borrow_mut().hear(hello.node, &hello.address, caller);
     }
     rx.set_frame_max(FRAME_MAX);
     match hello.kind {
         StreamKind::Quorum => {
             while let Some(frame) = rx.next().await? {
-                let quorum = node
+                let quorum = peers
                     .quorum()
                     .ok_or_else(|| garbage("a message for a member that is none"))?;
                 if let Err(error) = quorum.receive(hello.node, &frame) {
@@ -123,21 +123,21 @@ async fn stream(
             Ok(())
         }
         StreamKind::Introduce => {
-            let said = introduce::answer(node, hello).await;
+            let said = introduce::answer(peers, hello).await;
             tx.send([vec![record::encode(&said).into()]]).await?;
             tx.finish();
             // The other node closes the stream once it has read the answer.
             let _ = rx.next().await;
             Ok(())
         }
-        StreamKind::Replica => following::serve(node, hello.node, version, tx, rx).await,
+        StreamKind::Replica => following::serve(&peers.replication, hello.node, version, tx, rx).await,
     }
 }
 
-fn is_old_copy(node: &Peers, hello: &Hello) -> bool {
-    let image = node.known_image();
+fn is_old_copy(peers: &Peers, hello: &Hello) -> bool {
+    let image = peers.known_image();
     let is_later = |known: &Registration| known.directory == hello.directory && known.start > hello.start;
-    let stored = node.stored_registrations.borrow();
+    let stored = peers.stored_registrations.borrow();
     image.broker(hello.node).is_some_and(|b| is_later(&b.registration)) || stored.get(&hello.node).is_some_and(is_later)
 }
 
@@ -168,8 +168,8 @@ async fn latest_objection(quorum: &dyn QuorumMember, hello: &Hello) -> Option<He
 }
 
 /// Checks a handshake. Returns the protocol version to use, or why the node is refused.
-fn check(node: &Rc<Peers>, connection: &Connection, hello: &Hello) -> Result<u16, String> {
-    let me = node.shared.node_id;
+fn check(peers: &Rc<Peers>, connection: &Connection, hello: &Hello) -> Result<u16, String> {
+    let me = peers.context.shared.node_id;
     let version = common_version(VERSIONS, hello.versions).ok_or_else(|| {
         format!(
             "it speaks versions {} to {} between nodes, this one {} to {}: upgrade the older one first to a release \
@@ -194,23 +194,23 @@ fn check(node: &Rc<Peers>, connection: &Connection, hello: &Hello) -> Result<u16
             hello.to_node
         ));
     }
-    if hello.to_shard.index() != node.shard {
+    if hello.to_shard.index() != peers.context.shard {
         return Err(format!(
             "it wants to reach shard {}, this is shard {}",
-            hello.to_shard, node.shard
+            hello.to_shard, peers.context.shard
         ));
     }
-    if hello.kind == StreamKind::Quorum && node.quorum().is_none() {
+    if hello.kind == StreamKind::Quorum && peers.quorum().is_none() {
         return Err(format!("node {me} has not joined yet"));
     }
-    let ours = node.cluster_id();
+    let ours = peers.cluster_id();
     if !ours.is_empty() && !hello.cluster_id.is_empty() && ours != hello.cluster_id {
         return Err(format!(
             "it belongs to cluster {}, this node to {ours}: a data folder keeps its cluster",
             hello.cluster_id
         ));
     }
-    let image = node.known_image();
+    let image = peers.known_image();
     match image.member(hello.node) {
         // The node asks to join.
         _ if hello.kind == StreamKind::Introduce => {}

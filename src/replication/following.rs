@@ -89,7 +89,7 @@ pub async fn serve<P: Platform>(
                         // behind them. Their leader sends nothing more for this one meanwhile.
                         Order::Truncate { .. } | Order::Restart { .. } => {
                             let (replication, outbox) = (Rc::clone(replication), Rc::clone(&outbox));
-                            (replication.host.clone())
+                            (replication.context.host.clone())
                                 .spawn(async move { handle(&replication, &outbox, from, request, batches).await });
                         }
                         _ => handle(replication, &outbox, from, request, batches).await,
@@ -113,8 +113,8 @@ async fn handle<P: Platform>(
 ) {
     let key = PartitionKey::from(request.key);
     let Some(slot) = replication.slot(&key) else {
-        let status = match replication.view().placement.get(&key) {
-            Some(shard) if shard.index() != replication.shard => FollowerStatus::Elsewhere { shard: *shard },
+        let status = match replication.context.view().placement.get(&key) {
+            Some(shard) if shard.index() != replication.context.shard => FollowerStatus::Elsewhere { shard: *shard },
             _ => FollowerStatus::NotYet,
         };
         return outbox.push(&request, status);
@@ -125,7 +125,7 @@ async fn handle<P: Platform>(
         if !is_in_transfer {
             std::future::pending::<()>().await;
         }
-        replication.sleep(TRANSFER).await;
+        replication.context.sleep(TRANSFER).await;
         None
     };
     let turn = futures_lite::future::or(turn, patience).await;
@@ -136,7 +136,7 @@ async fn handle<P: Platform>(
         rebuild(replication, &slot, from);
         return outbox.push(&request, FollowerStatus::Failed);
     }
-    if replication.engine.is_purging(&key) {
+    if replication.context.engine.is_purging(&key) {
         return outbox.push(&request, FollowerStatus::NotYet);
     }
     if request.order == Order::Probe && stays_out(replication, &slot, &request) {
@@ -171,10 +171,10 @@ async fn handle<P: Platform>(
 /// cannot tell by itself that it may delete what its leader has deleted.
 fn stays_out<P: Platform>(replication: &Replication<P>, slot: &Slot, request: &Request) -> bool {
     let status = slot.partition.status();
-    if !replication.engine.lacks_room(&slot.partition) || request.log_start > status.high_watermark {
+    if !replication.context.engine.lacks_room(&slot.partition) || request.log_start > status.high_watermark {
         return false;
     }
-    let view = replication.view();
+    let view = replication.context.view();
     let is_news = request.high_watermark < status.log_end;
     (view.image.partition(&slot.key.topic, slot.key.partition)).is_some_and(|p| {
         let is_needed = p.isr.contains(&view.me) || p.elr.contains(&view.me) && is_news;
@@ -192,7 +192,7 @@ async fn carry_out<P: Platform>(
     request: &Request,
     batches: Vec<Batch>,
 ) -> Result<Option<FollowerStatus>, String> {
-    let (partition, engine) = (Rc::clone(&slot.partition), replication.engine.clone());
+    let (partition, engine) = (Rc::clone(&slot.partition), replication.context.engine.clone());
     let first = batches.first().map(|b| (b.header.base_offset, b.header.last_offset));
     let log_ends = || slot.update(replication, |_, log| FollowerStatus::Log(log.ends()));
     match slot.update(replication, |replica, log| replica.follow(request, from, first, log)) {
@@ -250,7 +250,7 @@ async fn to_its_end<P: Platform, T: 'static>(
     let taken = std::mem::replace(turn, slot.turn.nothing());
     let ours = Rc::new((RefCell::new(None), WaitList::default()));
     let theirs = Rc::clone(&ours);
-    replication.host.spawn(async move {
+    replication.context.host.spawn(async move {
         let made = work.await;
         theirs.0.replace(Some((made, taken)));
         theirs.1.wake_all();
@@ -268,13 +268,16 @@ fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leade
     let key = slot.key;
     // If the whole shard has failed, so has the disk. After a failed core transfer two checkpoints
     // may speak of the partition.
-    if replication.engine.offline_cause().is_some()
+    if replication.context.engine.offline_cause().is_some()
         || slot.partition.is_held()
-        || !replication.rebuilds.borrow_mut().begin(key, replication.monotonic_ms())
+        || !replication
+            .rebuilds
+            .borrow_mut()
+            .begin(key, replication.context.monotonic_ms())
     {
         return;
     }
-    let host = replication.host.clone();
+    let host = replication.context.host.clone();
     let (replication, slot) = (Rc::clone(replication), Rc::clone(slot));
     host.spawn(async move {
         if !replication.controller().is_spare(key, leader).await {
@@ -291,7 +294,7 @@ fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leade
             partition = %key, %leader,
             "the log of a follower has failed: it is emptied, and its leader sends everything"
         );
-        replication.begin_anew(key, &replication);
+        replication.context.begin_anew(key, &replication);
     });
 }
 
@@ -311,10 +314,10 @@ fn follow_log_start<P: Platform>(
         }
         return;
     };
-    let host = replication.host.clone();
+    let host = replication.context.host.clone();
     let (replication, slot, request) = (Rc::clone(replication), Rc::clone(slot), request.clone());
     host.spawn(async move {
-        match replication.engine.delete_records(&slot.partition, to).await {
+        match replication.context.engine.delete_records(&slot.partition, to).await {
             Ok(log_start) => {
                 if let Some(outbox) = outbox {
                     outbox.push(&request, FollowerStatus::LogStart(log_start));
@@ -339,14 +342,17 @@ async fn append<P: Platform>(
     batches: Vec<Batch>,
 ) -> Result<Option<FollowerStatus>, AppendError> {
     let bytes = batches.iter().map(|b| b.payload.len()).sum();
-    let permit = replication.engine.admit(bytes).await;
+    let permit = replication.context.engine.admit(bytes).await;
     // Another leader may have been elected meanwhile.
     if slot.replica().epoch() != request.epoch {
         return Ok(Some(FollowerStatus::Stale));
     }
     // First, because the disk may be full.
     follow_log_start(replication, slot, request, None);
-    let end = replication.engine.append_replicated(slot.key, batches, permit)?;
+    let end = replication
+        .context
+        .engine
+        .append_replicated(slot.key, batches, permit)?;
     answer_when_durable(replication, outbox, slot, request, end);
     Ok(None)
 }
@@ -359,7 +365,7 @@ fn answer_when_durable<P: Platform>(
     request: &Request,
     end: Offset,
 ) {
-    let host = replication.host.clone();
+    let host = replication.context.host.clone();
     let (replication, outbox, slot, request) = (
         Rc::clone(replication),
         Rc::clone(outbox),

@@ -54,37 +54,53 @@ impl Checkpoints {
 ///
 /// # Errors
 /// The folder cannot be listed.
-pub async fn find<P: Platform>(node: &Replication<P>) -> Result<PartitionMap<HighWatermarkCheckpoint>, StorageError> {
-    high_watermark_checkpoint::load(&node.host, &layout::high_watermark_dir(&node.shared.data_dir)).await
+pub async fn find<P: Platform>(
+    replication: &Replication<P>,
+) -> Result<PartitionMap<HighWatermarkCheckpoint>, StorageError> {
+    high_watermark_checkpoint::load(
+        &replication.context.host,
+        &layout::high_watermark_dir(&replication.context.shared.data_dir),
+    )
+    .await
 }
 
 /// Begins with checkpoints that [`find`] has loaded.
-pub fn remember<P: Platform>(node: &Replication<P>, found: PartitionMap<HighWatermarkCheckpoint>) {
-    node.checkpoints.known.replace(found);
+pub fn remember<P: Platform>(replication: &Replication<P>, found: PartitionMap<HighWatermarkCheckpoint>) {
+    replication.checkpoints.known.replace(found);
 }
 
 /// Stores checkpoints until the broker stops. Whoever stops it calls [`note`] at the end.
-pub async fn run<P: Platform>(node: Rc<Replication<P>>) {
+pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
     loop {
-        after(&node, PAUSE, &node.stop, || node.is_stopping()).await;
-        if node.is_stopping() {
+        after(&replication.context, PAUSE, &replication.context.stop, || {
+            replication.context.is_stopping()
+        })
+        .await;
+        if replication.context.is_stopping() {
             return;
         }
-        note(&node).await;
+        note(&replication).await;
     }
 }
 
 /// Stores the checkpoints if any high watermark has moved since the last time.
-pub async fn note<P: Platform>(node: &Replication<P>) {
-    let checkpoints = &node.checkpoints;
+pub async fn note<P: Platform>(replication: &Replication<P>) {
+    let checkpoints = &replication.checkpoints;
     let _turn = checkpoints.turn.acquire(1).await;
-    let (noted, moved) = gather(node).await;
+    let (noted, moved) = gather(replication).await;
     // A shard without partitions may not have its metadata yet: the stored checkpoints stay.
     if noted.is_empty() || !moved {
         return;
     }
-    let dir = layout::high_watermark_dir(&node.shared.data_dir);
-    match high_watermark_checkpoint::store(&node.host, &dir, ShardId(node.shard as u32), &noted).await {
+    let dir = layout::high_watermark_dir(&replication.context.shared.data_dir);
+    match high_watermark_checkpoint::store(
+        &replication.context.host,
+        &dir,
+        ShardId(replication.context.shard as u32),
+        &noted,
+    )
+    .await
+    {
         Ok(()) => {
             checkpoints.known.replace(noted);
             checkpoints.failed.set(false);
@@ -99,13 +115,13 @@ pub async fn note<P: Platform>(node: &Replication<P>) {
 }
 
 /// The checkpoints as of now, and whether they differ from the stored ones.
-async fn gather<P: Platform>(node: &Replication<P>) -> (PartitionMap<HighWatermarkCheckpoint>, bool) {
-    let known = &node.checkpoints.known;
+async fn gather<P: Platform>(replication: &Replication<P>) -> (PartitionMap<HighWatermarkCheckpoint>, bool) {
+    let known = &replication.checkpoints.known;
     let mut noted = PartitionMap::default();
     let mut moved = false;
-    for (n, slot) in node.all().into_iter().enumerate() {
+    for (n, slot) in replication.all().into_iter().enumerate() {
         if n % TURN == TURN - 1 {
-            node.host.yield_now().await;
+            replication.context.host.yield_now().await;
         }
         if slot.replica().is_sole() || slot.partition.is_removed() {
             continue;

@@ -24,11 +24,12 @@ const GIVE_UP_AGAIN: Duration = Duration::from_secs(1);
 /// and runs it until it ends.
 pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc<Slot>, epoch: LeaderEpoch) {
     let turn = slot.turn.acquire(1).await;
-    let is_due = || slot.replica().is_elected(epoch) && !slot.partition.is_removed() && !replication.is_stopping();
+    let is_due =
+        || slot.replica().is_elected(epoch) && !slot.partition.is_removed() && !replication.context.is_stopping();
     if !is_due() {
         return;
     }
-    if let Err(error) = replication.engine.wait_purged(&slot.key).await {
+    if let Err(error) = replication.context.engine.wait_purged(&slot.key).await {
         tracing::error!(
             partition = %slot.key, %error,
             "this broker was elected leader of a partition and cannot lead it"
@@ -50,11 +51,11 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
     let high_watermark = slot.partition.status().high_watermark.max(checkpoint);
     slot.shards.borrow_mut().clear();
     slot.update(replication, |replica, log| {
-        replica.begin_leading(epoch, log, high_watermark, replication.monotonic_ms())
+        replica.begin_leading(epoch, log, high_watermark, replication.context.monotonic_ms())
     });
     let is_sole = slot.replica().is_sole();
     if is_sole {
-        replication.engine.set_replicated(&slot.partition, false);
+        replication.context.engine.set_replicated(&slot.partition, false);
     }
     drop(turn);
     slot.partition.waits.wake_all();
@@ -66,7 +67,7 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
 
 /// Whether another broker that takes part has a replica in sync, or an eligible one.
 fn others_can_lead<P: Platform>(replication: &Replication<P>, slot: &Slot) -> bool {
-    let view = replication.view();
+    let view = replication.context.view();
     let is_other = |node: &NodeId| *node != view.me && view.image.is_active(*node);
     (view.image.partition(&slot.key.topic, slot.key.partition))
         .is_some_and(|p| p.isr.iter().chain(&p.elr).any(is_other))
@@ -160,7 +161,7 @@ pub(super) fn answered<P: Platform>(
     round: u32,
     status: FollowerStatus,
 ) {
-    let now = replication.monotonic_ms();
+    let now = replication.context.monotonic_ms();
     let has_news = slot.update(replication, |replica, log| {
         let leader = replica.leader_mut()?;
         let has_moved = leader.answered(from, round, status, log.epochs, log.log_start, now);
@@ -174,9 +175,9 @@ pub(super) fn answered<P: Platform>(
 /// Proposes ISRs where followers lag or have caught up, and has idle followers told the high
 /// watermark. Runs until the broker stops.
 pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
-    while !replication.is_stopping() {
+    while !replication.context.is_stopping() {
         let is_wanted = || replication.isrs_may_change.get();
-        after(&replication, TICK, &replication.isr_news, is_wanted).await;
+        after(&replication.context, TICK, &replication.isr_news, is_wanted).await;
         replication.isrs_may_change.set(false);
         let (proposals, failed) = look_at_leaderships(&replication);
         if !failed.is_empty() {
@@ -190,7 +191,7 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
                     %error,
                     "the controller elected no other leaders for partitions with failed logs; it will be asked again"
                 );
-                replication.sleep(GIVE_UP_AGAIN).await;
+                replication.context.sleep(GIVE_UP_AGAIN).await;
             }
         }
         if !proposals.is_empty() {
@@ -212,11 +213,11 @@ type Proposals = Vec<(Rc<Slot>, IsrChange)>;
 /// ISRs to propose, and partitions that another replica should lead because the
 /// log here takes no appends.
 fn look_at_leaderships<P: Platform>(replication: &Rc<Replication<P>>) -> (Proposals, Vec<Rc<Slot>>) {
-    let (now, view) = (replication.monotonic_ms(), replication.view());
+    let (now, view) = (replication.context.monotonic_ms(), replication.context.view());
     let (mut proposals, mut failed) = (Vec::new(), Vec::new());
     for slot in replication.take_unsettled() {
         let has_failed = slot.partition.check_healthy().is_err();
-        let takes_no_appends = has_failed || replication.engine.lacks_room(&slot.partition);
+        let takes_no_appends = has_failed || replication.context.engine.lacks_room(&slot.partition);
         let others_can = has_failed && others_can_lead(replication, &slot);
         let is_elected = {
             let replica = slot.replica();
@@ -227,11 +228,14 @@ fn look_at_leaderships<P: Platform>(replication: &Rc<Replication<P>>) -> (Propos
                 failed.push(Rc::clone(&slot));
             }
             // While an earlier replica is still being purged, nothing can be led here.
-            if others_can || replication.engine.is_purging(&slot.key) {
+            if others_can || replication.context.engine.is_purging(&slot.key) {
                 replication.watch(&slot);
             } else {
                 let (r, epoch) = (Rc::clone(replication), slot.replica().epoch());
-                replication.host.spawn(async move { lead(&r, slot, epoch).await });
+                replication
+                    .context
+                    .host
+                    .spawn(async move { lead(&r, slot, epoch).await });
             }
             continue;
         }
@@ -272,7 +276,7 @@ fn look_at_leaderships<P: Platform>(replication: &Rc<Replication<P>>) -> (Propos
 async fn propose<P: Platform>(replication: &Rc<Replication<P>>, proposals: Proposals) {
     let (slots, changes): (Vec<_>, Vec<_>) = proposals.into_iter().unzip();
     // The last new replica that joins the ISR ends a reassignment.
-    let view = replication.view();
+    let view = replication.context.view();
     let is_removed = |slot: &&Rc<Slot>| {
         let partition = view.image.partition(&slot.key.topic, slot.key.partition);
         partition.is_some_and(|p| p.removing.contains(&view.me))

@@ -99,9 +99,9 @@ fn destination(slot: &Slot, follower: NodeId) -> Destination {
 }
 
 /// The link for a partition and a follower. It is created when it is first needed.
-pub(super) fn to<P: Platform>(node: &Rc<Replication<P>>, slot: &Slot, follower: NodeId) -> Rc<Link<P>> {
+pub(super) fn to<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, follower: NodeId) -> Rc<Link<P>> {
     let to = destination(slot, follower);
-    if let Some(link) = node.links.borrow().get(&to) {
+    if let Some(link) = replication.links.borrow().get(&to) {
         return Rc::clone(link);
     }
     let link = Rc::new(Link {
@@ -116,12 +116,12 @@ pub(super) fn to<P: Platform>(node: &Rc<Replication<P>>, slot: &Slot, follower: 
         connection: RefCell::default(),
         packets_before: Cell::default(),
     });
-    node.links.borrow_mut().insert(to, Rc::clone(&link));
-    let (n, running) = (Rc::clone(node), Rc::clone(&link));
+    replication.links.borrow_mut().insert(to, Rc::clone(&link));
+    let (n, running) = (Rc::clone(replication), Rc::clone(&link));
     let run = async move { running.run(&n).await };
     match to.2 {
-        Lane::Live => node.host.spawn(run),
-        Lane::CatchUp => node.host.spawn_background(run),
+        Lane::Live => replication.context.host.spawn(run),
+        Lane::CatchUp => replication.context.host.spawn_background(run),
     }
     link
 }
@@ -160,9 +160,9 @@ impl<P: Platform> Link<P> {
         self.wake.wake_all();
     }
 
-    fn push_later(self: &Rc<Self>, node: &Rc<Replication<P>>, key: PartitionKey, pause: Duration) {
-        let (host, link) = (node.host.clone(), Rc::clone(self));
-        node.host.spawn(async move {
+    fn push_later(self: &Rc<Self>, replication: &Rc<Replication<P>>, key: PartitionKey, pause: Duration) {
+        let (host, link) = (replication.context.host.clone(), Rc::clone(self));
+        replication.context.host.spawn(async move {
             host.sleep(pause).await;
             link.push(key);
         });
@@ -170,10 +170,10 @@ impl<P: Platform> Link<P> {
 
     /// Looks again when the rate limit allows it, once however often the partition is pushed
     /// meanwhile.
-    fn push_throttled(self: &Rc<Self>, node: &Rc<Replication<P>>, key: PartitionKey, wait: Duration) {
+    fn push_throttled(self: &Rc<Self>, replication: &Rc<Replication<P>>, key: PartitionKey, wait: Duration) {
         if self.throttled.borrow_mut().insert(key) {
-            let (host, link) = (node.host.clone(), Rc::clone(self));
-            node.host.spawn(async move {
+            let (host, link) = (replication.context.host.clone(), Rc::clone(self));
+            replication.context.host.spawn(async move {
                 host.sleep(wait).await;
                 link.throttled.borrow_mut().remove(&key);
                 link.push(key);
@@ -186,30 +186,30 @@ impl<P: Platform> Link<P> {
         self.sent.borrow_mut().remove(key);
     }
 
-    async fn run(self: &Rc<Self>, node: &Rc<Replication<P>>) {
+    async fn run(self: &Rc<Self>, replication: &Rc<Replication<P>>) {
         let (follower, shard, _) = self.to;
         let mut pause = RETRY_MIN;
         let mut logged = String::new();
-        while !node.is_stopping() {
+        while !replication.context.is_stopping() {
             self.wake.wait(|| (!self.due.borrow().is_empty()).then_some(())).await;
-            let ended = match node.connector().open(follower, shard).await {
+            let ended = match replication.connector().open(follower, shard).await {
                 Ok(stream) => {
                     tracing::debug!(%follower, %shard, "connected to a follower");
                     pause = RETRY_MIN;
                     logged.clear();
                     self.version.set(stream.version);
                     self.connection.replace(Some(stream.connection));
-                    let receiving = self.receive(node, stream.rx);
-                    let ended = futures_lite::future::or(self.send(node, stream.tx), receiving).await;
+                    let receiving = self.receive(replication, stream.rx);
+                    let ended = futures_lite::future::or(self.send(replication, stream.tx), receiving).await;
                     self.close();
-                    self.probe_again(node);
+                    self.probe_again(replication);
                     ended
                 }
                 Err(error) => Ended::Failed(error),
             };
             if let Ended::Failed(error) = ended {
                 let error = error.to_string();
-                if logged != error && !node.is_stopping() {
+                if logged != error && !replication.context.is_stopping() {
                     tracing::warn!(
                         %follower,
                         %shard,
@@ -221,16 +221,16 @@ impl<P: Platform> Link<P> {
                 self.is_due.take();
                 let due = Vec::from(self.due.take());
                 // Else it was removed from the cluster.
-                if node.view().image.broker(follower).is_some() {
+                if replication.context.view().image.broker(follower).is_some() {
                     for keys in due.chunks(AT_ONCE) {
                         // Another link may lead to the partitions by now.
-                        for slot in keys.iter().filter_map(|key| node.slot(key)) {
-                            to(node, &slot, follower).push(slot.key);
+                        for slot in keys.iter().filter_map(|key| replication.slot(key)) {
+                            to(replication, &slot, follower).push(slot.key);
                         }
-                        node.host.yield_now().await;
+                        replication.context.host.yield_now().await;
                     }
                 }
-                node.sleep(pause).await;
+                replication.context.sleep(pause).await;
                 pause = (pause * 2).min(RETRY_MAX);
             }
         }
@@ -238,18 +238,20 @@ impl<P: Platform> Link<P> {
 
     /// Has the followers probed again whose requests or answers may have been lost with the stream,
     /// also those that have changed lanes since.
-    fn probe_again(&self, node: &Rc<Replication<P>>) {
+    fn probe_again(&self, replication: &Rc<Replication<P>>) {
         let follower = self.to.0;
         for key in self.sent.take() {
-            if let Some(slot) = node.slot(&key)
-                && slot.update_leader(node, |leader| leader.lost(follower)).is_some()
+            if let Some(slot) = replication.slot(&key)
+                && slot
+                    .update_leader(replication, |leader| leader.lost(follower))
+                    .is_some()
             {
-                to(node, &slot, follower).push(key);
+                to(replication, &slot, follower).push(key);
             }
         }
     }
 
-    async fn send(self: &Rc<Self>, node: &Rc<Replication<P>>, mut tx: P::Sender) -> Ended {
+    async fn send(self: &Rc<Self>, replication: &Rc<Replication<P>>, mut tx: P::Sender) -> Ended {
         let restarts = self.restarts.get();
         loop {
             let restarted = || self.restarts.get() != restarts;
@@ -259,7 +261,7 @@ impl<P: Platform> Link<P> {
                 if self.to.2 == Lane::Live {
                     std::future::pending::<()>().await;
                 }
-                node.sleep(IDLE).await;
+                replication.context.sleep(IDLE).await;
                 false
             };
             if !futures_lite::future::or(woken, idle).await {
@@ -274,18 +276,18 @@ impl<P: Platform> Link<P> {
                 // Before a partition is taken: this is dropped when the stream ends.
                 if looked_at == AT_ONCE {
                     looked_at = 0;
-                    node.host.yield_now().await;
+                    replication.context.host.yield_now().await;
                 }
                 let Some(key) = self.due.borrow_mut().pop_front() else {
                     break;
                 };
                 looked_at += 1;
                 self.is_due.borrow_mut().remove(&key);
-                if let Some(frame) = self.frame(node, key).await {
+                if let Some(frame) = self.frame(replication, key).await {
                     bytes += frame.iter().map(Bytes::len).sum::<usize>();
                     frames.push(frame);
                     // After the other partitions.
-                    if node.slot(&key).is_some_and(|slot| has_next(&slot, self.to.0)) {
+                    if replication.slot(&key).is_some_and(|slot| has_next(&slot, self.to.0)) {
                         self.push(key);
                     }
                 }
@@ -300,15 +302,15 @@ impl<P: Platform> Link<P> {
     }
 
     /// The next request for a partition, if one is due.
-    async fn frame(self: &Rc<Self>, node: &Rc<Replication<P>>, key: PartitionKey) -> Option<Vec<Bytes>> {
+    async fn frame(self: &Rc<Self>, replication: &Rc<Replication<P>>, key: PartitionKey) -> Option<Vec<Bytes>> {
         let (follower, _, lane) = self.to;
-        let slot = node.slot(&key)?;
+        let slot = replication.slot(&key)?;
         if destination(&slot, follower) != self.to {
-            to(node, &slot, follower).push(key);
+            to(replication, &slot, follower).push(key);
             return None;
         }
         let status = slot.partition.status();
-        let (next, epoch, high_watermark) = slot.update_leader(node, |leader| {
+        let (next, epoch, high_watermark) = slot.update_leader(replication, |leader| {
             leader.connected(follower, self.version.get() >= LOG_START_VERSION);
             (leader.next(follower), leader.epoch(), leader.high_watermark())
         })?;
@@ -328,28 +330,28 @@ impl<P: Platform> Link<P> {
         };
         let rate = match lane {
             Lane::Live => None,
-            Lane::CatchUp => throttle::rate(node),
+            Lane::CatchUp => throttle::rate(&replication.context),
         };
-        if let Some(wait) = rate.and_then(|rate| node.throttle.wait(node.host.uptime(), rate)) {
-            self.push_throttled(node, key, wait);
+        if let Some(wait) = rate.and_then(|rate| replication.throttle.wait(replication.context.host.uptime(), rate)) {
+            self.push_throttled(replication, key, wait);
             return None;
         }
         let bytes_max = rate.map_or(FRAME_BYTES, |rate| FRAME_BYTES.min(rate as usize));
-        let batches = match node.engine.batches_from(key, from, bytes_max).await {
+        let batches = match replication.context.engine.batches_from(key, from, bytes_max).await {
             Ok(batches) => batches,
             Err(error) => {
-                slot.update_leader(node, |leader| leader.lost(follower));
+                slot.update_leader(replication, |leader| leader.lost(follower));
                 // The records were deleted meanwhile: the follower will be told to restart at the
                 // log start offset.
                 if let ReadError::OffsetOutOfRange { .. } = error {
-                    self.push_later(node, key, NOT_YET);
+                    self.push_later(replication, key, NOT_YET);
                     return None;
                 }
                 tracing::error!(
                     partition = %key, %error,
                     "cannot read the batches that a follower lacks; it is tried again"
                 );
-                self.push_later(node, key, FAILED);
+                self.push_later(replication, key, FAILED);
                 return None;
             }
         };
@@ -363,16 +365,18 @@ impl<P: Platform> Link<P> {
         }
         let bytes = batches.iter().map(|b| b.payload.len()).sum();
         if let Some(rate) = rate {
-            node.throttle.sent(node.host.uptime(), bytes, rate);
+            replication
+                .throttle
+                .sent(replication.context.host.uptime(), bytes, rate);
         }
-        slot.update_leader(node, |leader| {
+        slot.update_leader(replication, |leader| {
             let offsets = first.header.base_offset..last.header.last_offset + 1;
             leader.sent(follower, round, offsets, bytes);
         });
         Some(message::encode_request(&request(round, Order::Append), &batches))
     }
 
-    async fn receive(self: &Rc<Self>, node: &Rc<Replication<P>>, mut rx: P::Receiver) -> Ended {
+    async fn receive(self: &Rc<Self>, replication: &Rc<Replication<P>>, mut rx: P::Receiver) -> Ended {
         let lost = |reason: &str| Ended::Failed(LinkError::Lost(reason.into()));
         let follower = self.to.0;
         loop {
@@ -385,7 +389,7 @@ impl<P: Platform> Link<P> {
                 return Ended::Failed(LinkError::Garbage("the answer of a follower does not decode".into()));
             };
             let key = PartitionKey::from(answer.key);
-            let Some(slot) = node.slot(&key) else {
+            let Some(slot) = replication.slot(&key) else {
                 continue;
             };
             if slot.check_leads(answer.epoch).is_err() {
@@ -394,20 +398,20 @@ impl<P: Platform> Link<P> {
             if let FollowerStatus::Elsewhere { shard } = answer.status {
                 slot.shards.borrow_mut().insert(follower, shard);
             }
-            leading::answered(node, &slot, follower, answer.round, answer.status);
+            leading::answered(replication, &slot, follower, answer.round, answer.status);
             match answer.status {
                 FollowerStatus::Log(_)
                 | FollowerStatus::Durable(_)
                 | FollowerStatus::LogStart(_)
                 | FollowerStatus::Elsewhere { .. } => {
                     if has_next(&slot, follower) {
-                        to(node, &slot, follower).push(key);
+                        to(replication, &slot, follower).push(key);
                     }
                 }
-                FollowerStatus::NotYet => self.push_later(node, key, NOT_YET),
+                FollowerStatus::NotYet => self.push_later(replication, key, NOT_YET),
                 // New metadata is on its way.
-                FollowerStatus::Stale => self.push_later(node, key, FAILED),
-                FollowerStatus::Failed => self.push_later(node, key, FAILED),
+                FollowerStatus::Stale => self.push_later(replication, key, FAILED),
+                FollowerStatus::Failed => self.push_later(replication, key, FAILED),
             }
         }
     }

@@ -17,7 +17,7 @@ mod throttle;
 use std::{
     cell::{Cell, OnceCell, RefCell},
     collections::HashMap,
-    ops::{ControlFlow, Deref},
+    ops::ControlFlow,
     rc::Rc,
     time::Duration,
 };
@@ -63,14 +63,6 @@ pub struct Replication<P: Platform = LinuxQuic> {
     isrs_may_change: Cell<bool>,
 }
 
-impl<P: Platform> Deref for Replication<P> {
-    type Target = Rc<Context<P::Host>>;
-
-    fn deref(&self) -> &Self::Target {
-        &self.context
-    }
-}
-
 impl<P: Platform> Roles for Rc<Replication<P>> {
     fn assign(&self, partition: &Rc<Partition>, image: &PartitionImage) {
         assign(self, partition, image);
@@ -99,7 +91,7 @@ impl<P: Platform> Replication<P> {
             isrs_may_change: Cell::new(false),
         });
         let weak = Rc::downgrade(&replication);
-        replication.on_new_view(move |before, after| {
+        replication.context.on_new_view(move |before, after| {
             if let Some(replication) = weak.upgrade() {
                 leading::probe_restarted(&replication, &before.image, &after.image);
             }
@@ -187,7 +179,7 @@ impl<P: Platform> Replication<P> {
         for slot in &unsettled {
             slot.is_unsettled.set(false);
         }
-        match self.engine.is_disk_full() {
+        match self.context.engine.is_disk_full() {
             true => self.all(),
             false => unsettled,
         }
@@ -195,22 +187,28 @@ impl<P: Platform> Replication<P> {
 }
 
 /// Gives the replica of a partition on this shard the role that the metadata states.
-pub fn assign<P: Platform>(node: &Rc<Replication<P>>, partition: &Rc<Partition>, image: &PartitionImage) {
+pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Partition>, image: &PartitionImage) {
     let slot = Rc::clone(
-        (node.slots.borrow_mut().entry(partition.key)).or_insert_with(|| Rc::new(Slot::new(node, partition))),
+        (replication.slots.borrow_mut().entry(partition.key))
+            .or_insert_with(|| Rc::new(Slot::new(replication, partition))),
     );
-    let min_insync = min_insync(node, &slot, image);
-    let assignment = slot.update(node, |replica, _| {
-        replica.assign(image, min_insync, node.monotonic_ms())
+    let min_insync = min_insync(&replication.context, &slot, image);
+    let assignment = slot.update(replication, |replica, _| {
+        replica.assign(image, min_insync, replication.context.monotonic_ms())
     });
-    node.engine.set_replicated(partition, assignment != Assignment::Sole);
+    replication
+        .context
+        .engine
+        .set_replicated(partition, assignment != Assignment::Sole);
     partition.set_following(assignment == Assignment::Follows);
     match assignment {
-        Assignment::Leads => leading::notify_links(node, &slot),
+        Assignment::Leads => leading::notify_links(replication, &slot),
         Assignment::Elected => {
-            let (replication, epoch) = (Rc::clone(node), image.leader_epoch);
-            node.host
-                .spawn(async move { leading::lead(&replication, slot, epoch).await });
+            let (leader, epoch) = (Rc::clone(replication), image.leader_epoch);
+            replication
+                .context
+                .host
+                .spawn(async move { leading::lead(&leader, slot, epoch).await });
         }
         Assignment::Sole | Assignment::Follows => {}
     }
@@ -225,14 +223,14 @@ pub fn assign<P: Platform>(node: &Rc<Replication<P>>, partition: &Rc<Partition>,
 ///
 /// # Errors
 /// The partition is not on this shard, or its log has failed.
-pub async fn hold<P: Platform>(node: &Rc<Replication<P>>, key: &PartitionKey) -> Result<bool, BrokerError> {
-    let slot = node.slot(key).ok_or(BrokerError::NotLeader)?;
+pub async fn hold<P: Platform>(replication: &Rc<Replication<P>>, key: &PartitionKey) -> Result<bool, BrokerError> {
+    let slot = replication.slot(key).ok_or(BrokerError::NotLeader)?;
     let turn = slot.turn.acquire(1).await;
     if slot.partition.is_removed() {
         return Err(BrokerError::NotLeader);
     }
-    node.engine.wait_purged(key).await?;
-    node.engine.hold(&slot.partition)?;
+    replication.context.engine.wait_purged(key).await?;
+    replication.context.engine.hold(&slot.partition)?;
     slot.transfer.replace(Some(turn));
     let leads = || slot.has_followers();
     let all_committed = slot.partition.waits.high_watermark.wait(|| {
@@ -242,27 +240,27 @@ pub async fn hold<P: Platform>(node: &Rc<Replication<P>>, key: &PartitionKey) ->
         }
         ControlFlow::Continue(status.log_end)
     });
-    futures_lite::future::or(all_committed, node.sleep(COMMITTED)).await;
+    futures_lite::future::or(all_committed, replication.context.sleep(COMMITTED)).await;
     Ok(leads())
 }
 
 /// Ends [`hold`] for a partition that stays on this shard. If its transfer failed half-way its log
 /// counts as failed.
-pub fn resume<P: Platform>(node: &Rc<Replication<P>>, key: &PartitionKey) {
-    if let Some(slot) = node.slot(key) {
-        node.engine.resume(&slot.partition);
+pub fn resume<P: Platform>(replication: &Rc<Replication<P>>, key: &PartitionKey) {
+    if let Some(slot) = replication.slot(key) {
+        replication.context.engine.resume(&slot.partition);
         slot.transfer.take();
     }
 }
 
 /// How many replicas must be in sync for the high watermark to move.
-fn min_insync<H: Host>(node: &Context<H>, slot: &Slot, image: &PartitionImage) -> usize {
-    let view = node.view();
+fn min_insync<H: Host>(context: &Context<H>, slot: &Slot, image: &PartitionImage) -> usize {
+    let view = context.view();
     let topic = view.image.topic_by_id(&slot.key.topic);
     topic.map_or(usize::MAX, |topic| leadership::min_insync(&view.image, topic, image))
 }
 
 /// Waits until `due`, which is asked whenever `wake` is woken, and for `pause` at most.
-pub(crate) async fn after<H: Host>(node: &Context<H>, pause: Duration, wake: &WaitList, due: impl Fn() -> bool) {
-    futures_lite::future::or(wake.wait(|| due().then_some(())), node.sleep(pause)).await;
+pub(crate) async fn after<H: Host>(context: &Context<H>, pause: Duration, wake: &WaitList, due: impl Fn() -> bool) {
+    futures_lite::future::or(wake.wait(|| due().then_some(())), context.sleep(pause)).await;
 }

@@ -50,13 +50,13 @@ pub struct Slot {
 impl Slot {
     pub(super) fn new<P: Platform>(replication: &Replication<P>, partition: &Rc<Partition>) -> Self {
         let timing = Timing {
-            lag_ms: replication.settings().replica_lag_time_max.as_millis() as i64,
+            lag_ms: replication.context.settings().replica_lag_time_max.as_millis() as i64,
             gap_grace_ms: sequence_gap_grace::SPAN_MS,
         };
         Self {
             key: partition.key,
             partition: Rc::clone(partition),
-            replica: RefCell::new(Replica::new(replication.shared.node_id, timing)),
+            replica: RefCell::new(Replica::new(replication.context.shared.node_id, timing)),
             turn: Budget::new(1),
             transfer: RefCell::default(),
             failed: Cell::new(false),
@@ -95,6 +95,7 @@ impl Slot {
         drop(replica);
         if let Some(high_watermark) = high_watermark {
             replication
+                .context
                 .engine
                 .advance_high_watermark(&self.partition, high_watermark);
         }
@@ -138,11 +139,11 @@ impl Slot {
     /// [`ReplicaError::NotLeader`].
     pub fn check_not_deposed<P: Platform>(&self, replication: &Replication<P>) -> Result<(), ReplicaError> {
         // A lease guards only against being fenced for silence. A broker that stops fences itself.
-        let is_leaving = || self.is_handing_over.get() || replication.is_stop_wanted();
-        if !self.has_followers() || replication.has_lease() && !is_leaving() {
+        let is_leaving = || self.is_handing_over.get() || replication.context.is_stop_wanted();
+        if !self.has_followers() || replication.context.has_lease() && !is_leaving() {
             return Ok(());
         }
-        let view = replication.view();
+        let view = replication.context.view();
         let (topic, partition) =
             (view.image.find(&self.key.topic, self.key.partition)).ok_or(ReplicaError::NotLeader)?;
         let may_be_deposed = lease::has_successor(&view.image, topic, partition, view.me)
@@ -207,7 +208,7 @@ impl Slot {
         rack: &str,
         offset: Offset,
     ) -> Option<NodeId> {
-        (self.replica()).preferred_read_replica(&replication.view().image, rack, offset)
+        (self.replica()).preferred_read_replica(&replication.context.view().image, rack, offset)
     }
 
     /// Waits until this replica leads under `epoch` and knows the log end that consumers may see.

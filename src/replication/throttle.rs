@@ -42,9 +42,9 @@ impl Throttle {
 
 /// This shard's part of the broker's rate limit, bytes a second; `None` for no limit.
 #[must_use]
-pub(super) fn rate<H: Host>(node: &Context<H>) -> Option<u64> {
-    let rate = node.settings().leader_replication_throttled_rate;
-    (rate < i64::MAX as u64).then(|| (rate / node.shared.shards as u64).max(1))
+pub(super) fn rate<H: Host>(context: &Context<H>) -> Option<u64> {
+    let rate = context.settings().leader_replication_throttled_rate;
+    (rate < i64::MAX as u64).then(|| (rate / context.shared.shards as u64).max(1))
 }
 
 #[cfg(test)]

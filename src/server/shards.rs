@@ -167,10 +167,14 @@ fn new_service(
     millrace_runtime::spawn(router::run(mailboxes.service, Rc::clone(&service))).detach();
     let s = Rc::clone(&service);
     service
+        .context
         .host
-        .spawn_background(async move { s.engine.run_housekeeping().await });
+        .spawn_background(async move { s.context.engine.run_housekeeping().await });
     let s = Rc::clone(&service);
-    service.host.spawn_background(async move { idle::watch(&s).await });
+    service
+        .context
+        .host
+        .spawn_background(async move { idle::watch(&s).await });
     let s = Rc::clone(&service);
     millrace_runtime::spawn(async move { slow_requests::watch_pauses(&s).await }).detach();
     service
@@ -213,21 +217,22 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
     let engine = Shard::open(host.clone(), shard_config(&setup, 0, incarnation)).await?;
     spawn_commits(&engine, &setup.shared, 0);
     let mut logs: HashMap<PartitionKey, LogState> = recovered.partitions.into_iter().map(|s| (s.key, s)).collect();
-    let node = new_service(&setup, 0, engine, host.clone(), mailboxes, incarnation);
-    let high_watermarks = replication::high_watermark_checkpoints::find(&node).await?;
-    replication::high_watermark_checkpoints::remember(&node, high_watermarks.clone());
+    let service = new_service(&setup, 0, engine, host.clone(), mailboxes, incarnation);
+    let high_watermarks = replication::high_watermark_checkpoints::find(&service.replication).await?;
+    replication::high_watermark_checkpoints::remember(&service.replication, high_watermarks.clone());
     let metadata = logs.remove(&METADATA_KEY);
     if let Some(credentials) = setup.credentials.clone() {
-        let n = Rc::clone(&node);
-        millrace_runtime::spawn(async move { credentials.remind(async |time| n.sleep(time).await).await }).detach();
+        let context = Rc::clone(&service.context);
+        millrace_runtime::spawn(async move { credentials.remind(async |time| context.sleep(time).await).await })
+            .detach();
     }
     let listeners = setup.shared.static_settings.listeners();
     let keystores = (listeners.into_iter())
         .filter(|(_, s)| matches!(s.security_protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl))
         .filter_map(|(_, settings)| settings.key_store().ok().flatten());
-    let (n, keystores) = (Rc::clone(&node), keystores.collect());
+    let (context, keystores) = (Rc::clone(&service.context), keystores.collect());
     millrace_runtime::spawn(async move {
-        credentials::remind_of_certificates(keystores, async |time| n.sleep(time).await).await;
+        credentials::remind_of_certificates(keystores, async |time| context.sleep(time).await).await;
     })
     .detach();
     let to_join = Joining {
@@ -238,21 +243,24 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
         groups_memory: setup.sizes.groups,
         first_user,
     };
-    if !join::join(&node, to_join).await? {
-        return wait_and_stop(&node).await;
+    if !join::join(&service.node, to_join).await? {
+        return wait_and_stop(&service).await;
     }
     bound.iter().try_for_each(Bound::listen)?;
-    let registered = join::register(&node, &setup.ports, bound[0].endpoints.addresses()).await?;
+    let registered = join::register(&service.node, &setup.ports, bound[0].endpoints.addresses()).await?;
     let Some(registration) = registered else {
         // It was told to stop before there was a quorum.
-        return wait_and_stop(&node).await;
+        return wait_and_stop(&service).await;
     };
-    node.coordinator().controller.remember(recovered.homes);
-    let (view, _) = node.coordinator().controller.next_view(&node.shared);
+    service.node.coordinator().controller.remember(recovered.homes);
+    let (view, _) = service.node.coordinator().controller.next_view(&service.context.shared);
     identity.check_cluster(&view.image.cluster_id)?;
     first_user::check(&view.image, &setup.shared.static_settings);
     let config = shard_config(&setup, 0, incarnation);
-    let stay = node.keep_assigned(&config, &view, logs, metadata.as_ref()).await?;
+    let stay = service
+        .context
+        .keep_assigned(&config, &view, logs, metadata.as_ref())
+        .await?;
     let mut parts: Vec<Vec<LogState>> = (0..shards).map(|_| Vec::new()).collect();
     for log in stay {
         parts[view.placement[&log.key].index()].push(log);
@@ -270,29 +278,31 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
     }
     let partitions = view.placement.len();
     let mine = mine.into_iter().map(|s| (s.key, s)).collect();
-    node.install(Arc::clone(&view), &Delta::everything(), mine, &node.replication)
+    service
+        .context
+        .install(Arc::clone(&view), &Delta::everything(), mine, &service.replication)
         .await;
     for _ in 1..shards {
         ready.recv_async().await.map_err(|_| ServeError::Other)?;
     }
-    join::coordinate(&node, registration, &view);
+    join::coordinate(&service.node, registration, &view);
     let address = bound.iter().map(|b| b.address.as_str()).collect::<Vec<_>>().join(", ");
-    listen::accept(&node, bound).await?;
+    listen::accept(&service, bound).await?;
     tracing::info!(
         shards,
         partitions,
         incarnation,
         replayed = recovered.replayed,
-        memory = %node.settings().memory,
+        memory = %service.context.settings().memory,
         start_ms = setup.started.elapsed().as_millis() as u64,
         data = %setup.shared.data_dir.display(),
         "started"
     );
-    node.shared.is_ready.store(true, Ordering::Release);
+    service.context.shared.is_ready.store(true, Ordering::Release);
     notify_service_manager(&NotifyState::Ready);
     // A closed standard output does not stop the broker.
     _ = writeln!(io::stdout(), "millrace: ready, Kafka clients connect to {address}");
-    wait_and_stop(&node).await
+    wait_and_stop(&service).await
 }
 
 /// The thread of another shard, which waits for what the first one gives it.
@@ -311,49 +321,59 @@ pub(super) async fn other_shard(
     let host = new_host(&setup.shared.data_dir)?;
     let engine = Shard::open(host.clone(), shard_config(&setup, shard, init.incarnation)).await?;
     spawn_commits(&engine, &setup.shared, shard);
-    let node = new_service(&setup, shard, engine, host, mailboxes, init.incarnation);
-    replication::high_watermark_checkpoints::remember(&node, init.high_watermarks);
-    ports::open(&node, &setup.ports, setup.credentials.as_ref())?;
+    let service = new_service(&setup, shard, engine, host, mailboxes, init.incarnation);
+    replication::high_watermark_checkpoints::remember(&service.replication, init.high_watermarks);
+    ports::open(&service.node.peers, &setup.ports, setup.credentials.as_ref())?;
     let mine = init.partitions.into_iter().map(|s| (s.key, s)).collect();
-    node.install(init.view, &Delta::everything(), mine, &node.replication)
+    service
+        .context
+        .install(init.view, &Delta::everything(), mine, &service.replication)
         .await;
     ready.send_async(shard).await.map_err(|_| ServeError::Other)?;
     drop(ready);
-    wait_and_stop(&node).await
+    wait_and_stop(&service).await
 }
 
-async fn wait_and_stop(node: &Rc<Service>) -> Result<(), ServeError> {
-    if node.shard == 0 {
-        node.stop.wait(|| node.is_stop_wanted().then_some(())).await;
-        if !node.is_stopping() {
+async fn wait_and_stop(service: &Rc<Service>) -> Result<(), ServeError> {
+    if service.context.shard == 0 {
+        service
+            .context
+            .stop
+            .wait(|| service.context.is_stop_wanted().then_some(()))
+            .await;
+        if !service.context.is_stopping() {
             // Without a coordinator this node is in no quorum, and leads nothing.
-            if node.is_coordinator() {
-                brokers::resign(node).await;
+            if service.node.is_coordinator() {
+                brokers::resign(&service.node).await;
             }
-            node.shared.stopping.store(true, Ordering::Release);
-            node.router.notify_all(|s| s.stop.wake_all());
+            service.context.shared.stopping.store(true, Ordering::Release);
+            service.router.notify_all(|service| service.context.stop.wake_all());
         }
     }
-    node.stop.wait(|| node.is_stopping().then_some(())).await;
+    service
+        .context
+        .stop
+        .wait(|| service.context.is_stopping().then_some(()))
+        .await;
     let until = Instant::now() + DRAIN;
-    while node.in_flight.get() > 0 && Instant::now() < until {
-        node.host.sleep(Duration::from_millis(5)).await;
+    while service.in_flight.get() > 0 && Instant::now() < until {
+        service.context.host.sleep(Duration::from_millis(5)).await;
     }
-    if let Some(cause) = node.engine.offline_cause() {
+    if let Some(cause) = service.context.engine.offline_cause() {
         return Err(StorageError::Offline { cause }.into());
     }
-    let endpoint = node.endpoint.take();
+    let endpoint = service.node.peers.endpoint.take();
     if let Some(endpoint) = endpoint {
         // Tells the other nodes, instead of leaving them to a timeout.
-        futures_lite::future::or(endpoint.close(), node.host.sleep(FAREWELL)).await;
+        futures_lite::future::or(endpoint.close(), service.context.host.sleep(FAREWELL)).await;
     }
-    replication::high_watermark_checkpoints::note(node).await;
-    node.engine.close().await?;
-    if node.is_coordinator()
-        && let Some(reason) = node.coordinator().controller.quorum.failed()
+    replication::high_watermark_checkpoints::note(&service.replication).await;
+    service.context.engine.close().await?;
+    if service.node.is_coordinator()
+        && let Some(reason) = service.node.coordinator().controller.quorum.failed()
     {
         return Err(ServeError::Quorum(reason));
     }
-    tracing::info!(shard = node.shard, "stopped");
+    tracing::info!(shard = service.context.shard, "stopped");
     Ok(())
 }

@@ -20,7 +20,7 @@ const INTERRUPTED: i32 = 130;
 
 /// Wakes every task that waits for the stop, on every shard.
 pub(super) fn wake_all(nodes: &Router<Node>) {
-    nodes.notify_all(|node| node.stop.wake_all());
+    nodes.notify_all(|node| node.context.stop.wake_all());
 }
 
 /// Tells systemd of a service with `Type=notify`; without it nothing happens.

@@ -244,21 +244,21 @@ impl Access {
 /// Asks what the client of a request may do.
 #[derive(Clone)]
 pub struct Ask {
-    node: Rc<Service>,
+    service: Rc<Service>,
     access: Rc<Access>,
 }
 
 impl Ask {
     fn may(&self, wanted: Operation, resource: ResourceType, name: &str) -> bool {
-        let view = self.node.view();
-        let rules = &self.node.clients.authorizer;
+        let view = self.service.context.view();
+        let rules = &self.service.clients.authorizer;
         self.access.may(rules, view.image.acls(), wanted, resource, name)
     }
 
     /// Whether it may do something that it does not do now, or has another right to do.
     fn would(&self, wanted: Operation, resource: ResourceType, name: &str) -> bool {
-        let view = self.node.view();
-        let rules = &self.node.clients.authorizer;
+        let view = self.service.context.view();
+        let rules = &self.service.clients.authorizer;
         self.access.judge(rules, view.image.acls(), wanted, resource, name)
     }
 
@@ -275,20 +275,27 @@ impl Ask {
         if id.is_nil() {
             return self.topic(wanted, name);
         }
-        let view = self.node.view();
+        let view = self.service.context.view();
         (view.image.topic_by_id(&id)).is_none_or(|topic| self.topic(wanted, &topic.name))
     }
 
     /// Whether this node knows the topic with this id, as far as that matters: a nil id stands
     /// beside a name, and without an authorizer everybody may use every topic.
     fn can_judge(&self, id: Uuid) -> bool {
-        id.is_nil() || !self.node.clients.authorizer.is_on || self.node.view().image.topic_by_id(&id).is_some()
+        id.is_nil()
+            || !self.service.clients.authorizer.is_on
+            || self.service.context.view().image.topic_by_id(&id).is_some()
     }
 
     /// The name of the topic with this id.
     #[must_use]
     pub fn name_of(&self, id: Uuid) -> Option<String> {
-        self.node.view().image.topic_by_id(&id).map(|t| t.name.clone())
+        self.service
+            .context
+            .view()
+            .image
+            .topic_by_id(&id)
+            .map(|t| t.name.clone())
     }
 
     /// Whether it may create or delete this topic: the right to do so in the whole cluster is
@@ -332,12 +339,12 @@ impl Ask {
     /// Whether it may produce idempotently: to the cluster's right to it, or to any topic.
     #[must_use]
     pub fn produces(&self) -> bool {
-        let view = self.node.view();
+        let view = self.service.context.view();
         let acls = view.image.acls();
         let writes = |user: &str| acls.allows_any(self.access.subject(user), Operation::Write, ResourceType::Topic);
         writes(&self.access.principal())
             || self.access.granting_alias().is_some_and(|alias| writes(&alias))
-            || self.node.clients.authorizer.allows_without_acl
+            || self.service.clients.authorizer.allows_without_acl
             || self.cluster(Operation::IdempotentWrite)
     }
 
@@ -362,11 +369,11 @@ pub struct Owner {
 impl Owner {
     /// The client of a connection.
     #[must_use]
-    pub fn of(node: &Service, peer: &Peer) -> Self {
-        let is_on = node.clients.authorizer.is_on;
+    pub fn of(service: &Service, peer: &Peer) -> Self {
+        let is_on = service.clients.authorizer.is_on;
         Self {
             principal: peer.access.principal(),
-            acls: is_on.then(|| Arc::clone(node.view().image.acls())),
+            acls: is_on.then(|| Arc::clone(service.context.view().image.acls())),
         }
     }
 }
@@ -463,13 +470,13 @@ fn is_administrative(api: ApiKey) -> bool {
 /// Whether somebody at the admin port may do this: a user, or a stranger.
 #[must_use]
 pub fn may(
-    node: &Service,
+    service: &Service,
     (user, host): (Option<&str>, IpAddr),
     wanted: Operation,
     resource: ResourceType,
     name: &str,
 ) -> bool {
-    let (rules, view) = (&node.clients.authorizer, node.view());
+    let (rules, view) = (&service.clients.authorizer, service.context.view());
     let principal = user.map_or_else(|| ANONYMOUS.to_owned(), |user| format!("User:{user}"));
     let access = Access::new(&principal, host);
     let may = access.judge(rules, view.image.acls(), wanted, resource, name);
@@ -478,18 +485,23 @@ pub fn may(
 }
 
 /// Takes out of the request what its client may not do.
-pub async fn guard<Q: Guarded>(node: &Rc<Service>, peer: &Peer, version: i16, request: &mut Q) -> Guard<Q::Response> {
-    let is_on = node.clients.authorizer.is_on;
-    if !is_on && !is_administrative(Q::API) && !node.clients.authorizer.notes_data_access {
+pub async fn guard<Q: Guarded>(
+    service: &Rc<Service>,
+    peer: &Peer,
+    version: i16,
+    request: &mut Q,
+) -> Guard<Q::Response> {
+    let is_on = service.clients.authorizer.is_on;
+    if !is_on && !is_administrative(Q::API) && !service.clients.authorizer.notes_data_access {
         return Guard::Open;
     }
     if is_on {
         // Another node may have just created one of these topics.
         let ids = request.topic_ids().filter(|id| !id.is_nil());
-        view_for(node, ids.map(|id| ("", id))).await;
+        view_for(service, ids.map(|id| ("", id))).await;
     }
     let ask = Ask {
-        node: Rc::clone(node),
+        service: Rc::clone(service),
         access: Rc::clone(&peer.access),
     };
     request.guard(version, &ask)

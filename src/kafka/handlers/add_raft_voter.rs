@@ -9,10 +9,10 @@ use millrace_net::kafka::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use crate::kafka::{idle, raft_voters, service::Service};
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
-    let patience = Duration::from_millis(request.timeout_ms.max(0) as u64).min(idle::wait_max(node));
+pub async fn handle(service: &Rc<Service>, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
+    let patience = Duration::from_millis(request.timeout_ms.max(0) as u64).min(idle::wait_max(service));
     let (id, directory) = (NodeId(request.voter_id), request.voter_directory_id);
-    let done = raft_voters::set(node, request.cluster_id.as_deref(), id, directory, true, patience);
+    let done = raft_voters::set(service, request.cluster_id.as_deref(), id, directory, true, patience);
     match done.await {
         Ok(()) => AddRaftVoterResponse::default(),
         Err(failure) => AddRaftVoterResponse {

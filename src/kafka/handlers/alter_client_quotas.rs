@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
+pub async fn handle(service: &Rc<Service>, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
     let entities: Vec<Vec<AlteredEntity>> = (request.entries.iter())
         .map(|entry| {
             let same = entry.entity.iter().map(|e| AlteredEntity {
@@ -32,7 +32,7 @@ pub async fn handle(node: &Rc<Service>, request: AlterClientQuotasRequest) -> Al
         })
         .collect();
     let decide = |_: &_, image: &Image, entry: &EntryData| Ok::<_, Failure>((decide(image, entry)?, ()));
-    let altered = propose_each(node, request.entries, request.validate_only, decide).await;
+    let altered = propose_each(&service.node, request.entries, request.validate_only, decide).await;
     let entries = entities
         .into_iter()
         .zip(altered)

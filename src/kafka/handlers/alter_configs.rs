@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: AlterConfigsRequest) -> AlterConfigsResponse {
+pub async fn handle(service: &Rc<Service>, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let asked = request.resources.into_iter();
     let asked = asked.map(|r| ((r.resource_type, r.resource_name), r.configs)).collect();
     let decide = |image: &_, resource: &_, asked: &Vec<AlterableConfig>| {
@@ -25,7 +25,7 @@ pub async fn handle(node: &Rc<Service>, request: AlterConfigsRequest) -> AlterCo
             .collect();
         Ok(controller::replace(image, &Alterable, resource, &entries)?)
     };
-    let changed = configs::alter(node, asked, request.validate_only, decide).await;
+    let changed = configs::alter(service, asked, request.validate_only, decide).await;
     let responses = changed.into_iter().map(|((kind, name), changed)| {
         let response = AlterConfigsResourceResponse {
             resource_type: kind,

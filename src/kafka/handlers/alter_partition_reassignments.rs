@@ -51,7 +51,7 @@ fn decide(image: &Image, asked: &Asked, may_change_factor: bool) -> Result<Optio
 
 /// Handles a request.
 pub async fn handle(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     version: i16,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
@@ -60,7 +60,7 @@ pub async fn handle(
         allow_replication_factor_change: may_change_factor,
         ..Default::default()
     };
-    let known = node.view();
+    let known = service.context.view();
     let asked: Vec<Asked> = (request.topics.iter())
         .flat_map(|t| {
             t.partitions.iter().map(|p| Asked {
@@ -70,10 +70,12 @@ pub async fn handle(
             })
         })
         .collect();
-    let changed = node.router.call(node, 0, move |n| async move {
-        n.coordinator()
+    let changed = service.router.call(service, 0, move |service| async move {
+        service
+            .node
+            .coordinator()
             .controller
-            .change_for_client(&n, |image| {
+            .change_for_client(&service.node, |image| {
                 let mut image = image.clone();
                 let mut records = Vec::new();
                 let mut results = Vec::with_capacity(asked.len());

@@ -19,22 +19,22 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
-    let cores = node.router.shards();
-    let data = &node.shared.data_dir;
+pub async fn handle(service: &Rc<Service>, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
+    let cores = service.router.shards();
+    let data = &service.context.shared.data_dir;
     let mut wanted = Vec::new();
     let mut results = Vec::new();
     for dir in request.dirs {
         let core = (0..cores).find(|core| core_dir(data, *core, cores) == dir.path.as_str());
         for topic in dir.topics {
-            let id = node.view().image.topic(&topic.name).map(|t| t.id);
+            let id = service.context.view().image.topic(&topic.name).map(|t| t.id);
             let checked = topic.partitions.into_iter().map(|index| {
                 let want = || {
                     let to = core.ok_or(Failure::from(ResponseError::LogDirNotFound))?;
                     let partition = u32::try_from(index).map_err(|_| Failure::unknown_partition())?;
                     let topic = id.ok_or_else(Failure::unknown_partition)?;
                     let key = PartitionKey { topic, partition };
-                    core_transfer::check(node, &key, to)?;
+                    core_transfer::check(&service.node, &key, to)?;
                     Ok::<_, Failure>((key, to))
                 };
                 let code = match want() {
@@ -55,8 +55,8 @@ pub async fn handle(node: &Rc<Service>, request: AlterReplicaLogDirsRequest) -> 
             });
         }
     }
-    let noted = node.router.call(node, 0, move |n| async move {
-        let coordinator = n.coordinator();
+    let noted = service.router.call(service, 0, move |service| async move {
+        let coordinator = service.node.coordinator();
         wanted
             .into_iter()
             .for_each(|(key, to)| coordinator.core_transfers.want(key, to));

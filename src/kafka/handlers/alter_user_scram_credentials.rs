@@ -48,7 +48,7 @@ impl Change {
 
 /// Handles a request.
 pub async fn handle(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let deletions = request
@@ -74,7 +74,7 @@ pub async fn handle(
         }
     }
     let names: Vec<ByteString> = users.iter().map(|(user, _)| user.clone()).collect();
-    let changed = propose_each(node, users, false, |_, image, (user, changes)| {
+    let changed = propose_each(&service.node, users, false, |_, image, (user, changes)| {
         Ok::<_, Failure>((decide(image, user, changes)?, ()))
     });
     let results = names

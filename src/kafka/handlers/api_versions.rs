@@ -29,7 +29,7 @@ fn ranges() -> Vec<ApiVersion> {
 
 /// Handles a request.
 #[must_use]
-pub fn handle(node: &Rc<Service>, version: i16, request: &ApiVersionsRequest) -> ApiVersionsResponse {
+pub fn handle(service: &Rc<Service>, version: i16, request: &ApiVersionsRequest) -> ApiVersionsResponse {
     let allowed = |s: &str| {
         let edge = |c: char| c.is_ascii_alphanumeric();
         s.chars().all(|c| edge(c) || c == '-' || c == '.') && s.starts_with(edge) && s.ends_with(edge)
@@ -47,7 +47,7 @@ pub fn handle(node: &Rc<Service>, version: i16, request: &ApiVersionsRequest) ->
     if version < 3 {
         return response;
     }
-    let view = node.view();
+    let view = service.context.view();
     let (name, level) = (ByteString::from_static(LEVEL), view.image.feature_level as i16);
     let supported = SupportedFeatureKey {
         name: name.clone(),

@@ -22,15 +22,15 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: CreateAclsRequest) -> CreateAclsResponse {
-    let is_on = check_authorizer(node);
+pub async fn handle(service: &Rc<Service>, request: CreateAclsRequest) -> CreateAclsResponse {
+    let is_on = check_authorizer(service);
     let read = |asked: &AclCreation| is_on.clone().and_then(|()| read(asked));
     let asked: Vec<Result<Acl, Failure>> = request.creations.iter().map(read).collect();
     let create = |_: &_, image: &Image, acl: &Result<Acl, Failure>| {
         let acl = acl.as_ref().map_err(Failure::clone)?;
         Ok::<_, Failure>((access::create_acl(image, acl)?, ()))
     };
-    let created = propose_each(node, asked, false, create).await;
+    let created = propose_each(&service.node, asked, false, create).await;
     let results = created.into_iter().map(|created| match created {
         Ok(()) => AclCreationResult {
             error_message: None,

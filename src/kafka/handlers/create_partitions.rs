@@ -31,12 +31,12 @@ use crate::{
 
 /// Handles a request.
 pub async fn handle(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     version: i16,
     peer: &Peer,
     mut request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let known = node.view();
+    let known = service.context.view();
     let new_partitions = |topic: &CreatePartitionsTopic| {
         let present = known.image.topic(&topic.name).map_or(0, |t| t.partitions.len());
         let wanted = if request.validate_only {
@@ -46,7 +46,7 @@ pub async fn handle(
         };
         wanted.saturating_sub(present)
     };
-    let excess = (peer.quotas).take_excess(node, version >= 3, &mut request.topics, new_partitions);
+    let excess = (peer.quotas).take_excess(service, version >= 3, &mut request.topics, new_partitions);
     let mut repeats = Repeats::among(request.topics.iter().map(|t| t.name.clone()));
     let asked = request.topics.into_iter().map(|t| (repeats.next(&t.name), t));
     let asked: Vec<_> = asked.filter(|(times, _)| *times != Named::Again).collect();
@@ -68,7 +68,7 @@ pub async fn handle(
         }
         Ok((records, ()))
     };
-    let grown = propose_each(node, asked, request.validate_only, grow).await;
+    let grown = propose_each(&service.node, asked, request.validate_only, grow).await;
     let results = names.into_iter().zip(grown).map(|(name, grown)| {
         let result = CreatePartitionsTopicResult {
             name,

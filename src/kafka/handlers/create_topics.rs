@@ -34,19 +34,19 @@ use crate::{
 
 /// Handles a request.
 pub async fn handle(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     version: i16,
     peer: &Peer,
     mut request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
-    let known = node.view();
+    let known = service.context.view();
     let new_partitions = |topic: &CreatableTopic| match (topic.num_partitions, topic.assignments.len()) {
         _ if request.validate_only => 0,
-        (-1, 0) => controller::defaults(node, &known.image).partitions.max(1) as usize,
+        (-1, 0) => controller::defaults(&service.node, &known.image).partitions.max(1) as usize,
         (count, 0) => count.max(0) as usize,
         (_, assigned) => assigned,
     };
-    let excess = (peer.quotas).take_excess(node, version >= 6, &mut request.topics, new_partitions);
+    let excess = (peer.quotas).take_excess(service, version >= 6, &mut request.topics, new_partitions);
     let new: Vec<NewTopic> = request
         .topics
         .iter()
@@ -66,15 +66,15 @@ pub async fn handle(
                 .collect(),
         })
         .collect();
-    let results = create::topics(node, new.clone(), request.validate_only).await;
-    let view = node.view();
+    let results = create::topics(service, new.clone(), request.validate_only).await;
+    let view = service.context.view();
     let mut repeats = Repeats::among(new.iter().map(|t| &t.name));
-    let defaults = controller::defaults(node, &view.image);
+    let defaults = controller::defaults(&service.node, &view.image);
     let image = match request.validate_only {
         true => with_settings(&view.image, new.iter().zip(&results)),
         false => view.image.clone(),
     };
-    let mut room = node.settings_told_max;
+    let mut room = service.settings_told_max;
     let made = (request.topics.into_iter())
         .zip(new.iter().zip(results))
         .filter(|(_, (new, _))| repeats.next(&&new.name) != Named::Again);
@@ -103,7 +103,7 @@ pub async fn handle(
                         new.replication_factor
                     };
                     let resource = ConfigResource::Topic(new.name.clone());
-                    let entries = configs::topic_entries(&node.shared.static_settings, &image, &resource);
+                    let entries = configs::topic_entries(&service.context.shared.static_settings, &image, &resource);
                     let Some(left) = room.checked_sub(entries.len()) else {
                         topic.configs = None;
                         topic.topic_config_error_code = ResponseError::PolicyViolation.code();
@@ -135,7 +135,7 @@ pub async fn handle(
         }
         topic
     };
-    let mut topics = node
+    let mut topics = service
         .long_responses
         .build(new.len() * SETTINGS_OF_ONE, made, answer)
         .await;

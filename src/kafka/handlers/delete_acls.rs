@@ -23,15 +23,15 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: DeleteAclsRequest) -> DeleteAclsResponse {
-    let is_on = check_authorizer(node);
+pub async fn handle(service: &Rc<Service>, request: DeleteAclsRequest) -> DeleteAclsResponse {
+    let is_on = check_authorizer(service);
     let read = |asked: &DeleteAclsFilter| is_on.clone().and_then(|()| read(asked));
     let asked: Vec<Result<AclFilter, Failure>> = request.filters.iter().map(read).collect();
     let delete = |_: &_, image: &Image, filter: &Result<AclFilter, Failure>| {
         let filter = filter.as_ref().map_err(Failure::clone)?;
         Ok::<_, Failure>(access::delete_acls(image, filter))
     };
-    let deleted = propose_each(node, asked, false, delete).await;
+    let deleted = propose_each(&service.node, asked, false, delete).await;
     let results = deleted.into_iter().map(|deleted| match deleted {
         Ok(acls) => DeleteAclsFilterResult {
             error_message: None,

@@ -11,7 +11,7 @@ use crate::kafka::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+pub async fn handle(service: &Rc<Service>, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     let mut repeats = Repeats::among(request.groups_names.iter().cloned());
     for id in request.groups_names {
@@ -19,12 +19,14 @@ pub async fn handle(node: &Rc<Service>, request: DeleteGroupsRequest) -> DeleteG
             continue;
         }
         let group = id.to_string();
-        let deleted = node
+        let deleted = service
             .router
-            .call(node, 0, move |n| async move {
-                n.coordinator()
+            .call(service, 0, move |service| async move {
+                service
+                    .node
+                    .coordinator()
                     .groups
-                    .remove(&n, &group, |groups| groups.delete(&group))
+                    .remove(&service.replication, &group, |groups| groups.delete(&group))
                     .await
             })
             .await;

@@ -32,10 +32,10 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, mut request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub async fn handle(service: &Rc<Service>, mut request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let named = |t: &DeleteRecordsTopic, p: &DeleteRecordsPartition| (t.name.clone(), p.partition_index);
     repeats::keep_last(&mut request.topics, |t| &mut t.partitions, named);
-    let view = node.view();
+    let view = service.context.view();
     let mut work = Vec::new();
     let mut places = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -46,7 +46,7 @@ pub async fn handle(node: &Rc<Service>, mut request: DeleteRecordsRequest) -> De
             let resolved = match &image {
                 Ok(image) if is_internal(&image.name) => Err(Failure::from(ResponseError::InvalidTopicException)),
                 // Its records are the state of an application, such as Kafka Connect.
-                Ok(image) if node.topic_settings(image).cleanup_policy == [CleanupPolicy::Compact] => {
+                Ok(image) if service.context.topic_settings(image).cleanup_policy == [CleanupPolicy::Compact] => {
                     Err(Failure::from(ResponseError::PolicyViolation))
                 }
                 Ok(image) => view.resolve_leader(image, asked.partition_index).map_err(Failure::from),
@@ -72,19 +72,19 @@ pub async fn handle(node: &Rc<Service>, mut request: DeleteRecordsRequest) -> De
         });
     }
     let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let results = node
+    let results = service
         .router
-        .scatter(node, work, move |n, list| async move {
+        .scatter(service, work, move |service, list| async move {
             let until = Instant::now() + patience;
             let mut begun = Vec::with_capacity(list.len());
             for (key, epoch, to) in list {
-                let deleted = delete(&n, key, epoch, to).await;
+                let deleted = delete(&service, key, epoch, to).await;
                 begun.push(deleted.map(|(slot, low)| (slot, epoch, low)));
             }
             let mut out = Vec::with_capacity(begun.len());
             for deleted in begun {
                 out.push(match deleted {
-                    Ok((slot, epoch, low)) => everywhere(&n, &slot, epoch, low, until).await,
+                    Ok((slot, epoch, low)) => everywhere(&service, &slot, epoch, low, until).await,
                     Err(failure) => Err(failure),
                 });
             }
@@ -106,34 +106,38 @@ pub async fn handle(node: &Rc<Service>, mut request: DeleteRecordsRequest) -> De
 
 /// Raises the log start offset on this broker. Returns the new one.
 async fn delete(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     key: PartitionKey,
     epoch: LeaderEpoch,
     to: Offset,
 ) -> Result<(Rc<Slot>, Offset), Failure> {
-    let slot = node.replication.slot(&key).ok_or(BrokerError::NotLeader)?;
+    let slot = service.replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
-    slot.check_not_deposed(&node.replication)?;
+    slot.check_not_deposed(&service.replication)?;
     let partition = Rc::clone(&slot.partition);
     let high_watermark = partition.status().high_watermark;
     let to = if to == Offset(-1) { high_watermark } else { to };
     if to < Offset(0) || to > high_watermark {
         return Err(ResponseError::OffsetOutOfRange.into());
     }
-    let low = node.engine.delete_records(&partition, to).await?;
+    let low = service.context.engine.delete_records(&partition, to).await?;
     Ok((slot, low))
 }
 
 /// Waits until the in-sync replicas have raised theirs.
 async fn everywhere(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     slot: &Slot,
     epoch: LeaderEpoch,
     low: Offset,
     until: Instant,
 ) -> Result<Offset, Failure> {
     let patience = async {
-        node.host.sleep(until.saturating_duration_since(Instant::now())).await;
+        service
+            .context
+            .host
+            .sleep(until.saturating_duration_since(Instant::now()))
+            .await;
         Err(Failure::new(
             ResponseError::RequestTimedOut,
             "the in-sync replicas have not all deleted the records in time; try again",

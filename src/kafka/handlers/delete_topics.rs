@@ -26,7 +26,7 @@ use crate::{
 
 /// Handles a request.
 pub async fn handle(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     version: i16,
     peer: &Peer,
     request: DeleteTopicsRequest,
@@ -44,16 +44,16 @@ pub async fn handle(
             .map(|n| (Some(n.to_string()), Uuid::nil()))
             .collect()
     };
-    let known = node.view();
+    let known = service.context.view();
     let its_partitions = |(name, id): &(Option<String>, Uuid)| {
         find(&known.image, name.as_deref(), *id).map_or(0, |topic| topic.partitions.len())
     };
-    let excess = (peer.quotas).take_excess(node, version >= 5, &mut wanted, its_partitions);
+    let excess = (peer.quotas).take_excess(service, version >= 5, &mut wanted, its_partitions);
     let mut repeats = Repeats::among(wanted.iter().cloned());
     let asked = wanted.into_iter().map(|named| (repeats.next(&named), named));
     let asked: Vec<_> = asked.filter(|(times, _)| *times != Named::Again).collect();
     let given: Vec<_> = asked.iter().map(|(_, named)| named.clone()).collect();
-    let is_enabled = node.settings().delete_topic_enable;
+    let is_enabled = service.context.settings().delete_topic_enable;
     let delete = move |_: &_, image: &Image, (times, (name, id)): &(Named, (Option<String>, Uuid))| {
         if *times != Named::Once {
             return Err(Failure::new(
@@ -70,7 +70,7 @@ pub async fn handle(
         let topic = find(image, name.as_deref(), *id)?;
         Ok((topics::delete(topic.id), (topic.name.clone(), topic.id)))
     };
-    let deleted = propose_each(node, asked, false, delete).await;
+    let deleted = propose_each(&service.node, asked, false, delete).await;
     let responses = given.into_iter().zip(deleted).map(|((name, id), deleted)| {
         let (name, id, failure) = match deleted {
             Ok((name, id)) => (Some(name), id, None),

@@ -17,8 +17,8 @@ use crate::kafka::{
 
 /// Handles a request.
 #[must_use]
-pub fn handle(node: &Rc<Service>, request: &DescribeAclsRequest) -> DescribeAclsResponse {
-    match found(node, request) {
+pub fn handle(service: &Rc<Service>, request: &DescribeAclsRequest) -> DescribeAclsResponse {
+    match found(service, request) {
         Ok(resources) => DescribeAclsResponse {
             resources,
             error_message: None,
@@ -32,8 +32,8 @@ pub fn handle(node: &Rc<Service>, request: &DescribeAclsRequest) -> DescribeAcls
     }
 }
 
-fn found(node: &Rc<Service>, request: &DescribeAclsRequest) -> Result<Vec<DescribeAclsResource>, Failure> {
-    check_authorizer(node)?;
+fn found(service: &Rc<Service>, request: &DescribeAclsRequest) -> Result<Vec<DescribeAclsResource>, Failure> {
+    check_authorizer(service)?;
     let filter = Given {
         resource: request.resource_type_filter,
         name: request.resource_name_filter.as_ref(),
@@ -44,7 +44,7 @@ fn found(node: &Rc<Service>, request: &DescribeAclsRequest) -> Result<Vec<Descri
         permission: request.permission_type,
     }
     .read()?;
-    let view = node.view();
+    let view = service.context.view();
     let selected: Vec<&Acl> = view.image.acls().iter().filter(|a| filter.selects(a)).collect();
     let resources = selected.chunk_by(|a, b| (a.resource, a.pattern, &a.name) == (b.resource, b.pattern, &b.name));
     Ok(resources

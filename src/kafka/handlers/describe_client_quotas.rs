@@ -25,7 +25,7 @@ const ANY: i8 = 2;
 
 /// Handles a request.
 #[must_use]
-pub fn handle(node: &Rc<Service>, request: &DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
+pub fn handle(service: &Rc<Service>, request: &DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
     if let Err(failure) = check(&request.components) {
         return DescribeClientQuotasResponse {
             error_code: failure.code(),
@@ -34,7 +34,7 @@ pub fn handle(node: &Rc<Service>, request: &DescribeClientQuotasRequest) -> Desc
             ..Default::default()
         };
     }
-    let view = node.view();
+    let view = service.context.view();
     let selected = view
         .image
         .quotas()

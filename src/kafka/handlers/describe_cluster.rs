@@ -18,7 +18,7 @@ use crate::kafka::{
 /// Handles a request.
 #[must_use]
 pub fn handle(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     version: i16,
     peer: &Peer,
     request: &DescribeClusterRequest,
@@ -30,8 +30,8 @@ pub fn handle(
             ..Default::default()
         };
     }
-    let endpoints = node.endpoints_of(peer.listener);
-    let view = node.view();
+    let endpoints = service.endpoints_of(peer.listener);
+    let view = service.context.view();
     let wanted = endpoints.of_cluster(&view.image, |broker| !broker.fenced || request.include_fenced_brokers);
     let image = &view.image;
     let is_fenced = |id| !image.is_active(node_of(id, |node| image.broker(node).is_some()));

@@ -28,10 +28,10 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, version: i16, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
+pub async fn handle(service: &Rc<Service>, version: i16, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     let mut resources: Vec<_> = request.resources.iter().collect();
     repeats::leave_out(&mut resources, |r| (r.resource_type, &r.resource_name));
-    let mut room = node.settings_told_max;
+    let mut room = service.settings_told_max;
     let elements = resources.len() * SETTINGS_OF_ONE;
     let describe = |resource: &DescribeConfigsResource| {
         let result = DescribeConfigsResult {
@@ -42,7 +42,7 @@ pub async fn handle(node: &Rc<Service>, version: i16, request: &DescribeConfigsR
         // As in Kafka, an empty list asks for all, too.
         let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
         let keys: Option<HashSet<&str>> = keys.map(|keys| keys.iter().map(|k| k.as_str()).collect());
-        let entries = entries(node, resource).and_then(|entries| {
+        let entries = entries(service, resource).and_then(|entries| {
             room = room.checked_sub(entries.len()).ok_or_else(|| {
                 Failure::new(
                     ResponseError::PolicyViolation,
@@ -67,24 +67,24 @@ pub async fn handle(node: &Rc<Service>, version: i16, request: &DescribeConfigsR
             },
         }
     };
-    let results = node.long_responses.build(elements, resources, describe).await;
+    let results = service.long_responses.build(elements, resources, describe).await;
     DescribeConfigsResponse {
         results,
         ..Default::default()
     }
 }
 
-fn entries(node: &Service, resource: &DescribeConfigsResource) -> Result<Vec<Effective>, Failure> {
+fn entries(service: &Service, resource: &DescribeConfigsResource) -> Result<Vec<Effective>, Failure> {
     if [CLIENT_METRICS, GROUP].contains(&resource.resource_type) {
         return Ok(Vec::new());
     }
-    let named = configs::resource(resource.resource_type, &resource.resource_name, node)?;
-    let view = node.view();
+    let named = configs::resource(resource.resource_type, &resource.resource_name, service)?;
+    let view = service.context.view();
     match &named {
         ConfigResource::Topic(name) => {
             view.image.topic(name).ok_or_else(Failure::unknown_partition)?;
             Ok(configs::topic_entries(
-                &node.shared.static_settings,
+                &service.context.shared.static_settings,
                 &view.image,
                 &named,
             ))
@@ -92,14 +92,15 @@ fn entries(node: &Service, resource: &DescribeConfigsResource) -> Result<Vec<Eff
         ConfigResource::Broker(_) if resource.resource_type == BROKER_LOGGER => Ok(Vec::new()),
         // Of the cluster-wide defaults and of other brokers only what was set dynamically is known
         // here.
-        ConfigResource::Broker(id) if *id != Some(node.shared.node_id) => {
-            let entries = configs::broker_entries(&node.shared.static_settings, &view.image, *id).into_iter();
+        ConfigResource::Broker(id) if *id != Some(service.context.shared.node_id) => {
+            let entries =
+                configs::broker_entries(&service.context.shared.static_settings, &view.image, *id).into_iter();
             let is_dynamic = |source: i8| [SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT].contains(&source);
             Ok(entries.filter(|e| is_dynamic(e.source)).collect())
         }
         ConfigResource::Broker(id) => {
-            let mut entries = configs::broker_entries(&node.shared.static_settings, &view.image, *id);
-            entries.extend(configs::derived_entries(node));
+            let mut entries = configs::broker_entries(&service.context.shared.static_settings, &view.image, *id);
+            entries.extend(configs::derived_entries(service));
             Ok(entries)
         }
     }

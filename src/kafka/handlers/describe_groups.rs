@@ -22,16 +22,18 @@ use crate::kafka::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, version: i16, mut request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+pub async fn handle(service: &Rc<Service>, version: i16, mut request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     repeats::leave_out(&mut request.groups, Clone::clone);
     let asked = request.groups.clone();
-    let groups = node
+    let groups = service
         .router
-        .call(node, 0, move |n| async move {
+        .call(service, 0, move |service| async move {
             let mut found = Vec::with_capacity(asked.len());
             for id in asked {
-                let coordinator = n.coordinator();
-                let look = coordinator.groups.read(&n, &id, |group| group.cloned());
+                let coordinator = service.node.coordinator();
+                let look = coordinator
+                    .groups
+                    .read(&service.replication, &id, |group| group.cloned());
                 found.push(look.await.map_err(Failure::from));
             }
             found

@@ -27,12 +27,12 @@ type Topics = BTreeMap<String, Vec<DescribeLogDirsPartition>>;
 
 /// Handles a request.
 pub async fn handle(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     version: i16,
     peer: &Peer,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let view = node.view();
+    let view = service.context.view();
     // Topic → partitions; an empty set means all.
     let mut asked: HashMap<&str, HashSet<i32>> = HashMap::new();
     for topic in request.topics.iter().flatten() {
@@ -41,8 +41,8 @@ pub async fn handle(
     let wanted = |topic: &str, partition: i32| {
         request.topics.is_none() || (asked.get(topic)).is_some_and(|some| some.is_empty() || some.contains(&partition))
     };
-    let cores = node.router.shards();
-    let shown = |core: usize| !peer.to_core || core == node.shard;
+    let cores = service.router.shards();
+    let shown = |core: usize| !peer.to_core || core == service.context.shard;
     // Topic, index, core and key of each partition.
     let mut found: Vec<(&str, i32, usize, PartitionKey)> = Vec::new();
     for topic in view.image.topics() {
@@ -59,19 +59,19 @@ pub async fn handle(
         }
     }
     let keys: Vec<PartitionKey> = found.iter().map(|(.., key)| *key).collect();
-    let targets = node.router.call(node, 0, move |n| async move {
-        let coordinator = n.coordinator();
+    let targets = service.router.call(service, 0, move |service| async move {
+        let coordinator = service.node.coordinator();
         keys.iter()
             .map(|k| coordinator.core_transfers.target(k))
             .collect::<Vec<_>>()
     });
     let targets = targets.await.unwrap_or_default();
     let work = found.iter().map(|(_, _, core, key)| (*core, *key)).collect();
-    let logs = node
+    let logs = service
         .router
-        .scatter(node, work, |n, keys| async move {
+        .scatter(service, work, |service, keys| async move {
             keys.iter()
-                .map(|k| n.engine.partition(k))
+                .map(|k| service.context.engine.partition(k))
                 .map(|log| log.map_or((0, false), |p| (p.size_bytes() as i64, p.check_healthy().is_err())))
                 .collect()
         })
@@ -106,8 +106,13 @@ pub async fn handle(
         }
     }
     let space = |r: std::io::Result<u64>| r.map_or(-1, |n| n as i64);
-    let data = &node.shared.data_dir;
-    let room = (version >= 4).then(|| (space(node.host.free_space(data)), space(node.host.total_space(data))));
+    let data = &service.context.shared.data_dir;
+    let room = (version >= 4).then(|| {
+        (
+            space(service.context.host.free_space(data)),
+            space(service.context.host.total_space(data)),
+        )
+    });
     let results = dirs.into_iter().enumerate().filter(|(core, _)| shown(*core));
     let results = results.map(|(core, topics)| {
         let mut result = DescribeLogDirsResult {

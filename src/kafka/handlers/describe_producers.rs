@@ -15,11 +15,11 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, mut request: DescribeProducersRequest) -> DescribeProducersResponse {
+pub async fn handle(service: &Rc<Service>, mut request: DescribeProducersRequest) -> DescribeProducersResponse {
     let named = |t: &TopicRequest, p: &i32| (t.name.clone(), *p);
     repeats::keep_last(&mut request.topics, |t| &mut t.partition_indexes, named);
-    node.wait_for_lease().await;
-    let view = node.view();
+    service.context.wait_for_lease().await;
+    let view = service.context.view();
     let mut work = Vec::new();
     let mut places = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -52,10 +52,12 @@ pub async fn handle(node: &Rc<Service>, mut request: DescribeProducersRequest) -
             partitions,
         });
     }
-    let results = node
+    let results = service
         .router
-        .scatter(node, work, |n, list| async move {
-            list.into_iter().map(|(key, epoch)| producers(&n, key, epoch)).collect()
+        .scatter(service, work, |service, list| async move {
+            list.into_iter()
+                .map(|(key, epoch)| producers(&service, key, epoch))
+                .collect()
         })
         .await;
     for ((topic, partition), result) in places.into_iter().zip(results) {
@@ -75,10 +77,10 @@ pub async fn handle(node: &Rc<Service>, mut request: DescribeProducersRequest) -
 }
 
 /// The producers of a partition of this shard, which this node leads under `epoch`.
-fn producers(node: &Service, key: PartitionKey, epoch: LeaderEpoch) -> Result<Vec<ProducerState>, BrokerError> {
-    let slot = node.replication.slot(&key).ok_or(BrokerError::NotLeader)?;
+fn producers(service: &Service, key: PartitionKey, epoch: LeaderEpoch) -> Result<Vec<ProducerState>, BrokerError> {
+    let slot = service.replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
-    slot.check_not_deposed(&node.replication)?;
+    slot.check_not_deposed(&service.replication)?;
     Ok(slot.partition.with_state(|log| {
         let states = log.producers.iter().map(|(producer_id, entry)| ProducerState {
             producer_id,

@@ -34,14 +34,14 @@ struct Seen {
     observers: Vec<Member>,
 }
 
-fn look(node: &Rc<Service>) -> Seen {
-    let coordinator = node.coordinator();
+fn look(service: &Rc<Service>) -> Seen {
+    let coordinator = service.node.coordinator();
     let driver = &coordinator.controller.quorum;
     driver.with(|quorum| {
         let member = |id: NodeId| {
             let known = quorum.image().member(id);
             let address = known.and_then(|m| m.address.rsplit_once(':'));
-            let silence = match id == node.shared.node_id {
+            let silence = match id == service.context.shared.node_id {
                 true => Some(0),
                 false => driver.silence(id).map(|s| s.as_millis() as i64),
             };
@@ -65,8 +65,12 @@ fn look(node: &Rc<Service>) -> Seen {
 }
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, version: i16, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
-    let seen = match node.router.call(node, 0, |n| async move { look(&n) }).await {
+pub async fn handle(service: &Rc<Service>, version: i16, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+    let seen = match service
+        .router
+        .call(service, 0, |service| async move { look(&service) })
+        .await
+    {
         Ok(seen) => seen,
         Err(Stopping) => {
             return DescribeQuorumResponse {
@@ -75,7 +79,7 @@ pub async fn handle(node: &Rc<Service>, version: i16, request: DescribeQuorumReq
             };
         }
     };
-    let now = node.wall_ms();
+    let now = service.context.wall_ms();
     let state = |(id, directory, log_end, silence, _): &Member| {
         let heard = silence.map_or(-1, |ms| now - ms);
         let mut state = ReplicaState {

@@ -23,10 +23,10 @@ const PARTITIONS_MAX: i32 = 2000;
 
 /// Handles a request.
 #[must_use]
-pub fn handle(node: &Rc<Service>, request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
-    let view = node.view();
-    let endpoints = node.endpoints();
-    let down = endpoints::down(&view.image, &node.suspects.borrow());
+pub fn handle(service: &Rc<Service>, request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
+    let view = service.context.view();
+    let endpoints = service.endpoints();
+    let down = endpoints::down(&view.image, &service.node.suspects.borrow());
     let mut names: Vec<String> = request.topics.iter().map(|t| t.name.to_string()).collect();
     let all = names.is_empty();
     if all {

@@ -20,10 +20,10 @@ use crate::kafka::{
 /// Handles a request.
 #[must_use]
 pub fn handle(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
-    let view = node.view();
+    let view = service.context.view();
     let mut known: BTreeMap<&str, Vec<CredentialInfo>> = BTreeMap::new();
     for (user, mechanism, credential) in view.image.credentials() {
         known.entry(user).or_default().push(CredentialInfo {

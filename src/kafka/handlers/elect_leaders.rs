@@ -54,9 +54,9 @@ fn check(image: &Image, topic: &str, partition: i32, unclean: bool) -> Result<()
 }
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, version: i16, request: ElectLeadersRequest) -> ElectLeadersResponse {
+pub async fn handle(service: &Rc<Service>, version: i16, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let unclean = version >= 1 && request.election_type != 0;
-    let view = node.view();
+    let view = service.context.view();
     let all = request.topic_partitions.is_none();
     let asked: Vec<(String, i32)> = match request.topic_partitions {
         Some(topics) => (topics.into_iter())
@@ -71,11 +71,14 @@ pub async fn handle(node: &Rc<Service>, version: i16, request: ElectLeadersReque
     };
     let elected = {
         let wanted = asked.clone();
-        node.router
-            .call(node, 0, move |n| async move {
-                n.coordinator()
+        service
+            .router
+            .call(service, 0, move |service| async move {
+                service
+                    .node
+                    .coordinator()
                     .controller
-                    .change_for_client(&n, |image| {
+                    .change_for_client(&service.node, |image| {
                         let results: Vec<Result<(), Failure>> =
                             wanted.iter().map(|(t, p)| check(image, t, *p, unclean)).collect();
                         let named: BTreeSet<&(String, i32)> = wanted.iter().collect();

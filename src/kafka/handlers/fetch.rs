@@ -46,21 +46,21 @@ use crate::{
 /// Handles a request and returns the encoded response, which refers to large record batches instead
 /// of copying them.
 pub async fn handle(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     version: i16,
     correlation_id: i32,
     peer: &Peer,
     held: RequestPermit,
     mut request: FetchRequest,
 ) -> Reply {
-    let (_, correct) = access::guard(node, peer, version, &mut request).await.parts();
-    let owner = Owner::of(node, peer);
+    let (_, correct) = access::guard(service, peer, version, &mut request).await.parts();
+    let owner = Owner::of(service, peer);
     let encode = |response: &FetchResponse, permit: Permit| {
         let pieces = codec::encode_pieces::<FetchRequest>(response, version, correlation_id);
-        Reply::of(node, ApiKey::Fetch, pieces, |pieces| Reply::Pieces(pieces, permit))
+        Reply::of(service, ApiKey::Fetch, pieces, |pieces| Reply::Pieces(pieces, permit))
     };
     let by_id = version >= 13;
-    let settings = node.settings();
+    let settings = service.context.settings();
     let by_rack = settings.replica_selector_class == ReplicaSelector::Rack;
     let asked = Asked {
         by_id,
@@ -73,12 +73,12 @@ pub async fn handle(
         .min(settings.fetch_max_bytes.as_usize())
         .min(peer.quotas.fetch_bytes_max());
     let min_bytes = u64::try_from(request.min_bytes).unwrap_or(0).min(max_bytes as u64);
-    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(idle::wait_max(node));
+    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(idle::wait_max(service));
     // Brings the metadata up to date for the topics of the request.
-    view_for(node, request.topics.iter().map(|t| (t.topic.as_str(), t.topic_id))).await;
+    view_for(service, request.topics.iter().map(|t| (t.topic.as_str(), t.topic_id))).await;
     let changed = wanted(&request);
     let incremental = epoch > 0;
-    let deferred_ms = peer.quotas.defer_fetch(node);
+    let deferred_ms = peer.quotas.defer_fetch(service);
     let (session_id, partitions) = if incremental {
         let forgotten = request
             .forgotten_topics_data
@@ -93,7 +93,9 @@ pub async fn handle(
             })
             .collect();
         let updated = match &correct {
-            None => (node.sessions.borrow_mut()).update(session_id, &owner, epoch, changed, &forgotten, Instant::now()),
+            None => {
+                (service.sessions.borrow_mut()).update(session_id, &owner, epoch, changed, &forgotten, Instant::now())
+            }
             // The session would lack what was taken out, and the client does not name it again: it
             // has to begin anew.
             Some(_) => Err(SessionError::InvalidEpoch),
@@ -110,12 +112,12 @@ pub async fn handle(
                         error_code: code.code(),
                         ..Default::default()
                     },
-                    node.answers.nothing(),
+                    service.answers.nothing(),
                 );
             }
         }
     } else {
-        let mut sessions = node.sessions.borrow_mut();
+        let mut sessions = service.sessions.borrow_mut();
         sessions.remove(session_id);
         let mut partitions = Partitions::new(changed);
         let begins = epoch == 0 && !partitions.is_empty() && correct.is_none() && deferred_ms.is_none();
@@ -142,9 +144,9 @@ pub async fn handle(
             session_id,
             ..Default::default()
         };
-        return encode(&response, node.answers.nothing());
+        return encode(&response, service.answers.nothing());
     }
-    let mut reads = Reads::new(node, Rc::clone(&partitions), asked);
+    let mut reads = Reads::new(service, Rc::clone(&partitions), asked);
     let (mut outcomes, mut permit) = reads.read_within(max_bytes).await;
     // Some clients go on asking for a topic that was deleted, or that they may not read: the others
     // are waited for, as by Kafka.
@@ -160,14 +162,14 @@ pub async fn handle(
     if !answer_now {
         drop((outcomes, permit));
         reads.wait_for_more(min_bytes, wait, &peer.hangup).await;
-        if Owner::of(node, peer) != owner {
+        if Owner::of(service, peer) != owner {
             // ACLs have changed. The client asks again, and is judged anew.
             let error = incremental.then(|| ResponseError::FetchSessionIdNotFound.code());
             let response = FetchResponse {
                 error_code: error.unwrap_or(0),
                 ..Default::default()
             };
-            return encode(&response, node.answers.nothing());
+            return encode(&response, service.answers.nothing());
         }
         (outcomes, permit) = reads.read_within(max_bytes).await;
     }
@@ -176,9 +178,9 @@ pub async fn handle(
     if let Some(correct) = correct {
         correct(&mut response);
     }
-    response.throttle_time_ms = peer.quotas.fetched(node, permit.bytes() as usize);
+    response.throttle_time_ms = peer.quotas.fetched(service, permit.bytes() as usize);
     if session_id != 0 {
-        node.sessions.borrow_mut().told(session_id, partitions, &told);
+        service.sessions.borrow_mut().told(session_id, partitions, &told);
     }
     encode(&response, permit)
 }

@@ -32,34 +32,38 @@ fn check(key_type: i8) -> Result<(), Failure> {
 }
 
 /// The coordinator of a group. Creates the offsets topic if it does not exist.
-async fn coordinator(node: &Rc<Service>, peer: &Peer, key_type: i8, group: &str) -> Result<Endpoint, Failure> {
+async fn coordinator(service: &Rc<Service>, peer: &Peer, key_type: i8, group: &str) -> Result<Endpoint, Failure> {
     check(key_type)?;
-    if node.view().image.topic(OFFSETS_TOPIC).is_none() {
-        node.router
-            .call(
-                node,
-                0,
-                |n| async move { n.coordinator().groups.create_topic(&n).await },
-            )
+    if service.context.view().image.topic(OFFSETS_TOPIC).is_none() {
+        service
+            .router
+            .call(service, 0, |service| async move {
+                service
+                    .node
+                    .coordinator()
+                    .groups
+                    .create_topic(&service.replication)
+                    .await
+            })
             .await
             .map_err(Failure::coordinator_stopping)?
             .map_err(|_| Failure::coordinator_not_available())?;
     }
-    let view = node.view();
+    let view = service.context.view();
     let found = view.image.topic(OFFSETS_TOPIC).and_then(|topic| {
         let partition = partition_of(group, topic.partitions.len());
         let leader = topic.partitions[partition as usize].leader?;
-        if node.suspects.borrow().contains(&leader) {
+        if service.node.suspects.borrow().contains(&leader) {
             return None;
         }
-        node.endpoints_of(peer.listener).of_node(&view.image, leader)
+        service.endpoints_of(peer.listener).of_node(&view.image, leader)
     });
     found.ok_or_else(Failure::coordinator_not_available)
 }
 
 /// Handles a request.
 pub async fn handle(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     version: i16,
     peer: &Peer,
     mut request: FindCoordinatorRequest,
@@ -68,7 +72,7 @@ pub async fn handle(
         repeats::leave_out(&mut request.coordinator_keys, Clone::clone);
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
-            let found = coordinator(node, peer, request.key_type, &key).await;
+            let found = coordinator(service, peer, request.key_type, &key).await;
             let answer = Coordinator {
                 key,
                 ..Default::default()
@@ -94,7 +98,7 @@ pub async fn handle(
             ..Default::default()
         };
     }
-    match coordinator(node, peer, request.key_type, &request.key).await {
+    match coordinator(service, peer, request.key_type, &request.key).await {
         Ok(at) => FindCoordinatorResponse {
             node_id: at.id,
             host: ByteString::from(at.host),

@@ -8,18 +8,20 @@ use millrace_net::kafka::messages::{HeartbeatRequest, HeartbeatResponse};
 use crate::kafka::{errors::Failure, service::Service};
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: HeartbeatRequest) -> HeartbeatResponse {
-    let result = node
+pub async fn handle(service: &Rc<Service>, request: HeartbeatRequest) -> HeartbeatResponse {
+    let result = service
         .router
-        .call(node, 0, move |n| async move {
+        .call(service, 0, move |service| async move {
             let caller = Caller {
                 member_id: &request.member_id,
                 instance_id: request.group_instance_id.as_deref(),
                 generation: request.generation_id,
             };
-            n.coordinator()
+            service
+                .node
+                .coordinator()
                 .groups
-                .with(&n, &request.group_id, |groups, now| {
+                .with(&service.replication, &request.group_id, |groups, now| {
                     groups.heartbeat(&request.group_id, caller, now)
                 })
                 .await

@@ -18,14 +18,14 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
+pub async fn handle(service: &Rc<Service>, request: IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
     let asked = request.resources.into_iter();
     let asked = asked.map(|r| ((r.resource_type, r.resource_name), r.configs)).collect();
     let decide = |image: &_, resource: &_, asked: &Vec<AlterableConfig>| {
         let changes: Vec<_> = asked.iter().map(change).collect::<Result<_, _>>()?;
         Ok(controller::alter_incrementally(image, &Alterable, resource, &changes)?)
     };
-    let changed = configs::alter(node, asked, request.validate_only, decide).await;
+    let changed = configs::alter(service, asked, request.validate_only, decide).await;
     let responses = changed.into_iter().map(|((kind, name), changed)| {
         let response = AlterConfigsResourceResponse {
             resource_type: kind,

@@ -12,7 +12,7 @@ use millrace_net::kafka::{
 use crate::kafka::service::Service;
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: InitProducerIdRequest) -> InitProducerIdResponse {
+pub async fn handle(service: &Rc<Service>, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let refuse = |code: i16| InitProducerIdResponse {
         error_code: code,
         producer_id: (-1).into(),
@@ -22,9 +22,11 @@ pub async fn handle(node: &Rc<Service>, request: InitProducerIdRequest) -> InitP
     if request.transactional_id.is_some() {
         return refuse(ResponseError::TransactionalIdAuthorizationFailed.code());
     }
-    let id = node
+    let id = service
         .router
-        .call(node, 0, |n| async move { n.coordinator().producer_ids.next(&n).await })
+        .call(service, 0, |service| async move {
+            service.node.coordinator().producer_ids.next(&service.node).await
+        })
         .await;
     match id {
         Ok(Ok(id)) => InitProducerIdResponse {

@@ -16,7 +16,7 @@ const PREFIX_MAX: usize = 1_000;
 
 /// Handles a request.
 pub async fn handle(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     version: i16,
     client_id: Option<ByteString>,
     peer: &Peer,
@@ -57,10 +57,15 @@ pub async fn handle(
     };
     drop((request, held));
     let (hangup, user) = (Arc::clone(&peer.hangup), peer.access.principal());
-    let joined = node
+    let joined = service
         .router
-        .call(node, 0, move |n| async move {
-            n.coordinator().groups.join_as(&n, &user, join, &hangup).await
+        .call(service, 0, move |service| async move {
+            service
+                .node
+                .coordinator()
+                .groups
+                .join_as(&service.replication, &user, join, &hangup)
+                .await
         })
         .await;
     match joined {

@@ -13,7 +13,7 @@ use millrace_net::kafka::{
 use crate::kafka::{errors::Failure, service::Service};
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, version: i16, request: LeaveGroupRequest) -> LeaveGroupResponse {
+pub async fn handle(service: &Rc<Service>, version: i16, request: LeaveGroupRequest) -> LeaveGroupResponse {
     if request.group_id.is_empty() {
         return LeaveGroupResponse {
             error_code: ResponseError::InvalidGroupId.code(),
@@ -30,13 +30,18 @@ pub async fn handle(node: &Rc<Service>, version: i16, request: LeaveGroupRequest
     };
     let group = request.group_id.to_string();
     let asked = members.clone();
-    let results = node
+    let results = service
         .router
-        .call(node, 0, move |n| async move {
+        .call(service, 0, move |service| async move {
             let members: Vec<(&str, Option<&str>)> = (asked.iter())
                 .map(|m| (&*m.member_id, m.group_instance_id.as_deref()))
                 .collect();
-            n.coordinator().groups.leave(&n, &group, &members).await
+            service
+                .node
+                .coordinator()
+                .groups
+                .leave(&service.replication, &group, &members)
+                .await
         })
         .await;
     let code = |e| Failure::from(e).code();

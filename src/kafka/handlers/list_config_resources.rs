@@ -16,7 +16,11 @@ use crate::kafka::{
 
 /// Handles a request.
 #[must_use]
-pub fn handle(node: &Rc<Service>, version: i16, request: &ListConfigResourcesRequest) -> ListConfigResourcesResponse {
+pub fn handle(
+    service: &Rc<Service>,
+    version: i16,
+    request: &ListConfigResourcesRequest,
+) -> ListConfigResourcesResponse {
     let is_known = |kind: &i8| [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP].contains(kind);
     if !request.resource_types.iter().all(is_known) {
         return ListConfigResourcesResponse {
@@ -24,7 +28,7 @@ pub fn handle(node: &Rc<Service>, version: i16, request: &ListConfigResourcesReq
             ..Default::default()
         };
     }
-    let view = node.view();
+    let view = service.context.view();
     let wanted = |kind: i8| request.resource_types.is_empty() || request.resource_types.contains(&kind);
     let mut resources = Vec::new();
     if version >= 1 {

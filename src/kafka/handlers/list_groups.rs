@@ -10,17 +10,27 @@ use millrace_net::kafka::messages::{ListGroupsRequest, ListGroupsResponse, list_
 use crate::kafka::{connection::Peer, errors::Failure, service::Service};
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, version: i16, request: ListGroupsRequest, peer: &Peer) -> ListGroupsResponse {
+pub async fn handle(
+    service: &Rc<Service>,
+    version: i16,
+    request: ListGroupsRequest,
+    peer: &Peer,
+) -> ListGroupsResponse {
     // Tools ask every broker and may not expect a group twice: only the core that coordinates answers
     // for its node.
-    if peer.to_core && !node.is_coordinator() {
+    if peer.to_core && !service.node.is_coordinator() {
         return ListGroupsResponse::default();
     }
     let describe = |group: &Group| (group.id.clone(), group.protocol_type.clone(), group.state.name());
-    let groups = node
+    let groups = service
         .router
-        .call(node, 0, move |n| async move {
-            n.coordinator().groups.list(&n, describe).await
+        .call(service, 0, move |service| async move {
+            service
+                .node
+                .coordinator()
+                .groups
+                .list(&service.replication, describe)
+                .await
         })
         .await;
     let groups = groups.map_err(Failure::coordinator_stopping);
@@ -52,7 +62,7 @@ pub async fn handle(node: &Rc<Service>, version: i16, request: ListGroupsRequest
         }
         group
     };
-    let groups = node.long_responses.build(groups.len(), groups, listed).await;
+    let groups = service.long_responses.build(groups.len(), groups, listed).await;
     ListGroupsResponse {
         groups,
         ..Default::default()

@@ -27,9 +27,9 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, version: i16, request: ListOffsetsRequest) -> ListOffsetsResponse {
+pub async fn handle(service: &Rc<Service>, version: i16, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let named = request.topics.iter().map(|t| (t.name.as_str(), Uuid::nil()));
-    let view = view_for(node, named).await;
+    let view = view_for(service, named).await;
     let mut work = Vec::new();
     let mut places = Vec::new();
     let asked = (request.topics.iter()).flat_map(|t| t.partitions.iter().map(|p| (t.name.clone(), p.partition_index)));
@@ -67,12 +67,14 @@ pub async fn handle(node: &Rc<Service>, version: i16, request: ListOffsetsReques
             partitions,
         });
     }
-    let results = node
+    let results = service
         .router
-        .scatter(node, work, |n, list| async move {
+        .scatter(service, work, |service, list| async move {
             let mut out = Vec::with_capacity(list.len());
             for (key, epoch, lookup) in list {
-                out.push(partition_operations::lookup(&n, key, epoch, lookup, &Unpacked(&n)).await);
+                out.push(
+                    partition_operations::lookup(&service.replication, key, epoch, lookup, &Unpacked(&service)).await,
+                );
             }
             out
         })

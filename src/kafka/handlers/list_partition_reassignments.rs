@@ -13,8 +13,11 @@ use crate::kafka::service::Service;
 
 /// Handles a request.
 #[must_use]
-pub fn handle(node: &Rc<Service>, request: &ListPartitionReassignmentsRequest) -> ListPartitionReassignmentsResponse {
-    let view = node.view();
+pub fn handle(
+    service: &Rc<Service>,
+    request: &ListPartitionReassignmentsRequest,
+) -> ListPartitionReassignmentsResponse {
+    let view = service.context.view();
     let named: HashSet<(&str, i32)> = (request.topics.iter().flatten())
         .flat_map(|t| t.partition_indexes.iter().map(|p| (t.name.as_str(), *p)))
         .collect();

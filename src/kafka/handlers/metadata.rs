@@ -54,23 +54,24 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_millis(5);
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, version: i16, peer: &Peer, request: MetadataRequest) -> MetadataResponse {
+pub async fn handle(service: &Rc<Service>, version: i16, peer: &Peer, request: MetadataRequest) -> MetadataResponse {
     // Version 0 requests all topics with an empty list, later versions with null.
     let all = match &request.topics {
         None => true,
         Some(topics) => version == 0 && topics.is_empty(),
     };
-    let may_create = (version < 4 || request.allow_auto_topic_creation) && node.settings().auto_create_topics_enable;
+    let may_create =
+        (version < 4 || request.allow_auto_topic_creation) && service.context.settings().auto_create_topics_enable;
     let mut wanted = request.topics.unwrap_or_default();
     repeats::leave_out(&mut wanted, |t| (t.name.clone(), t.topic_id));
     let named = wanted
         .iter()
         .map(|t| (t.name.as_ref().map_or("", |n| n.as_str()), t.topic_id));
     let until = Instant::now() + PATIENCE;
-    let may_wait = peer.is_first_contact && hear_all(node, until).await;
+    let may_wait = peer.is_first_contact && hear_all(service, until).await;
     let mut view = match peer.is_first_contact {
-        true => node.view(),
-        false => view_for(node, named).await,
+        true => service.context.view(),
+        false => view_for(service, named).await,
     };
     let mut refused = HashMap::new();
     if may_create && !all {
@@ -81,16 +82,20 @@ pub async fn handle(node: &Rc<Service>, version: i16, peer: &Peer, request: Meta
             .filter(|name| view.image.topic(name).is_none() && topics::check_name(name).is_ok())
             .collect();
         if !missing.is_empty() {
-            refused = create::automatically(node, missing).await.into_iter().collect();
-            view = node.view();
+            refused = create::automatically(service, missing).await.into_iter().collect();
+            view = service.context.view();
         }
     }
-    while may_wait && Instant::now() < until && !node.is_stopping() && awaits_election(node, &view, &wanted, all) {
-        node.sleep(LOOK).await;
-        view = node.view();
+    while may_wait
+        && Instant::now() < until
+        && !service.context.is_stopping()
+        && awaits_election(service, &view, &wanted, all)
+    {
+        service.context.sleep(LOOK).await;
+        view = service.context.view();
     }
-    let endpoints = node.endpoints_of(peer.listener);
-    let suspects = node.suspects.borrow().clone();
+    let endpoints = service.endpoints_of(peer.listener);
+    let suspects = service.node.suspects.borrow().clone();
     let down = endpoints::down(&view.image, &suspects);
     let (of_topics, of_cluster) = (
         request.include_topic_authorized_operations,
@@ -99,19 +104,20 @@ pub async fn handle(node: &Rc<Service>, version: i16, peer: &Peer, request: Meta
     let mut topics: Vec<MetadataResponseTopic> = if all {
         let partitions = view.image.topics().map(|t| t.partitions.len()).sum();
         let describe = |t: &Arc<TopicImage>| describe(&view, &endpoints, &down, t, version);
-        node.long_responses
+        service
+            .long_responses
             .build(partitions, view.image.topics(), describe)
             .await
     } else {
         let known = wanted.iter().filter_map(|t| find(&view, t));
         let elements = known.map(|t| t.partitions.len()).sum::<usize>().max(wanted.len());
         let one = |topic| one(&view, &endpoints, &down, topic, version, may_create, &refused);
-        node.long_responses.build(elements, wanted, one).await
+        service.long_responses.build(elements, wanted, one).await
     };
     for topic in topics.iter_mut().filter(|_| version >= 8) {
         topic.topic_authorized_operations = operations::told(of_topics, OF_TOPICS);
     }
-    let departures = node.departures.borrow();
+    let departures = service.departures.borrow();
     let now = Instant::now();
     let told = endpoints.of_cluster(&view.image, |broker| departures.tell_of(broker, &suspects, now));
     let brokers = told.into_iter().map(|(e, rack)| {
@@ -143,10 +149,10 @@ pub async fn handle(node: &Rc<Service>, version: i16, peer: &Peer, request: Meta
 
 /// Waits until this node has all metadata that was committed before the call. False if it is late,
 /// or if there is no quorum.
-async fn hear_all(node: &Rc<Service>, until: Instant) -> bool {
+async fn hear_all(service: &Rc<Service>, until: Instant) -> bool {
     let heard = async {
         loop {
-            match catch_up(node).await {
+            match catch_up(service).await {
                 CaughtUp::Yes => return true,
                 CaughtUp::NoQuorum => return false,
                 CaughtUp::NotInTime => {}
@@ -154,15 +160,18 @@ async fn hear_all(node: &Rc<Service>, until: Instant) -> bool {
         }
     };
     let patience = async {
-        node.sleep(until.saturating_duration_since(Instant::now())).await;
+        service
+            .context
+            .sleep(until.saturating_duration_since(Instant::now()))
+            .await;
         false
     };
     futures_lite::future::or(heard, patience).await
 }
 
 /// Whether the leader of a requested partition seems to have died.
-fn awaits_election(node: &Service, view: &Arc<View>, wanted: &[MetadataRequestTopic], all: bool) -> bool {
-    let suspects = node.suspects.borrow();
+fn awaits_election(service: &Service, view: &Arc<View>, wanted: &[MetadataRequestTopic], all: bool) -> bool {
+    let suspects = service.node.suspects.borrow();
     if suspects.is_empty() {
         return false;
     }

@@ -16,21 +16,23 @@ use millrace_net::kafka::{
 use crate::kafka::{access::ANONYMOUS, errors::Failure, service::Service, topics::view_for};
 
 /// Handles a request of a client that has not logged in.
-pub async fn handle(node: &Rc<Service>, version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse {
-    handle_as(node, version, ANONYMOUS.into(), request).await
+pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse {
+    handle_as(service, version, ANONYMOUS.into(), request).await
 }
 
 /// Handles a request of `user`.
 pub async fn handle_as(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     version: i16,
     user: Arc<str>,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let asked = request.clone();
-    let result = node
+    let result = service
         .router
-        .call(node, 0, move |n| async move { commit(&n, version, &user, asked).await })
+        .call(service, 0, move |service| async move {
+            commit(&service, version, &user, asked).await
+        })
         .await;
     let codes = match result.map_err(Failure::coordinator_stopping).and_then(|r| r) {
         Ok(codes) => codes,
@@ -68,7 +70,7 @@ pub async fn handle_as(
 
 /// Error codes of all partitions, in the order of the request.
 async fn commit(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     version: i16,
     user: &Arc<str>,
     request: OffsetCommitRequest,
@@ -78,12 +80,12 @@ async fn commit(
         instance_id: request.group_instance_id.as_deref(),
         generation: request.generation_id_or_member_epoch,
     };
-    let coordinator = node.coordinator();
-    let now = node.wall_ms();
-    let view = view_for(node, request.topics.iter().map(|t| (t.name.as_str(), t.topic_id))).await;
+    let coordinator = service.node.coordinator();
+    let now = service.context.wall_ms();
+    let view = view_for(service, request.topics.iter().map(|t| (t.name.as_str(), t.topic_id))).await;
     let (codes, accepted) = coordinator
         .groups
-        .with(node, &request.group_id, |groups, now_groups| {
+        .with(&service.replication, &request.group_id, |groups, now_groups| {
             groups.check_commit(&request.group_id, caller, now_groups)?;
             let mut codes = Vec::new();
             let mut accepted = Vec::new();
@@ -123,7 +125,7 @@ async fn commit(
         .await?;
     let groups = &coordinator.groups;
     groups
-        .commit_as(node, user, &request.group_id, caller, accepted)
+        .commit_as(&service.replication, user, &request.group_id, caller, accepted)
         .await?;
     Ok(codes)
 }

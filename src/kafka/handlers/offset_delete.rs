@@ -10,9 +10,9 @@ use millrace_net::kafka::messages::{
 use crate::kafka::{errors::Failure, service::Service};
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+pub async fn handle(service: &Rc<Service>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let group = request.group_id.to_string();
-    let view = node.view();
+    let view = service.context.view();
     let exists = |topic: &str, partition: i32| {
         let topic = view.image.topic(topic);
         topic.is_some_and(|t| usize::try_from(partition).is_ok_and(|p| p < t.partitions.len()))
@@ -20,12 +20,16 @@ pub async fn handle(node: &Rc<Service>, request: OffsetDeleteRequest) -> OffsetD
     let named =
         (request.topics.iter()).flat_map(|t| t.partitions.iter().map(|p| (t.name.to_string(), p.partition_index)));
     let partitions: Vec<(String, i32)> = named.filter(|(topic, partition)| exists(topic, *partition)).collect();
-    let results = node
+    let results = service
         .router
-        .call(node, 0, move |n| async move {
-            n.coordinator()
+        .call(service, 0, move |service| async move {
+            service
+                .node
+                .coordinator()
                 .groups
-                .remove(&n, &group, |groups| groups.delete_offsets(&group, &partitions))
+                .remove(&service.replication, &group, |groups| {
+                    groups.delete_offsets(&group, &partitions)
+                })
                 .await
         })
         .await;

@@ -27,20 +27,20 @@ type Wanted = Option<Vec<(String, Vec<i32>)>>;
 type Found = Vec<(String, Vec<(i32, Option<Committed>)>)>;
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, version: i16, request: OffsetFetchRequest) -> OffsetFetchResponse {
+pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetFetchRequest) -> OffsetFetchResponse {
     if version >= 8 {
         let by_id = version >= 10;
         if by_id {
             let topics = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
-            view_for(node, topics.map(|t| (t.name.as_str(), t.topic_id))).await;
+            view_for(service, topics.map(|t| (t.name.as_str(), t.topic_id))).await;
         }
         let mut groups = Vec::with_capacity(request.groups.len());
         for asked in request.groups {
-            let (wanted, unknown) = wanted(node, asked.topics, by_id);
-            let found = fetch(node, asked.group_id.to_string(), wanted).await;
+            let (wanted, unknown) = wanted(service, asked.topics, by_id);
+            let found = fetch(service, asked.group_id.to_string(), wanted).await;
             let mut group = answer_group(asked.group_id, found);
             if by_id {
-                add_ids(node, &mut group.topics);
+                add_ids(service, &mut group.topics);
             }
             if group.error_code == 0 {
                 group.topics.extend(unknown);
@@ -59,7 +59,7 @@ pub async fn handle(node: &Rc<Service>, version: i16, request: OffsetFetchReques
             .collect()
     });
     let asked = wanted.clone().unwrap_or_default();
-    match fetch(node, request.group_id.to_string(), wanted).await {
+    match fetch(service, request.group_id.to_string(), wanted).await {
         Ok(found) => OffsetFetchResponse {
             topics: old_topics(found, 0),
             ..Default::default()
@@ -88,11 +88,11 @@ pub async fn handle(node: &Rc<Service>, version: i16, request: OffsetFetchReques
 
 /// The topics asked for by their names, and the results of unknown ids.
 fn wanted(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     topics: Option<Vec<OffsetFetchRequestTopics>>,
     by_id: bool,
 ) -> (Wanted, Vec<OffsetFetchResponseTopics>) {
-    let view = node.view();
+    let view = service.context.view();
     let mut unknown = Vec::new();
     let named = |t: OffsetFetchRequestTopics| {
         if !by_id {
@@ -119,8 +119,8 @@ fn wanted(
 }
 
 /// Adds the ids of topics, and drops deleted topics.
-fn add_ids(node: &Rc<Service>, topics: &mut Vec<OffsetFetchResponseTopics>) {
-    let view = node.view();
+fn add_ids(service: &Rc<Service>, topics: &mut Vec<OffsetFetchResponseTopics>) {
+    let view = service.context.view();
     topics.retain_mut(|topic| match view.image.topic(&topic.name) {
         Some(image) => {
             topic.topic_id = image.id;
@@ -130,12 +130,15 @@ fn add_ids(node: &Rc<Service>, topics: &mut Vec<OffsetFetchResponseTopics>) {
     });
 }
 
-async fn fetch(node: &Rc<Service>, group: String, wanted: Wanted) -> Result<Found, Failure> {
-    node.router
-        .call(node, 0, move |n| async move {
-            n.coordinator()
+async fn fetch(service: &Rc<Service>, group: String, wanted: Wanted) -> Result<Found, Failure> {
+    service
+        .router
+        .call(service, 0, move |service| async move {
+            service
+                .node
+                .coordinator()
                 .groups
-                .read(&n, &group, |group| match wanted {
+                .read(&service.replication, &group, |group| match wanted {
                     Some(topics) => topics
                         .into_iter()
                         .map(|(topic, partitions)| {

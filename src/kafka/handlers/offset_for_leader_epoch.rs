@@ -44,9 +44,9 @@ fn end_of_epoch(
 }
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
-    node.wait_for_lease().await;
-    let view = node.view();
+pub async fn handle(service: &Rc<Service>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+    service.context.wait_for_lease().await;
+    let view = service.context.view();
     let mut work = Vec::new();
     let mut places = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -86,14 +86,14 @@ pub async fn handle(node: &Rc<Service>, request: OffsetForLeaderEpochRequest) ->
             partitions,
         });
     }
-    let results = node
+    let results = service
         .router
-        .scatter(node, work, |n, list| async move {
+        .scatter(service, work, |service, list| async move {
             list.into_iter()
                 .map(|(key, epoch, current)| {
-                    let slot = n.replication.slot(&key).ok_or(BrokerError::NotLeader)?;
+                    let slot = service.replication.slot(&key).ok_or(BrokerError::NotLeader)?;
                     slot.check_leads(current)?;
-                    slot.check_not_deposed(&n.replication)?;
+                    slot.check_not_deposed(&service.replication)?;
                     Ok(slot
                         .partition
                         .with_state(|s| end_of_epoch(&s.epochs, epoch, current, s.log_end())))

@@ -86,7 +86,7 @@ pub struct Prepared {
 /// Checks the batches of a request, which came in a frame of `frame_len` bytes. Requests of a
 /// connection are to be prepared in order.
 pub async fn prepare(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     version: i16,
     peer: &Peer,
     frame_len: usize,
@@ -94,14 +94,14 @@ pub async fn prepare(
 ) -> Prepared {
     // Requests that wait for a partition would take the request memory of other clients.
     peer.held_back.wait_none().await;
-    let (_, correct) = access::guard(node, peer, version, &mut request).await.parts();
+    let (_, correct) = access::guard(service, peer, version, &mut request).await.parts();
     if request.topic_data.len() > 1 || request.topic_data.iter().any(|t| t.partition_data.len() > 1) {
         let named = |t: &TopicProduceData, p: &PartitionProduceData| (t.name.clone(), t.topic_id, p.index);
         repeats::keep_last(&mut request.topic_data, |t| &mut t.partition_data, named);
     }
     let named = request.topic_data.iter().map(|t| (t.name.as_str(), t.topic_id));
-    let view = view_for(node, named).await;
-    let now = node.wall_ms();
+    let view = view_for(service, named).await;
+    let now = service.context.wall_ms();
     let acks = request.acks;
     let asked = Asked { now, frame_len };
     let refused = if !(-1..=1).contains(&acks) {
@@ -120,13 +120,13 @@ pub async fn prepare(
     let mut places = Vec::new();
     for topic in request.topic_data {
         let found = find(&view, &topic.name, topic.topic_id, version >= 13);
-        let found = found.map(|topic| (topic, node.topic_settings(topic)));
+        let found = found.map(|topic| (topic, service.context.topic_settings(topic)));
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let result = match (&refused, &found) {
                 (Some(failure), _) | (None, Err(failure)) => Err(failure.clone().into()),
                 (None, Ok((image, settings))) => {
-                    prepare_one(node, &view, (image, data.index), data.records, settings, &asked).await
+                    prepare_one(service, &view, (image, data.index), data.records, settings, &asked).await
                 }
             };
             let mut response = PartitionProduceResponse {
@@ -185,7 +185,7 @@ pub async fn prepare(
         1 => Wait::Durable,
         _ => {
             let wait = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-            Wait::InSync(wait.min(idle::wait_max(node)))
+            Wait::InSync(wait.min(idle::wait_max(service)))
         }
     };
     let progress = Progress {
@@ -202,7 +202,7 @@ pub async fn prepare(
         places,
         responses,
         is_replicated: is_replicated && matches!(wait, Wait::InSync(_)),
-        throttle_ms: peer.quotas.produced(node, frame_len),
+        throttle_ms: peer.quotas.produced(service, frame_len),
     }
 }
 
@@ -273,7 +273,7 @@ const FEW_PARTITIONS: usize = 128;
 
 /// Appends the batches, and waits until they are acknowledged. A slow replica must not keep the memory
 /// of the request, `held`, from the requests of others.
-pub async fn append(node: &Rc<Service>, prepared: Prepared, held: RequestPermit) -> Outcome {
+pub async fn append(service: &Rc<Service>, prepared: Prepared, held: RequestPermit) -> Outcome {
     let Prepared {
         acks,
         wait,
@@ -285,14 +285,19 @@ pub async fn append(node: &Rc<Service>, prepared: Prepared, held: RequestPermit)
         progress,
     } = prepared;
     let shared = Arc::clone(&progress);
-    let appending = node.router.scatter(node, appends, move |n, list| {
+    let appending = service.router.scatter(service, appends, move |service, list| {
         let (progress, count) = (Arc::clone(&shared), list.len());
-        async move { append_for(&n, &*progress, list, wait, || progress.unappended.note_appended(count)).await }
+        async move {
+            append_for(&service.replication, &*progress, list, wait, || {
+                progress.unappended.note_appended(count)
+            })
+            .await
+        }
     });
     let partitions: usize = responses.iter().map(|topic| topic.partition_responses.len()).sum();
     let giving_back = async {
         if is_replicated && partitions <= FEW_PARTITIONS {
-            node.sleep(MOSTLY_ANSWERED).await;
+            service.context.sleep(MOSTLY_ANSWERED).await;
             progress.unappended.wait_none().await;
             drop(held);
         }
@@ -335,7 +340,7 @@ fn fail(response: &mut PartitionProduceResponse, failure: Failure) {
 }
 
 async fn prepare_one(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     view: &View,
     (topic, partition): (&TopicImage, i32),
     records: Option<Bytes>,
@@ -359,7 +364,7 @@ async fn prepare_one(
         }));
     };
     let image = &topic.partitions[resolved.key.partition as usize];
-    let (info, mut batch) = check::batch(node, info, batch, settings, asked.now).await?;
+    let (info, mut batch) = check::batch(service, info, batch, settings, asked.now).await?;
     // The engine copies small batches. A larger one keeps the memory of the whole request, which
     // must not be much larger than the batch.
     if (PLACED_MAX + 1..asked.frame_len / 4).contains(&batch.len()) {

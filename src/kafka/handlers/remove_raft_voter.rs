@@ -11,9 +11,9 @@ use crate::kafka::{raft_voters, service::Service};
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: RemoveRaftVoterRequest) -> RemoveRaftVoterResponse {
+pub async fn handle(service: &Rc<Service>, request: RemoveRaftVoterRequest) -> RemoveRaftVoterResponse {
     let (id, directory) = (NodeId(request.voter_id), request.voter_directory_id);
-    let done = raft_voters::set(node, request.cluster_id.as_deref(), id, directory, false, PATIENCE);
+    let done = raft_voters::set(service, request.cluster_id.as_deref(), id, directory, false, PATIENCE);
     match done.await {
         Ok(()) => RemoveRaftVoterResponse::default(),
         Err(failure) => RemoveRaftVoterResponse {

@@ -12,7 +12,7 @@ use crate::kafka::{connection::Peer, errors::Failure, request_memory::RequestPer
 
 /// Handles a request.
 pub async fn handle(
-    node: &Rc<Service>,
+    service: &Rc<Service>,
     peer: &Peer,
     held: RequestPermit,
     request: SyncGroupRequest,
@@ -34,18 +34,20 @@ pub async fn handle(
         .map(|a| (text(&a.member_id), Bytes::copy_from_slice(&a.assignment)))
         .collect();
     drop((request, held));
-    let synced = node
+    let synced = service
         .router
-        .call(node, 0, move |n| async move {
+        .call(service, 0, move |service| async move {
             let caller = Caller {
                 member_id: &member_id,
                 instance_id: instance_id.as_deref(),
                 generation,
             };
             let protocol = (protocol.0.as_deref(), protocol.1.as_deref());
-            n.coordinator()
+            service
+                .node
+                .coordinator()
                 .groups
-                .sync(&n, &group, caller, protocol, assignments, &hangup)
+                .sync(&service.replication, &group, caller, protocol, assignments, &hangup)
                 .await
         })
         .await;

@@ -11,9 +11,9 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
+pub async fn handle(service: &Rc<Service>, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let broker = NodeId(request.broker_id);
-    let done = propose(node, false, move |_, image| {
+    let done = propose(&service.node, false, move |_, image| {
         brokers::unregister(image, broker).map_err(Failure::from)
     });
     match done.await {

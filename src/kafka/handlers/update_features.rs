@@ -15,14 +15,14 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(node: &Rc<Service>, version: i16, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
+pub async fn handle(service: &Rc<Service>, version: i16, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let mut response = UpdateFeaturesResponse::default();
     for update in request.feature_updates {
         let known = update.feature.as_str() == LEVEL;
         let level = u16::try_from(update.max_version_level).unwrap_or(0);
         let done = match known {
             true => {
-                propose(node, request.validate_only, move |_, image| {
+                propose(&service.node, request.validate_only, move |_, image| {
                     members::raise_level(image, level).map_err(Failure::from)
                 })
                 .await

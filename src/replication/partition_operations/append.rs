@@ -111,15 +111,15 @@ impl Client for Nobody {
 /// # Errors
 /// What `check` says, or why this node cannot append.
 pub async fn append_if<P: Platform>(
-    node: &Replication<P>,
+    replication: &Replication<P>,
     append: Append,
     check: impl FnOnce() -> Result<(), BrokerError>,
 ) -> Result<Appended, BrokerError> {
-    append_one(node, &Nobody, append, check).await
+    append_one(replication, &Nobody, append, check).await
 }
 
 async fn append_one<P: Platform>(
-    node: &Replication<P>,
+    replication: &Replication<P>,
     client: &impl Client,
     append: Append,
     check: impl FnOnce() -> Result<(), BrokerError>,
@@ -131,18 +131,25 @@ async fn append_one<P: Platform>(
         min_insync,
     } = append;
     let bytes = batches.iter().map(|(_, b)| b.len()).sum();
-    let permit = node.engine.admit_to(&key, bytes, || client.hold_back()).await;
-    let slot = node.slot(&key).ok_or(BrokerError::NotLeader)?;
+    let permit = replication
+        .context
+        .engine
+        .admit_to(&key, bytes, || client.hold_back())
+        .await;
+    let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
     // Otherwise the in-sync replicas confirm that this node still leads.
     if min_insync == 0 {
-        slot.check_not_deposed(node)?;
+        slot.check_not_deposed(replication)?;
     }
     check()?;
-    let now = node.monotonic_ms();
+    let now = replication.context.monotonic_ms();
     slot.check_in_sync(now, min_insync)?;
     slot.check_sequence(now, &batches)?;
-    let done = node.engine.append_for(client.user(), key, epoch, batches, permit);
+    let done = replication
+        .context
+        .engine
+        .append_for(client.user(), key, epoch, batches, permit);
     let done = done.inspect_err(|error| {
         if let AppendError::DiskFull { .. } | AppendError::Storage(_) = error {
             slot.refused(now);
@@ -163,17 +170,17 @@ async fn append_one<P: Platform>(
 /// Appends to partitions of this shard in order, calls `appended` when all batches are in their logs
 /// or refused, and waits until they are acknowledged as `wait` asks.
 pub async fn append<P: Platform>(
-    node: &Replication<P>,
+    replication: &Replication<P>,
     appends: Vec<Append>,
     wait: Wait,
     appended: impl FnOnce(),
 ) -> Vec<Result<Acked, BrokerError>> {
-    append_for(node, &Nobody, appends, wait, appended).await
+    append_for(replication, &Nobody, appends, wait, appended).await
 }
 
 /// As [`append`], for a client.
 pub async fn append_for<P: Platform>(
-    node: &Replication<P>,
+    replication: &Replication<P>,
     client: &impl Client,
     appends: Vec<Append>,
     wait: Wait,
@@ -183,7 +190,7 @@ pub async fn append_for<P: Platform>(
         if !matches!(wait, Wait::InSync(_)) {
             append.min_insync = 0;
         }
-        append_one(node, client, append, || Ok(()))
+        append_one(replication, client, append, || Ok(()))
     };
     // All take their places in the queue at once: the producer's next request, which may name the
     // partitions in another order, comes behind them.
@@ -192,16 +199,16 @@ pub async fn append_for<P: Platform>(
         Err(appends) => concurrently(appends.len(), appends.into_iter().map(append_one)).await,
     };
     appended();
-    let began = node.host.uptime();
+    let began = replication.context.host.uptime();
     let mut acked = Vec::with_capacity(results.len());
     for result in results {
         let wait = match wait {
-            Wait::InSync(patience) => Wait::InSync(patience.saturating_sub(node.host.uptime() - began)),
+            Wait::InSync(patience) => Wait::InSync(patience.saturating_sub(replication.context.host.uptime() - began)),
             other => other,
         };
         acked.push(match result {
             Err(error) => Err(error),
-            Ok(appended) => acknowledge(node, &appended, wait).await.map(|()| Acked {
+            Ok(appended) => acknowledge(replication, &appended, wait).await.map(|()| Acked {
                 base_offset: appended.base_offset,
                 log_start: appended.log_start,
                 duplicate: appended.duplicate,
@@ -211,10 +218,16 @@ pub async fn append_for<P: Platform>(
     acked
 }
 
-async fn acknowledge<P: Platform>(node: &Replication<P>, appended: &Appended, wait: Wait) -> Result<(), BrokerError> {
+async fn acknowledge<P: Platform>(
+    replication: &Replication<P>,
+    appended: &Appended,
+    wait: Wait,
+) -> Result<(), BrokerError> {
     match wait {
         Wait::No => Ok(()),
-        Wait::InSync(patience) if appended.has_followers => appended.committed_within(&node.host, patience).await,
+        Wait::InSync(patience) if appended.has_followers => {
+            appended.committed_within(&replication.context.host, patience).await
+        }
         Wait::Durable | Wait::InSync(_) => Ok(appended.slot.partition.wait_durable(appended.end_offset).await?),
     }
 }

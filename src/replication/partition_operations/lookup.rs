@@ -37,15 +37,15 @@ pub struct Looked {
 /// # Errors
 /// [`BrokerError`].
 pub async fn lookup<P: Platform>(
-    node: &Replication<P>,
+    replication: &Replication<P>,
     key: PartitionKey,
     epoch: LeaderEpoch,
     lookup: Lookup,
     times: &impl RecordTimes,
 ) -> Result<Looked, BrokerError> {
-    let slot = node.slot(&key).ok_or(BrokerError::NotLeader)?;
+    let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
-    slot.check_not_deposed(node)?;
+    slot.check_not_deposed(replication)?;
     let partition = &slot.partition;
     let status = partition.status();
     let at = |offset: Offset| Looked {
@@ -72,8 +72,8 @@ pub async fn lookup<P: Platform>(
                 end_known?;
                 return Ok(at(status.high_watermark));
             }
-            Lookup::Time(time) => node.engine.find_time(key, time, times).await,
-            Lookup::MaxTimestamp => node.engine.find_max_timestamp(key, times).await,
+            Lookup::Time(time) => replication.context.engine.find_time(key, time, times).await,
+            Lookup::MaxTimestamp => replication.context.engine.find_max_timestamp(key, times).await,
         };
         match found {
             Err(ReadError::OffsetOutOfRange { .. }) => {

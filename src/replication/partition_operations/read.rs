@@ -80,7 +80,7 @@ impl Given {
 /// Reads partitions of this shard in order, at most `room` bytes together. With `at_least_one` the
 /// first batch is returned even if it is larger.
 pub async fn read<P: Platform>(
-    node: &Rc<Replication<P>>,
+    replication: &Rc<Replication<P>>,
     reads: &[Read],
     mut room: usize,
     mut at_least_one: bool,
@@ -88,7 +88,7 @@ pub async fn read<P: Platform>(
     let mut given = Vec::with_capacity(reads.len());
     for read in reads {
         let most = room.min(read.max_bytes);
-        let result = read_one(node, read, most, at_least_one).await;
+        let result = read_one(replication, read, most, at_least_one).await;
         if let Ok(g) = &result {
             room = room.saturating_sub(g.bytes.len());
             at_least_one &= g.bytes.is_empty();
@@ -99,15 +99,15 @@ pub async fn read<P: Platform>(
 }
 
 async fn read_one<P: Platform>(
-    node: &Rc<Replication<P>>,
+    replication: &Rc<Replication<P>>,
     read: &Read,
     max_bytes: usize,
     at_least_one: bool,
 ) -> Result<Given, BrokerError> {
-    let slot = node.slot(&read.key).ok_or(BrokerError::NotLeader)?;
+    let slot = replication.slot(&read.key).ok_or(BrokerError::NotLeader)?;
     let partition = Rc::clone(&slot.partition);
     slot.check_readable(read.epoch, read.followers)?;
-    slot.check_not_deposed(node)?;
+    slot.check_not_deposed(replication)?;
     let leads = slot.check_leads(read.epoch).is_ok();
     if read.last_fetched_epoch > LeaderEpoch::NONE {
         let end = partition.with_state(|s| s.epochs.end_offset(read.last_fetched_epoch, s.log_end()));
@@ -130,7 +130,7 @@ async fn read_one<P: Platform>(
     if let Some(closer) = read
         .rack
         .as_deref()
-        .and_then(|rack| slot.preferred_read_replica(node, rack, read.offset))
+        .and_then(|rack| slot.preferred_read_replica(replication, rack, read.offset))
     {
         return Ok(Given {
             preferred: Some(closer),
@@ -149,7 +149,12 @@ async fn read_one<P: Platform>(
     } else {
         max_bytes
     };
-    let records = match node.engine.read(read.key, read.offset, most, at_least_one).await {
+    let records = match replication
+        .context
+        .engine
+        .read(read.key, read.offset, most, at_least_one)
+        .await
+    {
         // The leader has more, and this replica will have it soon.
         Err(ReadError::OffsetOutOfRange { offset, log_end, .. }) if offset > log_end && !leads => {
             return Err(BrokerError::NotReplicated);

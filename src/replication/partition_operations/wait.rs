@@ -81,14 +81,14 @@ impl Waiting {
 /// `time`. Returns early when a partition can no longer be read here, so that its client looks for
 /// the new leader.
 pub async fn wait_for_bytes<P: Platform>(
-    node: &Rc<Replication<P>>,
+    replication: &Rc<Replication<P>>,
     reads: &[Read],
     time: Duration,
     waiting: Arc<Waiting>,
 ) {
     let mut slots = Vec::with_capacity(reads.len());
     for read in reads {
-        let Some(slot) = node.slot(&read.key) else {
+        let Some(slot) = replication.slot(&read.key) else {
             return;
         };
         slots.push(slot);
@@ -99,7 +99,7 @@ pub async fn wait_for_bytes<P: Platform>(
     let min_bytes = waiting.together.min_bytes;
     let mut before = 0;
     let enough = poll_fn(|cx| {
-        if waiting.is_over() || node.is_stopping() {
+        if waiting.is_over() || replication.context.is_stopping() {
             return Poll::Ready(());
         }
         waiting.waker.register(cx.waker());
@@ -136,5 +136,5 @@ pub async fn wait_for_bytes<P: Platform>(
         }
         Poll::Pending
     });
-    futures_lite::future::or(enough, node.host.sleep(time)).await;
+    futures_lite::future::or(enough, replication.context.host.sleep(time)).await;
 }
