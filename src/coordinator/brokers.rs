@@ -24,7 +24,10 @@ use super::{
 use crate::{
     error::{BrokerError, MetadataError},
     power_loss::PowerLoss,
-    shard::{context::Shared, topics::OFFSETS_TOPIC},
+    shard::{
+        context::{Context, Shared},
+        topics::OFFSETS_TOPIC,
+    },
 };
 
 /// Time between two checks for silent brokers, on the quorum's leader.
@@ -44,8 +47,8 @@ const RETRY: Duration = Duration::from_millis(200);
 const REPLICAS_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Time since the host had this uptime.
-fn elapsed<P: NodePlatform>(node: &Node<P>, since: Duration) -> Duration {
-    node.context.host.uptime() - since
+fn elapsed(context: &Context<impl Host>, since: Duration) -> Duration {
+    context.host.uptime() - since
 }
 
 /// The record of this node's listeners, which brokers of feature level 1 do not know.
@@ -69,23 +72,22 @@ fn listeners(image: &Image, shared: &Shared) -> Result<Option<MetadataRecord>, C
 
 /// After a loss of power: this node may lack records of the topics that are not flushed with each
 /// record. Others that `answer` have them.
-fn doubt<P: NodePlatform>(
-    node: &Node<P>,
+fn doubt(
+    context: &Context<impl Host>,
     loss: PowerLoss,
     image: &Image,
     answer: impl Fn(NodeId) -> bool,
 ) -> Vec<MetadataRecord> {
     let may_lack = |topic: &TopicImage| {
         let resource = ConfigResource::Topic(topic.name.clone());
-        let settings = node
-            .context
+        let settings = context
             .shared
             .static_settings
             .topic(|name| image.config(&resource, name));
         let has_own = image.config(&resource, "flush.messages").is_some();
         settings.flush_messages > 1 || loss.was_unflushed && !has_own
     };
-    failed_replicas::doubt(image, node.context.shared.node_id, may_lack, answer)
+    failed_replicas::doubt(image, context.shared.node_id, may_lack, answer)
 }
 
 /// Waits until the quorum answers and this node has all metadata. What its data folder held may lack
@@ -100,7 +102,7 @@ async fn wait_caught_up<P: NodePlatform>(node: &Node<P>) -> Result<(), MetadataE
         if let Some(cause) = quorum.failed() {
             return Err(StorageError::Offline { cause }.into());
         }
-        if quorum.is_lost() || elapsed(node, since) > CATCH_UP {
+        if quorum.is_lost() || elapsed(&node.context, since) > CATCH_UP {
             return Err(MetadataError::NoQuorum);
         }
     }
@@ -192,8 +194,8 @@ pub async fn register<P: NodePlatform>(
                     Cause::Start { power_loss: Some(loss) } => Some((loss, answering(node).await)),
                     _ => None,
                 };
-                let is_patient =
-                    elapsed(node, *asked.get_or_insert_with(|| node.context.host.uptime())) < REPLICAS_PATIENCE;
+                let is_patient = elapsed(&node.context, *asked.get_or_insert_with(|| node.context.host.uptime()))
+                    < REPLICAS_PATIENCE;
                 register_once(node, registration, earlier.as_deref(), answering.as_ref(), is_patient).await
             }
             Err(error) => Err(error),
@@ -252,13 +254,13 @@ async fn register_once<P: NodePlatform>(
         let decided = is_known.and_then(|()| brokers::register(image, registration));
         let decided = decided.and_then(|mut records| {
             if let Some((loss, answering)) = answering {
-                let mut doubted = doubt(node, *loss, image, |n| answering.contains(&n));
+                let mut doubted = doubt(&node.context, *loss, image, |n| answering.contains(&n));
                 if !doubted.is_empty() {
                     // Before others may choose this node. The next change has the rest.
                     _ = size::take_part(&mut doubted);
                     return Ok((doubted, Progress::Doubted));
                 }
-                if is_patient && !doubt(node, *loss, image, |_| true).is_empty() {
+                if is_patient && !doubt(&node.context, *loss, image, |_| true).is_empty() {
                     return Ok((Vec::new(), Progress::Waits));
                 }
             }
@@ -366,7 +368,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
         }
         if !controller.quorum.is_leader() {
             // Nobody tells a node that was removed while it was cut off, and it would go on as a leader.
-            if controller.quorum.is_lost() && elapsed(node, asked_why) >= ASK_WHY {
+            if controller.quorum.is_lost() && elapsed(&node.context, asked_why) >= ASK_WHY {
                 asked_why = node.context.host.uptime();
                 let n = Rc::clone(node);
                 node.context.host.spawn(async move {
@@ -399,14 +401,14 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
                 tracing::warn!(%broker, %error, "cannot fence a broker");
             }
         }
-        if balance && elapsed(node, balanced) >= balance_every {
+        if balance && elapsed(&node.context, balanced) >= balance_every {
             balanced = node.context.host.uptime();
             let elected = controller.change_in_parts(node, |image| brokers::elect_preferred(image, image.partitions()));
             if let Err(error) = elected.await {
                 tracing::warn!(%error, "cannot elect preferred leaders");
             }
         }
-        if elapsed(node, looked_for_short) >= LOOK_FOR_SHORT {
+        if elapsed(&node.context, looked_for_short) >= LOOK_FOR_SHORT {
             looked_for_short = node.context.host.uptime();
             let partitions = controller.quorum.with(|q| widen_offsets(node, q.image()).len());
             if partitions > 0 {

@@ -29,7 +29,11 @@ use crate::{
     config::Alterable,
     error::{BrokerError, MetadataError},
     router::Stopping,
-    shard::{context::Shared, topics::OFFSETS_TOPIC, view::View},
+    shard::{
+        context::{Context, Shared},
+        topics::OFFSETS_TOPIC,
+        view::View,
+    },
 };
 
 /// Broker setting that keeps new replicas away.
@@ -145,7 +149,7 @@ impl ControllerDriver {
             return Err(MetadataError::NoQuorum);
         }
         let (answer, version) = self.quorum.change(&node.context.host, decide).await?;
-        self.wait_installed(node, version).await?;
+        self.wait_installed(&node.context, version).await?;
         Ok(answer)
     }
 
@@ -181,7 +185,7 @@ impl ControllerDriver {
     ) -> Result<(), MetadataError> {
         let _turn = self.turn.acquire(1).await;
         let version = self.quorum.change_in_parts(&node.context.host, decide).await?;
-        self.wait_installed(node, version).await?;
+        self.wait_installed(&node.context, version).await?;
         Ok(())
     }
 
@@ -189,10 +193,10 @@ impl ControllerDriver {
     ///
     /// # Errors
     /// [`Stopping`]: the broker stops without it.
-    async fn wait_installed<P: NodePlatform>(&self, node: &Rc<Node<P>>, version: u64) -> Result<(), Stopping> {
+    async fn wait_installed(&self, context: &Context<impl Host>, version: u64) -> Result<(), Stopping> {
         let ended = || match self.installed.get() >= version {
             true => Some(Ok(())),
-            false => node.context.is_stopping().then_some(Err(Stopping)),
+            false => context.is_stopping().then_some(Err(Stopping)),
         };
         self.installs.wait(ended).await
     }
@@ -219,7 +223,7 @@ impl ControllerDriver {
         let (number, began) = (self.looks.get() + 1, host.uptime());
         self.looks.set(number);
         let has_all = match self.quorum.catch_up(&node.context.host).await {
-            Some(version) => self.wait_installed(node, version).await.is_ok(),
+            Some(version) => self.wait_installed(&node.context, version).await.is_ok(),
             None => false,
         };
         let caught_up = match has_all {

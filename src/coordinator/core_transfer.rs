@@ -11,7 +11,7 @@ use crate::{
     error::{BrokerError, MetadataError},
     replication,
     router::Stopping,
-    shard::topics::OFFSETS_TOPIC,
+    shard::{context::Context, topics::OFFSETS_TOPIC},
 };
 
 /// Pause after a transfer that may succeed when it is repeated.
@@ -150,7 +150,7 @@ async fn carry(node: &Rc<Node>, key: PartitionKey, to: usize) -> Result<(), Brok
         if from(node) != Some(source) {
             return Err(BrokerError::NotLeader);
         }
-        let state = on(node, source, move |n| async move { persist(&n, &key).await }).await??;
+        let state = on(node, source, move |n| async move { persist(&n.context, &key).await }).await??;
         Ok((placing, state))
     };
     let (placing, state) = match settled.await {
@@ -189,9 +189,9 @@ async fn carry(node: &Rc<Node>, key: PartitionKey, to: usize) -> Result<(), Brok
 }
 
 /// Writes all of a held log to its segment files.
-async fn persist(node: &Rc<Node>, key: &PartitionKey) -> Result<LogState, StorageError> {
-    let partition = node.context.engine.partition(key).ok_or(StorageError::InTransfer)?;
-    node.context.engine.persist(&partition).await
+async fn persist(context: &Context, key: &PartitionKey) -> Result<LogState, StorageError> {
+    let partition = context.engine.partition(key).ok_or(StorageError::InTransfer)?;
+    context.engine.persist(&partition).await
 }
 
 /// Transfers a log, all of which is in segment files, between shards. The inner error is the

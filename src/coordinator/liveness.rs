@@ -15,7 +15,10 @@ use millrace_engine::host::Host;
 use millrace_runtime::net::{TcpStream, set_keepalive};
 
 use super::{node::Node, quorum::QuorumLink, suspicion};
-use crate::peers::{dial, introduce};
+use crate::{
+    peers::{dial, introduce},
+    shard::context::Context,
+};
 
 /// Longest connection attempt. By itself the kernel tries again after up to a minute, and would find
 /// a host late that is back.
@@ -72,7 +75,7 @@ pub fn hold(socket: TcpListener) -> std::io::Result<()> {
 pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
     while !node.context.is_stopping() && !link.has_ended() {
         if let Ok(address) = dial::first_shard(&node.peers, peer).await
-            && let Ok(mut stream) = connect(&node, address).await
+            && let Ok(mut stream) = connect(&node.context, address).await
         {
             suspicion::trust(&node, peer).await;
             let began = Instant::now();
@@ -94,9 +97,9 @@ pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
     }
 }
 
-async fn connect(node: &Node, address: SocketAddr) -> std::io::Result<TcpStream> {
+async fn connect(context: &Context, address: SocketAddr) -> std::io::Result<TcpStream> {
     let late = async {
-        node.context.host.sleep(CONNECT_MAX).await;
+        context.host.sleep(CONNECT_MAX).await;
         Err(ErrorKind::TimedOut.into())
     };
     let stream = futures_lite::future::or(TcpStream::connect(address), late).await?;

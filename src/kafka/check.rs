@@ -20,7 +20,10 @@ use millrace_net::kafka::{
 };
 
 use super::{errors::Failure, service::Service};
-use crate::config::{CleanupPolicy, CompressionType, TimestampType, TopicSettings};
+use crate::{
+    config::{CleanupPolicy, CompressionType, TimestampType, TopicSettings},
+    shard::context::Context,
+};
 
 /// Bytes decompressed before other tasks have their turn: about 0.1 ms.
 pub(super) const TURN: usize = 256 << 10;
@@ -74,8 +77,8 @@ const fn repacked_here(codec: i16, level: Level) -> usize {
 }
 
 /// Bytes that a batch may have after decompression.
-fn decompressed_max(service: &Service, topic: &TopicSettings) -> usize {
-    let of_broker = service.context.settings().decompress_max_bytes;
+fn decompressed_max(context: &Context, topic: &TopicSettings) -> usize {
+    let of_broker = context.settings().decompress_max_bytes;
     of_broker.min(topic.max_decompressed_message_bytes).as_usize()
 }
 
@@ -113,9 +116,12 @@ pub async fn batch(
         }
         (times, batch.len() - BATCH_HEADER_LEN)
     } else {
-        let (packed, limit) = (batch.slice(BATCH_HEADER_LEN..), decompressed_max(service, topic));
+        let (packed, limit) = (
+            batch.slice(BATCH_HEADER_LEN..),
+            decompressed_max(&service.context, topic),
+        );
         let mut unpacker = service.unpacking.take(info.compression(), &packed, limit).await;
-        let (walk, unpacked) = open(service, topic, &mut unpacker, &info, &batch, &mut late).await?;
+        let (walk, unpacked) = open(&service.context, topic, &mut unpacker, &info, &batch, &mut late).await?;
         without_key = walk.first_without_key();
         (walk.finish()?, unpacked)
     };
@@ -251,7 +257,7 @@ fn unpack_failure(error: CompressionError) -> Failure {
 
 /// Reads the records of a compressed batch. Returns the walk over them, at its end, and their size.
 async fn open(
-    service: &Rc<Service>,
+    context: &Context,
     topic: &TopicSettings,
     unpacker: &mut Unpacker,
     info: &BatchInfo,
@@ -265,7 +271,7 @@ async fn open(
         }));
     }
     let mut pieces = unpacker
-        .begin(info.compression(), packed, decompressed_max(service, topic))
+        .begin(info.compression(), packed, decompressed_max(context, topic))
         .map_err(unpack_failure)?;
     let mut walk = RecordWalk::new(info);
     let (mut bytes, mut turn) = (0, 0);
@@ -279,7 +285,7 @@ async fn open(
             })?;
         if turn >= TURN {
             turn = 0;
-            service.context.host.yield_now().await;
+            context.host.yield_now().await;
         }
     }
     Ok((walk, bytes))
@@ -294,7 +300,7 @@ async fn repack(
     unpacked: usize,
     topic: &TopicSettings,
 ) -> Result<Bytes, Refused> {
-    let unpack_max = decompressed_max(service, topic);
+    let unpack_max = decompressed_max(&service.context, topic);
     let records = batch.slice(BATCH_HEADER_LEN..);
     let work = move || {
         let plain = match from {

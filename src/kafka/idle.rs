@@ -12,7 +12,7 @@ use futures_lite::future;
 use millrace_net::traffic::Traffic;
 
 use super::service::Service;
-use crate::log_rate_limiter::LogRateLimiter;
+use crate::{log_rate_limiter::LogRateLimiter, shard::context::Context};
 
 /// Time without any progress in receiving a request or sending a response.
 const STUCK: Duration = Duration::from_secs(30);
@@ -164,20 +164,20 @@ async fn make_room(service: &Service) {
     }
 }
 
-fn idle_max(service: &Service) -> Option<Duration> {
-    service.context.settings().connections_max_idle
+fn idle_max(context: &Context) -> Option<Duration> {
+    context.settings().connections_max_idle
 }
 
 /// Longest time that a request may wait for data or acknowledgements. The response then shows
 /// whether the client is still there, and a waiting client does not count as idle.
 #[must_use]
 pub fn wait_max(service: &Service) -> Duration {
-    idle_max(service).map_or(Duration::MAX, |max| max / 2)
+    idle_max(&service.context).map_or(Duration::MAX, |max| max / 2)
 }
 
 /// Closes idle connections of this shard while the broker runs.
 pub async fn watch(service: &Service) {
-    let idle_max = idle_max(service);
+    let idle_max = idle_max(&service.context);
     let stuck_max = idle_max.map_or(STUCK, |max| max.min(STUCK));
     let pause = stuck_max / LOOKS;
     let mut next_look = Instant::now() + pause;

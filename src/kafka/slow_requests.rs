@@ -89,10 +89,11 @@ impl Stages {
 /// Notes when the shard's thread did not run its tasks for a while: one of them held it, or the host
 /// ran something else.
 pub async fn watch_pauses(service: &Service) {
-    while !service.context.is_stopping() {
-        let due = service.context.host.uptime() + LOOK;
-        service.context.sleep(LOOK).await;
-        let now = service.context.host.uptime();
+    let context = &service.context;
+    while !context.is_stopping() {
+        let due = context.host.uptime() + LOOK;
+        context.sleep(LOOK).await;
+        let now = context.host.uptime();
         service.pauses.note(now, now.saturating_sub(due));
     }
 }

@@ -420,7 +420,7 @@ impl Server {
         }
         let shards = self.monitor.services.shards();
         let of_shard = |shard| async move {
-            let look = move |service: Rc<Service>| async move { report::obstacles(&service, for_readiness) };
+            let look = move |service: Rc<Service>| async move { report::obstacles(&service.node, for_readiness) };
             let found = self.monitor.services.call_elsewhere(shard, look);
             match tokio::time::timeout(PATIENCE, found).await {
                 // It fails if the broker was told to stop just now.

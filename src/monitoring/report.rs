@@ -15,7 +15,9 @@ use millrace_engine::{
 use millrace_net::quic::PathStats;
 
 use crate::{
+    coordinator::node::Node,
     kafka::{api_stats::RequestReport, service::Service},
+    replication::Replication,
     shard::{topics::METADATA_KEY, view::View},
 };
 
@@ -96,14 +98,14 @@ pub(super) struct CoordinatorReport {
 
 /// What is wrong with this shard: for life only what a restart may mend. Takes as long however many
 /// partitions there are.
-pub(super) fn obstacles(service: &Service, for_readiness: bool) -> Vec<String> {
-    let offline = service.context.engine.offline_cause();
+pub(super) fn obstacles(node: &Node, for_readiness: bool) -> Vec<String> {
+    let offline = node.context.engine.offline_cause();
     let mut obstacles: Vec<String> = offline
-        .map(|cause| format!("shard {} is offline: {cause}", service.context.shard))
+        .map(|cause| format!("shard {} is offline: {cause}", node.context.shard))
         .into_iter()
         .collect();
-    if for_readiness && service.node.is_coordinator() {
-        let (coordinator, view) = (service.node.coordinator(), service.context.view());
+    if for_readiness && node.is_coordinator() {
+        let (coordinator, view) = (node.coordinator(), node.context.view());
         let leader = coordinator.controller.quorum.with(|quorum| quorum.leader());
         if leader.is_none() {
             obstacles.push("the metadata quorum has no leader".to_owned());
@@ -124,7 +126,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
             service.context.host.yield_now().await;
         }
         let clients = some.iter().filter(|p| p.key != METADATA_KEY);
-        partitions.extend(clients.map(|p| of_partition(&service, p)));
+        partitions.extend(clients.map(|p| of_partition(&service.replication, p)));
     }
     let now = service.context.host.uptime();
     let ago = |delays: &Delays| {
@@ -157,12 +159,12 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         offline: engine.offline_cause(),
         requests: service.stats.report(),
         partitions,
-        coordinator: service.node.is_coordinator().then(|| of_coordinator(&service)),
+        coordinator: service.node.is_coordinator().then(|| of_coordinator(&service.node)),
     }
 }
 
-fn of_partition(service: &Service, partition: &Rc<Partition>) -> PartitionReport {
-    let slot = service.replication.slot(&partition.key);
+fn of_partition(replication: &Replication, partition: &Rc<Partition>) -> PartitionReport {
+    let slot = replication.slot(&partition.key);
     PartitionReport {
         key: partition.key,
         status: partition.status(),
@@ -173,8 +175,8 @@ fn of_partition(service: &Service, partition: &Rc<Partition>) -> PartitionReport
     }
 }
 
-fn of_coordinator(service: &Service) -> CoordinatorReport {
-    let coordinator = service.node.coordinator();
+fn of_coordinator(node: &Node) -> CoordinatorReport {
+    let coordinator = node.coordinator();
     let (quorum_leader, term, committed) =
         (coordinator.controller.quorum).with(|quorum| (quorum.leader(), quorum.term(), quorum.commit_index()));
     let mut groups = BTreeMap::new();
@@ -184,7 +186,7 @@ fn of_coordinator(service: &Service) -> CoordinatorReport {
         members += group.members.len();
     });
     CoordinatorReport {
-        view: service.context.view(),
+        view: node.context.view(),
         quorum_leader,
         term,
         elections: coordinator.controller.quorum.elections(),

@@ -60,6 +60,7 @@ async fn open_now(
     dialed: &str,
     reached: &Cell<bool>,
 ) -> Result<Stream, LinkError> {
+    let context = &peers.context;
     let endpoint = peers
         .endpoint
         .borrow()
@@ -73,13 +74,12 @@ async fn open_now(
         versions: VERSIONS,
         kind,
         cluster_id: peers.cluster_id(),
-        node: peers.context.shared.node_id,
-        directory: peers.context.shared.directory_id.into_bytes(),
-        start: peers
-            .context
+        node: context.shared.node_id,
+        directory: context.shared.directory_id.into_bytes(),
+        start: context
             .start
-            .min(peers.context.shared.registered_start.load(Ordering::Relaxed)),
-        address: peers.members.own_address(peers.context.shared.node_id),
+            .min(context.shared.registered_start.load(Ordering::Relaxed)),
+        address: peers.members.own_address(context.shared.node_id),
         to_node: to,
         to_shard: shard,
     };

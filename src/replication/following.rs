@@ -26,6 +26,7 @@ use super::{
     services::{Platform, ReceiveFrames, SendFrames},
     slot::Slot,
 };
+use crate::shard::context::Context;
 
 /// How long a leader's request waits while its partition is transferred to another core. If that
 /// takes longer, the leader tries again, because its other partitions wait behind the request.
@@ -111,10 +112,11 @@ async fn handle<P: Platform>(
     request: Request,
     batches: Vec<Batch>,
 ) {
+    let context = &replication.context;
     let key = PartitionKey::from(request.key);
     let Some(slot) = replication.slot(&key) else {
-        let status = match replication.context.view().placement.get(&key) {
-            Some(shard) if shard.index() != replication.context.shard => FollowerStatus::Elsewhere { shard: *shard },
+        let status = match context.view().placement.get(&key) {
+            Some(shard) if shard.index() != context.shard => FollowerStatus::Elsewhere { shard: *shard },
             _ => FollowerStatus::NotYet,
         };
         return outbox.push(&request, status);
@@ -125,7 +127,7 @@ async fn handle<P: Platform>(
         if !is_in_transfer {
             std::future::pending::<()>().await;
         }
-        replication.context.sleep(TRANSFER).await;
+        context.sleep(TRANSFER).await;
         None
     };
     let turn = futures_lite::future::or(turn, patience).await;
@@ -136,10 +138,10 @@ async fn handle<P: Platform>(
         rebuild(replication, &slot, from);
         return outbox.push(&request, FollowerStatus::Failed);
     }
-    if replication.context.engine.is_purging(&key) {
+    if context.engine.is_purging(&key) {
         return outbox.push(&request, FollowerStatus::NotYet);
     }
-    if request.order == Order::Probe && stays_out(replication, &slot, &request) {
+    if request.order == Order::Probe && stays_out(context, &slot, &request) {
         // There may be room then.
         follow_log_start(replication, &slot, &request, None);
         return outbox.push(&request, FollowerStatus::Failed);
@@ -169,12 +171,12 @@ async fn handle<P: Platform>(
 /// Otherwise leaders without room would find it in sync and give up, one after the other, for ever.
 /// An eligible one joins as long as its leader may learn the high watermark from it, and one that
 /// cannot tell by itself that it may delete what its leader has deleted.
-fn stays_out<P: Platform>(replication: &Replication<P>, slot: &Slot, request: &Request) -> bool {
+fn stays_out(context: &Context<impl Host>, slot: &Slot, request: &Request) -> bool {
     let status = slot.partition.status();
-    if !replication.context.engine.lacks_room(&slot.partition) || request.log_start > status.high_watermark {
+    if !context.engine.lacks_room(&slot.partition) || request.log_start > status.high_watermark {
         return false;
     }
-    let view = replication.context.view();
+    let view = context.view();
     let is_news = request.high_watermark < status.log_end;
     (view.image.partition(&slot.key.topic, slot.key.partition)).is_some_and(|p| {
         let is_needed = p.isr.contains(&view.me) || p.elr.contains(&view.me) && is_news;
@@ -210,7 +212,7 @@ async fn carry_out<P: Platform>(
                 );
             }
             let truncating = async move { engine.truncate(&partition, to).await };
-            (to_its_end(replication, slot, turn, truncating).await).map_err(|e| e.to_string())?;
+            (to_its_end(&replication.context, slot, turn, truncating).await).map_err(|e| e.to_string())?;
             Ok(Some(log_ends()))
         }
         Decision::Restart { at } => {
@@ -219,7 +221,7 @@ async fn carry_out<P: Platform>(
                 "the log ends before its leader's starts: it is emptied and starts where the leader's does"
             );
             let restarting = async move { engine.restart_at(&partition, at).await };
-            (to_its_end(replication, slot, turn, restarting).await).map_err(|e| e.to_string())?;
+            (to_its_end(&replication.context, slot, turn, restarting).await).map_err(|e| e.to_string())?;
             Ok(Some(log_ends()))
         }
         Decision::Append => append(replication, outbox, slot, request, batches)
@@ -233,7 +235,7 @@ async fn carry_out<P: Platform>(
                 engine.restart_at(&partition, at).await?;
                 engine.append_replicated(key, batches, permit)
             };
-            (to_its_end(replication, slot, turn, beginning).await).map_err(|e| e.to_string())?;
+            (to_its_end(&replication.context, slot, turn, beginning).await).map_err(|e| e.to_string())?;
             Ok(Some(log_ends()))
         }
     }
@@ -241,8 +243,8 @@ async fn carry_out<P: Platform>(
 
 /// Does work on the log that must not stop halfway, also if the leader's stream ends meanwhile.
 /// Nobody else has the turn before it is done.
-async fn to_its_end<P: Platform, T: 'static>(
-    replication: &Rc<Replication<P>>,
+async fn to_its_end<T: 'static>(
+    context: &Context<impl Host>,
     slot: &Rc<Slot>,
     turn: &mut Permit,
     work: impl Future<Output = T> + 'static,
@@ -250,7 +252,7 @@ async fn to_its_end<P: Platform, T: 'static>(
     let taken = std::mem::replace(turn, slot.turn.nothing());
     let ours = Rc::new((RefCell::new(None), WaitList::default()));
     let theirs = Rc::clone(&ours);
-    replication.context.host.spawn(async move {
+    context.host.spawn(async move {
         let made = work.await;
         theirs.0.replace(Some((made, taken)));
         theirs.1.wake_all();

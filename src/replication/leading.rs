@@ -11,7 +11,7 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, Offset, host::Host};
 
 use super::{Replication, after, link, services::Platform, slot::Slot};
-use crate::shard::view::registered_anew;
+use crate::shard::{context::Context, view::registered_anew};
 
 /// How often leaderships that are not settled are looked at: for followers that lag, and for high
 /// watermarks that no batch has carried to them.
@@ -23,13 +23,13 @@ const GIVE_UP_AGAIN: Duration = Duration::from_secs(1);
 /// Begins the leadership under `epoch` once nothing else changes the log and all of it is durable,
 /// and runs it until it ends.
 pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc<Slot>, epoch: LeaderEpoch) {
+    let context = &replication.context;
     let turn = slot.turn.acquire(1).await;
-    let is_due =
-        || slot.replica().is_elected(epoch) && !slot.partition.is_removed() && !replication.context.is_stopping();
+    let is_due = || slot.replica().is_elected(epoch) && !slot.partition.is_removed() && !context.is_stopping();
     if !is_due() {
         return;
     }
-    if let Err(error) = replication.context.engine.wait_purged(&slot.key).await {
+    if let Err(error) = context.engine.wait_purged(&slot.key).await {
         tracing::error!(
             partition = %slot.key, %error,
             "this broker was elected leader of a partition and cannot lead it"
@@ -40,7 +40,7 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
     let status = slot.partition.status();
     let has_failed = slot.partition.wait_durable(status.log_end).await.is_err();
     // A failed log can be read, and followers can copy it.
-    if has_failed && others_can_lead(replication, &slot) {
+    if has_failed && others_can_lead(context, &slot) {
         // `run` asks for another leader.
         return replication.watch(&slot);
     }
@@ -51,11 +51,11 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
     let high_watermark = slot.partition.status().high_watermark.max(checkpoint);
     slot.shards.borrow_mut().clear();
     slot.update(replication, |replica, log| {
-        replica.begin_leading(epoch, log, high_watermark, replication.context.monotonic_ms())
+        replica.begin_leading(epoch, log, high_watermark, context.monotonic_ms())
     });
     let is_sole = slot.replica().is_sole();
     if is_sole {
-        replication.context.engine.set_replicated(&slot.partition, false);
+        context.engine.set_replicated(&slot.partition, false);
     }
     drop(turn);
     slot.partition.waits.wake_all();
@@ -66,8 +66,8 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
 }
 
 /// Whether another broker that takes part has a replica in sync, or an eligible one.
-fn others_can_lead<P: Platform>(replication: &Replication<P>, slot: &Slot) -> bool {
-    let view = replication.context.view();
+fn others_can_lead(context: &Context<impl Host>, slot: &Slot) -> bool {
+    let view = context.view();
     let is_other = |node: &NodeId| *node != view.me && view.image.is_active(*node);
     (view.image.partition(&slot.key.topic, slot.key.partition))
         .is_some_and(|p| p.isr.iter().chain(&p.elr).any(is_other))
@@ -218,7 +218,7 @@ fn look_at_leaderships<P: Platform>(replication: &Rc<Replication<P>>) -> (Propos
     for slot in replication.take_unsettled() {
         let has_failed = slot.partition.check_healthy().is_err();
         let takes_no_appends = has_failed || replication.context.engine.lacks_room(&slot.partition);
-        let others_can = has_failed && others_can_lead(replication, &slot);
+        let others_can = has_failed && others_can_lead(&replication.context, &slot);
         let is_elected = {
             let replica = slot.replica();
             replica.is_elected(replica.epoch())

@@ -187,10 +187,11 @@ impl<P: Platform> Link<P> {
     }
 
     async fn run(self: &Rc<Self>, replication: &Rc<Replication<P>>) {
+        let context = &replication.context;
         let (follower, shard, _) = self.to;
         let mut pause = RETRY_MIN;
         let mut logged = String::new();
-        while !replication.context.is_stopping() {
+        while !context.is_stopping() {
             self.wake.wait(|| (!self.due.borrow().is_empty()).then_some(())).await;
             let ended = match replication.connector().open(follower, shard).await {
                 Ok(stream) => {
@@ -209,7 +210,7 @@ impl<P: Platform> Link<P> {
             };
             if let Ended::Failed(error) = ended {
                 let error = error.to_string();
-                if logged != error && !replication.context.is_stopping() {
+                if logged != error && !context.is_stopping() {
                     tracing::warn!(
                         %follower,
                         %shard,
@@ -221,16 +222,16 @@ impl<P: Platform> Link<P> {
                 self.is_due.take();
                 let due = Vec::from(self.due.take());
                 // Else it was removed from the cluster.
-                if replication.context.view().image.broker(follower).is_some() {
+                if context.view().image.broker(follower).is_some() {
                     for keys in due.chunks(AT_ONCE) {
                         // Another link may lead to the partitions by now.
                         for slot in keys.iter().filter_map(|key| replication.slot(key)) {
                             to(replication, &slot, follower).push(slot.key);
                         }
-                        replication.context.host.yield_now().await;
+                        context.host.yield_now().await;
                     }
                 }
-                replication.context.sleep(pause).await;
+                context.sleep(pause).await;
                 pause = (pause * 2).min(RETRY_MAX);
             }
         }
@@ -303,6 +304,7 @@ impl<P: Platform> Link<P> {
 
     /// The next request for a partition, if one is due.
     async fn frame(self: &Rc<Self>, replication: &Rc<Replication<P>>, key: PartitionKey) -> Option<Vec<Bytes>> {
+        let context = &replication.context;
         let (follower, _, lane) = self.to;
         let slot = replication.slot(&key)?;
         if destination(&slot, follower) != self.to {
@@ -330,14 +332,14 @@ impl<P: Platform> Link<P> {
         };
         let rate = match lane {
             Lane::Live => None,
-            Lane::CatchUp => throttle::rate(&replication.context),
+            Lane::CatchUp => throttle::rate(context),
         };
-        if let Some(wait) = rate.and_then(|rate| replication.throttle.wait(replication.context.host.uptime(), rate)) {
+        if let Some(wait) = rate.and_then(|rate| replication.throttle.wait(context.host.uptime(), rate)) {
             self.push_throttled(replication, key, wait);
             return None;
         }
         let bytes_max = rate.map_or(FRAME_BYTES, |rate| FRAME_BYTES.min(rate as usize));
-        let batches = match replication.context.engine.batches_from(key, from, bytes_max).await {
+        let batches = match context.engine.batches_from(key, from, bytes_max).await {
             Ok(batches) => batches,
             Err(error) => {
                 slot.update_leader(replication, |leader| leader.lost(follower));
@@ -365,9 +367,7 @@ impl<P: Platform> Link<P> {
         }
         let bytes = batches.iter().map(|b| b.payload.len()).sum();
         if let Some(rate) = rate {
-            replication
-                .throttle
-                .sent(replication.context.host.uptime(), bytes, rate);
+            replication.throttle.sent(context.host.uptime(), bytes, rate);
         }
         slot.update_leader(replication, |leader| {
             let offsets = first.header.base_offset..last.header.last_offset + 1;

@@ -190,7 +190,7 @@ impl<P: Platform> Replication<P> {
 pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Partition>, image: &PartitionImage) {
     let slot = Rc::clone(
         (replication.slots.borrow_mut().entry(partition.key))
-            .or_insert_with(|| Rc::new(Slot::new(replication, partition))),
+            .or_insert_with(|| Rc::new(Slot::new(&replication.context, partition))),
     );
     let min_insync = min_insync(&replication.context, &slot, image);
     let assignment = slot.update(replication, |replica, _| {

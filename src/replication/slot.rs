@@ -16,13 +16,14 @@ use millrace_cluster::{
 };
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, ShardId,
+    host::Host,
     kafka_batch::BatchInfo,
     shard::Partition,
     sync::{Budget, Permit},
 };
 
 use super::{Replication, services::Platform};
-use crate::error::BrokerError;
+use crate::{error::BrokerError, shard::context::Context};
 
 /// A replica on this shard.
 pub struct Slot {
@@ -48,15 +49,15 @@ pub struct Slot {
 }
 
 impl Slot {
-    pub(super) fn new<P: Platform>(replication: &Replication<P>, partition: &Rc<Partition>) -> Self {
+    pub(super) fn new(context: &Context<impl Host>, partition: &Rc<Partition>) -> Self {
         let timing = Timing {
-            lag_ms: replication.context.settings().replica_lag_time_max.as_millis() as i64,
+            lag_ms: context.settings().replica_lag_time_max.as_millis() as i64,
             gap_grace_ms: sequence_gap_grace::SPAN_MS,
         };
         Self {
             key: partition.key,
             partition: Rc::clone(partition),
-            replica: RefCell::new(Replica::new(replication.context.shared.node_id, timing)),
+            replica: RefCell::new(Replica::new(context.shared.node_id, timing)),
             turn: Budget::new(1),
             transfer: RefCell::default(),
             failed: Cell::new(false),

@@ -335,45 +335,38 @@ pub(super) async fn other_shard(
 }
 
 async fn wait_and_stop(service: &Rc<Service>) -> Result<(), ServeError> {
-    if service.context.shard == 0 {
-        service
-            .context
-            .stop
-            .wait(|| service.context.is_stop_wanted().then_some(()))
-            .await;
-        if !service.context.is_stopping() {
+    let context = &service.context;
+    if context.shard == 0 {
+        context.stop.wait(|| context.is_stop_wanted().then_some(())).await;
+        if !context.is_stopping() {
             // Without a coordinator this node is in no quorum, and leads nothing.
             if service.node.is_coordinator() {
                 brokers::resign(&service.node).await;
             }
-            service.context.shared.stopping.store(true, Ordering::Release);
+            context.shared.stopping.store(true, Ordering::Release);
             service.router.notify_all(|service| service.context.stop.wake_all());
         }
     }
-    service
-        .context
-        .stop
-        .wait(|| service.context.is_stopping().then_some(()))
-        .await;
+    context.stop.wait(|| context.is_stopping().then_some(())).await;
     let until = Instant::now() + DRAIN;
     while service.in_flight.get() > 0 && Instant::now() < until {
-        service.context.host.sleep(Duration::from_millis(5)).await;
+        context.host.sleep(Duration::from_millis(5)).await;
     }
-    if let Some(cause) = service.context.engine.offline_cause() {
+    if let Some(cause) = context.engine.offline_cause() {
         return Err(StorageError::Offline { cause }.into());
     }
     let endpoint = service.node.peers.endpoint.take();
     if let Some(endpoint) = endpoint {
         // Tells the other nodes, instead of leaving them to a timeout.
-        futures_lite::future::or(endpoint.close(), service.context.host.sleep(FAREWELL)).await;
+        futures_lite::future::or(endpoint.close(), context.host.sleep(FAREWELL)).await;
     }
     replication::high_watermark_checkpoints::note(&service.replication).await;
-    service.context.engine.close().await?;
+    context.engine.close().await?;
     if service.node.is_coordinator()
         && let Some(reason) = service.node.coordinator().controller.quorum.failed()
     {
         return Err(ServeError::Quorum(reason));
     }
-    tracing::info!(shard = service.context.shard, "stopped");
+    tracing::info!(shard = context.shard, "stopped");
     Ok(())
 }

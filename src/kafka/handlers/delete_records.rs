@@ -27,8 +27,8 @@ use crate::{
         service::Service,
         topics::find,
     },
-    replication::slot::Slot,
-    shard::topics::is_internal,
+    replication::{Replication, slot::Slot},
+    shard::{context::Context, topics::is_internal},
 };
 
 /// Handles a request.
@@ -78,13 +78,13 @@ pub async fn handle(service: &Rc<Service>, mut request: DeleteRecordsRequest) ->
             let until = Instant::now() + patience;
             let mut begun = Vec::with_capacity(list.len());
             for (key, epoch, to) in list {
-                let deleted = delete(&service, key, epoch, to).await;
+                let deleted = delete(&service.replication, key, epoch, to).await;
                 begun.push(deleted.map(|(slot, low)| (slot, epoch, low)));
             }
             let mut out = Vec::with_capacity(begun.len());
             for deleted in begun {
                 out.push(match deleted {
-                    Ok((slot, epoch, low)) => everywhere(&service, &slot, epoch, low, until).await,
+                    Ok((slot, epoch, low)) => everywhere(&service.context, &slot, epoch, low, until).await,
                     Err(failure) => Err(failure),
                 });
             }
@@ -106,35 +106,34 @@ pub async fn handle(service: &Rc<Service>, mut request: DeleteRecordsRequest) ->
 
 /// Raises the log start offset on this broker. Returns the new one.
 async fn delete(
-    service: &Rc<Service>,
+    replication: &Rc<Replication>,
     key: PartitionKey,
     epoch: LeaderEpoch,
     to: Offset,
 ) -> Result<(Rc<Slot>, Offset), Failure> {
-    let slot = service.replication.slot(&key).ok_or(BrokerError::NotLeader)?;
+    let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
-    slot.check_not_deposed(&service.replication)?;
+    slot.check_not_deposed(replication)?;
     let partition = Rc::clone(&slot.partition);
     let high_watermark = partition.status().high_watermark;
     let to = if to == Offset(-1) { high_watermark } else { to };
     if to < Offset(0) || to > high_watermark {
         return Err(ResponseError::OffsetOutOfRange.into());
     }
-    let low = service.context.engine.delete_records(&partition, to).await?;
+    let low = replication.context.engine.delete_records(&partition, to).await?;
     Ok((slot, low))
 }
 
 /// Waits until the in-sync replicas have raised theirs.
 async fn everywhere(
-    service: &Rc<Service>,
+    context: &Context,
     slot: &Slot,
     epoch: LeaderEpoch,
     low: Offset,
     until: Instant,
 ) -> Result<Offset, Failure> {
     let patience = async {
-        service
-            .context
+        context
             .host
             .sleep(until.saturating_duration_since(Instant::now()))
             .await;

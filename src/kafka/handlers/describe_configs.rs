@@ -75,16 +75,17 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: &DescribeConfi
 }
 
 fn entries(service: &Service, resource: &DescribeConfigsResource) -> Result<Vec<Effective>, Failure> {
+    let context = &service.context;
     if [CLIENT_METRICS, GROUP].contains(&resource.resource_type) {
         return Ok(Vec::new());
     }
     let named = configs::resource(resource.resource_type, &resource.resource_name, service)?;
-    let view = service.context.view();
+    let view = context.view();
     match &named {
         ConfigResource::Topic(name) => {
             view.image.topic(name).ok_or_else(Failure::unknown_partition)?;
             Ok(configs::topic_entries(
-                &service.context.shared.static_settings,
+                &context.shared.static_settings,
                 &view.image,
                 &named,
             ))
@@ -92,14 +93,13 @@ fn entries(service: &Service, resource: &DescribeConfigsResource) -> Result<Vec<
         ConfigResource::Broker(_) if resource.resource_type == BROKER_LOGGER => Ok(Vec::new()),
         // Of the cluster-wide defaults and of other brokers only what was set dynamically is known
         // here.
-        ConfigResource::Broker(id) if *id != Some(service.context.shared.node_id) => {
-            let entries =
-                configs::broker_entries(&service.context.shared.static_settings, &view.image, *id).into_iter();
+        ConfigResource::Broker(id) if *id != Some(context.shared.node_id) => {
+            let entries = configs::broker_entries(&context.shared.static_settings, &view.image, *id).into_iter();
             let is_dynamic = |source: i8| [SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT].contains(&source);
             Ok(entries.filter(|e| is_dynamic(e.source)).collect())
         }
         ConfigResource::Broker(id) => {
-            let mut entries = configs::broker_entries(&service.context.shared.static_settings, &view.image, *id);
+            let mut entries = configs::broker_entries(&context.shared.static_settings, &view.image, *id);
             entries.extend(configs::derived_entries(service));
             Ok(entries)
         }

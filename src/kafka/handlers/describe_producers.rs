@@ -12,6 +12,7 @@ use uuid::Uuid;
 use crate::{
     error::BrokerError,
     kafka::{errors::of_partition, repeats, service::Service, topics::find},
+    replication::Replication,
 };
 
 /// Handles a request.
@@ -56,7 +57,7 @@ pub async fn handle(service: &Rc<Service>, mut request: DescribeProducersRequest
         .router
         .scatter(service, work, |service, list| async move {
             list.into_iter()
-                .map(|(key, epoch)| producers(&service, key, epoch))
+                .map(|(key, epoch)| producers(&service.replication, key, epoch))
                 .collect()
         })
         .await;
@@ -77,10 +78,14 @@ pub async fn handle(service: &Rc<Service>, mut request: DescribeProducersRequest
 }
 
 /// The producers of a partition of this shard, which this node leads under `epoch`.
-fn producers(service: &Service, key: PartitionKey, epoch: LeaderEpoch) -> Result<Vec<ProducerState>, BrokerError> {
-    let slot = service.replication.slot(&key).ok_or(BrokerError::NotLeader)?;
+fn producers(
+    replication: &Rc<Replication>,
+    key: PartitionKey,
+    epoch: LeaderEpoch,
+) -> Result<Vec<ProducerState>, BrokerError> {
+    let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
-    slot.check_not_deposed(&service.replication)?;
+    slot.check_not_deposed(replication)?;
     Ok(slot.partition.with_state(|log| {
         let states = log.producers.iter().map(|(producer_id, entry)| ProducerState {
             producer_id,

@@ -15,6 +15,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
+    coordinator::node::Node,
     error::BrokerError,
     kafka::{errors::Failure, service::Service},
     router::Stopping,
@@ -34,14 +35,14 @@ struct Seen {
     observers: Vec<Member>,
 }
 
-fn look(service: &Rc<Service>) -> Seen {
-    let coordinator = service.node.coordinator();
+fn look(node: &Node) -> Seen {
+    let coordinator = node.coordinator();
     let driver = &coordinator.controller.quorum;
     driver.with(|quorum| {
         let member = |id: NodeId| {
             let known = quorum.image().member(id);
             let address = known.and_then(|m| m.address.rsplit_once(':'));
-            let silence = match id == service.context.shared.node_id {
+            let silence = match id == node.context.shared.node_id {
                 true => Some(0),
                 false => driver.silence(id).map(|s| s.as_millis() as i64),
             };
@@ -68,7 +69,7 @@ fn look(service: &Rc<Service>) -> Seen {
 pub async fn handle(service: &Rc<Service>, version: i16, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     let seen = match service
         .router
-        .call(service, 0, |service| async move { look(&service) })
+        .call(service, 0, |service| async move { look(&service.node) })
         .await
     {
         Ok(seen) => seen,

@@ -34,7 +34,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::controller::CaughtUp,
+    coordinator::{controller::CaughtUp, node::Node},
     kafka::{
         connection::Peer,
         create,
@@ -55,13 +55,13 @@ const LOOK: Duration = Duration::from_millis(5);
 
 /// Handles a request.
 pub async fn handle(service: &Rc<Service>, version: i16, peer: &Peer, request: MetadataRequest) -> MetadataResponse {
+    let context = &service.context;
     // Version 0 requests all topics with an empty list, later versions with null.
     let all = match &request.topics {
         None => true,
         Some(topics) => version == 0 && topics.is_empty(),
     };
-    let may_create =
-        (version < 4 || request.allow_auto_topic_creation) && service.context.settings().auto_create_topics_enable;
+    let may_create = (version < 4 || request.allow_auto_topic_creation) && context.settings().auto_create_topics_enable;
     let mut wanted = request.topics.unwrap_or_default();
     repeats::leave_out(&mut wanted, |t| (t.name.clone(), t.topic_id));
     let named = wanted
@@ -70,7 +70,7 @@ pub async fn handle(service: &Rc<Service>, version: i16, peer: &Peer, request: M
     let until = Instant::now() + PATIENCE;
     let may_wait = peer.is_first_contact && hear_all(service, until).await;
     let mut view = match peer.is_first_contact {
-        true => service.context.view(),
+        true => context.view(),
         false => view_for(service, named).await,
     };
     let mut refused = HashMap::new();
@@ -83,16 +83,16 @@ pub async fn handle(service: &Rc<Service>, version: i16, peer: &Peer, request: M
             .collect();
         if !missing.is_empty() {
             refused = create::automatically(service, missing).await.into_iter().collect();
-            view = service.context.view();
+            view = context.view();
         }
     }
     while may_wait
         && Instant::now() < until
-        && !service.context.is_stopping()
-        && awaits_election(service, &view, &wanted, all)
+        && !context.is_stopping()
+        && awaits_election(&service.node, &view, &wanted, all)
     {
-        service.context.sleep(LOOK).await;
-        view = service.context.view();
+        context.sleep(LOOK).await;
+        view = context.view();
     }
     let endpoints = service.endpoints_of(peer.listener);
     let suspects = service.node.suspects.borrow().clone();
@@ -170,8 +170,8 @@ async fn hear_all(service: &Rc<Service>, until: Instant) -> bool {
 }
 
 /// Whether the leader of a requested partition seems to have died.
-fn awaits_election(service: &Service, view: &Arc<View>, wanted: &[MetadataRequestTopic], all: bool) -> bool {
-    let suspects = service.node.suspects.borrow();
+fn awaits_election(node: &Node, view: &Arc<View>, wanted: &[MetadataRequestTopic], all: bool) -> bool {
+    let suspects = node.suspects.borrow();
     if suspects.is_empty() {
         return false;
     }

@@ -19,6 +19,7 @@ use millrace_net::kafka::{
 use crate::{
     kafka::{errors::Failure, service::Service, topics::view_for},
     router::Stopping,
+    shard::context::Context,
 };
 
 /// Topics and partitions; `None` for all.
@@ -36,11 +37,11 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetFetchReq
         }
         let mut groups = Vec::with_capacity(request.groups.len());
         for asked in request.groups {
-            let (wanted, unknown) = wanted(service, asked.topics, by_id);
+            let (wanted, unknown) = wanted(&service.context, asked.topics, by_id);
             let found = fetch(service, asked.group_id.to_string(), wanted).await;
             let mut group = answer_group(asked.group_id, found);
             if by_id {
-                add_ids(service, &mut group.topics);
+                add_ids(&service.context, &mut group.topics);
             }
             if group.error_code == 0 {
                 group.topics.extend(unknown);
@@ -88,11 +89,11 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetFetchReq
 
 /// The topics asked for by their names, and the results of unknown ids.
 fn wanted(
-    service: &Rc<Service>,
+    context: &Context,
     topics: Option<Vec<OffsetFetchRequestTopics>>,
     by_id: bool,
 ) -> (Wanted, Vec<OffsetFetchResponseTopics>) {
-    let view = service.context.view();
+    let view = context.view();
     let mut unknown = Vec::new();
     let named = |t: OffsetFetchRequestTopics| {
         if !by_id {
@@ -119,8 +120,8 @@ fn wanted(
 }
 
 /// Adds the ids of topics, and drops deleted topics.
-fn add_ids(service: &Rc<Service>, topics: &mut Vec<OffsetFetchResponseTopics>) {
-    let view = service.context.view();
+fn add_ids(context: &Context, topics: &mut Vec<OffsetFetchResponseTopics>) {
+    let view = context.view();
     topics.retain_mut(|topic| match view.image.topic(&topic.name) {
         Some(image) => {
             topic.topic_id = image.id;

@@ -10,6 +10,7 @@ use millrace_engine::{
 use crate::{
     error::BrokerError,
     replication::{Replication, services::Platform, slot::Slot},
+    shard::context::Context,
 };
 
 /// Batches to append to one partition.
@@ -208,26 +209,22 @@ pub async fn append_for<P: Platform>(
         };
         acked.push(match result {
             Err(error) => Err(error),
-            Ok(appended) => acknowledge(replication, &appended, wait).await.map(|()| Acked {
-                base_offset: appended.base_offset,
-                log_start: appended.log_start,
-                duplicate: appended.duplicate,
-            }),
+            Ok(appended) => acknowledge(&replication.context, &appended, wait)
+                .await
+                .map(|()| Acked {
+                    base_offset: appended.base_offset,
+                    log_start: appended.log_start,
+                    duplicate: appended.duplicate,
+                }),
         });
     }
     acked
 }
 
-async fn acknowledge<P: Platform>(
-    replication: &Replication<P>,
-    appended: &Appended,
-    wait: Wait,
-) -> Result<(), BrokerError> {
+async fn acknowledge(context: &Context<impl Host>, appended: &Appended, wait: Wait) -> Result<(), BrokerError> {
     match wait {
         Wait::No => Ok(()),
-        Wait::InSync(patience) if appended.has_followers => {
-            appended.committed_within(&replication.context.host, patience).await
-        }
+        Wait::InSync(patience) if appended.has_followers => appended.committed_within(&context.host, patience).await,
         Wait::Durable | Wait::InSync(_) => Ok(appended.slot.partition.wait_durable(appended.end_offset).await?),
     }
 }
