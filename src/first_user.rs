@@ -13,6 +13,9 @@ use crate::{
     random,
 };
 
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::first_user";
+
 /// `NAME:PASSWORD`, or `NAME:PASSWORD:MECHANISM`.
 const VARIABLE: &str = "MILLRACE_BOOTSTRAP_USER";
 
@@ -39,6 +42,7 @@ pub fn check(image: &Image, settings: &StaticSettings) {
     let is_known = |name: &str| image.credentials().any(|(user, ..)| user == name);
     if let Some(name) = name.filter(|name| !is_known(name)) {
         tracing::warn!(
+            target: LOG_TARGET,
             user = name,
             "{VARIABLE} is for new clusters and has no effect: this cluster exists, and does not have the user; \
              `millrace user add` adds users"
@@ -54,6 +58,7 @@ pub fn check(image: &Image, settings: &StaticSettings) {
     let listeners = settings.listeners();
     if listeners.iter().all(|(_, s)| by_password(s)) && image.credentials().next().is_none() {
         tracing::warn!(
+            target: LOG_TARGET,
             "nobody can log in: there are no users. Start a new cluster with {VARIABLE}=NAME:PASSWORD, or add users \
              through a listener without log-in: see docs/security.md"
         );

@@ -24,6 +24,9 @@ use crate::{
     leftovers,
 };
 
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::listen";
+
 /// An address cannot be used; the text says what to do.
 #[derive(Debug, Error)]
 #[error("cannot listen on {address}: {reason}")]
@@ -236,7 +239,7 @@ fn spawn_accept(service: &Rc<Service>, listener: Listener, at: Entrance) {
                 Some(Err(error)) => {
                     // Often the process is out of open files for a moment.
                     if let Some(before) = service.refusals.note() {
-                        tracing::warn!(%error, before, "cannot accept a connection");
+                        tracing::warn!(target: LOG_TARGET, %error, before, "cannot accept a connection");
                     }
                     service.context.host.sleep(Duration::from_millis(50)).await;
                 }

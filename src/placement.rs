@@ -15,6 +15,9 @@ use rustix::thread::{Pid, gettid, sched_setaffinity};
 
 use crate::config::ShardPlacement;
 
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::placement";
+
 /// Time between two looks.
 const LOOK: Duration = Duration::from_secs(5);
 /// Part of the time in which a shard wants to run that it may wait for its core.
@@ -172,7 +175,7 @@ impl ShardThreads {
                 Change::Return => set_of(&[shard.core]),
             };
             if let Err(error) = sched_setaffinity(Some(shard.thread), &cores) {
-                tracing::warn!(core = shard.core, %error, "cannot set the cores of a shard: it runs where it did");
+                tracing::warn!(target: LOG_TARGET, core = shard.core, %error, "cannot set the cores of a shard: it runs where it did");
             }
         }
     }
@@ -197,11 +200,14 @@ impl ShardThreads {
             self.apply(change);
             match change {
                 Change::Leave => tracing::info!(
+                    target: LOG_TARGET,
                     waiting_percent = (100.0 * seen.waiting).round(),
                     idle_percent = (100.0 * seen.idle).round(),
                     "other programs use the shards' cores while others are idle: shards may leave their cores"
                 ),
-                Change::Return => tracing::info!("shards are on their own cores again, to see whether these are free"),
+                Change::Return => {
+                    tracing::info!(target: LOG_TARGET, "shards are on their own cores again, to see whether these are free")
+                }
             }
         }
     }

@@ -16,6 +16,9 @@ use super::{
 };
 use crate::{config::Alterable, coordinator::controller::propose_each, shard::topics::OFFSETS_TOPIC};
 
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::kafka::create";
+
 /// Id of a created topic, or why it was not created.
 pub type Created = Result<Uuid, Failure>;
 
@@ -72,12 +75,13 @@ pub async fn automatically(service: &Rc<Service>, names: Vec<String>) -> Vec<(St
     let results = topics(service, new, false).await;
     for (name, result) in names.into_iter().zip(results) {
         match result {
-            Ok(_) => tracing::info!(topic = name, "created a topic automatically"),
+            Ok(_) => tracing::info!(target: LOG_TARGET, topic = name, "created a topic automatically"),
             // Another request has created it in the meantime.
             Err(f) if f.error == ResponseError::TopicAlreadyExists => {}
             Err(failure) => {
                 if let Some(before) = service.refused_creations.note() {
                     tracing::warn!(
+                        target: LOG_TARGET,
                         topic = name,
                         reason = failure.message,
                         before,

@@ -18,6 +18,9 @@ use super::{
     service::Service,
 };
 
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::kafka::dispatch";
+
 /// What is sent back.
 pub enum Reply {
     /// A response.
@@ -45,7 +48,7 @@ impl Reply {
                 reply(encoded.bytes)
             }
             Err(error) => {
-                tracing::error!(%error, "cannot encode a response; closing the connection");
+                tracing::error!(target: LOG_TARGET, %error, "cannot encode a response; closing the connection");
                 Self::Close
             }
         }

@@ -14,6 +14,9 @@ use millrace_net::traffic::Traffic;
 use super::service::Service;
 use crate::{log_rate_limiter::LogRateLimiter, shard::context::Context};
 
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::kafka::idle";
+
 /// Time without any progress in receiving a request or sending a response.
 const STUCK: Duration = Duration::from_secs(30);
 /// Checks of all connections in that time.
@@ -106,11 +109,11 @@ impl Connections {
             let still = now.duration_since(watched.since);
             if waits && still >= patience.still_max {
                 if let Some(before) = self.closed.note() {
-                    tracing::warn!(peer = %watched.peer, still_s = still.as_secs(), before,
+                    tracing::warn!(target: LOG_TARGET, peer = %watched.peer, still_s = still.as_secs(), before,
                         "closed a connection: the client sent its request, or read the response, too slowly");
                 }
             } else if idle_max.is_some_and(|max| still >= max) {
-                tracing::debug!(peer = %watched.peer, "closed a connection: connections.max.idle.ms is reached");
+                tracing::debug!(target: LOG_TARGET, peer = %watched.peer, "closed a connection: connections.max.idle.ms is reached");
             } else {
                 return true;
             }
@@ -157,6 +160,7 @@ async fn make_room(service: &Service) {
         && let Some(before) = service.connections.crowded.note()
     {
         tracing::warn!(
+            target: LOG_TARGET,
             closed,
             before,
             "closed connections: their clients do not read, and unread responses take too much memory"

@@ -15,6 +15,9 @@ use ureq::{
     tls::{Certificate, RootCerts, TlsConfig},
 };
 
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::kafka::provider_keys";
+
 /// Time for one request.
 const REQUEST: Duration = Duration::from_secs(5);
 /// Time between two requests. Tokens with invented keys cause no more.
@@ -76,7 +79,7 @@ impl ProviderKeys {
 /// no warning.
 pub(super) fn log_left_out(keys: &KeySet) {
     for reason in keys.left_out() {
-        tracing::info!("OAUTHBEARER: {reason}");
+        tracing::info!(target: LOG_TARGET, "OAUTHBEARER: {reason}");
     }
 }
 
@@ -129,7 +132,7 @@ impl Fetcher {
                     at + self.refresh
                 }
                 Err(error) => {
-                    tracing::warn!(url = self.url, error, "cannot fetch the keys of the identity provider");
+                    tracing::warn!(target: LOG_TARGET, url = self.url, error, "cannot fetch the keys of the identity provider");
                     at + PAUSE
                 }
             };

@@ -10,6 +10,9 @@ use millrace_net::kafka::versions::ApiKey;
 
 use super::service::Service;
 
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::kafka::slow_requests";
+
 /// Time between two looks whether the shard's thread runs.
 const LOOK: Duration = Duration::from_millis(100);
 
@@ -71,6 +74,7 @@ impl Stages {
         let began = service.context.host.uptime().saturating_sub(now - self.began);
         let journal = service.context.engine.counters().journal_delays.longest_since(began);
         tracing::warn!(
+            target: LOG_TARGET,
             ?api,
             %peer,
             all_ms = ms(self.began, now),

@@ -8,6 +8,9 @@ use millrace_net::{reloaded::Reloaded, text};
 use super::provider_keys::{ProviderKeys, log_left_out};
 use crate::config::BrokerSettings;
 
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::kafka::token_keys";
+
 /// Checks tokens.
 #[derive(Debug)]
 pub struct TokenKeys {
@@ -78,7 +81,7 @@ impl TokenKeys {
                 .into());
         };
         for missing in missing_settings(settings) {
-            tracing::warn!("OAUTHBEARER: {missing}");
+            tracing::warn!(target: LOG_TARGET, "OAUTHBEARER: {missing}");
         }
         Ok(Self {
             source,
