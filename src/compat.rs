@@ -1,11 +1,12 @@
-//! What programs outside this crate rely on, and our own code does not use: each layer dereferences
-//! to the one below it.
+//! What programs outside this crate rely on, and our own code does not use: other paths of
+//! modules, and that each layer dereferences to the one below it.
 //!
 //! The unit tests are built without this module, so code of the library that uses it fails to
 //! compile there.
 
 use std::{ops::Deref, rc::Rc};
 
+pub use crate::kafka::listen;
 use crate::{
     coordinator::node::Node,
     kafka::service::Service,

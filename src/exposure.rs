@@ -5,8 +5,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use crate::{
     config::{AdminProtocol, AuthorizerClass, BrokerSettings, SecurityProtocol, SslClientAuth, StaticSettings},
     doctor::{Finding, Level, finding},
-    kafka::security::Security,
-    listen,
+    kafka::{auth::security::Security, listen},
 };
 
 /// Says for each address who can connect, and what they may do.

@@ -15,8 +15,6 @@
 
 pub mod admin;
 pub mod command_line;
-#[cfg(not(test))]
-mod compat;
 pub mod config;
 pub mod container;
 pub mod coordinator;
@@ -29,7 +27,6 @@ pub mod hangups;
 pub mod identity;
 pub mod kafka;
 mod leftovers;
-pub mod listen;
 pub mod log_rate_limiter;
 pub mod logging;
 pub mod monitoring;
@@ -47,3 +44,8 @@ pub mod tune;
 
 pub use millrace_client as client;
 pub use millrace_net::address;
+
+#[cfg(not(test))]
+mod compat;
+#[cfg(not(test))]
+pub use compat::*;

@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::{
     address,
     client::{ClientError, Connection, Target},
-    kafka::core_dirs::DAMAGED_DIR_SUFFIX,
+    kafka::common::core_dirs::DAMAGED_DIR_SUFFIX,
 };
 
 /// A replica whose log has failed or cannot be read, and takes no records.

@@ -12,7 +12,7 @@ use super::{replicas, snapshot::Snapshot};
 use crate::{
     client::{ClientError, Connection, Target, tell},
     coordinator::controller::DRAINING,
-    kafka::{configs::BROKER, endpoints::node_of},
+    kafka::{common::configs::BROKER, service::endpoints::node_of},
 };
 
 /// Time for a new voter to catch up with the metadata log, ms.

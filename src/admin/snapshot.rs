@@ -17,7 +17,7 @@ use millrace_net::kafka::{
 use crate::{
     client::{ClientError, Connection},
     coordinator::controller::DRAINING,
-    kafka::{configs::BROKER, endpoints::node_of},
+    kafka::{common::configs::BROKER, service::endpoints::node_of},
 };
 
 /// Maximum number of partitions that a message names.

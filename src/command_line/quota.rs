@@ -17,7 +17,7 @@ use super::{
 use crate::{
     client::{ClientError, Cluster},
     config::ByteSize,
-    kafka::quota_entities::{CLIENT_ID, IP, USER},
+    kafka::common::quota_entities::{CLIENT_ID, IP, USER},
 };
 
 /// `millrace quota …`

@@ -11,7 +11,7 @@ use ureq::Agent;
 
 use super::At;
 use crate::{
-    admin::status::Status, config::StaticSettings, doctor, exposure, kafka::provider_keys::tls_config, tune::Tune,
+    admin::status::Status, config::StaticSettings, doctor, exposure, kafka::auth::provider_keys::tls_config, tune::Tune,
 };
 
 /// Time for one page of the broker.

@@ -18,10 +18,12 @@ use uuid::Uuid;
 use super::{
     access,
     errors::Failure,
+    fetch::reads::{Asked, Reads},
     handlers::list_offsets,
-    reads::{Asked, Reads},
-    service::Service,
-    sessions::{SessionPartition, Wanted},
+    service::{
+        Service,
+        sessions::{SessionPartition, Wanted},
+    },
 };
 
 /// Bytes of batches that are read at most, beyond the first batch.

@@ -1,49 +1,29 @@
-//! The Kafka protocol. [`connection`] reads requests and keeps the order of responses, [`dispatch`]
-//! calls the handler, and [`handlers`] has one file for each API.
+//! The Kafka protocol. Each of these uses only those before it:
 //!
-//! Clients show who they are in [`login`] or by a certificate
-//! ([`principal`](millrace_cluster::access::principal)), as [`security`] is set up, [`access`] says
-//! what they may do, and [`quotas`] how fast.
-//!
-//! Handlers share [`service`] (state of a shard), [`check`] (validation of batches), [`reads`] and
-//! [`sessions`] (fetches), [`endpoints`] (addresses that clients see) and [`errors`] (Kafka's error
-//! codes). [`request_memory`] limits the memory of requests, [`response_memory`] that of responses,
-//! [`long_responses`] builds long ones one at a time, and [`idle`] closes connections without
-//! traffic.
+//! 1. [`errors`] maps our errors to Kafka's codes.
+//! 2. [`limits`] bounds the memory, connections and rates of clients.
+//! 3. [`auth`] says who clients are and what they may do.
+//! 4. [`service`] is the state of a shard, and of each of its clients.
+//! 5. [`common`] is what handlers share.
+//! 6. [`access`] takes out of a request what its client may not do; [`fetch`] reads partitions.
+//! 7. [`handlers`] has one file for each API.
+//! 8. [`connection`] reads requests, calls handlers and keeps the order of responses; [`browse`]
+//!    reads records for the console.
+//! 9. [`listen`] accepts connections.
 
 pub mod access;
-pub mod acls;
-pub mod api_stats;
-pub mod audit;
+pub mod auth;
 pub mod browse;
-pub mod check;
-pub mod configs;
+pub mod common;
 pub mod connection;
-pub mod connection_counts;
-pub mod core_dirs;
-pub mod create;
-pub mod dispatch;
-pub mod endpoints;
 pub mod errors;
-pub mod features;
+pub mod fetch;
 pub mod handlers;
-pub mod idle;
-pub mod login;
-pub mod long_responses;
-pub mod operations;
-pub mod provider_keys;
-pub mod quota_entities;
-pub mod quotas;
-pub mod raft_voters;
-pub mod reads;
-pub mod repeats;
-pub mod request_memory;
-pub mod response_memory;
-pub mod security;
+pub mod limits;
+pub mod listen;
 pub mod service;
-pub mod sessions;
-pub mod slow_requests;
-pub mod times;
-pub mod token_keys;
-pub mod topics;
-pub mod unpacking_memory;
+
+#[cfg(not(test))]
+mod compat;
+#[cfg(not(test))]
+pub use compat::*;

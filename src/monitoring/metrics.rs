@@ -20,7 +20,7 @@ use super::{
     report::{CoordinatorReport, PartitionReport, ShardReport},
     shard_metrics,
 };
-use crate::{kafka::connection_counts::ConnectionCounts, shard::view::View};
+use crate::{kafka::limits::connection_counts::ConnectionCounts, shard::view::View};
 
 /// Topics that have samples of their own; the first ones by name.
 const TOPICS_MAX: usize = 2_000;
@@ -440,7 +440,7 @@ mod tests {
     use millrace_net::kafka::versions::ApiKey;
 
     use super::*;
-    use crate::kafka::{api_stats::RequestReport, connection_counts::LimitsByAddress};
+    use crate::kafka::{limits::connection_counts::LimitsByAddress, service::api_stats::RequestReport};
 
     /// Of a shard that has answered so many Produce requests.
     fn report(requests: u64) -> ShardReport {

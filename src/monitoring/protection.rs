@@ -15,10 +15,13 @@ use super::{Monitor, Unavailable};
 use crate::{
     config::{AdminProtocol, BrokerSettings, SecurityProtocol},
     kafka::{
-        access::{self, ANONYMOUS, Access},
-        connection_counts::RefusalReason,
-        login,
-        security::{Security, SecurityError},
+        access,
+        auth::{
+            authorizer::{ANONYMOUS, Access},
+            security::{Security, SecurityError},
+        },
+        connection::login,
+        limits::connection_counts::RefusalReason,
     },
 };
 

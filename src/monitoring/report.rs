@@ -16,7 +16,7 @@ use millrace_net::quic::PathStats;
 
 use crate::{
     coordinator::node::Node,
-    kafka::{api_stats::RequestReport, service::Service},
+    kafka::service::{Service, api_stats::RequestReport},
     replication::Replication,
     shard::{topics::METADATA_KEY, view::View},
 };

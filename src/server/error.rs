@@ -7,8 +7,7 @@ use crate::{
     config::ConfigError,
     coordinator::join::JoinError,
     identity::IdentityError,
-    kafka::security::SecurityError,
-    listen::ListenError,
+    kafka::{auth::security::SecurityError, listen::ListenError},
     monitoring::MonitoringError,
     peers::{ClusterConfigError, credentials::CredentialsError, ports::PortsError},
 };

@@ -36,11 +36,10 @@ use crate::{
     first_user,
     identity::Identity,
     kafka::{
-        idle,
-        service::{Clients, Service},
-        slow_requests,
+        connection::slow_requests,
+        listen::{self, Bound},
+        service::{Clients, Service, idle},
     },
-    listen::{self, Bound},
     logging,
     peers::{
         Members, Peers,

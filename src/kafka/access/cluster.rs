@@ -23,7 +23,7 @@ use millrace_net::kafka::messages::{
 };
 
 use super::{Ask, CLUSTER_DENIED, Guard, Guarded, message, topics::narrow};
-use crate::kafka::operations::OF_CLUSTERS;
+use crate::kafka::common::operations::OF_CLUSTERS;
 
 /// APIs that need one right to the cluster, and whose responses have an error of their own.
 macro_rules! whole {

@@ -21,7 +21,7 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use super::{Ask, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, take_denied, take_refused, topics::narrow};
-use crate::kafka::operations::OF_GROUPS;
+use crate::kafka::common::operations::OF_GROUPS;
 
 impl Guarded for JoinGroupRequest {
     fn guard(&mut self, version: i16, ask: &Ask) -> Guard<JoinGroupResponse> {

@@ -30,7 +30,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use super::{Ask, CLUSTER_DENIED, Guard, Guarded, TOPIC_DENIED, message, take_denied, take_refused};
-use crate::kafka::{
+use crate::kafka::common::{
     configs::{BROKER, BROKER_LOGGER, TOPIC},
     operations::{OF_CLUSTERS, OF_TOPICS},
 };

@@ -6,7 +6,10 @@ use std::{rc::Rc, time::Duration};
 use millrace_cluster::metadata::NodeId;
 use millrace_net::kafka::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 
-use crate::kafka::{idle, raft_voters, service::Service};
+use crate::kafka::{
+    common::raft_voters,
+    service::{Service, idle},
+};
 
 /// Handles a request.
 pub async fn handle(service: &Rc<Service>, request: AddRaftVoterRequest) -> AddRaftVoterResponse {

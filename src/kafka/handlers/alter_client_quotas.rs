@@ -17,7 +17,7 @@ use millrace_net::kafka::{
 
 use crate::{
     coordinator::controller::propose_each,
-    kafka::{errors::Failure, quota_entities::read, service::Service},
+    kafka::{common::quota_entities::read, errors::Failure, service::Service},
 };
 
 /// Handles a request.

@@ -11,7 +11,7 @@ use millrace_net::kafka::messages::{
 
 use crate::{
     config::Alterable,
-    kafka::{configs, service::Service},
+    kafka::{common::configs, service::Service},
 };
 
 /// Handles a request.

@@ -15,7 +15,10 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{endpoints::nodes_of, errors::Failure, service::Service};
+use crate::kafka::{
+    errors::Failure,
+    service::{Service, endpoints::nodes_of},
+};
 
 /// A partition of the request.
 #[derive(Clone)]

@@ -15,7 +15,7 @@ use millrace_net::kafka::{
 
 use crate::{
     coordinator::core_transfer,
-    kafka::{core_dirs::core_dir, errors::Failure, service::Service},
+    kafka::{common::core_dirs::core_dir, errors::Failure, service::Service},
 };
 
 /// Handles a request.

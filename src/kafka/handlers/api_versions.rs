@@ -14,7 +14,7 @@ use millrace_net::kafka::{
     versions::SERVED,
 };
 
-use crate::kafka::{features::LEVEL, service::Service};
+use crate::kafka::{common::features::LEVEL, service::Service};
 
 fn ranges() -> Vec<ApiVersion> {
     SERVED

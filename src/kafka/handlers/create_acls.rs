@@ -15,7 +15,7 @@ use millrace_net::kafka::messages::{
 use crate::{
     coordinator::controller::propose_each,
     kafka::{
-        acls::{check_authorizer, one},
+        common::acls::{check_authorizer, one},
         errors::Failure,
         service::Service,
     },

@@ -19,12 +19,9 @@ use millrace_net::kafka::{
 use crate::{
     coordinator::controller::propose_each,
     kafka::{
-        connection::Peer,
-        endpoints::nodes_of,
+        common::repeats::{Named, Repeats},
         errors::Failure,
-        quotas::TOO_MANY_CHANGES,
-        repeats::{Named, Repeats},
-        service::Service,
+        service::{Peer, Service, endpoints::nodes_of, quotas::TOO_MANY_CHANGES},
     },
     shard::topics::is_internal,
 };

@@ -21,14 +21,13 @@ use crate::{
     config::Alterable,
     coordinator::controller,
     kafka::{
-        configs::{self, SETTINGS_OF_ONE},
-        connection::Peer,
-        create::{self, Created},
-        endpoints::nodes_of,
+        common::{
+            configs::{self, SETTINGS_OF_ONE},
+            create::{self, Created},
+            repeats::{Named, Repeats},
+        },
         errors::Failure,
-        quotas::TOO_MANY_CHANGES,
-        repeats::{Named, Repeats},
-        service::Service,
+        service::{Peer, Service, endpoints::nodes_of, quotas::TOO_MANY_CHANGES},
     },
 };
 

@@ -16,7 +16,7 @@ use millrace_net::kafka::messages::{
 use crate::{
     coordinator::controller::propose_each,
     kafka::{
-        acls::{Given, check_authorizer},
+        common::acls::{Given, check_authorizer},
         errors::Failure,
         service::Service,
     },

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use millrace_net::kafka::messages::{DeleteGroupsRequest, DeleteGroupsResponse, delete_groups::DeletableGroupResult};
 
 use crate::kafka::{
+    common::repeats::{Named, Repeats},
     errors::Failure,
-    repeats::{Named, Repeats},
     service::Service,
 };
 

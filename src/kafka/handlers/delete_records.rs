@@ -22,10 +22,9 @@ use crate::{
     config::CleanupPolicy,
     error::BrokerError,
     kafka::{
+        common::{repeats, topics::find},
         errors::{Failure, of_partition},
-        repeats,
         service::Service,
-        topics::find,
     },
     replication::{Replication, slot::Slot},
     shard::{context::Context, topics::is_internal},

@@ -16,11 +16,9 @@ use uuid::Uuid;
 use crate::{
     coordinator::controller::propose_each,
     kafka::{
-        connection::Peer,
+        common::repeats::{Named, Repeats},
         errors::Failure,
-        quotas::TOO_MANY_CHANGES,
-        repeats::{Named, Repeats},
-        service::Service,
+        service::{Peer, Service, quotas::TOO_MANY_CHANGES},
     },
 };
 

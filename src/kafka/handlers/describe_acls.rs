@@ -10,7 +10,7 @@ use millrace_net::kafka::messages::{
 };
 
 use crate::kafka::{
-    acls::{Given, check_authorizer},
+    common::acls::{Given, check_authorizer},
     errors::Failure,
     service::Service,
 };

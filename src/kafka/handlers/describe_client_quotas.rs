@@ -13,8 +13,8 @@ use millrace_net::kafka::{
 };
 
 use crate::kafka::{
+    common::quota_entities::{CLIENT_ID, IP, USER, parts},
     errors::Failure,
-    quota_entities::{CLIENT_ID, IP, USER, parts},
     service::Service,
 };
 

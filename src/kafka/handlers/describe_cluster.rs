@@ -9,10 +9,8 @@ use millrace_net::kafka::{
 };
 
 use crate::kafka::{
-    connection::Peer,
-    endpoints::node_of,
-    operations::{self, OF_CLUSTERS},
-    service::Service,
+    common::operations::{self, OF_CLUSTERS},
+    service::{Peer, Service, endpoints::node_of},
 };
 
 /// Handles a request.

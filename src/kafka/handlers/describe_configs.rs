@@ -17,12 +17,14 @@ use millrace_net::kafka::{
 use crate::{
     config::registry::Scope,
     kafka::{
-        configs::{
-            self, BROKER_LOGGER, CLIENT_METRICS, Effective, GROUP, SETTINGS_OF_ONE, SOURCE_DEFAULT,
-            SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT,
+        common::{
+            configs::{
+                self, BROKER_LOGGER, CLIENT_METRICS, Effective, GROUP, SETTINGS_OF_ONE, SOURCE_DEFAULT,
+                SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT,
+            },
+            repeats,
         },
         errors::Failure,
-        repeats,
         service::Service,
     },
 };

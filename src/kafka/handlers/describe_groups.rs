@@ -15,9 +15,11 @@ use millrace_net::kafka::{
 };
 
 use crate::kafka::{
+    common::{
+        operations::{self, OF_GROUPS},
+        repeats,
+    },
     errors::Failure,
-    operations::{self, OF_GROUPS},
-    repeats,
     service::Service,
 };
 

@@ -18,9 +18,8 @@ use millrace_net::kafka::{
 };
 
 use crate::kafka::{
-    connection::Peer,
-    core_dirs::{DAMAGED_DIR_SUFFIX, core_dir},
-    service::Service,
+    common::core_dirs::{DAMAGED_DIR_SUFFIX, core_dir},
+    service::{Peer, Service},
 };
 
 type Topics = BTreeMap<String, Vec<DescribeLogDirsPartition>>;

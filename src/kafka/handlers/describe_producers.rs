@@ -11,7 +11,11 @@ use uuid::Uuid;
 
 use crate::{
     error::BrokerError,
-    kafka::{errors::of_partition, repeats, service::Service, topics::find},
+    kafka::{
+        common::{repeats, topics::find},
+        errors::of_partition,
+        service::Service,
+    },
     replication::Replication,
 };
 

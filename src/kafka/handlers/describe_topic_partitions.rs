@@ -14,7 +14,10 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    kafka::{endpoints, operations::OF_TOPICS, service::Service},
+    kafka::{
+        common::operations::OF_TOPICS,
+        service::{Service, endpoints},
+    },
     shard::topics::is_internal,
 };
 

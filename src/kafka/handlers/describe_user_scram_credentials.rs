@@ -13,7 +13,7 @@ use millrace_net::kafka::{
 };
 
 use crate::kafka::{
-    repeats::{Named, Repeats},
+    common::repeats::{Named, Repeats},
     service::Service,
 };
 

@@ -30,16 +30,15 @@ use crate::{
     config::ReplicaSelector,
     error::BrokerError,
     kafka::{
-        access::{self, Owner},
-        connection::Peer,
-        dispatch::Reply,
+        access,
+        common::topics::view_for,
         errors::Failure,
-        idle,
-        reads::{Asked, Outcomes, Reads},
-        request_memory::RequestPermit,
-        service::Service,
-        sessions::{Partitions, SessionError, SessionPartition, Told, Wanted},
-        topics::view_for,
+        fetch::reads::{Asked, Outcomes, Reads},
+        limits::request_memory::RequestPermit,
+        service::{
+            Owner, Peer, Reply, Service, idle,
+            sessions::{Partitions, SessionError, SessionPartition, Told, Wanted},
+        },
     },
 };
 

@@ -12,7 +12,11 @@ use millrace_net::kafka::{
 
 use crate::{
     coordinator::groups::partition_of,
-    kafka::{connection::Peer, endpoints::Endpoint, errors::Failure, repeats, service::Service},
+    kafka::{
+        common::repeats,
+        errors::Failure,
+        service::{Peer, Service, endpoints::Endpoint},
+    },
     shard::topics::OFFSETS_TOPIC,
 };
 

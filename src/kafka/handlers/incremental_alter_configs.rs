@@ -14,7 +14,7 @@ use millrace_net::kafka::{
 
 use crate::{
     config::Alterable,
-    kafka::{configs, errors::Failure, service::Service},
+    kafka::{common::configs, errors::Failure, service::Service},
 };
 
 /// Handles a request.

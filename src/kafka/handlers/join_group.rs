@@ -9,7 +9,11 @@ use millrace_cluster::group::coordinator::{Join, Joined};
 use millrace_net::kafka::messages::{JoinGroupRequest, JoinGroupResponse, join_group::JoinGroupResponseMember};
 use uuid::Uuid;
 
-use crate::kafka::{connection::Peer, errors::Failure, request_memory::RequestPermit, service::Service};
+use crate::kafka::{
+    errors::Failure,
+    limits::request_memory::RequestPermit,
+    service::{Peer, Service},
+};
 
 /// Longest client id at the start of a member id, bytes.
 const PREFIX_MAX: usize = 1_000;

@@ -10,7 +10,7 @@ use millrace_net::kafka::{
 };
 
 use crate::kafka::{
-    configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
+    common::configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
     service::Service,
 };
 

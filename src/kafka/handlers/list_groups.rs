@@ -7,7 +7,10 @@ use bytestring::ByteString;
 use millrace_cluster::group::classic::Group;
 use millrace_net::kafka::messages::{ListGroupsRequest, ListGroupsResponse, list_groups::ListedGroup};
 
-use crate::kafka::{connection::Peer, errors::Failure, service::Service};
+use crate::kafka::{
+    errors::Failure,
+    service::{Peer, Service},
+};
 
 /// Handles a request.
 pub async fn handle(

@@ -16,11 +16,13 @@ use uuid::Uuid;
 
 use crate::{
     kafka::{
+        common::{
+            repeats::{Named, Repeats},
+            topics::{find, view_for},
+        },
         errors::{Failure, of_partition},
-        repeats::{Named, Repeats},
+        fetch::times::Unpacked,
         service::Service,
-        times::Unpacked,
-        topics::{find, view_for},
     },
     replication::partition_operations::{self, Lookup},
     shard::view::{View, check_epoch},

@@ -10,7 +10,7 @@
 //! the quorum no response waits, so that partitions of this node can be read.
 //!
 //! A broker whose process seems to have died is left out, but listed again for a moment after it
-//! was fenced ([`Departures`](crate::kafka::endpoints::Departures)).
+//! was fenced ([`Departures`](crate::kafka::service::endpoints::Departures)).
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -36,14 +36,17 @@ use uuid::Uuid;
 use crate::{
     coordinator::{controller::CaughtUp, node::Node},
     kafka::{
-        connection::Peer,
-        create,
-        endpoints::{self, Endpoints},
+        common::{
+            create,
+            operations::{self, OF_CLUSTERS, OF_TOPICS},
+            repeats,
+            topics::{catch_up, view_for},
+        },
         errors::Failure,
-        operations::{self, OF_CLUSTERS, OF_TOPICS},
-        repeats,
-        service::Service,
-        topics::{catch_up, view_for},
+        service::{
+            Peer, Service,
+            endpoints::{self, Endpoints},
+        },
     },
     shard::{topics::is_internal, view::View},
 };

@@ -1,4 +1,5 @@
-//! One file for each API. No handler calls another; shared code is in the parent module.
+//! One file for each API. No handler calls another; shared code is in
+//! [`common`](super::common).
 
 pub mod add_raft_voter;
 pub mod alter_client_quotas;

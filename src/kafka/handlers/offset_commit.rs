@@ -13,7 +13,7 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{access::ANONYMOUS, errors::Failure, service::Service, topics::view_for};
+use crate::kafka::{auth::authorizer::ANONYMOUS, common::topics::view_for, errors::Failure, service::Service};
 
 /// Handles a request of a client that has not logged in.
 pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse {

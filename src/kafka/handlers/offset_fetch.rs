@@ -17,7 +17,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    kafka::{errors::Failure, service::Service, topics::view_for},
+    kafka::{common::topics::view_for, errors::Failure, service::Service},
     router::Stopping,
     shard::context::Context,
 };

@@ -13,9 +13,9 @@ use uuid::Uuid;
 use crate::{
     error::BrokerError,
     kafka::{
+        common::topics::find,
         errors::{Failure, of_partition},
         service::Service,
-        topics::find,
     },
     shard::view::check_epoch,
 };

@@ -4,18 +4,8 @@
 //! Batches are checked ([`check`]) on the shard that has the connection, and appended on the shards
 //! that own the partitions, with one message for each shard.
 
-use std::{
-    future::poll_fn,
-    rc::Rc,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    task::Poll,
-    time::Duration,
-};
+use std::{rc::Rc, sync::Arc, time::Duration};
 
-use atomic_waker::AtomicWaker;
 use bytes::Bytes;
 use bytestring::ByteString;
 use futures_lite::future;
@@ -36,13 +26,14 @@ use crate::{
     config::{TimestampType, TopicSettings},
     kafka::{
         access,
-        check::{self, Refused},
-        connection::Peer,
+        common::{
+            check::{self, Refused},
+            repeats,
+            topics::{find, view_for},
+        },
         errors::{Failure, of_partition},
-        idle, repeats,
-        request_memory::RequestPermit,
-        service::Service,
-        topics::{find, view_for},
+        limits::request_memory::RequestPermit,
+        service::{Peer, Service, Unappended, idle},
     },
     replication::partition_operations::{
         Append, Wait,
@@ -203,40 +194,6 @@ pub async fn prepare(
         responses,
         is_replicated: is_replicated && matches!(wait, Wait::InSync(_)),
         throttle_ms: peer.quotas.produced(service, frame_len),
-    }
-}
-
-/// A count of batches that are not in their logs yet, on all shards. One task at a time may wait for
-/// it.
-#[derive(Default, Debug)]
-pub struct Unappended {
-    count: AtomicUsize,
-    waker: AtomicWaker,
-}
-
-impl Unappended {
-    fn add(&self, count: usize) {
-        self.count.fetch_add(count, Ordering::AcqRel);
-    }
-
-    fn note_appended(&self, count: usize) {
-        if self.count.fetch_sub(count, Ordering::AcqRel) == count {
-            self.waker.wake();
-        }
-    }
-
-    async fn wait_none(&self) {
-        if self.count.load(Ordering::Acquire) == 0 {
-            return;
-        }
-        poll_fn(|cx| {
-            self.waker.register(cx.waker());
-            match self.count.load(Ordering::Acquire) {
-                0 => Poll::Ready(()),
-                _ => Poll::Pending,
-            }
-        })
-        .await;
     }
 }
 

@@ -5,7 +5,7 @@ use std::{rc::Rc, time::Duration};
 use millrace_cluster::metadata::NodeId;
 use millrace_net::kafka::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 
-use crate::kafka::{raft_voters, service::Service};
+use crate::kafka::{common::raft_voters, service::Service};
 
 /// Longest wait until the change is in effect.
 const PATIENCE: Duration = Duration::from_secs(10);

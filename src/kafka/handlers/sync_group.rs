@@ -8,7 +8,11 @@ use bytestring::ByteString;
 use millrace_cluster::group::{GroupError, coordinator::Caller};
 use millrace_net::kafka::messages::{SyncGroupRequest, SyncGroupResponse};
 
-use crate::kafka::{connection::Peer, errors::Failure, request_memory::RequestPermit, service::Service};
+use crate::kafka::{
+    errors::Failure,
+    limits::request_memory::RequestPermit,
+    service::{Peer, Service},
+};
 
 /// Handles a request.
 pub async fn handle(

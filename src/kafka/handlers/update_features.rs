@@ -11,7 +11,7 @@ use millrace_net::kafka::{
 
 use crate::{
     coordinator::controller::propose,
-    kafka::{errors::Failure, features::LEVEL, service::Service},
+    kafka::{common::features::LEVEL, errors::Failure, service::Service},
 };
 
 /// Handles a request.

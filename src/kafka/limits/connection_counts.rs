@@ -14,7 +14,7 @@ use std::{
 use millrace_cluster::access::quota::Quotas;
 use thiserror::Error;
 
-use super::quotas::{Bucket, Tolerance};
+use super::buckets::{Bucket, Tolerance};
 
 /// New connections that an address may open at once, as a part of what it may open in this time.
 const TOLERANCE: Tolerance = Tolerance {

@@ -28,8 +28,14 @@ use millrace_net::kafka::{
     versions::ApiKey,
 };
 
-use super::{access::Access, dispatch::Reply, security::Security, service::Service, token_keys::TokenKeys};
-use crate::{config::SaslMechanism, random};
+use crate::{
+    config::SaslMechanism,
+    kafka::{
+        auth::{authorizer::Access, security::Security, token_keys::TokenKeys},
+        service::{Reply, Service},
+    },
+    random,
+};
 
 /// Longest request before the log-in, bytes.
 const REQUEST_MAX: usize = crate::config::restrictions::LOGIN_REQUEST_BYTES_MAX;

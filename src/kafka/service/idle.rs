@@ -11,7 +11,7 @@ use std::{
 use futures_lite::future;
 use millrace_net::traffic::Traffic;
 
-use super::service::Service;
+use super::Service;
 use crate::{log_rate_limiter::LogRateLimiter, shard::context::Context};
 
 /// Name of this module in the log and in `logging.level`.

@@ -4,7 +4,7 @@
 //! request is answered or has been taken apart. Requests of different sizes have separate budgets,
 //! so that small ones do not wait for large ones. When a budget is used up, one request may exceed
 //! it until it is done; otherwise several incomplete requests could wait for each other for ever.
-//! The rest wait, and [`idle`](super::idle) closes connections that send too slowly.
+//! The rest wait, and [`idle`](crate::kafka::service::idle) closes connections that send too slowly.
 
 use std::rc::Rc;
 

@@ -5,10 +5,13 @@ use std::{future::poll_fn, pin::Pin, rc::Rc, sync::Arc, task::Poll, time::Durati
 
 use millrace_engine::sync::{Permit, concurrently};
 
-use super::{response_memory, service::Service, sessions::Partitions};
 use crate::{
     error::BrokerError,
     hangups::Hangup,
+    kafka::{
+        limits::response_memory,
+        service::{Service, sessions::Partitions},
+    },
     replication::partition_operations::{self, Given, More, Read, Together, Waiting},
     router::{Stopping, by_shard},
     shard::view::{View, check_epoch},

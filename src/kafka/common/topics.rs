@@ -5,8 +5,11 @@ use std::{rc::Rc, sync::Arc};
 use millrace_cluster::metadata::TopicImage;
 use uuid::Uuid;
 
-use super::{errors::Failure, service::Service};
-use crate::{coordinator::controller::CaughtUp, shard::view::View};
+use crate::{
+    coordinator::controller::CaughtUp,
+    kafka::{errors::Failure, service::Service},
+    shard::view::View,
+};
 
 /// The metadata to answer a request with. If it lacks a topic of the request, this node first
 /// catches up with the quorum: another one may have just created the topic. It does so after a

@@ -9,12 +9,13 @@ use millrace_cluster::{
 use millrace_net::kafka::errors::ResponseError;
 use uuid::Uuid;
 
-use super::{
-    errors::Failure,
-    repeats::{Named, Repeats},
-    service::Service,
+use super::repeats::{Named, Repeats};
+use crate::{
+    config::Alterable,
+    coordinator::controller::propose_each,
+    kafka::{errors::Failure, service::Service},
+    shard::topics::OFFSETS_TOPIC,
 };
-use crate::{config::Alterable, coordinator::controller::propose_each, shard::topics::OFFSETS_TOPIC};
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::kafka::create";

@@ -90,7 +90,7 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
-    use crate::kafka::response_memory::ConnectionUnread;
+    use crate::kafka::limits::response_memory::ConnectionUnread;
 
     #[test]
     fn long_responses_are_built_one_after_the_other_while_short_ones_are_served() {

@@ -19,14 +19,14 @@ use millrace_net::kafka::{
     errors::ResponseError,
 };
 
-use super::{errors::Failure, service::Service};
 use crate::{
     config::{CleanupPolicy, CompressionType, TimestampType, TopicSettings},
+    kafka::{errors::Failure, service::Service},
     shard::context::Context,
 };
 
 /// Bytes decompressed before other tasks have their turn: about 0.1 ms.
-pub(super) const TURN: usize = 256 << 10;
+pub(in crate::kafka) const TURN: usize = 256 << 10;
 /// Decompressed bytes up to which a batch is recompressed on the shard; larger ones go to a helper
 /// thread. Some 0.1 ms with a fast codec.
 const REPACKED_HERE: usize = 64 << 10;

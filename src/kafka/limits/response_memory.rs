@@ -31,7 +31,7 @@ pub async fn take<F: Future<Output = ()>>(
 }
 
 /// Memory of all responses but those to fetches, until clients have read them. When it is exceeded,
-/// clients that do not read are disconnected ([`idle`](super::idle)). Only long responses wait for
+/// clients that do not read are disconnected ([`idle`](crate::kafka::service::idle)). Only long responses wait for
 /// that ([`long_responses`](super::long_responses)).
 pub struct UnreadResponses {
     bytes: Cell<usize>,

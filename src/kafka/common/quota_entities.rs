@@ -8,7 +8,7 @@ use millrace_cluster::access::{
 };
 use millrace_net::kafka::errors::ResponseError;
 
-use super::errors::Failure;
+use crate::kafka::errors::Failure;
 
 /// Type of users.
 pub const USER: &str = "user";

@@ -18,8 +18,7 @@ use crate::{
     config::BrokerSettings,
     kafka::{
         connection::{self, Entrance},
-        endpoints::Endpoints,
-        service::Service,
+        service::{Service, endpoints::Endpoints},
     },
     leftovers,
 };

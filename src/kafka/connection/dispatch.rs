@@ -2,68 +2,19 @@
 
 use std::{pin::Pin, rc::Rc};
 
-use bytes::{Bytes, BytesMut};
-use millrace_engine::sync::Permit;
+use bytes::BytesMut;
 use millrace_net::kafka::{
     codec::{self, ClientRequest, EncodeError, Encoded},
     messages::{ApiVersionsRequest, ProduceRequest, Request, RequestBody},
     versions::ApiKey,
 };
 
-use super::{
+use crate::kafka::{
     access,
-    connection::Peer,
     handlers::{self as h, produce::Prepared},
-    request_memory::RequestPermit,
-    service::Service,
+    limits::request_memory::RequestPermit,
+    service::{Peer, Reply, Service},
 };
-
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::kafka::dispatch";
-
-/// What is sent back.
-pub enum Reply {
-    /// A response.
-    Bytes(BytesMut),
-    /// A response in pieces that are sent one after the other, and the permit of its memory.
-    Pieces(Vec<Bytes>, Permit),
-    /// No response, for `acks=0`.
-    Nothing,
-    /// The connection is closed.
-    Close,
-}
-
-impl Reply {
-    /// An encoded response to a request of `api`, whose errors are counted. An encoding error
-    /// closes the connection, since it cannot be answered.
-    pub fn of<T>(
-        service: &Service,
-        api: ApiKey,
-        encoded: Result<Encoded<T>, EncodeError>,
-        reply: impl FnOnce(T) -> Self,
-    ) -> Self {
-        match encoded {
-            Ok(encoded) => {
-                service.stats.note_errors(api, &encoded.errors);
-                reply(encoded.bytes)
-            }
-            Err(error) => {
-                tracing::error!(target: LOG_TARGET, %error, "cannot encode a response; closing the connection");
-                Self::Close
-            }
-        }
-    }
-
-    /// Size in bytes.
-    #[must_use]
-    pub fn size(&self) -> usize {
-        match self {
-            Self::Bytes(bytes) => bytes.len(),
-            Self::Pieces(pieces, _) => pieces.iter().map(Bytes::len).sum(),
-            Self::Nothing | Self::Close => 0,
-        }
-    }
-}
 
 /// Response to an ApiVersions request of an unknown version: error 35 and the supported versions,
 /// in version 0 (KIP-511).

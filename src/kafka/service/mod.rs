@@ -1,4 +1,18 @@
-//! The state of a shard that serves Kafka clients.
+//! The state of a shard that serves Kafka clients, and what connections and handlers exchange: the
+//! client ([`Peer`]) and the response ([`Reply`]).
+//!
+//! Its parts are [`endpoints`] (addresses that clients see), [`sessions`] (of fetches), [`quotas`]
+//! (how fast clients may be), [`idle`] (closes connections without traffic) and [`api_stats`].
+
+pub mod api_stats;
+pub mod endpoints;
+pub mod idle;
+mod owner;
+mod peer;
+pub mod quotas;
+mod reply;
+pub mod sessions;
+mod unappended;
 
 use std::{
     cell::{Cell, RefCell},
@@ -10,19 +24,19 @@ use std::{
 
 use millrace_engine::{delays::Delays, sync::Budget};
 
-use super::{
-    access::Authorizer,
+use self::{
     api_stats::ApiStats,
-    connection_counts::ConnectionCounts,
     endpoints::{Departures, Endpoints},
     idle::Connections,
-    long_responses::LongResponses,
-    quotas::Buckets,
-    request_memory::RequestMemory,
-    response_memory::UnreadResponses,
-    security::Security,
     sessions::Sessions,
-    unpacking_memory::UnpackingMemory,
+};
+pub use self::{owner::Owner, peer::Peer, reply::Reply, unappended::Unappended};
+use super::{
+    auth::{authorizer::Authorizer, security::Security},
+    limits::{
+        buckets::Buckets, connection_counts::ConnectionCounts, long_responses::LongResponses,
+        request_memory::RequestMemory, response_memory::UnreadResponses, unpacking_memory::UnpackingMemory,
+    },
 };
 use crate::{
     coordinator::node::Node, hangups::Hangups, log_rate_limiter::LogRateLimiter, replication::Replication,

@@ -6,8 +6,11 @@ use millrace_cluster::access::principal::MappingRules;
 use millrace_net::tls::{ClientAuth, TlsAcceptor, TlsFileError, TlsSettings};
 use thiserror::Error;
 
-use super::{access::Authorizer, connection_counts::LimitsByAddress, token_keys::TokenKeys};
-use crate::config::{AuthorizerClass, BrokerSettings, SaslMechanism, SecurityProtocol, SslClientAuth, StoreError};
+use super::{authorizer::Authorizer, token_keys::TokenKeys};
+use crate::{
+    config::{AuthorizerClass, BrokerSettings, SaslMechanism, SecurityProtocol, SslClientAuth, StoreError},
+    kafka::limits::connection_counts::LimitsByAddress,
+};
 
 /// Settings for the security of clients that cannot be used.
 #[derive(Debug, Error)]

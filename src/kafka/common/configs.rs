@@ -6,12 +6,7 @@ use bytestring::ByteString;
 use millrace_cluster::metadata::{ConfigResource, Image, MetadataRecord, NodeId};
 use millrace_net::kafka::errors::ResponseError;
 
-use super::{
-    endpoints::node_of,
-    errors::Failure,
-    repeats::{self, Repeats},
-    service::Service,
-};
+use super::repeats::{self, Repeats};
 use crate::{
     address,
     config::{
@@ -19,6 +14,10 @@ use crate::{
         registry::{Entry, Scope, broker_settings, topic_settings},
     },
     coordinator::controller::propose_each,
+    kafka::{
+        errors::Failure,
+        service::{Service, endpoints::node_of},
+    },
 };
 
 /// Resource type of topics.

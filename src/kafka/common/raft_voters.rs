@@ -6,8 +6,10 @@ use millrace_cluster::{controller::members, metadata::NodeId};
 use millrace_net::kafka::errors::ResponseError;
 use uuid::Uuid;
 
-use super::{errors::Failure, service::Service};
-use crate::coordinator::controller::propose;
+use crate::{
+    coordinator::controller::propose,
+    kafka::{errors::Failure, service::Service},
+};
 
 /// Adds or removes a voter, and waits until the change is in effect.
 ///

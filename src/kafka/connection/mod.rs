@@ -3,6 +3,13 @@
 //! Produce requests of a connection are handled concurrently: they are appended in order, and wait
 //! for the disk together. Any other request waits until those before it are answered, as in a Kafka
 //! broker.
+//!
+//! [`login`] handles SASL, [`dispatch`] calls the handler of every other request, and
+//! [`slow_requests`] logs where their time went.
+
+pub mod dispatch;
+pub mod login;
+pub mod slow_requests;
 
 use std::{
     cell::{Cell, RefCell},
@@ -28,19 +35,20 @@ use millrace_net::{
 };
 use millrace_runtime::net::TcpStream;
 
-use super::{
-    access::{ANONYMOUS, Access},
-    connection_counts::RefusalReason,
-    dispatch::{self, Reply},
-    handlers::produce,
+use self::{
     login::{Login, Step},
-    quotas::{self, ClientQuotas},
-    response_memory::ConnectionUnread,
-    security::Security,
-    service::Service,
     slow_requests::Stages,
 };
-use crate::hangups::Hangup;
+pub use super::service::Peer;
+use super::{
+    auth::{
+        authorizer::{ANONYMOUS, Access},
+        security::Security,
+    },
+    handlers::produce,
+    limits::{connection_counts::RefusalReason, response_memory::ConnectionUnread},
+    service::{Reply, Service, quotas},
+};
 
 /// Bytes of responses that are sent with one write. With so much unsent, no further request is
 /// read.
@@ -60,29 +68,6 @@ pub struct Entrance {
     pub listener: usize,
     /// It is this core's own port (`core.endpoints`).
     pub to_core: bool,
-}
-
-/// A connected client.
-#[derive(Clone, Debug)]
-pub struct Peer {
-    /// Its address.
-    pub address: SocketAddr,
-    /// It connected to this core's own port (`core.endpoints`), where it sees only this core's
-    /// partitions.
-    pub to_core: bool,
-    /// The client has not been told who leads yet: neither a Metadata nor a Produce request was
-    /// answered before this one was sent.
-    pub is_first_contact: bool,
-    /// The listener that it connected to.
-    pub listener: usize,
-    /// Set when the client hangs up.
-    pub hangup: Arc<Hangup>,
-    /// Who the client is, and what it may do.
-    pub access: Rc<Access>,
-    /// How fast it may produce and fetch.
-    pub quotas: Rc<ClientQuotas>,
-    /// Its batches that wait because their partition begins segments faster than the disk takes them.
-    pub held_back: Arc<produce::Unappended>,
 }
 
 /// The response to one request; `None` while the request is handled.

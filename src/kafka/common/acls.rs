@@ -6,7 +6,7 @@ use millrace_cluster::access::acl::{
 };
 use millrace_net::kafka::errors::ResponseError;
 
-use super::{errors::Failure, service::Service};
+use crate::kafka::{errors::Failure, service::Service};
 
 /// Kafka's number for "any" in filters.
 const ANY: i8 = 1;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use millrace_engine::{BatchError, host::Host, kafka_batch::BatchInfo, record_walk::RecordWalk, shard::RecordTimes};
 use millrace_net::kafka::compression::{CompressionError, Unpacker};
 
-use super::{check::TURN, service::Service};
+use crate::kafka::{common::check::TURN, service::Service};
 
 /// Decompresses with the shard's decompressors, in pieces that are not kept, up to
 /// `decompress.max.bytes`.

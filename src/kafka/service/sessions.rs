@@ -10,7 +10,7 @@ use std::{
 use millrace_engine::{LeaderEpoch, Offset};
 use uuid::Uuid;
 
-use super::access::Owner;
+use super::Owner;
 
 /// A partition of a session.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -1,0 +1,13 @@
+//! What several handlers share, one file for each subject.
+
+pub mod acls;
+pub mod check;
+pub mod configs;
+pub mod core_dirs;
+pub mod create;
+pub mod features;
+pub mod operations;
+pub mod quota_entities;
+pub mod raft_voters;
+pub mod repeats;
+pub mod topics;

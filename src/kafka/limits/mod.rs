@@ -1,0 +1,10 @@
+//! What clients may use of a broker: memory for requests ([`request_memory`]), responses
+//! ([`response_memory`], [`long_responses`]) and decompression ([`unpacking_memory`]), connections
+//! ([`connection_counts`]) and rates ([`buckets`]).
+
+pub mod buckets;
+pub mod connection_counts;
+pub mod long_responses;
+pub mod request_memory;
+pub mod response_memory;
+pub mod unpacking_memory;

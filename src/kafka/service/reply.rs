@@ -1,0 +1,57 @@
+//! What a connection sends for a request.
+
+use bytes::{Bytes, BytesMut};
+use millrace_engine::sync::Permit;
+use millrace_net::kafka::{
+    codec::{EncodeError, Encoded},
+    versions::ApiKey,
+};
+
+use super::Service;
+
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::kafka::dispatch";
+
+/// What is sent back.
+pub enum Reply {
+    /// A response.
+    Bytes(BytesMut),
+    /// A response in pieces that are sent one after the other, and the permit of its memory.
+    Pieces(Vec<Bytes>, Permit),
+    /// No response, for `acks=0`.
+    Nothing,
+    /// The connection is closed.
+    Close,
+}
+
+impl Reply {
+    /// An encoded response to a request of `api`, whose errors are counted. An encoding error
+    /// closes the connection, since it cannot be answered.
+    pub fn of<T>(
+        service: &Service,
+        api: ApiKey,
+        encoded: Result<Encoded<T>, EncodeError>,
+        reply: impl FnOnce(T) -> Self,
+    ) -> Self {
+        match encoded {
+            Ok(encoded) => {
+                service.stats.note_errors(api, &encoded.errors);
+                reply(encoded.bytes)
+            }
+            Err(error) => {
+                tracing::error!(target: LOG_TARGET, %error, "cannot encode a response; closing the connection");
+                Self::Close
+            }
+        }
+    }
+
+    /// Size in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Bytes(bytes) => bytes.len(),
+            Self::Pieces(pieces, _) => pieces.iter().map(Bytes::len).sum(),
+            Self::Nothing | Self::Close => 0,
+        }
+    }
+}
