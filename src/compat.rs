@@ -6,7 +6,13 @@
 
 use std::{ops::Deref, rc::Rc};
 
-pub use crate::kafka::listen;
+pub use crate::{
+    cli::{admin, command_line, exposure, offline, tune},
+    data_dir::{identity, power_loss, registrations},
+    host::{container, cpus, doctor, placement},
+    kafka::listen,
+    server::first_user,
+};
 use crate::{
     coordinator::node::Node,
     kafka::service::Service,

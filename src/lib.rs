@@ -7,40 +7,28 @@
 //! [`kafka`] serves the protocol; [`monitoring`] serves metrics; [`server`] starts and stops all of
 //! it.
 //!
-//! Beside them, [`router`] carries work between shards; [`config`] is the one registry of settings;
-//! [`doctor`] and [`tune`] look at the host, and [`exposure`] at what is open to whom; [`offline`] reads the records of a stopped broker;
-//! [`first_user`] lets somebody log in to a new cluster.
+//! Below them, [`router`] carries work between shards, [`config`] is the one registry of settings,
+//! [`host`] looks at the machine and [`data_dir`] at the data folder.
 //!
-//! [`command_line`] has the commands that are clients of a running cluster, through [`client`].
+//! [`cli`] has the other commands of the program. They reach a running cluster through [`client`].
 
-pub mod admin;
-pub mod command_line;
+pub mod cli;
 pub mod config;
-pub mod container;
 pub mod coordinator;
-pub mod cpus;
-pub mod doctor;
+pub mod data_dir;
 pub mod error;
-pub mod exposure;
-pub mod first_user;
 pub mod hangups;
-pub mod identity;
+pub mod host;
 pub mod kafka;
-mod leftovers;
 pub mod log_rate_limiter;
 pub mod logging;
 pub mod monitoring;
-pub mod offline;
 pub mod peers;
-pub mod placement;
-pub mod power_loss;
 pub mod random;
-pub mod registrations;
 pub mod replication;
 pub mod router;
 pub mod server;
 pub mod shard;
-pub mod tune;
 
 pub use millrace_client as client;
 pub use millrace_net::address;

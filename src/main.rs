@@ -15,19 +15,21 @@ use std::{
 
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use millrace::{
-    client::{tell, terminal},
-    command_line::{
-        acl::Acl, cert::Cert, cluster::Cluster, config::Config, consume::Consume, core::Core, group::Group,
-        name_and_value, produce::Produce, quota::Quota, support_bundle::SupportBundle, topic::Topic, user::User,
+    cli::{
+        command_line::{
+            acl::Acl, cert::Cert, cluster::Cluster, config::Config, consume::Consume, core::Core, group::Group,
+            name_and_value, produce::Produce, quota::Quota, support_bundle::SupportBundle, topic::Topic, user::User,
+        },
+        exposure,
+        offline::{Log, Stored},
+        tune,
     },
+    client::{tell, terminal},
     config::{self, BrokerSettings, ConfigError, LogFormat, Sources, StaticSettings},
-    doctor, exposure,
+    host::{doctor, memory},
     logging::{self, AuditFile},
-    offline::{Log, Stored},
-    server, tune,
+    server,
 };
-
-mod memory;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

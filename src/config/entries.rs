@@ -12,7 +12,9 @@ use super::{
     registry::{Entry, Scope, define_broker_settings, define_topic_settings, is_dynamic, optional, settings_struct},
     value::{ByteSize, Kind::*, words},
 };
-use crate::container::MEMORY_MIN;
+
+/// Smallest value of the setting `memory`, bytes: each part of it still gets a few MiB.
+pub const MEMORY_MIN: u64 = 64 << 20;
 
 /// No upper bound.
 const MAX: i64 = i64::MAX;

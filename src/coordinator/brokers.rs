@@ -22,8 +22,8 @@ use super::{
     services::{NodePlatform, Surroundings},
 };
 use crate::{
+    data_dir::power_loss::PowerLoss,
     error::{BrokerError, MetadataError},
-    power_loss::PowerLoss,
     shard::{
         context::{Context, Shared},
         topics::OFFSETS_TOPIC,

@@ -25,15 +25,17 @@ use super::{
     quorum,
 };
 use crate::{
+    data_dir::{
+        identity::{Identity, IdentityError},
+        power_loss::{self, PowerLoss},
+        registrations,
+    },
     error::MetadataError,
-    identity::{Identity, IdentityError},
     peers::{
         credentials::NodeCredentials,
         introduce,
         ports::{self, Ports, PortsError},
     },
-    power_loss::{self, PowerLoss},
-    registrations,
     shard::view::View,
 };
 

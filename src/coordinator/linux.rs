@@ -18,8 +18,8 @@ use super::{
     services::{NodePlatform, Surroundings},
 };
 use crate::{
+    data_dir::registrations,
     peers::{Members, Peers, QuorumMember, dial, introduce},
-    registrations,
     replication::{
         Replication,
         services::{LinuxQuic, Stream},

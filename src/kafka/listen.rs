@@ -16,11 +16,11 @@ use thiserror::Error;
 use crate::{
     address,
     config::BrokerSettings,
+    host::leftovers,
     kafka::{
         connection::{self, Entrance},
         service::{Service, endpoints::Endpoints},
     },
-    leftovers,
 };
 
 /// Name of this module in the log and in `logging.level`.

@@ -13,7 +13,7 @@ use millrace_net::quic::{self, Endpoint, LinkError};
 use thiserror::Error;
 
 use super::{Members, Peers, credentials::NodeCredentials, serve};
-use crate::{address, config::BrokerSettings, leftovers, replication};
+use crate::{address, config::BrokerSettings, host::leftovers, replication};
 
 /// Why a port cannot be used.
 #[derive(Debug, Error)]

@@ -6,7 +6,7 @@ use thiserror::Error;
 use crate::{
     config::ConfigError,
     coordinator::join::JoinError,
-    identity::IdentityError,
+    data_dir::identity::IdentityError,
     kafka::{auth::security::SecurityError, listen::ListenError},
     monitoring::MonitoringError,
     peers::{ClusterConfigError, credentials::CredentialsError, ports::PortsError},

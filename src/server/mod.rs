@@ -6,6 +6,7 @@
 //! everything to segments, with a checkpoint → exit.
 
 mod error;
+pub mod first_user;
 mod shards;
 mod signals;
 mod sizes;
@@ -30,9 +31,9 @@ use self::{
 };
 use crate::{
     config::{Runtime, SecurityProtocol, StaticSettings},
-    container, cpus, doctor, first_user,
+    data_dir::{identity, power_loss, registrations},
     hangups::Hangups,
-    identity,
+    host::{container, cpus, doctor, placement::ShardThreads},
     kafka::{
         auth::security::{self, Security},
         limits::connection_counts::ConnectionCounts,
@@ -41,8 +42,6 @@ use crate::{
     },
     monitoring::{self, Monitor},
     peers::{Members, credentials::NodeCredentials, ports},
-    placement::ShardThreads,
-    power_loss, registrations,
     router::Router,
     shard::context::Shared,
 };

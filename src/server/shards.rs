@@ -33,8 +33,7 @@ use crate::{
         join::{self, Joining},
         node::Node,
     },
-    first_user,
-    identity::Identity,
+    data_dir::identity::Identity,
     kafka::{
         connection::slow_requests,
         listen::{self, Bound},
@@ -48,6 +47,7 @@ use crate::{
     },
     replication::{self, Replication},
     router::{self, Job, Router},
+    server::first_user,
     shard::{
         context::{Context, Shared},
         topics::METADATA_KEY,

@@ -4,7 +4,7 @@ use millrace_cluster::group::GroupMemory;
 
 use crate::{
     config::{BrokerSettings, ByteSize, ConfigError},
-    container::Limit,
+    host::container::Limit,
     kafka::service::Buffers,
 };
 

@@ -21,7 +21,7 @@ use millrace::{
         node::Node,
         quorum,
     },
-    power_loss::PowerLoss,
+    data_dir::power_loss::PowerLoss,
     replication::{self, Replication, high_watermark_checkpoints},
     router::Router,
     shard::{

@@ -1,0 +1,253 @@
+//! `millrace cluster`: the nodes of a cluster and their certificates.
+
+use std::{
+    io::{self, IsTerminal, Write},
+    path::PathBuf,
+    time::Duration,
+};
+
+use clap::Subcommand;
+use millrace_cluster::metadata::NodeId;
+use rustix::event::{self, PollFd, PollFlags, Timespec};
+
+use super::{At, text::topic_and_partition};
+use crate::{
+    cli::{
+        admin::{nodes, replicas, status::Status},
+        output::{Output, show},
+    },
+    client::{ClientError, Target, terminal},
+    peers::{
+        ca::{Ca, NODE_DAYS},
+        credentials::{CredentialsError, write_issued},
+    },
+};
+
+/// Exit code of `cluster status` if a node is down, or a partition is offline or damaged.
+const DEGRADED: u8 = 3;
+
+/// How often `cluster status --watch` asks the cluster.
+const WATCH_EVERY: Duration = Duration::from_secs(1);
+/// Clears a terminal and moves the cursor to its first line.
+const CLEAR: &str = "\x1b[H\x1b[2J";
+
+/// `millrace cluster …`
+#[derive(Subcommand)]
+pub enum Cluster {
+    /// Creates the CA of a new cluster: ca.pem, which every node needs, and ca.key, which is
+    /// secret.
+    InitCa {
+        /// Folder for the two files.
+        #[arg(long, value_name = "DIR", default_value = "millrace-ca")]
+        dir: PathBuf,
+    },
+    /// Issues a node's certificate, node-N.pem for cluster.tls.cert, and its key, node-N.key for
+    /// cluster.tls.key.
+    Issue {
+        /// Folder of the CA. The files are written to it.
+        #[arg(long, value_name = "DIR", default_value = "millrace-ca")]
+        dir: PathBuf,
+        /// Id of the node.
+        #[arg(long, value_name = "N")]
+        node_id: i32,
+        /// Days for which the certificate is valid.
+        #[arg(
+            long, value_name = "N", default_value_t = NODE_DAYS,
+            value_parser = clap::value_parser!(u32).range(1..=3650)
+        )]
+        days: u32,
+        /// Replace the files if they exist. Copy them to the node, which takes them within seconds.
+        #[arg(long)]
+        renew: bool,
+    },
+    /// Adds a certificate to the CA's revocation list, ca.crl, for cluster.tls.crl.
+    Revoke {
+        /// Folder of the CA. The list is written to it.
+        #[arg(long, value_name = "DIR", default_value = "millrace-ca")]
+        dir: PathBuf,
+        /// The certificate, as written by `issue`.
+        #[arg(value_name = "NODE.PEM")]
+        certificate: PathBuf,
+    },
+    /// Shows the nodes, their roles and replicas, and partitions that are offline, damaged,
+    /// under-replicated or in too few racks. The exit code is 3 if a node is down, or a partition is
+    /// offline or damaged.
+    Status {
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
+        /// Show it again whenever it changes, until Ctrl-C.
+        #[arg(long)]
+        watch: bool,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Makes a node a voter of the metadata quorum. It joins by itself before, when it is started
+    /// with --peers.
+    AddNode {
+        /// Id of the node.
+        node: i32,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Moves all replicas of a node to other nodes, and places no new ones on it. Partitions stay
+    /// available.
+    Drain {
+        /// Id of the node.
+        node: i32,
+        /// Allow new replicas on the node again.
+        #[arg(long)]
+        undo: bool,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Moves replicas to the nodes that have fewer than others, for example after a node was added,
+    /// and to racks that a partition lacks. Partitions stay available.
+    Rebalance {
+        /// Only print what would be moved.
+        #[arg(long)]
+        dry_run: bool,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Moves the replicas of a partition to these nodes, and waits until they are in sync.
+    Reassign {
+        /// The partition, such as orders-3.
+        #[arg(value_name = "TOPIC-PARTITION", value_parser = topic_and_partition)]
+        partition: (String, i32),
+        /// Ids of the nodes, the preferred leader first.
+        #[arg(long, value_name = "ID,…", value_delimiter = ',', required = true)]
+        to: Vec<i32>,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Lets a machine with an empty data folder take over the id of a node whose data folder is
+    /// lost.
+    ReplaceNode {
+        /// Id of the node.
+        node: i32,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Removes a node from the cluster. It has to be drained and stopped.
+    RemoveNode {
+        /// Id of the node.
+        node: i32,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+}
+
+/// Why a `cluster` command failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ClusterError {
+    /// A certificate or the CA.
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    /// The cluster.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+}
+
+impl Cluster {
+    /// Runs the command and returns what it prints, with the exit code.
+    ///
+    /// # Errors
+    /// [`ClusterError`].
+    pub fn run(self) -> Result<(String, u8), ClusterError> {
+        let text = match self {
+            Self::Status { output, watch, at } => {
+                let target = at.target()?;
+                if watch {
+                    watch_status(output, &target);
+                    return Ok((String::new(), 0));
+                }
+                let status = Status::of(&target)?;
+                let code = if status.is_degraded() { DEGRADED } else { 0 };
+                return Ok((show(output, &status, ToString::to_string), code));
+            }
+            Self::AddNode { node, at } => nodes::add(&at.target()?, node)?,
+            Self::Drain { node, undo: true, at } => nodes::undrain(&at.target()?, node)?,
+            Self::Drain { node, undo: false, at } => nodes::drain(&at.target()?, node)?,
+            Self::Rebalance { dry_run, at } => replicas::rebalance(&at.target()?, dry_run)?,
+            Self::Reassign {
+                partition: (topic, partition),
+                to,
+                at,
+            } => replicas::reassign(&at.target()?, &topic, partition, to)?,
+            Self::RemoveNode { node, at } => nodes::remove(&at.target()?, node)?,
+            Self::ReplaceNode { node, at } => nodes::replace(&at.target()?, node)?,
+            Self::InitCa { dir } => {
+                Ca::new()?.store(&dir)?;
+                format!(
+                    "{0}/ca.pem is for every node (cluster.tls.ca). Keep {0}/ca.key secret: it can issue \
+                     certificates\n",
+                    dir.display()
+                )
+            }
+            Self::Revoke { dir, certificate } => {
+                let listed = Ca::load(&dir)?.revoke(&dir, &certificate)?;
+                format!(
+                    "{0}/ca.crl lists {listed} revoked certificates. Copy it to every node, which takes it within \
+                     seconds. If cluster.tls.crl is not set yet, set it and restart the nodes one by one. Connections that are \
+                     open stay: stop the revoked node\n",
+                    dir.display()
+                )
+            }
+            Self::Issue {
+                dir,
+                node_id,
+                days,
+                renew,
+            } => {
+                let (certificate, key) = Ca::load(&dir)?.issue(NodeId(node_id), days)?;
+                let path = |end: &str| dir.join(format!("node-{node_id}.{end}"));
+                write_issued(&path("pem"), &certificate, renew)?;
+                write_issued(&path("key"), &key, renew)?;
+                format!("node {node_id}: {}, {}\n", path("pem").display(), path("key").display())
+            }
+        };
+        Ok((text, 0))
+    }
+}
+
+/// Prints the status whenever it changes, until nobody reads it any more. A cluster that cannot be
+/// reached is such a change, too.
+fn watch_status(output: Output, target: &Target) {
+    let mut out = io::stdout();
+    let clear = if out.is_terminal() { CLEAR } else { "" };
+    let mut last = String::new();
+    loop {
+        let now = match Status::of(target) {
+            Ok(status) => show(output, &status, ToString::to_string),
+            Err(error) => {
+                let message = error.to_string();
+                show(output, &serde_json::json!({ "error": message }), |_| {
+                    format!("{message}\n")
+                })
+            }
+        };
+        if now != last {
+            if write!(out, "{clear}")
+                .and_then(|()| terminal::write(io::stdout(), &now))
+                .is_err()
+            {
+                return;
+            }
+            last = now;
+        }
+        // Waits for nothing but the end of the reader.
+        let mut reader = [PollFd::new(&out, PollFlags::empty())];
+        let time = Timespec::try_from(WATCH_EVERY).expect("a short time");
+        if event::poll(&mut reader, Some(&time)).is_ok_and(|ended| ended > 0) {
+            return;
+        }
+    }
+}

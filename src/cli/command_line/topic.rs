@@ -1,0 +1,365 @@
+//! `millrace topic`: topics and their partitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytestring::ByteString;
+use clap::Subcommand;
+use millrace_net::kafka::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    create_partitions::CreatePartitionsTopic,
+    create_topics::{CreatableTopic, CreatableTopicConfig},
+    delete_records::{DeleteRecordsPartition, DeleteRecordsTopic},
+};
+use serde::Serialize;
+
+use super::{
+    At,
+    config::{self, Kind},
+    name_and_value,
+};
+use crate::{
+    cli::{
+        admin::replicas::{self, ids},
+        output::{Output, or_dash, show, table},
+    },
+    client::{
+        ClientError, Cluster,
+        attempts::Attempts,
+        cluster::PATIENCE,
+        error::is_passing,
+        offsets::{self, EARLIEST, LATEST},
+        terminal::escaped,
+    },
+};
+
+/// How long the controller may take, ms.
+const TIMEOUT_MS: i32 = 30_000;
+
+/// `millrace topic …`
+#[derive(Subcommand)]
+pub enum Topic {
+    /// Creates a topic.
+    Create {
+        /// Name of the topic.
+        name: String,
+        /// Number of partitions [default: num.partitions of the broker]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+        partitions: Option<i32>,
+        /// Replicas of each partition [default: default.replication.factor of the broker]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+        replicas: Option<i16>,
+        /// Setting of the topic, such as retention.ms=3600000. Can be given more than once.
+        #[arg(long = "config", value_name = "KEY=VALUE", value_parser = name_and_value)]
+        configs: Vec<(String, String)>,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Lists all topics.
+    List {
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Shows the partitions of a topic, and its settings that differ from the default.
+    Describe {
+        /// Name of the topic.
+        name: String,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Deletes a topic with all its records.
+    Delete {
+        /// Name of the topic.
+        name: String,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Adds partitions to a topic. Keys may then belong to other partitions than before.
+    AddPartitions {
+        /// Name of the topic.
+        name: String,
+        /// Number of partitions that the topic has afterwards.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+        partitions: i32,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Changes how many replicas each partition has, and waits until they are in sync.
+    SetReplicas {
+        /// Name of the topic.
+        name: String,
+        /// Replicas of each partition.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+        replicas: u16,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Deletes the records of a partition before an offset.
+    Trim {
+        /// Name of the topic.
+        name: String,
+        /// Number of the partition.
+        #[arg(long, value_name = "P", value_parser = clap::value_parser!(i32).range(0..))]
+        partition: i32,
+        /// First offset that stays.
+        #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
+        before: i64,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+}
+
+/// A line of `topic list`.
+#[derive(Serialize)]
+struct Listed {
+    name: String,
+    partitions: usize,
+    replicas: usize,
+    /// Partitions without a leader.
+    offline: usize,
+}
+
+/// What `topic describe` shows.
+#[derive(Serialize)]
+struct Described {
+    name: String,
+    partitions: Vec<Partition>,
+    /// Settings that differ from the default.
+    settings: BTreeMap<String, Option<String>>,
+}
+
+#[derive(Serialize)]
+struct Partition {
+    partition: i32,
+    /// `None` if it is offline; then there are no offsets, either.
+    leader: Option<i32>,
+    replicas: Vec<i32>,
+    isr: Vec<i32>,
+    start_offset: Option<i64>,
+    end_offset: Option<i64>,
+}
+
+impl Topic {
+    /// Runs the command and returns what it prints.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn run(self) -> Result<String, ClientError> {
+        match self {
+            Self::Create {
+                name,
+                partitions,
+                replicas,
+                configs,
+                at,
+            } => {
+                let config = |(name, value): (String, String)| CreatableTopicConfig {
+                    name: name.into(),
+                    value: Some(value.into()),
+                };
+                let topic = CreatableTopic {
+                    name: ByteString::from(name.as_str()),
+                    num_partitions: partitions.unwrap_or(-1),
+                    replication_factor: replicas.unwrap_or(-1),
+                    configs: configs.into_iter().map(config).collect(),
+                    ..Default::default()
+                };
+                create(&mut Cluster::connect(&at.target()?)?, topic)
+            }
+            Self::List { output, at } => {
+                let topics = list(&mut Cluster::connect(&at.target()?)?)?;
+                Ok(show(output, &topics, |topics| {
+                    let row = |t: &Listed| {
+                        let numbers = [t.partitions, t.replicas, t.offline].map(|n| n.to_string());
+                        let [partitions, replicas, offline] = numbers;
+                        [t.name.clone(), partitions, replicas, offline]
+                    };
+                    let rows: Vec<_> = topics.iter().map(row).collect();
+                    table(["topic", "partitions", "replicas", "offline"], &rows)
+                }))
+            }
+            Self::Describe { name, output, at } => {
+                let topic = describe(&mut Cluster::connect(&at.target()?)?, &name)?;
+                Ok(show(output, &topic, Described::to_text))
+            }
+            Self::Delete { name, at } => {
+                let request = DeleteTopicsRequest {
+                    topic_names: vec![ByteString::from(name.as_str())],
+                    timeout_ms: TIMEOUT_MS,
+                    ..Default::default()
+                };
+                let mut cluster = Cluster::connect(&at.target()?)?;
+                cluster.topic(&ByteString::from(name.as_str()))?;
+                for topic in cluster.any().call(5, &request)?.responses {
+                    ClientError::check_about(&format!("topic {name}"), topic.error_code, topic.error_message.as_ref())?;
+                }
+                Ok(format!("topic {name} is deleted\n"))
+            }
+            Self::AddPartitions { name, partitions, at } => {
+                let topic = CreatePartitionsTopic {
+                    name: ByteString::from(name.as_str()),
+                    count: partitions,
+                    assignments: None,
+                };
+                let request = CreatePartitionsRequest {
+                    topics: vec![topic],
+                    timeout_ms: TIMEOUT_MS,
+                    ..Default::default()
+                };
+                let mut cluster = Cluster::connect(&at.target()?)?;
+                cluster.topic(&ByteString::from(name.as_str()))?;
+                for topic in cluster.any().call(3, &request)?.results {
+                    ClientError::check_about(&format!("topic {name}"), topic.error_code, topic.error_message.as_ref())?;
+                }
+                Ok(format!("topic {name} has {partitions} partitions\n"))
+            }
+            Self::SetReplicas { name, replicas, at } => replicas::set_count(&at.target()?, &name, replicas.into()),
+            Self::Trim {
+                name,
+                partition,
+                before,
+                at,
+            } => {
+                let start = trim(
+                    &mut Cluster::connect(&at.target()?)?,
+                    &name.as_str().into(),
+                    partition,
+                    before,
+                )?;
+                Ok(format!(
+                    "partition {partition} of topic {name} begins at offset {start}\n"
+                ))
+            }
+        }
+    }
+}
+
+fn create(cluster: &mut Cluster, topic: CreatableTopic) -> Result<String, ClientError> {
+    let request = CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: TIMEOUT_MS,
+        ..Default::default()
+    };
+    let mut text = String::new();
+    for topic in cluster.any().call(7, &request)?.topics {
+        let name = &topic.name;
+        ClientError::check_about(&format!("topic {name}"), topic.error_code, topic.error_message.as_ref())?;
+        text += &format!("topic {name} is created");
+        if topic.num_partitions > 0 {
+            let (partitions, replicas) = (topic.num_partitions, topic.replication_factor);
+            text += &format!(": partitions {partitions}, replicas of each {replicas}");
+        }
+        text += "\n";
+    }
+    Ok(text)
+}
+
+fn list(cluster: &mut Cluster) -> Result<Vec<Listed>, ClientError> {
+    let mut topics: Vec<Listed> = (cluster.metadata(None)?.topics.iter())
+        .map(|t| Listed {
+            name: t.name.as_ref().map(ToString::to_string).unwrap_or_default(),
+            partitions: t.partitions.len(),
+            replicas: t.partitions.iter().map(|p| p.replica_nodes.len()).max().unwrap_or(0),
+            offline: t.partitions.iter().filter(|p| p.leader_id < 0).count(),
+        })
+        .collect();
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(topics)
+}
+
+fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError> {
+    let topic = ByteString::from(name);
+    let partitions = cluster.topic(&topic)?.partitions;
+    let numbers: BTreeSet<i32> = partitions.iter().map(|p| p.partition_index).collect();
+    let starts = offsets::list(cluster, &topic, &numbers, EARLIEST)?;
+    let ends = offsets::list(cluster, &topic, &numbers, LATEST)?;
+    let settings = config::describe(cluster, Kind::Topic, name)?;
+    let partition = partitions.into_iter().map(|p| Partition {
+        partition: p.partition_index,
+        leader: (p.leader_id >= 0).then_some(p.leader_id),
+        replicas: p.replica_nodes,
+        isr: p.isr_nodes,
+        start_offset: starts.get(&p.partition_index).copied(),
+        end_offset: ends.get(&p.partition_index).copied(),
+    });
+    Ok(Described {
+        name: name.to_owned(),
+        partitions: partition.collect(),
+        settings: (settings.into_iter().filter(|s| !s.is_default()))
+            .map(|s| (s.name, s.value))
+            .collect(),
+    })
+}
+
+impl Described {
+    fn to_text(&self) -> String {
+        let row = |p: &Partition| {
+            [
+                p.partition.to_string(),
+                or_dash(p.leader),
+                ids(&p.replicas),
+                ids(&p.isr),
+                or_dash(p.start_offset),
+                or_dash(p.end_offset),
+            ]
+        };
+        let rows: Vec<_> = self.partitions.iter().map(row).collect();
+        let head = [
+            "partition",
+            "leader",
+            "replicas",
+            "in sync",
+            "start offset",
+            "end offset",
+        ];
+        let setting = |(name, value): (&String, &Option<String>)| {
+            format!("{}={}\n", escaped(name), escaped(value.as_deref().unwrap_or("-")))
+        };
+        table(head, &rows) + &self.settings.iter().map(setting).collect::<String>()
+    }
+}
+
+/// Deletes the records before an offset, and returns the first offset that is left.
+fn trim(cluster: &mut Cluster, topic: &ByteString, partition: i32, before: i64) -> Result<i64, ClientError> {
+    let request = DeleteRecordsRequest {
+        topics: vec![DeleteRecordsTopic {
+            name: topic.clone(),
+            partitions: vec![DeleteRecordsPartition {
+                partition_index: partition,
+                offset: before,
+            }],
+        }],
+        timeout_ms: TIMEOUT_MS,
+    };
+    let mut attempts = Attempts::new(PATIENCE);
+    loop {
+        let leader = cluster.partition(topic, partition)?.leader_id;
+        if leader < 0 {
+            let topic = topic.clone();
+            return Err(ClientError::NoLeader { topic, partition });
+        }
+        let answer = cluster.broker(leader)?.call(2, &request)?;
+        let found = answer.topics.iter().flat_map(|t| &t.partitions).next();
+        let found = found.ok_or_else(|| ClientError::Response("it does not have the partition".to_owned()))?;
+        if !is_passing(found.error_code) || !attempts.wait_next() {
+            ClientError::check_about(
+                &format!("partition {partition} of topic {topic}"),
+                found.error_code,
+                None,
+            )?;
+            return Ok(found.low_watermark);
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! `millrace user`: who may log in.
+
+use std::{
+    io::{self, BufRead, IsTerminal, Read},
+    path::PathBuf,
+};
+
+use bytestring::ByteString;
+use clap::{Subcommand, ValueEnum};
+use millrace_cluster::access::scram::{ITERATIONS, ScramMechanism, readable};
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{
+        AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
+        alter_user_scram_credentials::{ScramCredentialDeletion, ScramCredentialUpsertion},
+    },
+};
+use millrace_net::text::{FILE_BYTES_MAX, first_line, read_file};
+use serde::Serialize;
+
+use super::{At, text::user_name};
+use crate::{
+    cli::output::{Output, show, table},
+    client::{ClientError, Cluster},
+    random,
+};
+
+/// `millrace user …`
+#[derive(Subcommand)]
+pub enum User {
+    /// Adds a user, or changes the password of one. The password is read from the terminal or from
+    /// the first line of standard input.
+    Add {
+        /// Name of the user.
+        #[arg(value_parser = user_name)]
+        name: String,
+        /// File with the password in its first line.
+        #[arg(long, value_name = "FILE")]
+        password_file: Option<PathBuf>,
+        /// How the user logs in. PLAIN works with either. A user who has both gets the new password
+        /// for both.
+        #[arg(long, value_enum, default_value_t)]
+        mechanism: Mechanism,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Lists all users.
+    List {
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+    /// Deletes a user. Its connections stay until they end.
+    Delete {
+        /// Name of the user.
+        #[arg(value_parser = user_name)]
+        name: String,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
+}
+
+/// How a user logs in.
+#[derive(Clone, Copy, Default, Debug, ValueEnum)]
+pub enum Mechanism {
+    /// SCRAM with SHA-256.
+    #[default]
+    #[value(name = "SCRAM-SHA-256")]
+    ScramSha256,
+    /// SCRAM with SHA-512.
+    #[value(name = "SCRAM-SHA-512")]
+    ScramSha512,
+}
+
+/// A user as `list` shows it.
+#[derive(Serialize)]
+struct Known {
+    name: String,
+    mechanisms: Vec<&'static str>,
+}
+
+impl User {
+    /// Runs the command and returns what it prints.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn run(self) -> Result<String, ClientError> {
+        match self {
+            Self::Add {
+                name,
+                password_file,
+                mechanism,
+                at,
+            } => {
+                let target = at.target()?;
+                let password = read_password(password_file, &name)?;
+                let mechanism = match mechanism {
+                    Mechanism::ScramSha256 => ScramMechanism::Sha256,
+                    Mechanism::ScramSha512 => ScramMechanism::Sha512,
+                };
+                let mut cluster = Cluster::connect(&target)?;
+                // Otherwise the old password would stay valid for the other mechanism.
+                let known = list(&mut cluster, Some(&name))?;
+                let is_set = |m: &ScramMechanism| known.iter().any(|u| u.mechanisms.contains(&m.name()));
+                let mut mechanisms = ScramMechanism::ALL.to_vec();
+                mechanisms.retain(|m| *m == mechanism || is_set(m));
+                let upsertion = |mechanism: &ScramMechanism| {
+                    let (salt, iterations) = (readable(&random::bytes()), *ITERATIONS.start());
+                    ScramCredentialUpsertion {
+                        name: ByteString::from(name.as_str()),
+                        mechanism: mechanism.code(),
+                        iterations: iterations as i32,
+                        salted_password: mechanism.salted_password(&password, &salt, iterations).into(),
+                        salt: salt.into(),
+                    }
+                };
+                let request = AlterUserScramCredentialsRequest {
+                    upsertions: mechanisms.iter().map(upsertion).collect(),
+                    ..Default::default()
+                };
+                alter(&mut cluster, &request)?;
+                let names: Vec<&str> = mechanisms.into_iter().map(ScramMechanism::name).collect();
+                Ok(format!("user {name} can log in by {}\n", names.join(" and ")))
+            }
+            Self::List { output, at } => {
+                let users = list(&mut Cluster::connect(&at.target()?)?, None)?;
+                Ok(show(output, &users, |users| {
+                    let row = |u: &Known| [u.name.clone(), u.mechanisms.join(",")];
+                    table(["user", "mechanisms"], &users.iter().map(row).collect::<Vec<_>>())
+                }))
+            }
+            Self::Delete { name, at } => {
+                let mut cluster = Cluster::connect(&at.target()?)?;
+                let known = list(&mut cluster, Some(&name))?;
+                if known.is_empty() {
+                    return Err(ClientError::Refused(format!(
+                        "there is no user {name}: `millrace user list` shows all"
+                    )));
+                }
+                let has = |m: &ScramMechanism| known.iter().any(|u| u.mechanisms.contains(&m.name()));
+                let deletions = ScramMechanism::ALL
+                    .into_iter()
+                    .filter(has)
+                    .map(|m| ScramCredentialDeletion {
+                        name: ByteString::from(name.as_str()),
+                        mechanism: m.code(),
+                    });
+                let request = AlterUserScramCredentialsRequest {
+                    deletions: deletions.collect(),
+                    ..Default::default()
+                };
+                alter(&mut cluster, &request)?;
+                Ok(format!("user {name} is deleted\n"))
+            }
+        }
+    }
+}
+
+fn read_password(file: Option<PathBuf>, user: &str) -> Result<String, ClientError> {
+    let failed = |what: &str, e: io::Error| ClientError::Refused(format!("cannot read the password from {what}: {e}"));
+    let password = match file {
+        Some(path) => first_line(&read_file(&path).map_err(|e| failed(&path.display().to_string(), e))?),
+        None if io::stdin().is_terminal() => {
+            let asked = rpassword::prompt_password(format!("password of {user}: "));
+            asked.map_err(|e| failed("the terminal", e))?
+        }
+        None => {
+            let mut line = Vec::new();
+            let read = io::stdin().lock().take(FILE_BYTES_MAX).read_until(b'\n', &mut line);
+            read.map_err(|e| failed("standard input", e))?;
+            first_line(&line)
+        }
+    };
+    if password.is_empty() {
+        return Err(ClientError::Refused("the password is empty".into()));
+    }
+    Ok(password)
+}
+
+fn alter(cluster: &mut Cluster, request: &AlterUserScramCredentialsRequest) -> Result<(), ClientError> {
+    for result in cluster.any().call(0, request)?.results {
+        ClientError::check_about(
+            &format!("user {}", result.user),
+            result.error_code,
+            result.error_message.as_ref(),
+        )?;
+    }
+    Ok(())
+}
+
+/// All users, or the one with this name if there is one.
+fn list(cluster: &mut Cluster, name: Option<&str>) -> Result<Vec<Known>, ClientError> {
+    use millrace_net::kafka::messages::describe_user_scram_credentials::UserName;
+    let asked = name.map(|name| {
+        vec![UserName {
+            name: ByteString::from(name),
+        }]
+    });
+    let answer = (cluster.any()).call(0, &DescribeUserScramCredentialsRequest { users: asked })?;
+    ClientError::check(answer.error_code, answer.error_message.as_ref())?;
+    let mut users = Vec::new();
+    for result in answer.results {
+        if result.error_code == ResponseError::ResourceNotFound.code() {
+            continue;
+        }
+        ClientError::check_about(&result.user, result.error_code, result.error_message.as_ref())?;
+        let is_set = |m: &ScramMechanism| result.credential_infos.iter().any(|i| i.mechanism == m.code());
+        users.push(Known {
+            name: result.user.to_string(),
+            mechanisms: ScramMechanism::ALL
+                .into_iter()
+                .filter(is_set)
+                .map(ScramMechanism::name)
+                .collect(),
+        });
+    }
+    Ok(users)
+}

@@ -1,0 +1,13 @@
+//! The commands of the program, other than the broker itself.
+//!
+//! [`command_line`] has those that are clients of a running cluster, and [`admin`] what they do with
+//! nodes and replicas. [`offline`] reads the records of a stopped broker, [`tune`] finds what makes
+//! a host slower, and [`exposure`] reports a broker's network exposure. They print through
+//! [`output`].
+
+pub mod admin;
+pub mod command_line;
+pub mod exposure;
+pub mod offline;
+pub mod output;
+pub mod tune;

@@ -1,0 +1,420 @@
+//! `millrace log`: reads the data folder of a stopped broker, and changes nothing in it. Damaged
+//! batches are reported and left out.
+
+mod export;
+
+use std::{
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use clap::Subcommand;
+use millrace_cluster::{metadata::Image, raft};
+use millrace_engine::{
+    PartitionKey, StorageError,
+    batch::{Batch, PayloadFormat},
+    disk::linux::LinuxHost,
+    salvage::{Damage, Salvage},
+    segment::partition_dir,
+};
+use serde::Serialize;
+use thiserror::Error;
+
+use self::export::Files;
+use crate::{
+    cli::output::{Output, show, table},
+    data_dir::identity::{self, IdentityError},
+    shard::topics::METADATA_KEY,
+};
+
+/// `millrace log …`
+#[derive(Subcommand)]
+pub enum Log {
+    /// Reads all records and compares them with their checksums. The exit code is 3 if any is
+    /// damaged or missing.
+    Verify {
+        /// What is read.
+        #[command(flatten)]
+        stored: Stored,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
+    },
+    /// Prints the batches of a partition, as a JSON object a line.
+    Dump {
+        /// The partition.
+        #[arg(value_name = "TOPIC-PARTITION")]
+        partition: String,
+        /// Data folder of the stopped broker.
+        #[arg(long, value_name = "DIR", default_value = "millrace-data")]
+        data_dir: PathBuf,
+    },
+    /// Writes the records as Kafka log files. The exit code is 3 if any was damaged or missing.
+    Export {
+        /// What is read.
+        #[command(flatten)]
+        stored: Stored,
+        /// Folder to create, with a folder for each partition.
+        #[arg(long, value_name = "DIR")]
+        to: PathBuf,
+    },
+}
+
+/// Records of a stopped broker.
+#[derive(clap::Args)]
+pub struct Stored {
+    /// Data folder of the stopped broker.
+    #[arg(long, value_name = "DIR", default_value = "millrace-data")]
+    data_dir: PathBuf,
+    /// Only this topic.
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+}
+
+/// Why a folder could not be read.
+#[derive(Debug, Error)]
+pub enum OfflineError {
+    /// The folder is no data folder, or is in use by a broker.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The data folder cannot be read.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// An exported file cannot be written.
+    #[error("{path}: {source}", path = path.display())]
+    Write {
+        /// The file or folder.
+        path: PathBuf,
+        /// Why not.
+        source: io::Error,
+    },
+    /// The output cannot be written.
+    #[error("cannot print: {0}")]
+    Print(io::Error),
+    /// The folder to write to exists.
+    #[error("{path} exists already; name a new folder with --to", path = path.display())]
+    Exists {
+        /// The folder.
+        path: PathBuf,
+    },
+    /// The data folder has no such topic or partition.
+    #[error("there is no {name}; the data folder has: {found}")]
+    Unknown {
+        /// Name that was asked for.
+        name: String,
+        /// Names of all topics or partitions.
+        found: String,
+    },
+    /// The executor cannot be started.
+    #[error("cannot start reading: {0}")]
+    Executor(String),
+}
+
+/// What a command has read.
+#[derive(Debug, Default)]
+pub struct Read {
+    /// What it prints.
+    pub text: String,
+    /// What could not be read and was left out.
+    pub damage: Vec<Damage>,
+    /// What else was left out, or may be there without belonging to the node.
+    pub note: Option<String>,
+    /// Names of the partitions, such as `orders-3`, as far as the metadata has them.
+    pub names: Vec<(String, PartitionKey)>,
+}
+
+impl Read {
+    /// Says what is damaged, with the name of its partition: files know topics by their ids alone.
+    #[must_use]
+    pub fn describe(&self, damage: &Damage) -> String {
+        let is_damaged = |key: &PartitionKey| match damage {
+            Damage::Offsets { key: damaged, .. } => damaged == key,
+            Damage::Bytes { path, .. } | Damage::Missing { path, .. } => {
+                let folder = partition_dir(Path::new(""), key);
+                path.ancestors().any(|above| above.ends_with(&folder))
+            }
+        };
+        let text = damage.to_string();
+        match (self.names.iter().find(|(_, key)| is_damaged(key)), damage) {
+            (None, _) => text,
+            (Some((name, key)), Damage::Offsets { .. }) => text.replace(&key.to_string(), name),
+            (Some((name, _)), _) => format!("partition {name}: {text}"),
+        }
+    }
+}
+
+/// The records of a partition that were read.
+#[derive(Serialize, Debug)]
+struct Found {
+    partition: String,
+    /// First offset; `None` if there are no records.
+    from: Option<i64>,
+    /// Offset after the last record.
+    until: i64,
+    records: u64,
+    bytes: u64,
+}
+
+impl Found {
+    fn note(&mut self, batch: &Batch) {
+        self.from.get_or_insert(batch.header.base_offset.0);
+        self.until = batch.header.last_offset.0 + 1;
+        self.records += u64::from(batch.header.record_count.max(0).cast_unsigned());
+        self.bytes += u64::from(batch.header.payload_len);
+    }
+}
+
+/// A batch, as `dump` prints it.
+#[derive(Serialize)]
+struct Dumped {
+    base_offset: i64,
+    last_offset: i64,
+    records: i32,
+    leader_epoch: i32,
+    /// ms since 1970.
+    max_timestamp: i64,
+    /// Kafka's attributes: codec in the lowest three bits.
+    attributes: i16,
+    producer_id: i64,
+    producer_epoch: i16,
+    base_sequence: i32,
+    bytes: u32,
+    /// Where it is stored: first offset of the segment, and byte in its file.
+    segment: i64,
+    position: u64,
+}
+
+impl Log {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// [`OfflineError`]. Damaged data is no error: the result lists it.
+    pub fn run(self) -> Result<Read, OfflineError> {
+        match self {
+            Self::Verify { stored, output } => read(&stored.data_dir, async move |reader| {
+                let found = reader.read_all(stored.topic.as_deref(), None).await?;
+                Ok(show(output, &found, |all| {
+                    let row = |f: &Found| {
+                        let from = f.from.unwrap_or(f.until);
+                        let numbers = [from, f.until].map(|n| n.to_string());
+                        let [from, until] = numbers;
+                        [
+                            f.partition.clone(),
+                            from,
+                            until,
+                            f.records.to_string(),
+                            f.bytes.to_string(),
+                        ]
+                    };
+                    let head = ["partition", "from", "until", "records", "bytes"];
+                    table(head, &all.iter().map(row).collect::<Vec<_>>())
+                }))
+            }),
+            Self::Dump { partition, data_dir } => read(&data_dir, async move |reader| {
+                reader.dump(&partition).await?;
+                Ok(String::new())
+            }),
+            Self::Export { stored, to } => {
+                if to.exists() {
+                    return Err(OfflineError::Exists { path: to });
+                }
+                read(&stored.data_dir, async move |reader| {
+                    let found = reader.read_all(stored.topic.as_deref(), Some(&to)).await?;
+                    let line = |f: &Found| {
+                        let from = f.from.unwrap_or(0);
+                        format!(
+                            "{}: offsets {from} to {}, {} records\n",
+                            f.partition, f.until, f.records
+                        )
+                    };
+                    Ok(found.iter().map(line).collect())
+                })
+            }
+        }
+    }
+}
+
+/// Opens a data folder that no broker uses and has `work` read it.
+fn read<W>(data_dir: &Path, work: W) -> Result<Read, OfflineError>
+where
+    W: AsyncFnOnce(&mut Reader) -> Result<String, OfflineError> + 'static,
+{
+    let _lock = identity::lock(data_dir)?;
+    let dir = data_dir.to_owned();
+    let reading = async move {
+        let host =
+            LinuxHost::new(&dir).map_err(|e| OfflineError::Executor(format!("cannot open the data folder: {e}")))?;
+        let mut reader = Reader::open(host, &dir).await?;
+        let text = work(&mut reader).await?;
+        Ok(Read {
+            text,
+            names: reader.partitions(),
+            damage: reader.damage,
+            note: reader.note,
+        })
+    };
+    millrace_runtime::block_on(reading).map_err(|e| OfflineError::Executor(e.to_string()))?
+}
+
+struct Reader {
+    salvage: Salvage<LinuxHost>,
+    /// What the metadata log says, as far as it can be read: the latest image, and the one before
+    /// its last change if that may not have been committed.
+    images: Vec<Image>,
+    /// Partitions of which the node has a replica; all that were found if that is not certain.
+    partitions: Vec<PartitionKey>,
+    damage: Vec<Damage>,
+    note: Option<String>,
+}
+
+impl Reader {
+    async fn open(host: LinuxHost, dir: &Path) -> Result<Self, OfflineError> {
+        let salvage = Salvage::open(host, dir).await?;
+        let mut damage = salvage.damage().to_vec();
+        let mut stored = Vec::new();
+        let lost = salvage
+            .visit::<StorageError>(METADATA_KEY, |batch| {
+                if batch.header.format == PayloadFormat::Metadata {
+                    stored.push(batch.payload.clone());
+                }
+                Ok(())
+            })
+            .await?;
+        damage.extend(lost);
+        let mut partitions: Vec<PartitionKey> = salvage.partitions().filter(|key| *key != METADATA_KEY).collect();
+        let found = partitions.len();
+        let whole = raft::images_in(&stored).ok().filter(|_| damage.is_empty());
+        let (images, note) = match whole.zip(identity::node_id(dir)) {
+            Some((images, node)) => {
+                // Journals hold old records of a partition that was deleted or moved away.
+                let has_replica = |image: &Image, key: &PartitionKey| {
+                    let partition = image.partition(&key.topic, key.partition);
+                    partition.is_some_and(|p| p.replicas.contains(&node))
+                };
+                partitions.retain(|key| images.iter().any(|image| has_replica(image, key)));
+                let gone = found - partitions.len();
+                let doubtful = partitions.iter().filter(|key| !has_replica(&images[0], key)).count();
+                let mut notes = Vec::new();
+                if gone > 0 {
+                    notes.push(format!(
+                        "left out: remains of deleted partitions and of replicas that moved away ({gone})"
+                    ));
+                }
+                if doubtful > 0 {
+                    notes.push(format!(
+                        "not left out: partitions that the last change of the metadata removes from this node, as \
+                         only other nodes know whether it was committed ({doubtful})"
+                    ));
+                }
+                (images, (!notes.is_empty()).then(|| notes.join("; ")))
+            }
+            None => {
+                let mut image = Image::default();
+                for records in stored.iter().filter_map(|bytes| raft::records_in(bytes).ok()) {
+                    image.extend(&records);
+                }
+                let note = "checkpoints, journals or metadata are incomplete: truncated records and remains of deleted \
+                            partitions and of replicas that moved away may be among the others, and topics without a \
+                            known name are shown by their id";
+                (vec![image], (found > 0).then(|| note.to_owned()))
+            }
+        };
+        Ok(Self {
+            salvage,
+            images,
+            partitions,
+            damage,
+            note,
+        })
+    }
+
+    fn topic(&self, key: &PartitionKey) -> String {
+        let topic = self.images.iter().find_map(|image| image.topic_by_id(&key.topic));
+        topic.map_or_else(|| key.topic.simple().to_string(), |t| t.name.clone())
+    }
+
+    fn partitions(&self) -> Vec<(String, PartitionKey)> {
+        let keys = self.partitions.iter();
+        keys.map(|key| (format!("{}-{}", self.topic(key), key.partition), *key))
+            .collect()
+    }
+
+    /// Reads all partitions, or those of one topic, and exports their records to the folder `to`.
+    async fn read_all(&mut self, only: Option<&str>, to: Option<&Path>) -> Result<Vec<Found>, OfflineError> {
+        let mut partitions = self.partitions();
+        if let Some(name) = only {
+            partitions.retain(|(_, key)| self.topic(key) == name);
+            if partitions.is_empty() {
+                let mut topics: Vec<String> = self.partitions.iter().map(|key| self.topic(key)).collect();
+                topics.dedup();
+                return Err(OfflineError::Unknown {
+                    name: format!("topic {name}"),
+                    found: topics.join(", "),
+                });
+            }
+        }
+        let mut all = Vec::new();
+        for (partition, key) in partitions {
+            let mut files = to.map(|to| Files::new(to.join(&partition))).transpose()?;
+            let mut found = Found {
+                partition,
+                from: None,
+                until: 0,
+                records: 0,
+                bytes: 0,
+            };
+            let damage = self.salvage.visit(key, |batch| {
+                found.note(batch);
+                files.as_mut().map_or(Ok(()), |files| files.write(batch))
+            });
+            self.damage.extend(damage.await?);
+            if let Some(mut files) = files {
+                files.close()?;
+            }
+            all.push(found);
+        }
+        Ok(all)
+    }
+
+    /// Prints the batches of a partition as they are read.
+    async fn dump(&mut self, partition: &str) -> Result<(), OfflineError> {
+        let partitions = self.partitions();
+        let Some((_, key)) = partitions.iter().find(|(name, _)| name == partition) else {
+            return Err(OfflineError::Unknown {
+                name: format!("partition {partition}"),
+                found: partitions
+                    .into_iter()
+                    .map(|(name, _)| name)
+                    .collect::<Vec<_>>()
+                    .join(", "),
+            });
+        };
+        let mut out = io::BufWriter::new(io::stdout().lock());
+        let print = |batch: &Batch| {
+            let header = &batch.header;
+            let dumped = Dumped {
+                base_offset: header.base_offset.0,
+                last_offset: header.last_offset.0,
+                records: header.record_count,
+                leader_epoch: header.leader_epoch.0,
+                max_timestamp: header.max_timestamp,
+                attributes: header.attributes,
+                producer_id: header.producer_id,
+                producer_epoch: header.producer_epoch,
+                base_sequence: header.base_sequence,
+                bytes: header.payload_len,
+                segment: header.segment_base.0,
+                position: header.segment_position,
+            };
+            let line = serde_json::to_string(&dumped).expect("it has numbers only");
+            writeln!(out, "{line}").map_err(OfflineError::Print)
+        };
+        match self.salvage.visit(*key, print).await {
+            Ok(damage) => self.damage.extend(damage),
+            // The reader has seen enough.
+            Err(OfflineError::Print(error)) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+            Err(error) => return Err(error),
+        }
+        out.flush().map_err(OfflineError::Print)
+    }
+}

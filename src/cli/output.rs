@@ -1,0 +1,75 @@
+//! Tables for people, JSON for scripts.
+
+use clap::ValueEnum;
+use serde::Serialize;
+
+use crate::client::terminal::escaped;
+
+/// Form of what a command prints.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
+pub enum Output {
+    /// For people.
+    #[default]
+    Text,
+    /// For scripts. The operations guide describes the fields.
+    Json,
+}
+
+/// The text of something that a command shows.
+pub(crate) fn show<T: Serialize>(output: Output, shown: &T, as_text: impl FnOnce(&T) -> String) -> String {
+    match output {
+        Output::Text => as_text(shown),
+        Output::Json => {
+            let json = serde_json::to_string_pretty(shown);
+            json.expect("names are texts, and numbers are finite") + "\n"
+        }
+    }
+}
+
+/// A table with a head, and a line for each row whatever its cells hold. Columns of numbers are
+/// aligned to the right.
+pub(crate) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
+    let rows: Vec<_> = (rows.iter())
+        .map(|row| row.each_ref().map(|cell| escaped(cell)))
+        .collect();
+    let width = |column: usize| {
+        let cells = rows.iter().map(|row| row[column].chars().count());
+        cells.max().unwrap_or(0).max(head[column].len())
+    };
+    let is_number = |column: usize| {
+        rows.iter()
+            .all(|row| row[column].parse::<f64>().is_ok() || row[column] == "-")
+    };
+    let columns: [(usize, bool); N] = std::array::from_fn(|column| (width(column), is_number(column)));
+    let line = |cells: [&str; N]| {
+        let cells = cells.iter().zip(columns).map(|(cell, (width, is_number))| {
+            if is_number {
+                format!("{cell:>width$}")
+            } else {
+                format!("{cell:width$}")
+            }
+        });
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
+    };
+    let rows = rows.iter().map(|row| line(row.each_ref().map(AsRef::as_ref)));
+    line(head) + &rows.collect::<String>()
+}
+
+/// A number or another thing that may be missing.
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |v| v.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_aligned_to_the_right() {
+        let row = |name: &str, count: &str| [name.to_owned(), count.to_owned()];
+        assert_eq!(
+            table(["topic", "n"], &[row("a", "10"), row("größer", "-")]),
+            "topic    n\na       10\ngrößer   -\n"
+        );
+    }
+}

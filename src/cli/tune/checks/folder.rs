@@ -1,0 +1,73 @@
+//! The checks of the file system that the data folder is on.
+
+use crate::cli::tune::{
+    facts::Folder,
+    finding::{Check, Finding},
+};
+
+/// Free disk at which segments are still preallocated by 8 MiB, a 64th of it, with
+/// `disk.free.bytes.min` (256 MiB) to spare. Rounded up.
+const FREE_BYTES_MIN: u64 = 1 << 30;
+
+pub(super) fn examine(folder: &Folder) -> Vec<Finding> {
+    const KIND: Check = Check {
+        check: "file system",
+        why: "durable writes were measured on ext4; a file system that copies on write places each of them anew",
+        notes: "kernel-notes.md#growing-files",
+    };
+    const DISCARD: Check = Check {
+        check: "mount options",
+        why: "with discard the disk is told of each deleted segment while the journal waits: 90 ms for 512 MiB",
+        notes: "kernel-notes.md#deleting-files",
+    };
+    const OWN: Check = Check {
+        check: "own file system",
+        why: "the journal's next write waits for what other programs write to the same disk, up to 48 ms",
+        notes: "kernel-notes.md#other-programs-on-the-disk",
+    };
+    const SPACE: Check = Check {
+        check: "free disk",
+        why: "with less, segments grow in small steps; below disk.free.bytes.min producers get errors, and that \
+              reserve is the ballast",
+        notes: "kernel-notes.md#growing-files",
+    };
+    let mut found = Vec::new();
+    if !folder.mount.is_empty() {
+        let path = "/proc/self/mountinfo";
+        let kind = KIND.found(path, &folder.kind, "ext4 or xfs");
+        found.push(match &*folder.kind {
+            "ext4" | "xfs" => kind,
+            _ => kind.by_hand("move the data folder to ext4 or xfs"),
+        });
+        let has_discard = folder
+            .options
+            .iter()
+            .any(|o| o == "discard" || o.starts_with("discard="));
+        let present = if has_discard { "discard" } else { "no discard" };
+        let options = DISCARD.found(path, present, "no discard");
+        found.push(match has_discard {
+            true => options.by_hand(format!(
+                "`mount -o remount,nodiscard {}`, the same in /etc/fstab, and `systemctl enable --now fstrim.timer`",
+                folder.mount
+            )),
+            false => options,
+        });
+        let own = OWN.found(path, &folder.mount, "not that of the system");
+        found.push(match &*folder.mount {
+            "/" => own.by_hand("give the data folder a file system on a disk of its own"),
+            _ => own,
+        });
+    }
+    if let Some(free) = folder.free_bytes {
+        let (present, wanted) = (
+            format!("{} MiB", free >> 20),
+            format!("at least {} MiB", FREE_BYTES_MIN >> 20),
+        );
+        let space = SPACE.found("statvfs", present, wanted);
+        found.push(match free < FREE_BYTES_MIN {
+            true => space.by_hand("free space, or lower the retention of topics"),
+            false => space,
+        });
+    }
+    found
+}

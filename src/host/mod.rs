@@ -1,0 +1,10 @@
+//! The host that a broker runs on: its cores ([`cpus`], [`placement`]), its [`memory`], the limits
+//! of a [`container`], and what a killed process still holds ([`leftovers`]). [`doctor`] checks
+//! whether it has what a broker needs.
+
+pub mod container;
+pub mod cpus;
+pub mod doctor;
+pub(crate) mod leftovers;
+pub mod memory;
+pub mod placement;
