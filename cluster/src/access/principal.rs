@@ -54,6 +54,15 @@ pub enum NameError {
         /// The distinguished name.
         name: String,
     },
+    /// A value looks like an attribute, and the two spellings match different rules.
+    #[error(
+        "two rules of ssl.principal.mapping.rules give {name} different names, since one matches it only without \
+         escapes: write that rule for the name as it is shown here"
+    )]
+    Ambiguous {
+        /// The distinguished name.
+        name: String,
+    },
     /// A rule could not be tried to its end. The next one might give the rights of somebody else.
     #[error("a pattern of ssl.principal.mapping.rules takes too many steps for {name}: make it simpler")]
     TooManySteps {
@@ -135,10 +144,20 @@ impl MappingRules {
             (Some(java), Some(plain)) if is_rule_for_plain(&subject, &java, &plain) => {
                 (plain.name, Some(java.name), false)
             }
+            // An earlier rule may be meant for it, or be fooled by it. Both names may be another user's.
+            (Some(java), Some(plain))
+                if plain.rule < java.rule && plain.name != java.name && self.0[java.rule].is_some() =>
+            {
+                return Err(NameError::Ambiguous { name: name() });
+            }
             (Some(java), Some(plain)) => {
                 let is_whole = self.0[plain.rule].is_none();
-                let is_own = !subject.imitates_attribute || is_whole || differ_in_escapes(&java.name, &plain.name);
-                (java.name, Some(plain.name), is_own)
+                let is_alike = !subject.imitates_attribute || differ_in_escapes(&java.name, &plain.name);
+                (
+                    java.name,
+                    Some(plain.name),
+                    is_whole || plain.rule == java.rule && is_alike,
+                )
             }
             (Some(java), None) => (java.name, None, false),
             (None, Some(plain)) if !subject.imitates_attribute => (plain.name, None, false),
@@ -310,6 +329,14 @@ mod tests {
         assert_eq!(user("RULE:^CN=([a-z#]+).*$/$1/", "admin#b", "x"), "admin#b -admin");
         assert_eq!(user("RULE:^CN=([[:alpha:]]+).*$/${1}/", "alice", "x"), "alice");
         assert_eq!(user("RULE:^CN=(?P<n>.*),.*$/$n/", "alice", "x"), "alice");
+    }
+
+    #[test]
+    fn a_later_rule_does_not_make_a_restricted_user_another_one() {
+        let with_escape = r"RULE:^CN=(.*),OU=env\\=test$/test-$1/,RULE:^CN=(.*),.*$/$1/";
+        assert_eq!(user(with_escape, "admin", "env=test"), "test-admin -admin");
+        let without = "RULE:^CN=(.*),OU=dc=test$/test-$1/,RULE:^CN=(.*),.*$/$1/";
+        assert!(user(without, "admin", "dc=test").starts_with("two rules"));
     }
 
     #[test]
