@@ -54,7 +54,7 @@ impl LoginModule {
 }
 
 /// Reads all entries. Unlike in Kafka, a word may begin with a digit, and the last semicolon may be
-/// missing after a quote.
+/// missing after a quote or after an entry without options.
 ///
 /// # Errors
 /// [`JaasError`].
@@ -73,7 +73,7 @@ pub fn read(text: &str) -> Result<Vec<LoginModule>, JaasError> {
             let name = match tokens.next() {
                 Some(Token::Semicolon) => break,
                 Some(name) => name,
-                None if text.trim_end().ends_with(['"', '\'']) => break,
+                None if options.is_empty() || text.trim_end().ends_with(['"', '\'']) => break,
                 None => return Err(JaasError::End),
             };
             let (Token::Text(name), Some(Token::Equals), Some(Token::Text(value))) =
@@ -192,6 +192,7 @@ mod tests {
 
     #[test]
     fn what_kafka_refuses_is_refused() {
+        assert!(read("M required").is_ok_and(|modules| modules.len() == 1));
         for (text, error) in [
             (r#"username="a" password="b";"#, JaasError::Start),
             ("M needed;", JaasError::Start),

@@ -165,7 +165,10 @@ impl Security {
 fn acceptor(settings: &BrokerSettings, protocol: &'static str) -> Result<TlsAcceptor, SecurityError> {
     Ok(TlsAcceptor::with_settings(TlsSettings {
         keystore: settings.key_store()?.ok_or(SecurityError::NoKeystore(protocol))?,
-        truststore: settings.trust_store()?,
+        truststore: match settings.ssl_client_auth {
+            SslClientAuth::None => None,
+            SslClientAuth::Requested | SslClientAuth::Required => settings.trust_store()?,
+        },
         client_auth: match settings.ssl_client_auth {
             SslClientAuth::None => ClientAuth::None,
             SslClientAuth::Requested => ClientAuth::Requested,
