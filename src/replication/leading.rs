@@ -5,6 +5,7 @@ use std::{rc::Rc, time::Duration};
 
 use millrace_cluster::{
     controller::brokers::{self, IsrChange},
+    lease::Lease,
     metadata::{Image, NodeId},
     replica::message::FollowerStatus,
 };
@@ -186,7 +187,7 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
                 "logs of partitions that this broker leads have failed or have no disk space: it asks for other leaders"
             );
             let partitions = failed.iter().map(|slot| (slot.key.topic, slot.key.partition)).collect();
-            if let Err(error) = hand_over(&failed, replication.controller().give_up(partitions)).await {
+            if let Err(error) = hand_over(&replication, &failed, replication.controller().give_up(partitions)).await {
                 tracing::warn!(
                     %error,
                     "the controller elected no other leaders for partitions with failed logs; it will be asked again"
@@ -201,9 +202,17 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
 }
 
 /// Waits for a change that may end these leaderships. Others may learn of it first.
-async fn hand_over<T>(slots: &[Rc<Slot>], change: impl Future<Output = T>) -> T {
+async fn hand_over<P: Platform, E>(
+    replication: &Replication<P>,
+    slots: &[Rc<Slot>],
+    change: impl Future<Output = Result<(), E>>,
+) -> Result<(), E> {
     slots.iter().for_each(|slot| slot.is_handing_over.set(true));
     let result = change.await;
+    if result.is_err() && !slots.is_empty() {
+        // It may be committed all the same. The next renewal tells.
+        replication.context.set_lease(Lease::Until(Duration::ZERO));
+    }
     slots.iter().for_each(|slot| slot.is_handing_over.set(false));
     result
 }
@@ -282,7 +291,7 @@ async fn propose<P: Platform>(replication: &Rc<Replication<P>>, proposals: Propo
         partition.is_some_and(|p| p.removing.contains(&view.me))
     };
     let leaving: Vec<Rc<Slot>> = slots.iter().filter(is_removed).cloned().collect();
-    let result = hand_over(&leaving, replication.controller().alter_isr(changes)).await;
+    let result = hand_over(replication, &leaving, replication.controller().alter_isr(changes)).await;
     if let Err(error) = &result {
         tracing::warn!(
             %error,

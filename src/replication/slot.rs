@@ -147,9 +147,14 @@ impl Slot {
         let view = replication.context.view();
         let (topic, partition) =
             (view.image.find(&self.key.topic, self.key.partition)).ok_or(ReplicaError::NotLeader)?;
-        let may_be_deposed = lease::has_successor(&view.image, topic, partition, view.me)
-            || self.replica().leader().is_some_and(Leader::has_others_in_sync);
+        let may_be_deposed = lease::has_successor(&view.image, topic, partition, view.me) || self.has_others_in_sync();
         (!may_be_deposed).then_some(()).ok_or(ReplicaError::NotLeader)
+    }
+
+    /// Whether this replica leads, and an acknowledgement waits for another one.
+    #[must_use]
+    pub fn has_others_in_sync(&self) -> bool {
+        self.replica().leader().is_some_and(Leader::has_others_in_sync)
     }
 
     /// Fails unless consumers may read from this replica under `epoch`; `followers`: also if it

@@ -164,6 +164,18 @@ def test_a_node_that_hears_nobody_serves_only_what_no_other_can_take_over(led):
     cluster.wait("a coordinator", lambda: (0, 10) in [ask(n, committed("g", "orders")) for n in cluster.nodes])
 
 
+def test_a_leader_that_is_alone_in_sync_acknowledges_nothing_if_any_replica_may_be_elected(led):
+    cluster, node, (follower, third) = led
+    cluster.create("loose", 1, 2, **{"min.insync.replicas": "1", "unclean.leader.election.enable": "true"})
+    cluster.command("reassign", "loose-0", "--to", f"{node.number},{follower.number}")
+    follower.signal(signal.SIGSTOP)
+    cluster.wait("it is alone", lambda: cluster.partitions("loose")[0].isrs == [node.number])
+    assert produce(node, "loose", 1) == []
+    third.signal(signal.SIGSTOP)
+    time.sleep(BEYOND_THE_LEASE)
+    assert len(produce(node, "loose", 1, **{"message.timeout.ms": 2000})) == 1
+
+
 def test_a_node_that_sees_the_others_die_goes_on_serving_reads(led):
     _, node, others = led
     # The liveness connections must have existed for a second.

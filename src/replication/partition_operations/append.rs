@@ -140,7 +140,7 @@ async fn append_one<P: Platform>(
     let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
     // Otherwise the in-sync replicas confirm that this node still leads.
-    if min_insync == 0 {
+    if min_insync == 0 || !slot.has_others_in_sync() {
         slot.check_not_deposed(replication)?;
     }
     check()?;
