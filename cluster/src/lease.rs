@@ -33,7 +33,7 @@ pub enum Lease {
 /// The result of an attempt to renew a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Renewal {
-    /// The quorum answered, and the node has installed all its metadata.
+    /// The quorum answered, and has not fenced the node without its knowledge.
     Confirmed,
     /// The other voters [cannot change the metadata](is_indispensable). That says nothing about what
     /// they did while the node had no lease.

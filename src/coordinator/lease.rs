@@ -18,18 +18,40 @@ use super::{
 /// Renewals in the length of a lease. With the default settings 1.6 s are left at each, which is
 /// more than an election of the quorum's leader takes.
 const RENEWALS: u32 = 6;
+/// Election timeouts that a session should last, so that a lease outlasts an election.
+const ELECTIONS_MIN: u32 = 4;
 
 /// Renews the lease until the broker stops. A node without a cluster needs none.
 pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
     if !node.peers.members().is_cluster() {
         return;
     }
-    let length = lease::length(node.context.settings().broker_session_timeout);
+    let settings = node.context.settings();
+    let length = lease::length(settings.broker_session_timeout);
+    if settings.broker_session_timeout < settings.controller_quorum_election_timeout * ELECTIONS_MIN {
+        tracing::warn!(
+            "broker.session.timeout.ms is less than {ELECTIONS_MIN} times controller.quorum.election.timeout.ms: \
+             brokers may refuse requests while the metadata quorum elects a leader"
+        );
+    }
+    // When every shard last had all metadata.
+    let mut installed = node.context.host.time_since_boot();
     let mut lease = Lease::Until(Duration::ZERO);
     hand_out(node, lease).await;
     while !node.context.is_stopping() {
         let began = node.context.host.time_since_boot();
-        let renewal = renew(node, lease.holds(|| began), length).await;
+        let holds = lease.holds(|| began);
+        let mut renewal = renew(node, holds, length).await;
+        if renewal == Renewal::Confirmed {
+            installed = began;
+        } else if renewal == Renewal::Failed
+            && holds
+            // A successor waits for this node's replicas until they leave the ISR for their lag.
+            && began - installed < settings.replica_lag_time_max / 2
+            && is_registered(node).await
+        {
+            renewal = Renewal::Confirmed;
+        }
         let now = node.context.host.time_since_boot();
         let renewed = lease.after(renewal, began, now, length);
         if renewed != lease {
@@ -68,6 +90,15 @@ async fn renew<P: NodePlatform>(node: &Rc<Node<P>>, holds: bool, length: Duratio
     } else {
         Renewal::Failed
     }
+}
+
+/// Whether the quorum answers and has not fenced this node. Its shards may still be installing a
+/// large change.
+async fn is_registered<P: NodePlatform>(node: &Rc<Node<P>>) -> bool {
+    let quorum = Rc::clone(&node.coordinator().controller.quorum);
+    !quorum.is_lost()
+        && quorum.catch_up(&node.context.host).await.is_some()
+        && quorum.with(|q| q.image().is_active(q.node()))
 }
 
 /// Whether the voters that may be running are no majority without this node. One counts as dead if
