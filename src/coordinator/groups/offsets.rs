@@ -177,9 +177,8 @@ impl<P: Platform> GroupsDriver<P> {
             let removed = Rc::clone(&removed);
             // In a task of its own: the groups may themselves be waiting for a change of the metadata.
             context.host.spawn(async move {
-                // Otherwise a snapshot or the next load removes them.
-                _ = groups
-                    .change_exclusively(|state| state.topics_deleted(|_| true, &removed))
+                groups
+                    .change_as_on_load(|state| state.topics_deleted(|_| true, &removed))
                     .await;
             });
         }
@@ -206,7 +205,9 @@ async fn expire<P: Platform>(context: &Context<P::Host>, groups: &Instance<Coord
     for some in groups.look(Coordinator::ids).chunks(EXPIRED_AT_ONCE) {
         let expiring = groups.look(|state| state.expiring(some, now));
         let expire = |state: &mut Coordinator| state.expire_offsets(|_| true, &expiring, now);
-        if !expiring.is_empty() && groups.change_exclusively(expire).await.is_err() {
+        if !expiring.is_empty()
+            && (groups.check_takes_records().await.is_err() || groups.change_exclusively(expire).await.is_err())
+        {
             return;
         }
         context.host.yield_now().await;

@@ -228,7 +228,12 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// # Errors
     /// [`Unavailable`].
     pub async fn read<T>(&self, entry: &str, look: impl FnOnce(&M) -> T) -> Result<T, Unavailable> {
-        let caught_up = self.caught_up.wait(|| (!self.is_ahead.get()).then_some(Ok(())));
+        let caught_up = async {
+            if self.unwritten.borrow().contains(entry) {
+                self.repair().await;
+            }
+            self.caught_up.wait(|| (!self.is_ahead.get()).then_some(Ok(()))).await
+        };
         let late = async {
             self.context().sleep(PATIENCE).await;
             Err(Unavailable::Loading)

@@ -40,6 +40,17 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// [`Unavailable`]. If `act` was called, the next instance may lack the change, and so may the
     /// log until a snapshot has repaired it.
     pub async fn change_exclusively<T>(&self, act: impl FnOnce(&mut M) -> T) -> Result<T, Unavailable> {
+        self.change_alone(true, act).await
+    }
+
+    /// As [`change_exclusively`](Self::change_exclusively), for a change that the next instance would
+    /// make, too, when it loads. Reads may therefore see it at once.
+    pub async fn change_as_on_load(&self, act: impl FnOnce(&mut M)) {
+        // After an error a snapshot has it, or the next load makes it.
+        _ = self.change_alone(false, act).await;
+    }
+
+    async fn change_alone<T>(&self, is_hidden: bool, act: impl FnOnce(&mut M) -> T) -> Result<T, Unavailable> {
         /// Lets reads go on also if the caller is dropped.
         struct Ahead<'a, M: StateMachine, P: Platform>(&'a Instance<M, P>);
         impl<M: StateMachine, P: Platform> Drop for Ahead<'_, M, P> {
@@ -55,7 +66,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         self.check_active()?;
         let result = self.with(|state, _| act(state));
         self.wake_clock();
-        self.is_ahead.set(true);
+        self.is_ahead.set(is_hidden);
         let ahead = Ahead(self);
         let has_written = self.carry_out().await;
         drop(ahead);
