@@ -218,6 +218,7 @@ fn with_count(
     let racks = Racks::of(places);
     let is_in_sync = |n: NodeId| partition.isr_nodes.contains(&n.0) && !partition.offline_replicas.contains(&n.0);
     let mut replicas = nodes(&partition.replica_nodes);
+    let mut loses_one_in_sync = false;
     while replicas.len() > count {
         // Who is alone in a rack stays, then who is in sync, the preferred leader, and who has less.
         let last_to_stay = |i: &usize| {
@@ -232,11 +233,10 @@ fn with_count(
         let gone = (0..replicas.len()).max_by_key(last_to_stay);
         let gone = replicas.remove(gone.expect("it has more than count"));
         load.entry(gone).and_modify(|n| *n -= 1);
-        if let Some(node) = replicas.iter().copied().find(|n| is_in_sync(gone) && !is_in_sync(*n))
-            && replicas.len() == count
-        {
-            return Err(Obstacle::RackIsDown { node });
-        }
+        loses_one_in_sync |= is_in_sync(gone);
+    }
+    if let Some(node) = replicas.iter().copied().find(|n| loses_one_in_sync && !is_in_sync(*n)) {
+        return Err(Obstacle::RackIsDown { node });
     }
     while replicas.len() < count {
         let next = placement::substitute(places, &replicas, None, |n| load.get(&n).copied().unwrap_or(0));
@@ -567,6 +567,23 @@ mod tests {
         let (places, running) = (up.iter().map(place).collect(), running.into_iter().collect());
         let wanted = plan(places, &cluster, &running, node, |n| !cluster.is_up(n));
         Some(wanted.ok()?.into_iter().map(|w| w.replicas).collect())
+    }
+
+    #[test]
+    fn no_replica_in_sync_is_dropped_for_one_that_is_down() {
+        let place = |(node, rack): (i32, &str)| Place {
+            node: NodeId(node),
+            rack: Some(rack.to_owned()),
+            active: rack == "a",
+        };
+        let places: Vec<Place> = (1..).zip(["a", "a", "b", "c"]).map(place).collect();
+        let partition = MetadataResponsePartition {
+            replica_nodes: vec![1, 2, 3, 4],
+            isr_nodes: vec![1, 2],
+            ..Default::default()
+        };
+        let planned = with_count(&places, &partition, 2, &mut BTreeMap::new());
+        assert_eq!(planned, Err(Obstacle::RackIsDown { node: NodeId(3) }));
     }
 
     #[test]
