@@ -9,8 +9,8 @@ use bytes::Bytes;
 
 use super::{
     super::{
-        GroupError,
         classic::{Group, GroupState, group_bytes, parse_subscription},
+        error::GroupError,
         member::{Member, member_bytes},
     },
     Caller, Coordinator, Join, Joined, Output, Purpose, ReplyId, Synced, persist,

@@ -19,8 +19,8 @@ use bytes::Bytes;
 use self::memory::{Accounts, Purpose};
 pub use super::member::ReplyId;
 use super::{
-    GroupError,
     classic::{Group, GroupState},
+    error::GroupError,
     member::Protocols,
     records::{self, GroupRecord},
 };

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::{
     super::{
-        GroupError,
         classic::{Group, GroupState},
+        error::GroupError,
         offsets::{Committed, TopicIds},
         records,
     },
