@@ -15,7 +15,7 @@ use std::{
 };
 
 use millrace_cluster::metadata::NodeId;
-use millrace_engine::{checkpoint, layout};
+use millrace_engine::{format::layout, recovery::checkpoint};
 use thiserror::Error;
 use uuid::Uuid;
 

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_engine::{late_writes, layout};
+use millrace_engine::{format::layout, late_writes};
 use millrace_runtime::writers;
 
 /// Name of this module in the log and in `logging.level`.

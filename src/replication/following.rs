@@ -15,7 +15,7 @@ use millrace_cluster::{
 };
 use millrace_engine::{
     AppendError, Offset, PartitionKey, StorageError,
-    batch::Batch,
+    format::batch::Batch,
     host::Host,
     sync::{Permit, WaitList},
 };

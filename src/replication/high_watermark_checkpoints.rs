@@ -1,5 +1,5 @@
 //! Stores checkpoints of a shard's high watermarks every 5 s and at a clean stop, for the leaders
-//! after a restart (`millrace_engine::high_watermark_checkpoint`).
+//! after a restart (`millrace_engine::recovery::high_watermark_checkpoint`).
 
 use std::{
     cell::{Cell, RefCell},
@@ -9,9 +9,9 @@ use std::{
 
 use millrace_engine::{
     Offset, PartitionMap, ShardId, StorageError,
-    high_watermark_checkpoint::{self, HighWatermarkCheckpoint},
+    format::layout,
     host::Host,
-    layout,
+    recovery::high_watermark_checkpoint::{self, HighWatermarkCheckpoint},
     sync::Budget,
 };
 

@@ -17,10 +17,9 @@ use millrace_cluster::metadata::{Delta, MetadataRecord};
 use millrace_engine::{
     PartitionKey, PartitionMap, ShardId, StorageError,
     disk::linux::LinuxHost,
-    high_watermark_checkpoint::HighWatermarkCheckpoint,
     host::Host,
     log::LogState,
-    recovery,
+    recovery::{self, high_watermark_checkpoint::HighWatermarkCheckpoint},
     shard::{Shard, ShardConfig},
 };
 use sd_notify::NotifyState;

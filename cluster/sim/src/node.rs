@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use millrace_engine::{
     LeaderEpoch, Offset,
-    high_watermark_checkpoint::HighWatermarkCheckpoint,
     log::{EpochCache, ProducerStates},
+    recovery::high_watermark_checkpoint::HighWatermarkCheckpoint,
 };
 
 use super::{GAP_GRACE_MS, LAG_MS, groups::Coordinating};

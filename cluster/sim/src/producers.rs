@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use millrace_engine::{
     AppendError, LeaderEpoch, Offset, PartitionKey, ProducerEpoch, ProducerId,
-    batch::{BatchHeader, PayloadFormat, RecordKind},
+    format::batch::{BatchHeader, PayloadFormat, RecordKind},
     kafka_batch::BatchInfo,
     log::{IN_FLIGHT, ProducerStates, SequenceCheck},
 };

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use imbl::{GenericHashMap, OrdMap, shared_ptr::DefaultSharedPtr};
-use millrace_engine::{PartitionKey, cow_vec::CowVec};
+use millrace_engine::{PartitionKey, collections::cow_vec::CowVec};
 use rustc_hash::FxBuildHasher;
 use uuid::Uuid;
 

@@ -14,7 +14,7 @@
 use bytes::Bytes;
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, ShardId,
-    batch::{Batch, BatchHeader, HEADER_LEN},
+    format::batch::{Batch, BatchHeader, HEADER_LEN},
 };
 use rkyv::{Archive, Deserialize, Serialize};
 use uuid::Uuid;

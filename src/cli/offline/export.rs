@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use millrace_engine::batch::Batch;
+use millrace_engine::format::batch::Batch;
 
 use super::OfflineError;
 

@@ -12,9 +12,9 @@ use clap::Subcommand;
 use millrace_cluster::{metadata::Image, raft};
 use millrace_engine::{
     PartitionKey, StorageError,
-    batch::{Batch, PayloadFormat},
     disk::linux::LinuxHost,
-    salvage::{Damage, Salvage},
+    format::batch::{Batch, PayloadFormat},
+    recovery::salvage::{Damage, Salvage},
     segment::partition_dir,
 };
 use serde::Serialize;

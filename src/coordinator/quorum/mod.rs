@@ -19,7 +19,7 @@ use millrace_cluster::{
 };
 use millrace_engine::{
     StorageError,
-    batch::PayloadFormat,
+    format::batch::PayloadFormat,
     host::Host,
     log::{LogConfig, LogState},
     shard::Shard,

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use futures_lite::future;
 use millrace_cluster::{controller::leadership, metadata::TopicImage};
-use millrace_engine::{BatchError, arena::PLACED_MAX, kafka_batch};
+use millrace_engine::{BatchError, collections::arena::PLACED_MAX, kafka_batch};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{

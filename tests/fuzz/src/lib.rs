@@ -27,18 +27,18 @@ use millrace_cluster::{
 };
 use millrace_engine::{
     BatchError, LeaderEpoch, Offset, PartitionKey, ShardId,
-    batch::{Batch, BatchHeader, HEADER_LEN},
-    checkpoint,
     disk::sim::SimHost,
-    high_watermark_checkpoint,
+    format::{
+        batch::{Batch, BatchHeader, HEADER_LEN},
+        layout::{BLOCK, FileHeader, FileKind},
+    },
     host::{Host, HostFile, OpenMode},
-    index::SegmentIndex,
     journal::{Position, format::GroupHeader, slot_path},
     kafka_batch::{self, BATCH_HEADER_LEN, BatchInfo, NewRecord, Times},
-    layout::{BLOCK, FileHeader, FileKind},
     log::EpochCache,
     record_walk::RecordWalk,
-    recovery,
+    recovery::{self, checkpoint, high_watermark_checkpoint},
+    segment::index::SegmentIndex,
     shard::ShardConfig,
 };
 use millrace_net::{

@@ -11,7 +11,7 @@ use millrace_cluster::{
 };
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, ShardId,
-    batch::{Batch, BatchHeader, PayloadFormat, RecordKind},
+    format::batch::{Batch, BatchHeader, PayloadFormat, RecordKind},
 };
 use uuid::Uuid;
 
