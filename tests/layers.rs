@@ -1,7 +1,8 @@
-//! The layers of the broker: each module of `src/` may use only the layers before its own.
+//! The layers of the broker: each module of `src/` may use only the layers before its own. And in
+//! every crate, no cycle of imports crosses a folder.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet, VecDeque},
     fs,
     path::{Path, PathBuf},
 };
@@ -10,24 +11,25 @@ use std::{
 const BASE: &[&str] = &[
     "address",
     "config",
-    "container",
-    "cpus",
+    "data_dir",
     "error",
-    "first_user",
     "hangups",
-    "identity",
-    "leftovers",
+    "host",
     "log_rate_limiter",
     "logging",
-    "power_loss",
     "random",
-    "registrations",
     "router",
 ];
 
 /// The layers, from the lowest to the highest. Modules that are not named here, such as `server`,
 /// may use all.
 const LAYERS: &[&str] = &["shard", "replication", "peers", "coordinator", "kafka"];
+
+/// Folders of sources in which cycles are looked for.
+const SOURCES: &[&str] = &["src", "engine", "net", "cluster", "bench"];
+
+/// A module or an item, by the names that lead to it from the root of its crate.
+type Names<'a> = Vec<&'a str>;
 
 /// Layer of a module: 0 for the base.
 fn layer(module: &str) -> usize {
@@ -49,83 +51,240 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Names before the first `::` in each item of a use list, up to the brace that ends it.
-fn heads(list: &str) -> Vec<&str> {
-    let (mut depth, mut start, mut heads) = (0, 0, Vec::new());
-    for (at, byte) in list.bytes().enumerate() {
-        match byte {
-            b'{' => depth += 1,
-            b'}' if depth > 0 => depth -= 1,
-            b',' | b'}' if depth == 0 => {
-                heads.push(list[start..at].trim_start());
-                start = at + 1;
-                if byte == b'}' {
-                    break;
-                }
-            }
-            _ => {}
-        }
-    }
-    heads
+/// The module of a file, whose path is relative to `src/`.
+fn module_of(file: &str) -> Names<'_> {
+    let names = file.trim_end_matches(".rs").split('/');
+    names.filter(|name| !["mod", "lib"].contains(name)).collect()
 }
 
-/// Top-level modules that a source names in paths that begin with `crate::`.
-fn used(code: &str) -> BTreeSet<&str> {
-    let paths = code
-        .split("crate::")
-        .skip(1)
-        .flat_map(|path| match path.strip_prefix('{') {
-            Some(list) => heads(list),
-            None => vec![path],
-        });
-    paths
-        .map(|path| {
-            path.split(|c: char| !c.is_alphanumeric() && c != '_')
-                .next()
-                .unwrap_or("")
-        })
-        .filter(|module| !module.is_empty())
-        .collect()
+/// Words, `::` and other signs. Lines of comments are left out: documentation may name any module.
+fn tokens(code: &str) -> Vec<&str> {
+    let mut tokens = Vec::new();
+    for mut rest in code.lines().map(str::trim).filter(|line| !line.starts_with("//")) {
+        while let Some(first) = rest.chars().next() {
+            let length = match rest.find(|c: char| !c.is_alphanumeric() && c != '_') {
+                Some(0) if rest.starts_with("::") => 2,
+                Some(0) => first.len_utf8(),
+                word => word.unwrap_or(rest.len()),
+            };
+            tokens.push(&rest[..length]);
+            rest = rest[length..].trim_start();
+        }
+    }
+    tokens
+}
+
+/// Reads the path or the tree of paths at the start of `rest`, and adds each to `found`.
+fn read_tree<'a>(rest: &mut &[&'a str], mut path: Names<'a>, found: &mut Vec<Names<'a>>) {
+    while let Some(&token) = rest.split_off_first() {
+        match token {
+            "{" => {
+                while rest.first().is_some_and(|token| *token != "}") {
+                    read_tree(rest, path.clone(), found);
+                    if rest.first() == Some(&"as") {
+                        *rest = &rest[2..];
+                    }
+                    *rest = rest.strip_prefix(&[","]).unwrap_or(rest);
+                }
+                rest.split_off_first();
+                return;
+            }
+            "crate" => path.clear(),
+            "super" => _ = path.pop(),
+            "self" => {}
+            name => path.push(name),
+        }
+        match rest.strip_prefix(&["::"]) {
+            Some(further) => *rest = further,
+            None => break,
+        }
+    }
+    found.push(path);
+}
+
+/// Everything of its own crate that the code of a module names by a path.
+fn paths<'a>(module: &[&'a str], code: &'a str) -> Vec<Names<'a>> {
+    let tokens = tokens(code);
+    let declarations = tokens.windows(3).filter(|three| three[0] == "mod" && three[2] == ";");
+    let starts: Vec<&str> = declarations
+        .map(|three| three[1])
+        .chain(["crate", "super", "self"])
+        .collect();
+    let (mut rest, mut found) = (&tokens[..], Vec::new());
+    // For each open brace, the inline module that it begins.
+    let mut open: Vec<Option<&str>> = Vec::new();
+    while !rest.is_empty() {
+        match *rest {
+            // Neither the middle of another path nor a visibility is an import.
+            ["::", _, "::", ..] => rest = &rest[1..],
+            ["(", "in", ..] => rest = &rest[2..],
+            [first, "::", ..] if starts.contains(&first) => {
+                let here = module.iter().chain(open.iter().flatten()).copied().collect();
+                read_tree(&mut rest, here, &mut found);
+                continue;
+            }
+            ["mod", name, "{", ..] => {
+                open.push(Some(name));
+                rest = &rest[2..];
+            }
+            ["{", ..] => open.push(None),
+            ["}", ..] => _ = open.pop(),
+            _ => {}
+        }
+        rest = &rest[1..];
+    }
+    found
+}
+
+fn without_tests(code: &str) -> &str {
+    code.split_once("#[cfg(test)]\nmod tests {")
+        .map_or(code, |(before, _)| before)
 }
 
 /// Modules that `file` uses and may not.
 fn upward(file: &str, code: &str) -> Vec<String> {
-    // Documentation may name any layer.
-    let code: Vec<&str> = code
-        .lines()
-        .filter(|line| !line.trim_start().starts_with("//"))
-        .collect();
-    let own = file
-        .split('/')
-        .next()
-        .and_then(|part| part.split('.').next())
-        .unwrap_or("");
+    let module = module_of(file);
+    let used = paths(&module, code);
+    let used: BTreeSet<&str> = used.iter().filter_map(|path| path.first().copied()).collect();
+    let own = module.first().copied().unwrap_or("");
     let may_use = |module: &str| {
         let (own, module) = (layer(own), layer(module));
         module < own || own == 0 && module == 0 || own > LAYERS.len()
     };
-    used(&code.join("\n"))
-        .into_iter()
+    used.into_iter()
         .filter(|module| *module != own && !may_use(module))
         .map(|module| format!("src/{file} uses {module}"))
         .collect()
 }
 
+/// Each file below a folder `src`: its path from there, and its code.
+fn read_crate(root: &Path) -> Vec<(String, String)> {
+    let mut files = Vec::new();
+    sources(root, &mut files);
+    let read = |path: &PathBuf| {
+        let file = path.strip_prefix(root).expect("it is in there");
+        let code = fs::read_to_string(path).expect("a readable source");
+        (file.to_str().expect("an ASCII name").to_owned(), code)
+    };
+    files.iter().map(read).collect()
+}
+
+/// The module that defines what a path names. `used` has the paths in each module, by which
+/// re-exports are followed.
+fn home<'a>(used: &BTreeMap<Names<'a>, Vec<Names<'a>>>, path: &[&'a str]) -> Names<'a> {
+    let known = (1..=path.len()).rfind(|length| used.contains_key(&path[..*length]));
+    let (module, item) = path.split_at(known.unwrap_or(0));
+    let mut named_there = used.get(module).into_iter().flatten();
+    let is_source = |other: &&Names| !item.is_empty() && other.last() == item.first() && !path.starts_with(other);
+    match named_there.find(is_source) {
+        Some(source) => home(used, &[source, &item[1..]].concat()),
+        None => module.to_vec(),
+    }
+}
+
+/// Cycles among the entries of a folder that include a subfolder, each as the imports that form it.
+/// A subfolder counts as a whole, so two folders may not use each other even through different
+/// files. Unit tests and the re-exports of `lib.rs` do not count.
+fn cycles(files: &[(impl AsRef<str>, impl AsRef<str>)]) -> Vec<String> {
+    let mut used = BTreeMap::new();
+    for (file, code) in files {
+        let module = module_of(file.as_ref());
+        if !module.contains(&"tests") {
+            used.insert(module.clone(), paths(&module, without_tests(code.as_ref())));
+        }
+    }
+    // From an entry to its neighbours, each with one import as an example. The entry of a folder's
+    // own module is the path of the folder and "mod".
+    let mut edges: BTreeMap<Names, BTreeMap<Names, String>> = BTreeMap::new();
+    for (from, paths) in used.iter().filter(|(module, _)| !module.is_empty()) {
+        for to in paths.iter().map(|path| home(&used, path)).filter(|to| to != from) {
+            let depth = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
+            let [source, target] = [from, &to].map(|module| [module, &["mod"][..]].concat()[..=depth].to_vec());
+            let example = format!("{} uses {}", from.join("::"), to.join("::"));
+            edges.entry(source).or_default().insert(target, example);
+        }
+    }
+    let is_folder = |entry: &&Names| used.keys().any(|m| m.len() > entry.len() && m.starts_with(entry));
+    let way_back = |folder: &Names| {
+        let mut seen = BTreeSet::new();
+        let mut ways = VecDeque::from([(folder, Vec::new())]);
+        while let Some((at, way)) = ways.pop_front() {
+            for (next, example) in edges.get(at).into_iter().flatten() {
+                let way = [&way[..], &[example.as_str()]].concat();
+                if next == folder {
+                    return Some(way.join(", "));
+                }
+                if seen.insert(next) {
+                    ways.push_back((next, way));
+                }
+            }
+        }
+        None
+    };
+    edges.keys().filter(is_folder).filter_map(way_back).collect()
+}
+
+#[test]
+fn no_cycle_of_imports_crosses_a_folder() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut files = Vec::new();
+    for folder in SOURCES {
+        sources(&root.join(folder), &mut files);
+    }
+    let is_root = |file: &&PathBuf| file.ends_with("src/lib.rs") || file.ends_with("src/main.rs");
+    let crates: BTreeSet<&Path> = files.iter().filter(is_root).filter_map(|file| file.parent()).collect();
+    assert!(crates.len() >= SOURCES.len(), "the crates are in {}", root.display());
+    let mut wrong = Vec::new();
+    for folder in crates {
+        let found = cycles(&read_crate(folder));
+        wrong.extend(found.iter().map(|cycle| format!("{}: {cycle}", folder.display())));
+    }
+    assert!(
+        wrong.is_empty(),
+        "move what both sides need below them:\n{}",
+        wrong.join("\n")
+    );
+}
+
+#[test]
+fn cycles_are_found_however_they_are_written() {
+    let found = |low: &str, beside: &str| {
+        let files = [
+            ("lib.rs", "mod a;\npub use a::high::High;"),
+            ("a/mod.rs", "mod high;\nmod low;\nuse high::High;\npub struct Own;"),
+            ("a/high.rs", "use super::low::{self as l, one::One};"),
+            ("a/low/mod.rs", "mod one;\nmod two;"),
+            ("a/low/one.rs", "use super::two::Two;"),
+            ("a/low/two.rs", low),
+            ("b.rs", beside),
+        ];
+        cycles(&files)
+    };
+    assert_eq!(
+        found("use crate::a::{high::High};", ""),
+        ["a::low::two uses a::high, a::high uses a::low::one"]
+    );
+    for (low, beside, count) in [
+        ("use super::one::One;", "use crate::High;", 0),
+        ("//! See [`High`](crate::High).", "", 0),
+        ("#[cfg(test)]\nmod tests { use crate::High; }", "", 0),
+        ("use crate::b;", "", 0),
+        ("pub(in crate::a) mod inner { use super::super::one::One; }", "", 0),
+        ("use crate::b;", "use crate::High;", 1),
+        ("use crate::High;", "", 1),
+        ("fn f(_: super::super::high::High) {}", "", 1),
+        ("use crate::{\n    a::Own,\n};", "", 1),
+    ] {
+        assert_eq!(found(low, beside).len(), count, "{low} {beside}");
+    }
+}
+
 #[test]
 fn no_layer_uses_one_above_it() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut files = Vec::new();
-    sources(&root, &mut files);
+    let files = read_crate(&root);
     assert!(files.len() > 50, "the sources are in {}", root.display());
-    let mut wrong = Vec::new();
-    for path in files {
-        let file = path
-            .strip_prefix(&root)
-            .expect("it is in there")
-            .to_str()
-            .expect("an ASCII name");
-        wrong.extend(upward(file, &fs::read_to_string(&path).expect("a readable source")));
-    }
+    let wrong: Vec<String> = files.iter().flat_map(|(file, code)| upward(file, code)).collect();
     assert!(
         wrong.is_empty(),
         "the layers are {LAYERS:?}, and each may use only those before it:\n{}",
@@ -157,5 +316,6 @@ fn upward_uses_are_found_however_they_are_written() {
     assert_eq!(found("peers/dial.rs", "fn f(n: &crate::coordinator::node::Node) {}"), 1);
     assert_eq!(found("router.rs", "use crate::shard::view::View;"), 1);
     assert_eq!(found("server/mod.rs", "use crate::{kafka, shard};"), 0);
-    assert_eq!(found("kafka/idle.rs", "use crate::server;"), 1);
+    assert_eq!(found("kafka/listen.rs", "use crate::server;"), 1);
+    assert_eq!(found("router.rs", "use super::shard;"), 1);
 }
