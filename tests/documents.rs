@@ -28,7 +28,7 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 
 /// Markdown files that people write, relative to the root.
 fn documents() -> Vec<PathBuf> {
-    let folders = ["", "docs", "docs/measurements"];
+    let folders = ["", "docs"];
     let files = folders.iter().flat_map(|folder| entries(Path::new(folder)));
     files
         .filter(|file| file.extension().is_some_and(|e| e == "md"))
@@ -175,11 +175,7 @@ fn identifiers_in_documents_are_in_the_code() {
 
 #[test]
 fn comments_refer_to_entries_of_documents_that_exist() {
-    let documents = [
-        "kernel-notes.md",
-        "docs/host-settings.md",
-        "docs/measurements/building-and-benchmarks.md",
-    ];
+    let documents = ["kernel-notes.md", "docs/host-settings.md", "docs/performance.md"];
     for document in documents {
         let anchors: Vec<String> = read(Path::new(document)).lines().map(anchor).collect();
         let link = format!("{document}#");
