@@ -71,7 +71,7 @@ pub fn as_toml() -> String {
 /// The reference as Markdown.
 #[cfg(test)]
 fn as_markdown() -> String {
-    let mut out = "<!-- Generated from src/config/entries.rs: `cargo test configuration_reference` writes it. -->\n\n\
+    let mut out = "<!-- @generated from src/config/entries.rs: `cargo test configuration_reference` writes it. -->\n\n\
                    # Configuration reference\n\n"
         .to_owned();
     let introduction = "Settings have Kafka's names where Kafka has them. [Operations](operations.md#settings) says \
