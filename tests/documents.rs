@@ -9,6 +9,17 @@ use std::{
 
 /// Longest line of prose, in characters.
 const PROSE_COLUMNS: usize = 100;
+/// Source folders of the crates that make up the program.
+const PRODUCT: &[&str] = &[
+    "engine/src",
+    "engine/runtime/src",
+    "net/src",
+    "net/client/src",
+    "net/records/src",
+    "net/scram/src",
+    "cluster/src",
+    "src",
+];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -140,7 +151,7 @@ fn every_source_file_has_a_place_in_the_map() {
     let architecture = read(Path::new("ARCHITECTURE.md"));
     let map = architecture.split("\n## ").find(|section| section.starts_with("Map\n"));
     let named = paths_in(map.expect("a section Map"));
-    for file in sources(&["engine/src", "net/src", "cluster/src", "src"]) {
+    for file in sources(PRODUCT) {
         let has_place = file.ancestors().any(|part| named.iter().any(|path| path == part));
         assert!(
             has_place,
@@ -159,7 +170,7 @@ fn is_identifier(span: &str) -> bool {
 
 #[test]
 fn identifiers_in_documents_are_in_the_code() {
-    let sources = sources(&["engine/src", "net/src", "cluster", "src", "bench/src"]);
+    let sources = sources(&[PRODUCT, &["bench/src"]].concat());
     let code: String = sources.iter().map(|file| read(file)).collect();
     for document in ["ARCHITECTURE.md", "docs/glossary.md"].map(Path::new) {
         for span in read(document).lines().flat_map(code_spans).filter(|s| is_identifier(s)) {
