@@ -236,6 +236,7 @@ mod tests {
         let (topic, p) = image.find(&TOPIC, 0).expect("there");
         let mut alone = p.clone();
         (alone.isr, alone.elr, alone.leader) = (Vec::new(), nodes([4]), None);
+        alone.leader_epoch = alone.leader_epoch.next();
         let alone = image.apply(&[record(topic, 0, p, alone).expect("another state")]);
         let aimed = partition(&apply(&alone, Some(&[1, 5])));
         assert_eq!((aimed.replicas, aimed.elr), (nodes([1, 5, 2, 3, 4]), nodes([4])));
