@@ -70,16 +70,18 @@ impl Snapshot {
             other => other,
         }?;
         ClientError::check(answer.error_code, answer.error_message.as_ref())?;
-        let racks = answer
-            .brokers
-            .iter()
-            .map(|b| (node_of(b.broker_id, |n| self.quorum.has(n.0)), &b.rack));
-        let place = |(node, rack): (NodeId, &Option<ByteString>)| Place {
-            node,
-            rack: rack.as_ref().map(ToString::to_string),
-            active: self.is_up(node.0),
-        };
-        Ok(racks.collect::<BTreeMap<_, _>>().into_iter().map(place).collect())
+        let mut places = BTreeMap::new();
+        for broker in &answer.brokers {
+            let node = node_of(broker.broker_id, |n| self.quorum.has(n.0));
+            let place = Place {
+                node,
+                rack: broker.rack.as_ref().map(ToString::to_string),
+                // Metadata names a broker for a moment after it was fenced.
+                active: self.is_up(node.0) && !broker.is_fenced,
+            };
+            places.insert(node, place);
+        }
+        Ok(places.into_values().collect())
     }
 
     /// Number of replicas of each node.

@@ -137,7 +137,8 @@ impl Status {
                 counts.entry(*replica).or_default().1 += 1;
             }
         }
-        let Snapshot { quorum, metadata } = snapshot;
+        let Snapshot { quorum, mut metadata } = snapshot;
+        (metadata.brokers).retain(|broker| places.iter().any(|p| p.active && p.node.0 == broker.node_id));
         let (damaged, unchecked) = damage::find(target, &metadata.brokers);
         let mut nodes: Vec<i32> = quorum.voters.iter().chain(&quorum.learners).copied().collect();
         nodes.sort_unstable();
