@@ -124,7 +124,7 @@ pub async fn join(node: &Rc<Node>, joining: Joining<'_>) -> Result<bool, JoinErr
     node.peers.joined(Rc::new(Rc::clone(node)));
     let address = ports.first().and_then(|(socket, _)| socket.local_addr().ok());
     if let Some(address) = address
-        && let Err(error) = millrace_net::listener::bind(address).and_then(liveness::hold)
+        && let Err(error) = liveness::bind(address).and_then(liveness::hold)
     {
         tracing::warn!(
             %address, %error,

@@ -39,6 +39,15 @@ const HELD_FOR_MIN: Duration = Duration::from_secs(1);
 /// Time in which the kernel closes all sockets of a killed process, on a busy machine.
 const EXIT: Duration = Duration::from_millis(100);
 
+/// Binds the port for liveness connections, unless it is in use. With SO_REUSEPORT it could share
+/// another broker's port for clients, and hold half of their connections without a response.
+pub(super) fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = TcpListener::bind(address)?;
+    // Raises the backlog.
+    millrace_net::listener::listen(&socket)?;
+    Ok(socket)
+}
+
 /// Accepts the liveness connections of other members in a thread of its own, and holds them until
 /// they close.
 ///
