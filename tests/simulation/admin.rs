@@ -26,6 +26,8 @@ pub(crate) struct Admin {
     cluster: Rc<Cluster>,
     /// Topics that were asked for. Their ids count up.
     created: Cell<u128>,
+    /// Every task holds a clone until it ends, or its node does.
+    running: Rc<()>,
 }
 
 async fn change(member: &Member, decide: impl Fn(&Image) -> Vec<MetadataRecord>) {
@@ -34,16 +36,26 @@ async fn change(member: &Member, decide: impl Fn(&Image) -> Vec<MetadataRecord>)
         .await;
 }
 
-fn spawn<F: Future<Output = ()> + 'static>(member: &Member, task: impl FnOnce(Member) -> F) {
-    member.context.host.spawn(task(Rc::clone(member)));
-}
-
 impl Admin {
     pub(crate) fn new(cluster: &Rc<Cluster>) -> Self {
         Self {
             cluster: Rc::clone(cluster),
             created: Cell::new(100),
+            running: Rc::new(()),
         }
+    }
+
+    /// Whether all changes have ended. One whose proposal is lost waits seconds before it tries again.
+    pub(crate) fn is_idle(&self) -> bool {
+        Rc::strong_count(&self.running) == 1
+    }
+
+    fn spawn<F: Future<Output = ()> + 'static>(&self, member: &Member, task: impl FnOnce(Member) -> F) {
+        let (task, running) = (task(Rc::clone(member)), Rc::clone(&self.running));
+        member.context.host.spawn(async move {
+            task.await;
+            drop(running);
+        });
     }
 
     /// Deletes [`SCRATCH`], and creates it under a new id.
@@ -57,7 +69,7 @@ impl Admin {
             assignments: Vec::new(),
             configs: vec![("segment.bytes".into(), Some("40960".into()))],
         };
-        spawn(member, |member| async move {
+        self.spawn(member, |member| async move {
             change(&member, |image| {
                 image.topic(SCRATCH).map_or_else(Vec::new, |t| topics::delete(t.id))
             })
@@ -83,7 +95,7 @@ impl Admin {
     /// on again at once.
     pub(crate) fn replace_followers(&self, member: &Member, partition: u32, bits: u64) {
         let all = all_replicas(partition);
-        spawn(member, |member| async move {
+        self.spawn(member, |member| async move {
             let fewer = |image: &Image| {
                 let leader = image.partition(&TOPIC, partition).and_then(|p| p.leader);
                 let stays = |node: &NodeId| leader == Some(*node) || bits & (1 << node.0) == 0;
@@ -97,20 +109,20 @@ impl Admin {
     /// Gives a partition all its replicas back, in case [`replace_followers`](Self::replace_followers)
     /// was interrupted.
     pub(crate) fn restore_followers(&self, member: &Member, partition: u32) {
-        spawn(member, |member| async move {
+        self.spawn(member, |member| async move {
             change(&member, |image| assign(image, partition, all_replicas(partition))).await;
         });
     }
 
     pub(crate) fn elect_preferred(&self, member: &Member) {
-        spawn(member, |member| async move {
+        self.spawn(member, |member| async move {
             change(&member, |image| brokers::elect_preferred(image, image.partitions())).await;
         });
     }
 
     /// Lets any replica lead, whatever it lacks.
     pub(crate) fn elect_unclean(&self, member: &Member) {
-        spawn(member, |member| async move {
+        self.spawn(member, |member| async move {
             change(&member, |image| brokers::elect_unclean(image, image.partitions())).await;
         });
     }

@@ -226,6 +226,8 @@ impl World {
     /// In a healthy cluster the quorum gets other leaders, and then all machines stand still at once.
     /// No partition may get another leader by that.
     fn check_nobody_is_fenced_in_vain(&mut self) -> Result<(), String> {
+        // A reassignment raises the leader epoch too.
+        self.step_until("the operator's changes end", RECOVERY_MS, |world| world.admin.is_idle())?;
         self.step_for(SESSION_MS)?;
         self.step_until("all replicas are in sync", RECOVERY_MS, Self::are_in_sync)?;
         let (elections, offline) = (self.cluster.elections(), self.crashes);
