@@ -159,6 +159,8 @@ def of_a_cluster():
         cluster.clients.pop().close()
 
         last = cluster.node(3)
+        # The folder is made by the first checkpoint of high watermarks, 5 s after the start.
+        cluster.wait("a checkpoint is stored", (last.folder / "agreed").exists)
         last.kill()
         cluster.wait("it is missed", lambda: all(3 not in p.isrs for p in cluster.partitions("t").values()), 60)
         lines |= printed("cluster status", *server, codes=(3,))
