@@ -1,8 +1,10 @@
 //! Kafka's record batch ([`millrace_records`]), with the engine's type for offsets.
 
 pub use millrace_records::{
+    Marker, Outcome,
     kafka_batch::*,
-    writer::{NewRecord, build},
+    stored,
+    writer::{BatchWriter, NewRecord, build, build_transactional},
 };
 
 use crate::{error::BatchError, types::Offset};

@@ -26,8 +26,8 @@ pub(crate) const LENGTH_PREFIX: usize = 12;
 
 const ATTR_COMPRESSION: i16 = 0x07;
 const ATTR_TIMESTAMP_TYPE: i16 = 0x08;
-const ATTR_TRANSACTIONAL: i16 = 0x10;
-const ATTR_CONTROL: i16 = 0x20;
+pub(crate) const ATTR_TRANSACTIONAL: i16 = 0x10;
+pub(crate) const ATTR_CONTROL: i16 = 0x20;
 
 /// The fields of a batch header that the log acts on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -183,11 +183,9 @@ pub fn header(batch: &[u8]) -> Result<BatchInfo, BatchError> {
     })
 }
 
-/// Checks one batch at the start of `bytes` and returns it with its length.
-///
-/// # Errors
-/// Any [`BatchError`]: length, magic, CRC, or counts that contradict each other.
-pub fn parse(bytes: &[u8]) -> Result<(BatchInfo, usize), BatchError> {
+/// The batch at the start of `bytes`, with its magic, length and CRC checked.
+#[inline]
+pub(crate) fn frame(bytes: &[u8]) -> Result<&[u8], BatchError> {
     // The magic comes first: older formats have it at the same byte, and other lengths.
     let magic = be::<1>(bytes, 16)?[0] as i8;
     if magic != 2 {
@@ -210,7 +208,16 @@ pub fn parse(bytes: &[u8]) -> Result<(BatchInfo, usize), BatchError> {
     if crc != actual {
         return Err(BatchError::Crc { stated: crc, actual });
     }
-    let info = header(batch)?;
+    Ok(batch)
+}
+
+/// Checks one batch at the start of `bytes` and returns it with its length.
+///
+/// # Errors
+/// Any [`BatchError`]: length, magic, CRC, or counts that contradict each other.
+pub fn parse(bytes: &[u8]) -> Result<(BatchInfo, usize), BatchError> {
+    let batch = frame(bytes)?;
+    let (info, total) = (header(batch)?, batch.len());
     if info.record_count < 1 {
         return Err(BatchError::Invalid {
             reason: "a batch must hold at least one record",
@@ -306,6 +313,47 @@ fn take_nullable<'a>(buf: &mut &'a [u8]) -> Result<Option<&'a [u8]>, BatchError>
     }
 }
 
+/// Takes the next record. Returns its timestamp, its offset delta, and the bytes of its key, value
+/// and headers.
+#[inline]
+pub(crate) fn record_head<'a>(records: &mut &'a [u8], info: &BatchInfo) -> Result<(i64, i64, &'a [u8]), BatchError> {
+    let len = varint(records)?;
+    let mut body = take(records, len)?;
+    take(&mut body, 1)?;
+    let timestamp_delta = varlong(&mut body)?;
+    let offset_delta = varint(&mut body)?;
+    let timestamp = if info.is_log_append_time() {
+        info.max_timestamp
+    } else {
+        info.base_timestamp.wrapping_add(timestamp_delta)
+    };
+    Ok((timestamp, offset_delta, body))
+}
+
+/// Checks a record's key, value and headers, and returns the first two.
+#[inline]
+pub(crate) fn record_fields(mut body: &[u8]) -> Result<[Option<&[u8]>; 2], BatchError> {
+    let key = take_nullable(&mut body)?;
+    let value = take_nullable(&mut body)?;
+    let headers = varint(&mut body)?;
+    if headers < 0 || headers > body.len() as i64 {
+        return Err(BatchError::Invalid {
+            reason: "a record's header count is impossible",
+        });
+    }
+    for _ in 0..headers {
+        let name = varint(&mut body)?;
+        take(&mut body, name)?;
+        take_nullable(&mut body)?;
+    }
+    if !body.is_empty() {
+        return Err(BatchError::Invalid {
+            reason: "a record is longer than its fields",
+        });
+    }
+    Ok([key, value])
+}
+
 /// Shows the records of an uncompressed batch, given the bytes after its header, until `visit`
 /// returns false.
 ///
@@ -317,39 +365,13 @@ pub fn for_each_record<'a>(
     mut visit: impl FnMut(RecordRef<'a>) -> bool,
 ) -> Result<(), BatchError> {
     for expected in 0..info.record_count {
-        let len = varint(&mut records)?;
-        let mut body = take(&mut records, len)?;
-        take(&mut body, 1)?;
-        let timestamp_delta = varlong(&mut body)?;
-        let offset_delta = varint(&mut body)?;
+        let (timestamp, offset_delta, fields) = record_head(&mut records, info)?;
         if offset_delta != i64::from(expected) {
             return Err(BatchError::Invalid {
                 reason: "record offsets are not consecutive",
             });
         }
-        let key = take_nullable(&mut body)?;
-        let value = take_nullable(&mut body)?;
-        let headers = varint(&mut body)?;
-        if headers < 0 || headers > body.len() as i64 {
-            return Err(BatchError::Invalid {
-                reason: "a record's header count is impossible",
-            });
-        }
-        for _ in 0..headers {
-            let name = varint(&mut body)?;
-            take(&mut body, name)?;
-            take_nullable(&mut body)?;
-        }
-        if !body.is_empty() {
-            return Err(BatchError::Invalid {
-                reason: "a record is longer than its fields",
-            });
-        }
-        let timestamp = if info.is_log_append_time() {
-            info.max_timestamp
-        } else {
-            info.base_timestamp.wrapping_add(timestamp_delta)
-        };
+        let [key, value] = record_fields(fields)?;
         if !visit(RecordRef {
             offset_delta: expected,
             timestamp,

@@ -3,7 +3,8 @@
 //!
 //! [`kafka_batch`] is the header and the checks of what a producer sends; [`record_walk`] makes the
 //! same checks of records that come out of a decompressor. [`writer`] builds batches, and [`fetched`]
-//! reads them as a consumer does. [`checksum`] combines checksums.
+//! reads them as a consumer does. [`stored`] reads what a log holds, such as the [`Marker`] that ends
+//! a transaction. [`checksum`] combines checksums.
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
@@ -12,9 +13,12 @@ pub mod checksum;
 mod error;
 pub mod fetched;
 pub mod kafka_batch;
+mod marker;
 mod record;
 pub mod record_walk;
+pub mod stored;
 pub mod writer;
 
 pub use error::BatchError;
+pub use marker::{Marker, Outcome};
 pub use record::Record;

@@ -11,6 +11,7 @@
 use crate::{
     error::{BatchError, invalid},
     kafka_batch::{BatchInfo, Times},
+    stored,
 };
 
 /// The field that comes next.
@@ -37,6 +38,11 @@ pub struct RecordWalk {
     expected: i32,
     /// Number of complete records so far.
     records: i32,
+    /// The last offset delta of a stored batch, whose offsets may have holes.
+    stored_last_delta: Option<i32>,
+    /// Offset delta and timestamp of the latest record.
+    offset_delta: i32,
+    timestamp: i64,
     field: Field,
     /// Bytes of a key, value or header to skip before it.
     skip: usize,
@@ -59,6 +65,9 @@ impl RecordWalk {
             append_time: info.is_log_append_time().then_some(info.max_timestamp),
             expected: info.record_count,
             records: 0,
+            stored_last_delta: None,
+            offset_delta: -1,
+            timestamp: 0,
             field: Field::Length,
             skip: 0,
             left: 0,
@@ -67,6 +76,15 @@ impl RecordWalk {
             headers: 0,
             times: Times::default(),
             first_without_key: None,
+        }
+    }
+
+    /// As [`new`](Self::new), by the rules for [`stored`] batches.
+    #[must_use]
+    pub fn stored(info: &BatchInfo) -> Self {
+        Self {
+            stored_last_delta: Some(info.last_offset_delta),
+            ..Self::new(info)
         }
     }
 
@@ -160,18 +178,22 @@ impl RecordWalk {
             Field::Attributes => Field::TimestampDelta,
             Field::TimestampDelta => {
                 let stated = self.base_timestamp.wrapping_add(number);
-                let timestamp = self.append_time.unwrap_or(stated);
-                self.times.note(timestamp);
-                visit(self.records, timestamp);
+                self.timestamp = self.append_time.unwrap_or(stated);
+                self.times.note(self.timestamp);
                 Field::OffsetDelta
             }
-            Field::OffsetDelta if number != i64::from(self.records) => {
-                return Err(invalid("record offsets are not consecutive"));
+            Field::OffsetDelta => {
+                self.offset_delta = match self.stored_last_delta {
+                    Some(last) => stored::next_offset_delta(number, self.offset_delta, last)?,
+                    None if number == i64::from(self.records) => self.records,
+                    None => return Err(invalid("record offsets are not consecutive")),
+                };
+                visit(self.offset_delta, self.timestamp);
+                Field::KeyLength
             }
-            Field::OffsetDelta => Field::KeyLength,
             Field::KeyLength => {
                 if number == -1 {
-                    self.first_without_key.get_or_insert(self.records);
+                    self.first_without_key.get_or_insert(self.offset_delta);
                 }
                 self.pass_over_nullable(number)?;
                 Field::ValueLength

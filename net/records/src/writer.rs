@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes};
 
 use crate::{
-    kafka_batch::{BATCH_HEADER_LEN, LENGTH_PREFIX, seal},
+    kafka_batch::{ATTR_TRANSACTIONAL, BATCH_HEADER_LEN, LENGTH_PREFIX, seal},
     record::Record,
 };
 
@@ -16,7 +16,7 @@ pub struct BatchWriter {
     /// Room for the header, then the records.
     out: Vec<u8>,
     count: i32,
-    codec: i16,
+    attributes: i16,
     base_timestamp: i64,
     max_timestamp: i64,
 }
@@ -31,10 +31,21 @@ impl BatchWriter {
         Self {
             out,
             count: 0,
-            codec: 0,
+            attributes: 0,
             base_timestamp,
             max_timestamp: base_timestamp,
         }
+    }
+
+    /// Makes it a batch of a transaction. It must be finished with a producer id and epoch.
+    #[must_use]
+    pub fn transactional(self) -> Self {
+        self.with_attributes(ATTR_TRANSACTIONAL)
+    }
+
+    pub(crate) fn with_attributes(mut self, attributes: i16) -> Self {
+        self.attributes |= attributes;
+        self
     }
 
     /// Adds a record whose value is the concatenation of `value`'s parts.
@@ -93,7 +104,7 @@ impl BatchWriter {
         header.put_i32(-1);
         header.put_i8(2);
         header.put_u32(0);
-        header.put_i16(self.codec);
+        header.put_i16(self.attributes);
         header.put_i32(self.count - 1);
         header.put_i64(self.base_timestamp);
         header.put_i64(self.max_timestamp);
@@ -111,7 +122,7 @@ impl BatchWriter {
     pub fn finish_compressed(mut self, producer: (i64, i16, i32), codec: i16, compressed: &[u8]) -> Bytes {
         self.out.truncate(BATCH_HEADER_LEN);
         self.out.extend_from_slice(compressed);
-        self.codec = codec;
+        self.attributes |= codec;
         self.finish(producer)
     }
 }
@@ -174,12 +185,22 @@ pub struct NewRecord {
 /// Builds an uncompressed batch; `producer` is id, epoch and first sequence (-1 each for none).
 #[must_use]
 pub fn build(records: &[NewRecord], producer: (i64, i16, i32)) -> Bytes {
+    writer_of(records).finish(producer)
+}
+
+/// As [`build`], for a transaction. A coordinator's batches have the first sequence 0, as in Kafka.
+#[must_use]
+pub fn build_transactional(records: &[NewRecord], producer: (i64, i16, i32)) -> Bytes {
+    writer_of(records).transactional().finish(producer)
+}
+
+fn writer_of(records: &[NewRecord]) -> BatchWriter {
     let mut batch = BatchWriter::new(records.first().map_or(0, |r| r.timestamp), 0);
     for record in records {
         let value = record.value.as_deref().map(|value| [value]);
         batch.push(record.timestamp, record.key.as_deref(), value, &[]);
     }
-    batch.finish(producer)
+    batch
 }
 
 /// Builds an uncompressed batch of an idempotent producer (its id and epoch).
