@@ -88,7 +88,7 @@ pub const SERVED: &[Served] = &[
     Served { api: ApiKey::DescribeGroups, offered_from: 0, min: 0, max: 6, flexible_from: 5 },
     Served { api: ApiKey::ListGroups, offered_from: 0, min: 0, max: 5, flexible_from: 3 },
     Served { api: ApiKey::SaslHandshake, offered_from: 0, min: 0, max: 1, flexible_from: i16::MAX },
-    Served { api: ApiKey::ApiVersions, offered_from: 0, min: 0, max: 4, flexible_from: 3 },
+    Served { api: ApiKey::ApiVersions, offered_from: 0, min: 0, max: 5, flexible_from: 3 },
     Served { api: ApiKey::CreateTopics, offered_from: 2, min: 2, max: 7, flexible_from: 5 },
     Served { api: ApiKey::DeleteTopics, offered_from: 1, min: 1, max: 6, flexible_from: 4 },
     Served { api: ApiKey::DeleteRecords, offered_from: 0, min: 0, max: 2, flexible_from: 2 },
@@ -103,7 +103,7 @@ pub const SERVED: &[Served] = &[
     Served { api: ApiKey::DescribeLogDirs, offered_from: 1, min: 1, max: 5, flexible_from: 2 },
     Served { api: ApiKey::SaslAuthenticate, offered_from: 0, min: 0, max: 2, flexible_from: 2 },
     Served { api: ApiKey::CreatePartitions, offered_from: 0, min: 0, max: 3, flexible_from: 2 },
-    Served { api: ApiKey::DeleteGroups, offered_from: 0, min: 0, max: 2, flexible_from: 2 },
+    Served { api: ApiKey::DeleteGroups, offered_from: 0, min: 0, max: 3, flexible_from: 2 },
     Served { api: ApiKey::ElectLeaders, offered_from: 0, min: 0, max: 2, flexible_from: 2 },
     Served { api: ApiKey::IncrementalAlterConfigs, offered_from: 0, min: 0, max: 1, flexible_from: 1 },
     Served { api: ApiKey::AlterPartitionReassignments, offered_from: 0, min: 0, max: 1, flexible_from: 0 },
@@ -120,7 +120,7 @@ pub const SERVED: &[Served] = &[
     Served { api: ApiKey::UnregisterBroker, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
     Served { api: ApiKey::ListConfigResources, offered_from: 0, min: 0, max: 1, flexible_from: 0 },
     Served { api: ApiKey::DescribeTopicPartitions, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
-    Served { api: ApiKey::AddRaftVoter, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
+    Served { api: ApiKey::AddRaftVoter, offered_from: 0, min: 0, max: 1, flexible_from: 0 },
     Served { api: ApiKey::RemoveRaftVoter, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
 ];
 

@@ -254,6 +254,7 @@ impl Guarded for DeleteGroupsRequest {
             response.results.push(DeletableGroupResult {
                 group_id,
                 error_code: GROUP_DENIED.code(),
+                error_message: None,
             });
         })
     }

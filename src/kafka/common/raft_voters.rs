@@ -11,17 +11,16 @@ use crate::{
     kafka::{errors::Failure, service::Service},
 };
 
-/// Adds or removes a voter, and waits until the change is in effect.
+/// Adds or removes a voter in the metadata. Raft's configuration follows later.
 ///
 /// # Errors
-/// [`Failure`]; REQUEST_TIMED_OUT if the change is committed but not in effect yet.
-pub async fn set(
+/// [`Failure`].
+pub async fn record(
     service: &Rc<Service>,
     cluster_id: Option<&str>,
     voter: NodeId,
     directory: Uuid,
     votes: bool,
-    patience: Duration,
 ) -> Result<(), Failure> {
     if let Some(id) = cluster_id.filter(|id| !id.is_empty())
         && *id != service.node.peers.cluster_id()
@@ -34,7 +33,22 @@ pub async fn set(
     propose(&service.node, false, move |_, image| {
         members::set_voter(image, voter, directory, votes).map_err(Failure::from)
     })
-    .await?;
+    .await
+}
+
+/// Adds or removes a voter, and waits until the change is in effect.
+///
+/// # Errors
+/// [`Failure`]; REQUEST_TIMED_OUT if the change is committed but not in effect yet.
+pub async fn set(
+    service: &Rc<Service>,
+    cluster_id: Option<&str>,
+    voter: NodeId,
+    directory: Uuid,
+    votes: bool,
+    patience: Duration,
+) -> Result<(), Failure> {
+    record(service, cluster_id, voter, directory, votes).await?;
     let holds = service.router.call(service, 0, move |service| async move {
         let coordinator = service.node.coordinator();
         let quorum = &coordinator.controller.quorum;

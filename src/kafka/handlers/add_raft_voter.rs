@@ -1,5 +1,6 @@
-//! AddRaftVoter, version 0 (KIP-853): makes a learner of the metadata quorum a voter. The addresses
-//! in the request are ignored; nodes register their own.
+//! AddRaftVoter, versions 0 and 1 (KIP-853): makes a learner of the metadata quorum a voter. The
+//! addresses in the request are ignored; nodes register their own. Without `ack_when_committed`
+//! (KIP-1186) the response does not wait until the node votes.
 
 use std::{rc::Rc, time::Duration};
 
@@ -15,8 +16,12 @@ use crate::kafka::{
 pub async fn handle(service: &Rc<Service>, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
     let patience = Duration::from_millis(request.timeout_ms.max(0) as u64).min(idle::wait_max(service));
     let (id, directory) = (NodeId(request.voter_id), request.voter_directory_id);
-    let done = raft_voters::set(service, request.cluster_id.as_deref(), id, directory, true, patience);
-    match done.await {
+    let cluster_id = request.cluster_id.as_deref();
+    let done = match request.ack_when_committed {
+        true => raft_voters::set(service, cluster_id, id, directory, true, patience).await,
+        false => raft_voters::record(service, cluster_id, id, directory, true).await,
+    };
+    match done {
         Ok(()) => AddRaftVoterResponse::default(),
         Err(failure) => AddRaftVoterResponse {
             error_code: failure.code(),

@@ -1,4 +1,4 @@
-//! DeleteGroups, versions 0 to 2: deletes groups without members, and their offsets.
+//! DeleteGroups, versions 0 to 3: deletes groups without members, and their offsets.
 
 use std::rc::Rc;
 
@@ -30,14 +30,14 @@ pub async fn handle(service: &Rc<Service>, request: DeleteGroupsRequest) -> Dele
                     .await
             })
             .await;
-        let code = match deleted {
-            Ok(Ok(())) => 0,
-            Ok(Err(error)) => Failure::from(error).code(),
-            Err(_) => Failure::coordinator_not_available().code(),
+        let failure = match deleted {
+            Ok(deleted) => deleted.err().map(Failure::from),
+            Err(_) => Some(Failure::coordinator_not_available()),
         };
         results.push(DeletableGroupResult {
             group_id: id,
-            error_code: code,
+            error_code: failure.as_ref().map_or(0, Failure::code),
+            error_message: failure.as_ref().and_then(Failure::text),
         });
     }
     DeleteGroupsResponse {

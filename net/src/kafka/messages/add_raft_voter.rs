@@ -1,5 +1,5 @@
 // @generated
-//! AddRaftVoter, versions 0. Made from `net/protocol/messages.txt`.
+//! AddRaftVoter, versions 0–1. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;
@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::Request;
 use crate::kafka::{
     versions::ApiKey,
-    wire::{ReadError, Reader, Wire, WriteError, Writer},
+    wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
 impl Request for AddRaftVoterRequest {
@@ -22,6 +22,8 @@ pub struct AddRaftVoterRequest {
     pub voter_id: i32,
     pub voter_directory_id: Uuid,
     pub listeners: Vec<Listener>,
+    /// From version 1.
+    pub ack_when_committed: bool,
 }
 
 impl Default for AddRaftVoterRequest {
@@ -32,29 +34,38 @@ impl Default for AddRaftVoterRequest {
             voter_id: Default::default(),
             voter_directory_id: Default::default(),
             listeners: Default::default(),
+            ack_when_committed: true,
         }
     }
 }
 
 impl Wire for AddRaftVoterRequest {
     fn read(r: &mut Reader<'_>) -> Result<Self, ReadError> {
+        let version = r.version();
         let it = Self {
             cluster_id: r.read()?,
             timeout_ms: r.read()?,
             voter_id: r.read()?,
             voter_directory_id: r.read()?,
             listeners: r.read()?,
+            ack_when_committed: if version >= 1 { r.read()? } else { true },
         };
         r.skip_tags()?;
         Ok(it)
     }
 
     fn write(&self, w: &mut Writer) -> Result<(), WriteError> {
+        let version = w.version();
         self.cluster_id.write(w)?;
         self.timeout_ms.write(w)?;
         self.voter_id.write(w)?;
         self.voter_directory_id.write(w)?;
         self.listeners.write(w)?;
+        if version >= 1 {
+            self.ack_when_committed.write(w)?;
+        } else {
+            absent("ack_when_committed", self.ack_when_committed)?;
+        }
         w.tags(&[])
     }
 }

@@ -1,5 +1,5 @@
 // @generated
-//! ApiVersions, versions 0–4. Made from `net/protocol/messages.txt`.
+//! ApiVersions, versions 0–5. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;
 
@@ -14,12 +14,27 @@ impl Request for ApiVersionsRequest {
     type Response = ApiVersionsResponse;
 }
 
-#[derive(Clone, Debug, PartialEq, Default)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct ApiVersionsRequest {
     /// From version 3.
     pub client_software_name: ByteString,
     /// From version 3.
     pub client_software_version: ByteString,
+    /// From version 5.
+    pub cluster_id: Option<ByteString>,
+    /// From version 5.
+    pub node_id: i32,
+}
+
+impl Default for ApiVersionsRequest {
+    fn default() -> Self {
+        Self {
+            client_software_name: Default::default(),
+            client_software_version: Default::default(),
+            cluster_id: Default::default(),
+            node_id: -1,
+        }
+    }
 }
 
 impl Wire for ApiVersionsRequest {
@@ -28,6 +43,8 @@ impl Wire for ApiVersionsRequest {
         let it = Self {
             client_software_name: if version >= 3 { r.read()? } else { Default::default() },
             client_software_version: if version >= 3 { r.read()? } else { Default::default() },
+            cluster_id: if version >= 5 { r.read()? } else { Default::default() },
+            node_id: if version >= 5 { r.read()? } else { -1 },
         };
         r.skip_tags()?;
         Ok(it)
@@ -40,6 +57,12 @@ impl Wire for ApiVersionsRequest {
         }
         if version >= 3 {
             self.client_software_version.write(w)?;
+        }
+        if version >= 5 {
+            self.cluster_id.write(w)?;
+        }
+        if version >= 5 {
+            self.node_id.write(w)?;
         }
         w.tags(&[])
     }

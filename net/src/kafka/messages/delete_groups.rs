@@ -1,5 +1,5 @@
 // @generated
-//! DeleteGroups, versions 0–2. Made from `net/protocol/messages.txt`.
+//! DeleteGroups, versions 0–3. Made from `net/protocol/messages.txt`.
 
 use bytestring::ByteString;
 
@@ -61,21 +61,29 @@ impl Wire for DeleteGroupsResponse {
 pub struct DeletableGroupResult {
     pub group_id: ByteString,
     pub error_code: i16,
+    /// From version 3.
+    pub error_message: Option<ByteString>,
 }
 
 impl Wire for DeletableGroupResult {
     fn read(r: &mut Reader<'_>) -> Result<Self, ReadError> {
+        let version = r.version();
         let it = Self {
             group_id: r.read()?,
             error_code: r.read()?,
+            error_message: if version >= 3 { r.read()? } else { Default::default() },
         };
         r.skip_tags()?;
         Ok(it)
     }
 
     fn write(&self, w: &mut Writer) -> Result<(), WriteError> {
+        let version = w.version();
         self.group_id.write(w)?;
         w.error_code(self.error_code)?;
+        if version >= 3 {
+            self.error_message.write(w)?;
+        }
         w.tags(&[])
     }
 }
