@@ -10,7 +10,7 @@ use millrace_net::text::Secret;
 
 use super::{
     registry::{Entry, Scope, define_broker_settings, define_topic_settings, is_dynamic, optional, settings_struct},
-    value::{ByteSize, Kind::*, words},
+    value::{ByteSize, Decimal, Kind::*, words},
 };
 
 /// Smallest value of the setting `memory`, bytes: each part of it still gets a few MiB.
@@ -465,6 +465,45 @@ define_broker_settings! {
             offsets_topic_segment_bytes: ByteSize =
                 "offsets.topic.segment.bytes", Int(1 << 14, INT), "104857600";
         }
+        "Transactions" {
+            /// Maximum `transaction.timeout.ms` that a producer can use. Higher ones are rejected
+            /// with INVALID_TRANSACTION_TIMEOUT.
+            transaction_max_timeout: Duration = "transaction.max.timeout.ms", Int(1, INT), "900000";
+            /// A transactional id is forgotten when it has had no transaction for this long.
+            transactional_id_expiration: Duration = "transactional.id.expiration.ms", Int(1, INT), "604800000";
+            /// Number of partitions of `__transaction_state`. It cannot change once the topic
+            /// exists.
+            transaction_state_log_num_partitions: i32 =
+                "transaction.state.log.num.partitions", Int(1, 10_000), "50";
+            /// Replication factor of `__transaction_state`. In a smaller cluster every broker has a
+            /// replica, and missing replicas are added when brokers join.
+            transaction_state_log_replication_factor: i16 =
+                "transaction.state.log.replication.factor", Int(1, 32767), "3";
+            /// `min.insync.replicas` of `__transaction_state`, applied when the topic is created. A
+            /// partition with fewer replicas needs all of them.
+            transaction_state_log_min_isr: usize = "transaction.state.log.min.isr", Int(1, INT), "2";
+            /// `segment.bytes` of `__transaction_state`, applied when the topic is created.
+            transaction_state_log_segment_bytes: ByteSize =
+                "transaction.state.log.segment.bytes", Int(1 << 14, INT), "104857600";
+        }
+        "Compaction" {
+            /// Cleans the logs of `compact` topics. While a broker does not, all replicas of its
+            /// partitions keep their tombstones.
+            log_cleaner_enable: bool = "log.cleaner.enable", Bool, "true", dynamic;
+            /// 0 stops the cleaner, as `log.cleaner.enable=false` does. With any other value, each
+            /// shard cleans one of its partitions at a time.
+            log_cleaner_threads: usize = "log.cleaner.threads", Int(0, INT), "1", dynamic;
+            /// Pause of the cleaner when no partition needs cleaning; at least 10 ms are used.
+            log_cleaner_backoff: Duration = "log.cleaner.backoff.ms", Long(0, MAX), "15000", dynamic;
+            /// Bytes for the keys of the partitions that are being cleaned, capped at an eighth of
+            /// `memory` and divided among the shards. A log with more new keys than fit is cleaned
+            /// in several passes.
+            log_cleaner_dedupe_buffer_size: ByteSize =
+                "log.cleaner.dedupe.buffer.size", Long(1, MAX), "134217728", dynamic;
+            /// Maximum rate of the cleaner's reads and writes together, divided among the shards.
+            log_cleaner_io_max_bytes_per_second: Decimal =
+                "log.cleaner.io.max.bytes.per.second", Positive, "1.7976931348623157E308", dynamic;
+        }
     }
     others {
         "Set by millrace cluster" {
@@ -489,8 +528,9 @@ define_topic_settings! {
     /// Settings of a topic that the broker's code reads, with the values in force.
     pub struct TopicSettings {
         "Retention" {
-            /// `delete` deletes segments by `retention.ms` and `retention.bytes`. Without it, as with
-            /// `compact` alone, all records are kept: nothing is compacted yet.
+            /// `delete` deletes segments by `retention.ms` and `retention.bytes`. `compact` removes
+            /// records that a later one with the same key has replaced. An empty list keeps all
+            /// records.
             cleanup_policy: Vec<CleanupPolicy> =
                 "cleanup.policy", ListOf(CleanupPolicy::WORDS), "delete", default in "log.cleanup.policy";
             /// Segments are deleted when their latest record is older than this; -1 disables the
@@ -501,6 +541,24 @@ define_topic_settings! {
             /// the limit.
             retention_bytes: Option<ByteSize> =
                 "retention.bytes", Long(i64::MIN, MAX), "-1", default in "log.retention.bytes";
+        }
+        "Compaction" {
+            /// A partition is cleaned when more than this share of its cleanable bytes is new
+            /// since the last pass.
+            min_cleanable_dirty_ratio: Decimal =
+                "min.cleanable.dirty.ratio", Ratio, "0.5", default in "log.cleaner.min.cleanable.ratio", dynamic;
+            /// Records that are younger than this are not cleaned.
+            min_compaction_lag: Duration =
+                "min.compaction.lag.ms", Long(0, MAX), "0", default in "log.cleaner.min.compaction.lag.ms", dynamic;
+            /// A partition is cleaned, whatever its share of new bytes, when one of its new records
+            /// is older than this. The active segment is closed for that.
+            max_compaction_lag: Duration =
+                "max.compaction.lag.ms", Long(1, MAX), "9223372036854775807",
+                default in "log.cleaner.max.compaction.lag.ms", dynamic;
+            /// Minimum time that tombstones and transaction markers are kept after their first
+            /// cleaning. They also stay until every replica has cleaned its log past them.
+            delete_retention: Duration =
+                "delete.retention.ms", Long(0, MAX), "86400000", default in "log.cleaner.delete.retention.ms", dynamic;
         }
         "Segments and durability" {
             /// Maximum size of a segment. The next batch starts a new one.
@@ -569,18 +627,10 @@ define_topic_settings! {
             "unclean.leader.election.enable", Bool, "false";
         }
         "Accepted without effect" {
-            /// For compaction, which is not supported yet.
-            "delete.retention.ms", Long(0, MAX), "86400000";
             /// Deleted files are renamed at once, and their space is freed in the background.
             "file.delete.delay.ms", Long(0, MAX), "60000";
             /// The offset index has an entry every 128 KiB.
             "index.interval.bytes", Int(0, INT), "4096";
-            /// For compaction, which is not supported yet.
-            "max.compaction.lag.ms", Long(1, MAX), "9223372036854775807";
-            /// For compaction, which is not supported yet.
-            "min.cleanable.dirty.ratio", Ratio, "0.5";
-            /// For compaction, which is not supported yet.
-            "min.compaction.lag.ms", Long(0, MAX), "0";
             /// The journal is always preallocated.
             "preallocate", Bool, "false";
             /// For share groups, which are not supported yet.

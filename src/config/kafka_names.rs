@@ -110,6 +110,12 @@ pub(super) fn meaning(name: &str) -> Option<Meaning> {
     }
 }
 
+/// Whether an invalid value of this setting of ours is ignored, with a warning. Releases without
+/// transactions and compaction start with any value, and their configuration files must still work.
+pub(super) fn tolerates_invalid(name: &str) -> bool {
+    name.starts_with("transaction") || name.starts_with("log.cleaner.")
+}
+
 /// The listener and the setting in `listener.name.LISTENER.SETTING`.
 pub(super) fn of_listener(name: &str) -> Option<(&str, &str)> {
     name.strip_prefix("listener.name.")?.split_once('.')
@@ -191,9 +197,9 @@ pub(super) fn elements(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|e| !e.is_empty())
 }
 
-/// Prefixes of names without effect: log-ins of brokers and by Kerberos, newer group protocols and
-/// transactions, which are not supported yet; ZooKeeper; threads and buffers that Millrace does not
-/// have.
+/// Prefixes of names without effect: log-ins of brokers and by Kerberos, newer group protocols,
+/// which are not supported yet; ZooKeeper; threads, buffers and timers that Millrace does not have.
+/// A name that is a setting of ours has its effect.
 const IGNORED_PREFIXES: &[&str] = &[
     "controller.performance.",
     "delegation.token.",
@@ -335,7 +341,6 @@ pub(super) const IGNORED: &[&str] = &[
     "ssl.trustmanager.algorithm",
     "ssl.truststore.type",
     "telemetry.max.bytes",
-    "transactional.id.expiration.ms",
     "unclean.leader.election.interval.ms",
 ];
 

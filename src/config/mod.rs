@@ -39,4 +39,4 @@ pub use millrace_net::settings::stores::StoreError;
 pub use reference::{as_toml, for_terminal};
 pub use sources::Sources;
 pub use static_settings::StaticSettings;
-pub use value::{ByteSize, Kind};
+pub use value::{ByteSize, Decimal, Kind};

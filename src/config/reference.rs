@@ -153,6 +153,7 @@ fn type_of(entry: &Entry) -> Option<String> {
         Kind::Password => "text that is never shown".into(),
         Kind::Size(min) => format!("size such as 512MiB or 2GiB, at least {}", ByteSize(min)),
         Kind::Ratio => "number from 0 to 1".into(),
+        Kind::Positive => "number above 0".into(),
         Kind::List => "comma-separated list".into(),
         Kind::OneOf(["", words @ ..]) => format!("empty or {}", words.join(", ")),
         Kind::OneOf(words) => words.join(", "),
@@ -164,6 +165,9 @@ fn type_of(entry: &Entry) -> Option<String> {
 
 /// A default that is hard to read, in other words: 604800000 ms are 7 days.
 fn explained(entry: &Entry) -> Option<String> {
+    if entry.default.parse() == Ok(f64::MAX) {
+        return Some("no limit".into());
+    }
     let number: u64 = entry.default.parse().ok()?;
     if number == i64::MAX as u64 || number == i32::MAX as u64 {
         return Some("no limit".into());

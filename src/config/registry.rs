@@ -188,14 +188,16 @@ macro_rules! define_broker_settings {
 /// Makes a struct of topic settings and the registry's part for topics, with the broker settings
 /// that have their defaults.
 ///
-/// Rows are those of `define_broker_settings!`, with the name of that broker setting at the end.
+/// Rows are those of `define_broker_settings!`, with the name of that broker setting at the end,
+/// and `dynamic` if AlterConfigs can change that one.
 macro_rules! define_topic_settings {
     (
         $(#[$attribute:meta])*
         pub struct $Settings:ident {$(
             $group:literal {$(
                 $(#[doc = $doc:literal])+
-                $field:ident: $Type:ty = $name:literal, $kind:expr, $default:literal $(, default in $broker:literal)?;
+                $field:ident: $Type:ty = $name:literal, $kind:expr, $default:literal
+                $(, default in $broker:literal $(, $dynamic:ident)?)?;
             )+}
         )+}
         others {$(
@@ -232,7 +234,7 @@ macro_rules! define_topic_settings {
                 name: $broker,
                 kind: $kind,
                 default: $default,
-                scope: Scope::Broker { dynamic: false },
+                scope: Scope::Broker { dynamic: is_dynamic!($($dynamic)?) },
                 group: "Defaults of topic settings",
                 doc: concat!("Default of the topic setting `", $name, "`."),
             },)?)+)+

@@ -6,7 +6,7 @@ use std::{cmp::Reverse, collections::BTreeMap, fmt, path::Path};
 use super::{
     errors::{ConfigError, Origin},
     files,
-    kafka_names::{Meaning, elements, meaning, names_other_nodes, of_listener},
+    kafka_names::{Meaning, elements, meaning, names_other_nodes, of_listener, tolerates_invalid},
     listener_settings::{ADVERTISED, LISTENERS, check_names, read_listeners, settings_of},
     listeners::Addresses,
     registry::{Entry, find_broker_setting},
@@ -35,6 +35,8 @@ pub struct Sources {
     ours: BTreeMap<&'static str, Given>,
     /// Under names that only Kafka has.
     of_kafka: BTreeMap<String, Given>,
+    /// Why values were left out that are invalid and tolerated.
+    invalid: Vec<String>,
 }
 
 /// One of several names under which a setting was given.
@@ -100,7 +102,13 @@ impl Sources {
 
     fn put(&mut self, origin: Origin, name: &str, value: &str) -> Result<(), ConfigError> {
         if let Some(entry) = find_broker_setting(name) {
-            let given = check(entry, origin, value)?;
+            let given = match check(entry, origin, value) {
+                Err(error) if tolerates_invalid(name) => {
+                    self.invalid.push(error.to_string());
+                    return Ok(());
+                }
+                checked => checked?,
+            };
             let counts = (self.ours.get(entry.name)).is_none_or(|g| g.origin.precedence() <= given.origin.precedence());
             if counts {
                 self.ours.insert(entry.name, given);
@@ -189,7 +197,7 @@ impl Sources {
         let is_served = |listener: &str| listeners.iter().any(|(name, _)| name.eq_ignore_ascii_case(listener));
         let of_others = |name: &&String| of_listener(name).is_some_and(|(listener, _)| !is_served(listener));
         ignored.extend(of_kafka.keys().filter(of_others).cloned());
-        let settings = StaticSettings::new(set, ignored, listeners);
+        let settings = StaticSettings::new(set, ignored, listeners).with_invalid(self.invalid);
         check_other_nodes(&settings, &of_kafka)?;
         Ok(settings)
     }
@@ -529,6 +537,25 @@ mod tests {
             let refused = finish([file, &[], &[]]).expect_err(why).to_string();
             assert!(refused.contains(why), "{file:?}: {refused}");
         }
+    }
+
+    #[test]
+    fn settings_of_transactions_and_the_cleaner_never_stop_a_start() {
+        let file = [
+            ("log.cleaner.backoff.ms", "soon"),
+            ("transactional.id.expiration.ms", "0"),
+            ("log.cleaner.io.buffer.size", "any"),
+            ("transaction.max.timeout.ms", "7"),
+        ];
+        let settings = finish([&file, &[], &[]]).expect("tolerated");
+        assert_eq!(settings.get("log.cleaner.backoff.ms"), "15000");
+        assert_eq!(settings.get("transaction.max.timeout.ms"), "7");
+        assert_eq!(settings.ignored(), ["log.cleaner.io.buffer.size"]);
+        let [first, second] = settings.invalid() else {
+            panic!("two are invalid: {:?}", settings.invalid());
+        };
+        assert!(first.starts_with("server.properties:1: Invalid value soon"), "{first}");
+        assert!(second.contains("transactional.id.expiration.ms"), "{second}");
     }
 
     #[test]

@@ -17,6 +17,7 @@ pub struct StaticSettings {
     /// Defaults that depend on this host.
     host_defaults: BTreeMap<&'static str, String>,
     ignored: Vec<String>,
+    invalid: Vec<String>,
     /// The listeners for clients by name, each with the settings in which it differs.
     listeners: Vec<(String, BTreeMap<&'static str, String>)>,
 }
@@ -37,8 +38,13 @@ impl StaticSettings {
             set,
             host_defaults: BTreeMap::new(),
             ignored,
+            invalid: Vec::new(),
             listeners,
         }
+    }
+
+    pub(super) fn with_invalid(self, invalid: Vec<String>) -> Self {
+        Self { invalid, ..self }
     }
 
     /// The listeners for clients by name, each with the settings that count for it.
@@ -75,6 +81,12 @@ impl StaticSettings {
     #[must_use]
     pub fn ignored(&self) -> &[String] {
         &self.ignored
+    }
+
+    /// What is wrong with each value that was given, is invalid, and does not stop the start.
+    #[must_use]
+    pub fn invalid(&self) -> &[String] {
+        &self.invalid
     }
 
     /// The settings that were given, with their values, or `[hidden]` for passwords and keys.
@@ -126,11 +138,7 @@ impl StaticSettings {
     /// there are any.
     #[must_use]
     pub fn broker<'a>(&'a self, dynamic: impl Fn(&str) -> Option<&'a str>) -> BrokerSettings {
-        BrokerSettings::read(|name| {
-            let of_run_time =
-                dynamic(name).filter(|value| entry(name).is_dynamic() && entry(name).check(value).is_ok());
-            of_run_time.unwrap_or_else(|| self.value(name))
-        })
+        BrokerSettings::read(|name| self.in_force(name, &dynamic))
     }
 
     /// Typed settings of a topic. `configured` gives the values that were set on the topic.
@@ -139,19 +147,30 @@ impl StaticSettings {
     /// it, counts as not set.
     #[must_use]
     pub fn topic<'a>(&'a self, configured: impl Fn(&str) -> Option<&'a str>) -> TopicSettings {
+        self.topic_with_defaults(configured, |_| None)
+    }
+
+    /// As [`topic`](Self::topic), where `dynamic` gives the broker settings that were set while it
+    /// runs: some are defaults of topic settings.
+    #[must_use]
+    pub fn topic_with_defaults<'a>(
+        &'a self,
+        configured: impl Fn(&str) -> Option<&'a str>,
+        dynamic: impl Fn(&str) -> Option<&'a str>,
+    ) -> TopicSettings {
         TopicSettings::read(|name| {
             let entry = find_topic_setting(name).unwrap_or_else(|| panic!("no topic setting {name}"));
             let of_topic = configured(name).filter(|value| entry.check(value).is_ok());
-            of_topic.unwrap_or_else(|| self.topic_default(entry))
+            of_topic.unwrap_or_else(|| match entry.scope {
+                Scope::Topic { broker: Some(broker) } => self.in_force(broker, &dynamic),
+                _ => entry.default,
+            })
         })
     }
 
-    /// Default of a topic setting on this broker.
-    fn topic_default(&self, entry: &Entry) -> &str {
-        match entry.scope {
-            Scope::Topic { broker: Some(broker) } => self.get(broker),
-            _ => entry.default,
-        }
+    fn in_force<'a>(&'a self, name: &str, dynamic: impl Fn(&str) -> Option<&'a str>) -> &'a str {
+        let of_run_time = dynamic(name).filter(|value| entry(name).is_dynamic() && entry(name).check(value).is_ok());
+        of_run_time.unwrap_or_else(|| self.value(name))
     }
 }
 
@@ -215,6 +234,18 @@ mod tests {
         let unset = broker.topic(|_| None);
         assert_eq!(unset.retention, Some(Duration::from_millis(5)));
         assert_eq!(unset.cleanup_policy, [CleanupPolicy::Delete]);
+    }
+
+    #[test]
+    fn the_cleaners_defaults_of_topics_change_while_the_broker_runs() {
+        let broker = set(&[("log.cleaner.delete.retention.ms", "5")]);
+        let topic = broker.topic_with_defaults(
+            |name| (name == "min.compaction.lag.ms").then_some("1"),
+            |name| name.ends_with(".ms").then_some("7"),
+        );
+        assert_eq!(topic.delete_retention, Duration::from_millis(7));
+        assert_eq!(topic.min_compaction_lag, Duration::from_millis(1), "the topic's own");
+        assert_eq!(topic.segment, Duration::from_secs(7 * 86_400), "not dynamic");
     }
 
     #[test]

@@ -35,6 +35,8 @@ pub enum Kind {
     Levels,
     /// Any text, which is never shown.
     Password,
+    /// A number above 0, with a fraction or without.
+    Positive,
 }
 
 impl Kind {
@@ -46,7 +48,7 @@ impl Kind {
             Self::Text | Self::Size(_) | Self::OneOf(_) | Self::Levels => 2,
             Self::Int(..) | Self::IntOr(..) => 3,
             Self::Long(..) => 5,
-            Self::Ratio => 6,
+            Self::Ratio | Self::Positive => 6,
             Self::List | Self::ListOf(_) | Self::Replicas => 7,
             Self::Password => 9,
         }
@@ -101,6 +103,10 @@ impl Kind {
             Self::Ratio => match text.parse::<f64>() {
                 Ok(n) if (0.0..=1.0).contains(&n) => Ok(text.into()),
                 _ => invalid("expected a number from 0 to 1".into()),
+            },
+            Self::Positive => match text.parse::<f64>() {
+                Ok(n) if n > 0.0 => Ok(text.into()),
+                _ => invalid("expected a number above 0".into()),
             },
             Self::OneOf(allowed) if !allowed.contains(&text) => invalid(one_of(allowed)),
             Self::Text | Self::Password | Self::OneOf(_) => Ok(text.into()),
@@ -233,6 +239,20 @@ impl fmt::Display for ByteSize {
     }
 }
 
+/// A number with a fraction. It is never NaN.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct Decimal(f64);
+
+impl Eq for Decimal {}
+
+impl Decimal {
+    /// The number.
+    #[must_use]
+    pub fn get(self) -> f64 {
+        self.0
+    }
+}
+
 /// A type that checked text is read into.
 pub(super) trait Value: Sized {
     /// Reads text in canonical form; `None` if the type cannot hold it.
@@ -263,6 +283,12 @@ parsed!(bool, i16, i32, i64, u64, usize, String, PathBuf, ByteSize);
 impl Value for Secret {
     fn read(text: &str, _: Option<Unit>) -> Option<Self> {
         Some(text.into())
+    }
+}
+
+impl Value for Decimal {
+    fn read(text: &str, _: Option<Unit>) -> Option<Self> {
+        text.parse().ok().filter(|number: &f64| !number.is_nan()).map(Self)
     }
 }
 
@@ -420,6 +446,8 @@ mod tests {
             (Kind::Size(64 << 20), "63MiB", "at least 64MiB"),
             (Kind::Size(0), "much", "for example 512MiB"),
             (Kind::Ratio, "1.1", "from 0 to 1"),
+            (Kind::Positive, "0", "above 0"),
+            (Kind::Positive, "NaN", "above 0"),
             (Kind::OneOf(&["a", "b"]), "c", "one of: a, b"),
             (Kind::ListOf(&["a", "b"]), "a,", "must not be empty"),
             (Kind::Replicas, "1", "[partitionId]:[brokerId]"),

@@ -26,7 +26,7 @@ use crate::{
     error::{BrokerError, MetadataError},
     shard::{
         context::{Context, Shared},
-        topics::OFFSETS_TOPIC,
+        topics::{INTERNAL_TOPICS, InternalTopic},
     },
 };
 
@@ -34,7 +34,7 @@ use crate::{
 const LOOK: Duration = Duration::from_millis(20);
 /// Time between two checks whether this broker was fenced, on other nodes.
 const LOOK_IDLY: Duration = Duration::from_millis(100);
-/// Time between two checks that the offsets topic has all its replicas.
+/// Time between two checks that internal topics have all their replicas.
 const LOOK_FOR_SHORT: Duration = Duration::from_secs(5);
 /// Time between two questions to the other members why the quorum is lost.
 const ASK_WHY: Duration = Duration::from_secs(1);
@@ -316,17 +316,30 @@ async fn ask_why<P: NodePlatform>(node: &Rc<Node<P>>, log: bool) -> Result<(), L
     Ok(())
 }
 
-/// Adds replicas to the offsets topic if it was created when there were fewer brokers.
-fn widen_offsets<P: NodePlatform>(node: &Node<P>, image: &Image) -> Vec<MetadataRecord> {
-    let Some(topic) = image.topic(OFFSETS_TOPIC) else {
-        return Vec::new();
+/// Adds replicas to an internal topic that was created when there were fewer brokers, or by a client.
+async fn widen<P: NodePlatform>(node: &Rc<Node<P>>, internal: &InternalTopic) {
+    let records = |image: &Image| match image.topic(internal.name) {
+        Some(topic) if image.feature_level >= internal.level => {
+            let factor = internal.replication_factor(&node.context.settings());
+            reassign::widen(image, topic, factor, &controller::defaults(node, image).brokers)
+        }
+        _ => Vec::new(),
     };
-    let factor = node.context.settings().offsets_topic_replication_factor as usize;
-    reassign::widen(image, topic, factor, &controller::defaults(node, image).brokers)
+    let (name, controller) = (internal.name, &node.coordinator().controller);
+    let partitions = controller.quorum.with(|q| records(q.image()).len());
+    if partitions > 0 {
+        tracing::info!(
+            partitions,
+            "adding replicas to {name}: it has fewer than its replication factor in the broker's settings"
+        );
+        if let Err(error) = controller.change_in_parts(node, records).await {
+            tracing::warn!(%error, "cannot add replicas to {name}");
+        }
+    }
 }
 
 /// Registers this node again when it was fenced. On the quorum's leader it also fences silent
-/// brokers, restores preferred leaders, and adds missing replicas to the offsets topic.
+/// brokers, restores preferred leaders, and adds missing replicas to internal topics.
 pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration) {
     let settings = node.context.settings();
     let timeout = settings.broker_session_timeout;
@@ -410,16 +423,8 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
         }
         if elapsed(&node.context, looked_for_short) >= LOOK_FOR_SHORT {
             looked_for_short = node.context.host.uptime();
-            let partitions = controller.quorum.with(|q| widen_offsets(node, q.image()).len());
-            if partitions > 0 {
-                tracing::info!(
-                    partitions,
-                    "adding replicas to {OFFSETS_TOPIC}: it has fewer than offsets.topic.replication.factor"
-                );
-                let widened = controller.change_in_parts(node, |image| widen_offsets(node, image));
-                if let Err(error) = widened.await {
-                    tracing::warn!(%error, "cannot add replicas to {OFFSETS_TOPIC}");
-                }
+            for internal in INTERNAL_TOPICS {
+                widen(node, internal).await;
             }
         }
     }

@@ -60,6 +60,9 @@ pub fn serve(mut static_settings: StaticSettings) -> Result<(), ServeError> {
         settings = given.join(" "),
         "starting; `millrace config get broker ID` shows all settings"
     );
+    for reason in static_settings.invalid() {
+        tracing::warn!("{reason}. This value is ignored");
+    }
     if !static_settings.ignored().is_empty() {
         tracing::info!(
             settings = static_settings.ignored().join(", "),

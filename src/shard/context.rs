@@ -88,7 +88,7 @@ pub struct Context<H: Host = LinuxHost> {
     /// Settings of the topics that were used since the metadata changed.
     pub(super) topic_settings: RefCell<HashMap<Uuid, Rc<TopicSettings>>>,
     /// Settings of topics without a configuration of their own.
-    pub(super) topic_defaults: Rc<TopicSettings>,
+    pub(super) topic_defaults: RefCell<Rc<TopicSettings>>,
 }
 
 impl<H: Host> Context<H> {
@@ -113,7 +113,7 @@ impl<H: Host> Context<H> {
             lease_changed: WaitList::default(),
             settings: RefCell::new(settings),
             topic_settings: RefCell::default(),
-            topic_defaults,
+            topic_defaults: RefCell::new(topic_defaults),
         })
     }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, rc::Rc, time::Duration};
 use millrace_cluster::metadata::{ConfigResource, Image, TopicImage};
 use millrace_engine::{PartitionKey, host::Host, log::LogConfig};
 
-use super::{context::Context, topics::OFFSETS_TOPIC};
+use super::{context::Context, topics::InternalTopic};
 use crate::config::{BrokerSettings, CleanupPolicy, TopicSettings};
 
 impl<H: Host> Context<H> {
@@ -25,8 +25,11 @@ impl<H: Host> Context<H> {
         let view = self.view.borrow();
         let resource = ConfigResource::Topic(topic.name.clone());
         let settings = match view.image.configs(&resource).next() {
-            Some(_) => Rc::new((self.shared.static_settings).topic(|name| view.image.config(&resource, name))),
-            None => Rc::clone(&self.topic_defaults),
+            Some(_) => Rc::new(self.shared.static_settings.topic_with_defaults(
+                |name| view.image.config(&resource, name),
+                |name| self.dynamic_setting(&view.image, name),
+            )),
+            None => Rc::clone(&self.topic_defaults.borrow()),
         };
         if view.image.topic_by_id(&topic.id).is_some() {
             self.topic_settings.borrow_mut().insert(topic.id, Rc::clone(&settings));
@@ -34,12 +37,17 @@ impl<H: Host> Context<H> {
         settings
     }
 
+    /// The value of a broker setting in the metadata: this broker's, or else that of all brokers.
+    fn dynamic_setting<'a>(&self, image: &'a Image, name: &str) -> Option<&'a str> {
+        let of = |broker| image.config(&ConfigResource::Broker(broker), name);
+        of(Some(self.shared.node_id)).or_else(|| of(None))
+    }
+
     /// Settings of the logs of a topic's partitions.
     pub(super) fn log_config(&self, topic: &TopicImage) -> LogConfig {
         let settings = self.topic_settings(topic);
-        let is_internal = topic.name == OFFSETS_TOPIC;
-        // The group coordinator truncates its log by snapshots. An empty policy keeps everything,
-        // as since Kafka 4.2.
+        let is_internal = InternalTopic::find(&topic.name).is_some();
+        // An empty policy keeps everything, as since Kafka 4.2.
         let has_retention = !is_internal && settings.cleanup_policy.contains(&CleanupPolicy::Delete);
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         LogConfig {
@@ -50,7 +58,7 @@ impl<H: Host> Context<H> {
                 .retention_bytes
                 .filter(|_| has_retention)
                 .map_or(-1, |size| size.0 as i64),
-            flush_messages: settings.flush_messages,
+            flush_messages: if is_internal { 1 } else { settings.flush_messages },
             flush_ms: ms(settings.flush),
             is_internal,
         }
@@ -64,14 +72,17 @@ impl<H: Host> Context<H> {
             Some(changed) => changed.iter().for_each(|key| drop(known.remove(&key.topic))),
             None => known.clear(),
         }
-        drop(known);
         let resources = [
             ConfigResource::Broker(Some(self.shared.node_id)),
             ConfigResource::Broker(None),
         ];
         if resources.iter().any(|r| !old.configs(r).eq(new.configs(r))) {
-            let dynamic = |name: &str| resources.iter().find_map(|r| new.config(r, name));
-            *self.settings.borrow_mut() = Rc::new(self.shared.static_settings.broker(dynamic));
+            let (given, dynamic) = (&self.shared.static_settings, |name: &str| {
+                self.dynamic_setting(new, name)
+            });
+            *self.settings.borrow_mut() = Rc::new(given.broker(dynamic));
+            *self.topic_defaults.borrow_mut() = Rc::new(given.topic_with_defaults(|_| None, dynamic));
+            known.clear();
         }
     }
 }

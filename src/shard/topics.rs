@@ -1,16 +1,106 @@
 //! Topics that the broker itself uses.
 
+use millrace_cluster::{
+    controller::{leadership::MIN_INSYNC, topics::NewTopic},
+    metadata::{FEATURE_LEVELS, TRANSACTIONS_LEVEL},
+};
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
 
-/// Topic of the group coordinator.
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+use crate::config::{BrokerSettings, ByteSize};
 
-/// Whether only brokers write to this topic. These are the names that are internal in Kafka: the
-/// others are of its coordinators of transactions and share groups.
+/// Topic of the group coordinator. Unlike other topics it stays on shard 0.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// Topic of the transaction coordinators.
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+
+/// A coordinator's topic.
+///
+/// A client may have created it with any settings. Whatever they say, its logs are always flushed,
+/// may use the disk's reserve, and are left alone by retention and compaction: the coordinator
+/// bounds them by snapshots.
+#[derive(Debug)]
+pub struct InternalTopic {
+    /// Its name.
+    pub name: &'static str,
+    /// Feature level from which its coordinator runs.
+    pub level: u16,
+    shape: fn(&BrokerSettings) -> Shape,
+}
+
+/// What the broker's settings ask of an internal topic.
+struct Shape {
+    partitions: i32,
+    replication_factor: i16,
+    segment_bytes: ByteSize,
+    /// `None` for the default of all topics.
+    min_insync: Option<usize>,
+}
+
+/// The entry of [`OFFSETS_TOPIC`].
+pub const OFFSETS: InternalTopic = InternalTopic {
+    name: OFFSETS_TOPIC,
+    level: FEATURE_LEVELS.0,
+    shape: |settings| Shape {
+        partitions: settings.offsets_topic_num_partitions,
+        replication_factor: settings.offsets_topic_replication_factor,
+        segment_bytes: settings.offsets_topic_segment_bytes,
+        min_insync: None,
+    },
+};
+
+/// The entry of [`TRANSACTIONS_TOPIC`].
+pub const TRANSACTIONS: InternalTopic = InternalTopic {
+    name: TRANSACTIONS_TOPIC,
+    level: TRANSACTIONS_LEVEL,
+    shape: |settings| Shape {
+        partitions: settings.transaction_state_log_num_partitions,
+        replication_factor: settings.transaction_state_log_replication_factor,
+        segment_bytes: settings.transaction_state_log_segment_bytes,
+        min_insync: Some(settings.transaction_state_log_min_isr),
+    },
+};
+
+/// The topics of all coordinators.
+pub const INTERNAL_TOPICS: &[InternalTopic] = &[OFFSETS, TRANSACTIONS];
+
+impl InternalTopic {
+    /// The coordinator's topic of this name.
+    #[must_use]
+    pub fn find(name: &str) -> Option<&'static Self> {
+        INTERNAL_TOPICS.iter().find(|topic| topic.name == name)
+    }
+
+    /// Number of replicas that it has once there are enough brokers.
+    #[must_use]
+    pub fn replication_factor(&self, settings: &BrokerSettings) -> usize {
+        (self.shape)(settings).replication_factor as usize
+    }
+
+    /// The request that creates it.
+    #[must_use]
+    pub fn new_topic(&self, settings: &BrokerSettings) -> NewTopic {
+        let shape = (self.shape)(settings);
+        let mut configs = vec![
+            ("segment.bytes".into(), Some(shape.segment_bytes.0.to_string())),
+            // What the coordinator does by snapshots, as tools know it.
+            ("cleanup.policy".into(), Some("compact".into())),
+        ];
+        configs.extend(shape.min_insync.map(|min| (MIN_INSYNC.into(), Some(min.to_string()))));
+        NewTopic {
+            name: self.name.into(),
+            partitions: shape.partitions,
+            replication_factor: shape.replication_factor,
+            assignments: Vec::new(),
+            configs,
+        }
+    }
+}
+
+/// Whether only brokers write to this topic: a coordinator's, or that of Kafka's share groups.
 #[must_use]
 pub fn is_internal(name: &str) -> bool {
-    matches!(name, OFFSETS_TOPIC | "__transaction_state" | "__share_group_state")
+    InternalTopic::find(name).is_some() || name == "__share_group_state"
 }
 
 /// Topic id of the metadata log, as Kafka's `__cluster_metadata`.

@@ -58,9 +58,32 @@ pub struct Effective {
     pub synonyms: Vec<(&'static str, String, i8)>,
 }
 
-/// All settings of a topic.
+/// The values of a broker setting that were set while the cluster runs: that of `node`, then that
+/// of all brokers.
+fn dynamic_values(image: &Image, node: Option<NodeId>, name: &'static str) -> Vec<(&'static str, String, i8)> {
+    let scopes = node.map(|node| (Some(node), SOURCE_DYNAMIC_BROKER));
+    let scopes = scopes.into_iter().chain([(None, SOURCE_DYNAMIC_DEFAULT)]);
+    let value = |(broker, source)| {
+        let value = image.config(&ConfigResource::Broker(broker), name)?;
+        Some((name, value.to_owned(), source))
+    };
+    scopes.filter_map(value).collect()
+}
+
+/// All settings of a topic, with the dynamic defaults of the whole cluster.
 #[must_use]
 pub fn topic_entries(settings: &StaticSettings, image: &Image, resource: &ConfigResource) -> Vec<Effective> {
+    topic_entries_on(settings, image, resource, None)
+}
+
+/// All settings of a topic, with the dynamic defaults of `node` and of the whole cluster.
+#[must_use]
+pub fn topic_entries_on(
+    settings: &StaticSettings,
+    image: &Image,
+    resource: &ConfigResource,
+    node: Option<NodeId>,
+) -> Vec<Effective> {
     topic_settings()
         .map(|entry| {
             let mut synonyms = Vec::new();
@@ -68,6 +91,7 @@ pub fn topic_entries(settings: &StaticSettings, image: &Image, resource: &Config
                 synonyms.push((entry.name, value.to_owned(), SOURCE_TOPIC));
             }
             if let Scope::Topic { broker: Some(broker) } = entry.scope {
+                synonyms.extend(dynamic_values(image, node, broker));
                 if settings.is_set(broker) {
                     synonyms.push((broker, settings.get(broker).to_owned(), SOURCE_STATIC));
                 }
@@ -149,16 +173,7 @@ pub fn derived_entries(service: &Service) -> Vec<Effective> {
 pub fn broker_entries(settings: &StaticSettings, image: &Image, node: Option<NodeId>) -> Vec<Effective> {
     broker_settings()
         .map(|entry| {
-            let mut synonyms = Vec::new();
-            for broker in node.map(Some).into_iter().chain([None]) {
-                if let Some(value) = image.config(&ConfigResource::Broker(broker), entry.name) {
-                    let source = match broker {
-                        Some(_) => SOURCE_DYNAMIC_BROKER,
-                        None => SOURCE_DYNAMIC_DEFAULT,
-                    };
-                    synonyms.push((entry.name, value.to_owned(), source));
-                }
-            }
+            let mut synonyms = dynamic_values(image, node, entry.name);
             if settings.is_set(entry.name) {
                 synonyms.push((entry.name, settings.get(entry.name).to_owned(), SOURCE_STATIC));
             }

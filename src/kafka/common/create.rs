@@ -1,4 +1,4 @@
-//! Creation of topics, for CreateTopics and for automatic creation by Metadata.
+//! Creation of topics, for CreateTopics, for automatic creation by Metadata, and for coordinators.
 
 use std::rc::Rc;
 
@@ -12,9 +12,9 @@ use uuid::Uuid;
 use super::repeats::{Named, Repeats};
 use crate::{
     config::Alterable,
-    coordinator::controller::propose_each,
+    coordinator::controller::{create_internal, propose_each},
     kafka::{errors::Failure, service::Service},
-    shard::topics::OFFSETS_TOPIC,
+    shard::topics::InternalTopic,
 };
 
 /// Name of this module in the log and in `logging.level`.
@@ -39,30 +39,30 @@ pub async fn topics(service: &Rc<Service>, new: Vec<NewTopic>, validate_only: bo
     propose_each(&service.node, new, validate_only, create).await
 }
 
+/// Creates a coordinator's topic unless it exists.
+///
+/// # Errors
+/// [`Failure`]: the metadata cannot be changed, or no coordinator has a topic of this name.
+pub async fn internal_topic(service: &Rc<Service>, name: &str) -> Result<(), Failure> {
+    let internal = InternalTopic::find(name).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    if service.context.view().image.topic(name).is_none() {
+        create_internal(&service.node, internal.new_topic(&service.context.settings())).await?;
+    }
+    Ok(())
+}
+
 /// Creates topics with default settings because a client asked for their metadata. Returns those
 /// that were refused.
-pub async fn automatically(service: &Rc<Service>, names: Vec<String>) -> Vec<(String, Failure)> {
-    let wants_offsets = names.iter().any(|n| n == OFFSETS_TOPIC);
-    let mut refused = Vec::new();
-    if wants_offsets {
-        let made = service
-            .router
-            .call(service, 0, |service| async move {
-                service
-                    .node
-                    .coordinator()
-                    .groups
-                    .create_topic(&service.replication)
-                    .await
-            })
-            .await;
-        if let Err(failure) = (made.map_err(Failure::controller_stopping)).and_then(|r| r.map_err(Failure::from)) {
-            refused.push((OFFSETS_TOPIC.to_owned(), failure));
-        }
-    }
-    let mut names: Vec<String> = names.into_iter().filter(|n| n != OFFSETS_TOPIC).collect();
+pub async fn automatically(service: &Rc<Service>, mut names: Vec<String>) -> Vec<(String, Failure)> {
     names.sort_unstable();
     names.dedup();
+    let (internal, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|n| InternalTopic::find(n).is_some());
+    let mut refused = Vec::new();
+    for name in internal {
+        if let Err(failure) = internal_topic(service, &name).await {
+            refused.push((name, failure));
+        }
+    }
     let new = names
         .iter()
         .map(|name| NewTopic {

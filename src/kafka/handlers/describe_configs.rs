@@ -86,10 +86,11 @@ fn entries(service: &Service, resource: &DescribeConfigsResource) -> Result<Vec<
     match &named {
         ConfigResource::Topic(name) => {
             view.image.topic(name).ok_or_else(Failure::unknown_partition)?;
-            Ok(configs::topic_entries(
+            Ok(configs::topic_entries_on(
                 &context.shared.static_settings,
                 &view.image,
                 &named,
+                Some(context.shared.node_id),
             ))
         }
         ConfigResource::Broker(_) if resource.resource_type == BROKER_LOGGER => Ok(Vec::new()),

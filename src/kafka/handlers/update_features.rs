@@ -1,5 +1,5 @@
 //! UpdateFeatures, versions 0 to 2 (KIP-584): raises the cluster's feature level, once every broker
-//! supports it.
+//! supports it. A feature of Kafka raises it to the level that enables the feature.
 
 use std::rc::Rc;
 
@@ -11,27 +11,20 @@ use millrace_net::kafka::{
 
 use crate::{
     coordinator::controller::propose,
-    kafka::{common::features::LEVEL, errors::Failure, service::Service},
+    kafka::{common::features, errors::Failure, service::Service},
 };
 
 /// Handles a request.
 pub async fn handle(service: &Rc<Service>, version: i16, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let mut response = UpdateFeaturesResponse::default();
     for update in request.feature_updates {
-        let known = update.feature.as_str() == LEVEL;
-        let level = u16::try_from(update.max_version_level).unwrap_or(0);
-        let done = match known {
-            true => {
-                propose(&service.node, request.validate_only, move |_, image| {
-                    members::raise_level(image, level).map_err(Failure::from)
-                })
-                .await
-            }
-            false => Err(Failure::new(
-                ResponseError::InvalidUpdateVersion,
-                format!("the only feature is {LEVEL}"),
-            )),
-        };
+        let (feature, wanted) = (update.feature.clone(), update.max_version_level);
+        let raised = propose(&service.node, request.validate_only, move |_, image| {
+            let level = features::level_for(&feature, wanted, image.feature_level)
+                .map_err(|reason| Failure::new(ResponseError::InvalidUpdateVersion, reason))?;
+            members::raise_level(image, level).map_err(Failure::from)
+        });
+        let done = raised.await;
         if let (Err(failure), true) = (&done, version >= 2 || response.error_code == 0) {
             response.error_code = failure.code();
             response.error_message = failure.text();
