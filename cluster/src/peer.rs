@@ -13,9 +13,11 @@ use rkyv::{Archive, Deserialize, Serialize};
 use crate::metadata::NodeId;
 
 /// Smallest and largest version of the protocol between nodes that this build speaks.
-pub const VERSIONS: (u16, u16) = (1, 2);
+pub const VERSIONS: (u16, u16) = (1, 3);
 /// From this version on followers answer with their log start offset.
 pub const LOG_START_VERSION: u16 = 2;
+/// From this version on there are streams of [`StreamKind::Calls`].
+pub const CALLS_VERSION: u16 = 3;
 
 /// What a stream is for.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +28,8 @@ pub enum StreamKind {
     Replica,
     /// One [`Introduction`], sent to a node with a new data folder.
     Introduce,
+    /// [Calls](crate::replica::call) to the leaders of partitions, and their replies.
+    Calls,
 }
 
 /// The first frame of a stream: the sender, and the receiver that it means.

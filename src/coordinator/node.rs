@@ -6,12 +6,13 @@ use std::{
     rc::{Rc, Weak},
 };
 
+use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
     controller::{brokers::IsrChange, topics::NewTopic},
     metadata::NodeId,
 };
-use millrace_engine::PartitionKey;
+use millrace_engine::{PartitionKey, ShardId};
 use uuid::Uuid;
 
 use super::{
@@ -27,6 +28,7 @@ use crate::{
     peers::Peers,
     replication::{
         Replication,
+        calls::{self, Refusal, Request, Shards},
         services::{Controller, LinuxQuic},
     },
     router::Router,
@@ -84,6 +86,7 @@ impl<P: NodePlatform> Node<P> {
             suspects: RefCell::default(),
         });
         node.replication.controlled_by(Handle(Rc::downgrade(&node)));
+        calls::start(&node.replication, Handle(Rc::downgrade(&node)));
         let suspecting = Rc::downgrade(&node);
         node.context.on_new_view(move |before, view| {
             // Its port for liveness may not be reachable any more.
@@ -159,6 +162,17 @@ impl<P: NodePlatform> Controller for Handle<P> {
 
     fn is_spare(&self, partition: PartitionKey, leader: NodeId) -> BoxedLocal<bool> {
         self.node().is_spare(partition, leader)
+    }
+}
+
+impl<P: NodePlatform> Shards for Handle<P> {
+    fn deliver(&self, shard: ShardId, request: Request) -> BoxedLocal<Result<Bytes, Refusal>> {
+        let node = self.node();
+        let handle = |n: Rc<Node<P>>| async move { calls::handle(&n.replication, request).await };
+        Box::pin(async move {
+            let handled = node.router.call_elsewhere(shard.index(), handle).await;
+            handled.unwrap_or(Err(Refusal::NotServed))
+        })
     }
 }
 

@@ -12,6 +12,7 @@ use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
     metadata::{NodeId, record},
     peer::{Hello, HelloAnswer, StreamKind, VERSIONS},
+    replica::call,
 };
 use millrace_engine::{ShardId, host::Host};
 use millrace_net::quic::LinkError;
@@ -29,6 +30,15 @@ impl Connector for Rc<Peers> {
     fn open(&self, follower: NodeId, shard: ShardId) -> BoxedLocal<Result<Stream, LinkError>> {
         let node = Rc::clone(self);
         Box::pin(async move { open(&node, follower, shard, StreamKind::Replica).await })
+    }
+
+    fn open_calls(&self, node: NodeId, shard: ShardId) -> BoxedLocal<Result<Stream, LinkError>> {
+        let peers = Rc::clone(self);
+        Box::pin(async move {
+            let mut stream = open(&peers, node, shard, StreamKind::Calls).await?;
+            stream.rx.set_frame_max(call::FRAME_MAX);
+            Ok(stream)
+        })
     }
 }
 

@@ -8,12 +8,13 @@ use std::{
 use futures_lite::future;
 use millrace_cluster::{
     metadata::{Image, Registration, record},
-    peer::{Hello, HelloAnswer, StreamKind, VERSIONS, common_version},
+    peer::{CALLS_VERSION, Hello, HelloAnswer, StreamKind, VERSIONS, common_version},
+    replica::call,
 };
 use millrace_net::quic::{Connection, Endpoint, FrameReceiver, FrameSender, LinkError};
 
 use super::{FRAME_MAX, Peers, QuorumMember, introduce};
-use crate::replication::following;
+use crate::replication::{calls, following};
 
 /// Time for a handshake. There is a limit for those at once, and somebody without a certificate could
 /// keep one going.
@@ -131,6 +132,10 @@ async fn stream(
             Ok(())
         }
         StreamKind::Replica => following::serve(&peers.replication, hello.node, version, tx, rx).await,
+        StreamKind::Calls => {
+            rx.set_frame_max(call::FRAME_MAX);
+            Err(calls::serve_stream(&peers.replication, tx, rx).await)
+        }
     }
 }
 
@@ -177,6 +182,9 @@ fn check(peers: &Rc<Peers>, connection: &Connection, hello: &Hello) -> Result<u1
             hello.versions.0, hello.versions.1, VERSIONS.0, VERSIONS.1
         )
     })?;
+    if hello.kind == StreamKind::Calls && version < CALLS_VERSION {
+        return Err(format!("version {version} between nodes has no calls"));
+    }
     if !connection.is_node(hello.node.0) {
         return Err(format!(
             "it says that it is node {}, and its certificate says otherwise",
@@ -215,7 +223,7 @@ fn check(peers: &Rc<Peers>, connection: &Connection, hello: &Hello) -> Result<u1
         // The node asks to join.
         _ if hello.kind == StreamKind::Introduce => {}
         // Which of the two folders is the later one is found out on the quorum's streams.
-        Some(member) if hello.kind == StreamKind::Replica && member.directory != hello.directory => {
+        Some(member) if hello.kind != StreamKind::Quorum && member.directory != hello.directory => {
             return Err(format!(
                 "node {me} knows node {} with another data folder, and may have to catch up with the metadata quorum",
                 hello.node

@@ -3,8 +3,9 @@
 //! A [`slot`] is one replica: its log and its state machine. [`leading`] runs leaderships, [`link`]
 //! sends to followers, [`following`] handles what leaders send, [`partition_operations`] is what
 //! clients' requests do with a partition, and [`high_watermark_checkpoints`] keeps high watermarks
-//! over a restart.
+//! over a restart. [`calls`] reach a partition's leader from any shard.
 
+pub mod calls;
 pub mod following;
 pub mod high_watermark_checkpoints;
 pub mod leading;
@@ -31,6 +32,7 @@ use millrace_engine::{PartitionKey, PartitionMap, host::Host, shard::Partition, 
 use millrace_net::quic::PathStats;
 
 use self::{
+    calls::Calls,
     high_watermark_checkpoints::Checkpoints,
     link::{Destination, Link},
     services::{Connector, Controller, LinuxQuic, Platform},
@@ -49,6 +51,8 @@ const COMMITTED: Duration = Duration::from_secs(1);
 pub struct Replication<P: Platform = LinuxQuic> {
     /// The shard.
     pub context: Rc<Context<P::Host>>,
+    /// Requests to the leaders of partitions, and their handlers here.
+    pub calls: Calls,
     connector: OnceCell<Box<dyn Connector<P>>>,
     controller: OnceCell<Box<dyn Controller>>,
     slots: RefCell<PartitionMap<Rc<Slot>>>,
@@ -79,6 +83,7 @@ impl<P: Platform> Replication<P> {
     pub fn new(context: Rc<Context<P::Host>>) -> Rc<Self> {
         let replication = Rc::new(Self {
             context,
+            calls: Calls::default(),
             connector: OnceCell::new(),
             controller: OnceCell::new(),
             slots: RefCell::default(),
@@ -94,6 +99,7 @@ impl<P: Platform> Replication<P> {
         replication.context.on_new_view(move |before, after| {
             if let Some(replication) = weak.upgrade() {
                 leading::probe_restarted(&replication, &before.image, &after.image);
+                replication.calls.view_changed();
             }
         });
         replication
@@ -145,6 +151,7 @@ impl<P: Platform> Replication<P> {
 
     /// Another node's process has died, or seems to have: connects to the node again.
     pub fn reconnect(&self, node: NodeId) {
+        self.calls.disconnect(node);
         for ((to, _, _), link) in self.links.borrow().iter() {
             if *to == node {
                 link.restart();

@@ -93,6 +93,13 @@ pub struct Stream<P: Platform = LinuxQuic> {
 pub trait Connector<P: Platform = LinuxQuic> {
     /// Opens a stream of replication to a shard of another node.
     fn open(&self, follower: NodeId, shard: ShardId) -> BoxedLocal<Result<Stream<P>, LinkError>>;
+
+    /// Opens a stream of [calls](super::calls) to a shard of another node. The default refuses, for
+    /// connectors that only replicate.
+    fn open_calls(&self, node: NodeId, shard: ShardId) -> BoxedLocal<Result<Stream<P>, LinkError>> {
+        let reason = format!("this connector opens no stream of calls to shard {shard} of node {node}");
+        Box::pin(async { Err(LinkError::Lost(reason)) })
+    }
 }
 
 /// The controller, as it is reached from any shard.

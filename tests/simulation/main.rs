@@ -25,6 +25,7 @@
 //! brokers' logs.
 
 mod admin;
+mod calls;
 mod clients;
 mod cluster;
 mod groups;

@@ -89,7 +89,7 @@ fn settings() -> StaticSettings {
 }
 
 /// Sizes at which segments roll and records leave the memory soon.
-fn config(incarnation: u64) -> ShardConfig {
+pub(crate) fn config(incarnation: u64) -> ShardConfig {
     ShardConfig {
         dir: PathBuf::from("/data"),
         shard: ShardId::FIRST,
@@ -111,7 +111,7 @@ fn config(incarnation: u64) -> ShardConfig {
     }
 }
 
-fn shared(node: usize) -> Arc<Shared> {
+pub(crate) fn shared(node: usize) -> Arc<Shared> {
     Arc::new(Shared {
         client_listeners: Vec::new(),
         static_settings: settings(),

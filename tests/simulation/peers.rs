@@ -16,7 +16,7 @@ use millrace::{
     },
     peers::Members,
     replication::{
-        following,
+        calls, following,
         services::{Connector, ReceiveFrames, Stream},
     },
 };
@@ -90,6 +90,14 @@ impl Connector<Simulated> for Dialer {
             let _ = following::serve(&peer.replication, from, VERSIONS.1, tx, rx).await;
         };
         Box::pin(async move { dialer.open(follower, serve).await })
+    }
+
+    fn open_calls(&self, node: NodeId, _shard: ShardId) -> BoxedLocal<Result<Stream<Simulated>, LinkError>> {
+        let dialer = self.clone();
+        let serve = |peer: Member, _, (tx, rx): Ends| async move {
+            calls::serve_stream(&peer.replication, tx, rx).await;
+        };
+        Box::pin(async move { dialer.open(node, serve).await })
     }
 }
 

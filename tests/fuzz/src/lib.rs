@@ -7,6 +7,7 @@
 //! with the checksum put right, or nothing behind it would ever be reached.
 
 pub mod answers;
+mod calls;
 
 use std::{
     path::{Path, PathBuf},
@@ -121,6 +122,11 @@ pub const TARGETS: &[Target] = &[
         name: "peer",
         run: peer,
         seeds: peer_seeds,
+    },
+    Target {
+        name: "calls",
+        run: calls::run,
+        seeds: calls::seeds,
     },
     Target {
         name: "group_record",

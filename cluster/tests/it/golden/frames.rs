@@ -1,4 +1,4 @@
-//! Frames between nodes: the handshake, and replication.
+//! Frames between nodes: the handshake, replication, and calls.
 
 use bytes::Bytes;
 use millrace_cluster::{
@@ -7,7 +7,10 @@ use millrace_cluster::{
         record::{decode, encode},
     },
     peer::{Hello, HelloAnswer, Introduction, StreamKind},
-    replica::message::{Answer, FollowerStatus, LogEnds, Order, Request, decode_request, encode_request},
+    replica::{
+        call::{Call, CallKind, Refusal, Reply},
+        message::{Answer, FollowerStatus, LogEnds, Order, Request, decode_request, encode_request},
+    },
 };
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, ShardId,
@@ -23,10 +26,9 @@ const KEY: PartitionKey = PartitionKey {
     partition: 7,
 };
 
-#[test]
-fn hello_1() {
-    let hello = |kind| Hello {
-        versions: (1, 2),
+fn hello(versions: (u16, u16), kind: StreamKind) -> Hello {
+    Hello {
+        versions,
         kind,
         cluster_id: CLUSTER.into(),
         node: NodeId(3),
@@ -35,7 +37,12 @@ fn hello_1() {
         address: "192.0.2.3:9192".into(),
         to_node: NodeId(4),
         to_shard: ShardId(5),
-    };
+    }
+}
+
+#[test]
+fn hello_1() {
+    let hello = |kind| hello((1, 2), kind);
     let hellos = [
         ("quorum", hello(StreamKind::Quorum)),
         ("replica", hello(StreamKind::Replica)),
@@ -165,4 +172,61 @@ fn replica_answer_1() {
         ("log start", answer(FollowerStatus::LogStart(Offset(100)))),
     ];
     check("replica-answer-1", &answers, encode, decode);
+}
+
+#[test]
+fn hello_3() {
+    let hellos = [("calls", hello((1, 3), StreamKind::Calls))];
+    check("hello-3", &hellos, encode, decode);
+}
+
+#[test]
+fn call_3() {
+    let call = |kind, request: &'static [u8]| {
+        let call = Call {
+            id: 1 << 40 | 9,
+            kind,
+            key: KEY.into(),
+            epoch: LeaderEpoch(11),
+        };
+        (call, Bytes::from_static(request))
+    };
+    let calls = [
+        ("enlist", call(CallKind::Enlist, b"a request")),
+        ("marker", call(CallKind::Marker, b"another")),
+        ("cleaned", call(CallKind::Cleaned, b"")),
+    ];
+    check(
+        "call-3",
+        &calls,
+        |(call, request)| call.encode(request.clone()).concat(),
+        |bytes| Call::decode(&Bytes::copy_from_slice(bytes)),
+    );
+}
+
+#[test]
+fn call_reply_3() {
+    let reply = |refusal, response: &'static [u8]| {
+        (
+            Reply {
+                id: 1 << 40 | 9,
+                refusal,
+            },
+            Bytes::from_static(response),
+        )
+    };
+    let replies = [
+        ("response", reply(None, b"a response")),
+        ("not leader", reply(Some(Refusal::NotLeader), b"")),
+        ("elsewhere", reply(Some(Refusal::Elsewhere { shard: ShardId(5) }), b"")),
+        ("not served", reply(Some(Refusal::NotServed), b"")),
+        ("busy", reply(Some(Refusal::Busy), b"")),
+        ("too large", reply(Some(Refusal::TooLarge { bytes: 3 << 20 }), b"")),
+    ];
+    check(
+        "call-reply-3",
+        &replies,
+        |(reply, response)| reply.encode(response.clone()).concat(),
+        |bytes| Reply::decode(&Bytes::copy_from_slice(bytes)),
+    );
 }
