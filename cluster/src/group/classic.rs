@@ -14,6 +14,7 @@ use bytes::Buf;
 use super::{
     member::{Member, Members, Protocols},
     offsets::Offsets,
+    pending::PendingOffsets,
 };
 
 /// State of a group, as Kafka's tools show it.
@@ -85,6 +86,8 @@ pub struct Group {
     pub sync_deadline: i64,
     /// Committed offsets.
     pub offsets: Offsets,
+    /// Offsets of open transactions.
+    pub pending_offsets: PendingOffsets,
 }
 
 impl Group {
@@ -108,6 +111,7 @@ impl Group {
             joined_during_delay: false,
             sync_deadline: i64::MAX,
             offsets: Offsets::default(),
+            pending_offsets: PendingOffsets::default(),
         }
     }
 
@@ -115,7 +119,7 @@ impl Group {
     /// are kept for as long as `offsets.retention.minutes` says.
     #[must_use]
     pub fn members_bytes(&self) -> usize {
-        if self.members.is_empty() && self.pending.is_empty() && !self.offsets.is_empty() {
+        if self.members.is_empty() && self.pending.is_empty() && self.has_offsets() {
             return 0;
         }
         let pending = self.pending.keys().map(|id| size_of::<(String, i64)>() + id.len());
@@ -130,9 +134,26 @@ impl Group {
     #[must_use]
     pub fn offsets_bytes(&self) -> usize {
         match self.members_bytes() {
-            0 => group_bytes(&self.id) + self.offsets.bytes(),
-            _ => self.offsets.bytes(),
+            0 => group_bytes(&self.id) + self.stored_offsets_bytes(),
+            _ => self.stored_offsets_bytes(),
         }
+    }
+
+    /// Memory of its committed and pending offsets alone, bytes.
+    pub(super) fn stored_offsets_bytes(&self) -> usize {
+        self.offsets.bytes() + self.pending_offsets.bytes(&self.id)
+    }
+
+    /// Whether it has a committed or a pending offset.
+    pub(super) fn has_offsets(&self) -> bool {
+        !self.offsets.is_empty() || !self.pending_offsets.is_empty()
+    }
+
+    /// Removes the committed and pending offsets of a partition, as its tombstone does. Returns
+    /// whether there were any.
+    pub(super) fn remove_offset(&mut self, topic: &str, partition: i32) -> bool {
+        let had_pending = self.pending_offsets.remove(topic, partition);
+        self.offsets.remove(topic, partition).is_some() || had_pending
     }
 
     pub(super) fn enter(&mut self, state: GroupState, now: i64) {

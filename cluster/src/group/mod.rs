@@ -3,13 +3,14 @@
 //!
 //! [`classic`] is the state of one group, [`member`] its members; [`coordinator`] holds all groups
 //! of a node, their timers and the waiting responses; [`offsets`] are the committed offsets;
-//! [`records`] is the format of both in `__consumer_offsets`.
+//! [`pending`] those of open transactions; [`records`] is the format of all in `__consumer_offsets`.
 
 pub mod classic;
 pub mod coordinator;
 mod error;
 pub mod member;
 pub mod offsets;
+pub mod pending;
 pub mod records;
 
 pub use coordinator::{Coordinator, GroupConfig, GroupMemory, Output, ReplyId};

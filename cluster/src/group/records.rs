@@ -5,6 +5,9 @@
 //! value removes. Source: Kafka's OffsetCommitKey/Value.json and GroupMetadataKey/Value.json.
 //! Behind the value of an offset stands the id of its topic, 16 bytes that Kafka does not read.
 //!
+//! One more byte, 1, follows if a snapshot repeats an offset of a partition that has pending ones.
+//! Such a record is not a later commit: a log that ends inside the snapshot would lose them otherwise.
+//!
 //! A group is written when its members have been assigned their partitions, before a static member
 //! is told a new member id, and in every snapshot. The last two may fall into a rebalance.
 
@@ -24,6 +27,9 @@ use super::{
 /// Stands in place of the time of its state in the value of a group that rebalances. In Kafka it is
 /// the default, for a time that is not known.
 const REBALANCES: i64 = -1;
+
+/// Ends the value of an offset that a snapshot repeats.
+const REPEATED: u8 = 1;
 
 /// A decoded record.
 #[derive(Clone, Debug)]
@@ -90,6 +96,19 @@ pub fn offset_value(committed: &Committed) -> Bytes {
         out.put_slice(id.as_bytes());
     }
     out.freeze()
+}
+
+/// Value of an offset that a snapshot repeats, of a partition with pending offsets.
+#[must_use]
+pub fn repeated_offset_value(committed: &Committed) -> Bytes {
+    [&offset_value(committed)[..], &[REPEATED]].concat().into()
+}
+
+/// Whether this is a [`repeated_offset_value`].
+#[must_use]
+pub fn is_repeated_offset(value: &[u8]) -> bool {
+    let mut value = Reader(value);
+    decode_offset(&mut value).is_some() && value.0 == [REPEATED]
 }
 
 /// Key of a group.
@@ -191,7 +210,7 @@ pub fn decode(key: &[u8], value: Option<&[u8]>, now: i64) -> Option<GroupRecord>
             topic: key.string()?,
             partition: key.i32()?,
             committed: match value {
-                Some(value) => Some(decode_offset(value)?),
+                Some(value) => Some(decode_offset(&mut Reader(value))?),
                 None => None,
             },
         }),
@@ -207,8 +226,7 @@ pub fn decode(key: &[u8], value: Option<&[u8]>, now: i64) -> Option<GroupRecord>
     }
 }
 
-fn decode_offset(value: &[u8]) -> Option<Committed> {
-    let mut value = Reader(value);
+fn decode_offset(value: &mut Reader<'_>) -> Option<Committed> {
     let version = value.i16()?;
     if !(0..=3).contains(&version) {
         return None;

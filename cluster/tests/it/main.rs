@@ -2,6 +2,7 @@
 
 mod golden;
 mod group;
+mod group_transactions;
 mod images;
 mod quorum;
 mod replica;

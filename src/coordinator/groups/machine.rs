@@ -3,11 +3,11 @@
 use millrace_cluster::group::{
     self, Coordinator, GroupError,
     coordinator::{Joined, Synced},
-    records,
 };
+use millrace_engine::kafka_batch::Marker;
 
 use crate::{
-    coordinator::runtime::{Output, Record, StateMachine, Unavailable},
+    coordinator::runtime::{Output, Producer, Record, StateMachine, Unavailable},
     shard::topics::OFFSETS_TOPIC,
 };
 
@@ -33,9 +33,22 @@ impl StateMachine for Coordinator {
     type Response = Response;
 
     fn load(&mut self, key: &[u8], value: Option<&[u8]>, now: i64) {
-        if let Some(record) = records::decode(key, value, now) {
-            Self::load(self, record, now);
+        if !self.load_stored(None, key, value, now) {
+            let key_version = key.first_chunk().copied().map(i16::from_be_bytes);
+            tracing::error!(key_version, "a record of {OFFSETS_TOPIC} cannot be decoded; it is lost");
         }
+    }
+
+    fn load_transactional(&mut self, producer: Producer, key: &[u8], value: Option<&[u8]>, now: i64) -> bool {
+        self.load_stored(Some(producer), key, value, now)
+    }
+
+    fn load_marker(&mut self, marker: Marker) {
+        Self::load_marker(self, marker.producer_id, marker.outcome);
+    }
+
+    fn load_again(&mut self) {
+        Self::unload(self, |_| true);
     }
 
     fn loaded(&mut self, now: i64) {
@@ -90,5 +103,9 @@ impl StateMachine for Coordinator {
 
     fn snapshot(&self, entries: &[String]) -> Vec<Record> {
         Self::snapshot(self, entries)
+    }
+
+    fn snapshot_transactions(&self, entries: &[String]) -> Vec<(Producer, Vec<Record>)> {
+        Self::snapshot_transactions(self, entries)
     }
 }

@@ -121,6 +121,16 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         })
     }
 
+    /// Its partition.
+    pub fn key(&self) -> PartitionKey {
+        self.key
+    }
+
+    /// The leader epoch that it serves.
+    pub fn epoch(&self) -> LeaderEpoch {
+        self.epoch
+    }
+
     pub(super) fn context(&self) -> &Context<P::Host> {
         &self.replication.context
     }
@@ -176,6 +186,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             }
             let partition = self.key.partition;
             tracing::warn!(topic = M::TOPIC, partition, %error, "cannot load a coordinator's log; trying again");
+            self.with(|state, _| state.load_again());
             self.context().sleep(LOAD_RETRY).await;
         }
         let last_change = prepare(self).await;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use millrace_cluster::controller::leadership;
 use millrace_engine::{
-    AppendError,
+    AppendError, BatchError,
     host::Host,
-    kafka_batch::{self, BATCH_HEADER_LEN, NewRecord},
+    kafka_batch::{self, BATCH_HEADER_LEN, Marker, NewRecord, stored},
 };
 
 use super::{Instance, Record, StateMachine, Unavailable, instance::Phase, snapshot::SnapshotDue};
@@ -55,7 +55,18 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             let is_wanted = self.phase() == Phase::Loading;
             if is_wanted {
                 bytes += batch.payload.len();
-                self.load_batch(&batch.payload, began_ms);
+                let (partition, offset) = (self.key.partition, batch.header.base_offset);
+                match self.load_batch(&batch.payload, began_ms) {
+                    Ok(0) => {}
+                    Ok(skipped) => tracing::error!(
+                        topic = M::TOPIC, partition, %offset, skipped,
+                        "records of a coordinator have no key or an unknown type; they are lost"
+                    ),
+                    Err(error) => tracing::error!(
+                        topic = M::TOPIC, partition, %offset, %error,
+                        "a batch of a coordinator cannot be decoded; its records are lost"
+                    ),
+                }
             }
             is_wanted
         });
@@ -65,19 +76,29 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         Ok(())
     }
 
-    fn load_batch(&self, payload: &[u8], now: i64) {
+    /// Returns how many records the state has not taken.
+    fn load_batch(&self, payload: &[u8], now: i64) -> Result<usize, BatchError> {
         let mut state = self.state.borrow_mut();
-        let loaded = kafka_batch::parse(payload).and_then(|(info, len)| {
-            kafka_batch::for_each_record(&payload[BATCH_HEADER_LEN..len], &info, |record| {
-                if let Some(key) = record.key {
-                    state.load(key, record.value, now);
-                }
-                true
-            })
-        });
-        if let Err(error) = loaded {
-            tracing::error!(topic = M::TOPIC, %error, "a batch of a coordinator cannot be decoded; its records are lost");
+        let (info, len) = stored::parse(payload)?;
+        if info.is_control() {
+            if let Some(marker) = Marker::from_batch(payload)? {
+                state.load_marker(marker);
+            }
+            return Ok(0);
         }
+        let mut skipped = 0;
+        for record in stored::records(&payload[BATCH_HEADER_LEN..len], &info) {
+            let record = record?;
+            match record.key {
+                Some(key) if info.is_transactional() => {
+                    let producer = (info.producer_id, info.producer_epoch);
+                    skipped += usize::from(!state.load_transactional(producer, key, record.value, now));
+                }
+                Some(key) => state.load(key, record.value, now),
+                None => skipped += 1,
+            }
+        }
+        Ok(skipped)
     }
 
     /// Appends records if `check` allows it at that moment, waits until they are committed, and then

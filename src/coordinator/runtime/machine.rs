@@ -1,12 +1,16 @@
 //! What the runtime needs of a coordinator's state machine.
 
 use bytes::Bytes;
+use millrace_engine::kafka_batch::Marker;
 
 /// Identifies a request that waits for its response.
 pub type ReplyId = u64;
 
 /// Key and value of a record. A record without a value removes its key.
 pub type Record = (Bytes, Option<Bytes>);
+
+/// Id and epoch of the producer whose transaction a batch belongs to.
+pub type Producer = (i64, i16);
 
 /// What a state machine has decided. `entry` names the group or transaction that it concerns.
 pub enum Output<R> {
@@ -46,6 +50,18 @@ pub trait StateMachine: 'static {
     /// Takes in a record of the log. After a failed read the log is loaded again from its start.
     fn load(&mut self, key: &[u8], value: Option<&[u8]>, now: i64);
 
+    /// Takes in a record of a transactional batch. False if it has no meaning for this state.
+    fn load_transactional(&mut self, _producer: Producer, _key: &[u8], _value: Option<&[u8]>, _now: i64) -> bool {
+        false
+    }
+
+    /// Takes in a marker of the log.
+    fn load_marker(&mut self, _marker: Marker) {}
+
+    /// Notes that the log is loaded again from its start. A state with transactions must forget what it
+    /// has loaded, or an early marker would end a later transaction.
+    fn load_again(&mut self) {}
+
     /// Ends loading.
     fn loaded(&mut self, now: i64);
 
@@ -72,4 +88,10 @@ pub trait StateMachine: 'static {
 
     /// Records from which [`load`](Self::load) restores these entries.
     fn snapshot(&self, entries: &[String]) -> Vec<Record>;
+
+    /// Records that open transactions have written for these entries. They are appended in this order
+    /// after the entries' [`snapshot`](Self::snapshot), as transactional batches.
+    fn snapshot_transactions(&self, _entries: &[String]) -> Vec<(Producer, Vec<Record>)> {
+        Vec::new()
+    }
 }

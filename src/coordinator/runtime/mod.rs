@@ -21,7 +21,7 @@ use thiserror::Error;
 
 pub use self::{
     instance::Instance,
-    machine::{Output, Record, ReplyId, StateMachine},
+    machine::{Output, Producer, Record, ReplyId, StateMachine},
 };
 use crate::replication::{Replication, services::Platform};
 

@@ -8,6 +8,7 @@
 mod members;
 mod memory;
 mod offsets;
+mod transactions;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
@@ -17,11 +18,13 @@ use std::{
 use bytes::Bytes;
 
 use self::memory::{Accounts, Purpose};
+pub use self::transactions::TransactionRecords;
 pub use super::member::ReplyId;
 use super::{
     classic::{Group, GroupState},
     error::GroupError,
     member::Protocols,
+    offsets::Committed,
     records::{self, GroupRecord},
 };
 
@@ -176,7 +179,7 @@ pub struct Caller<'a> {
 pub struct GroupMemory {
     /// For members: subscriptions, assignments and names.
     pub members: usize,
-    /// For committed offsets.
+    /// For committed and pending offsets.
     pub offsets: usize,
 }
 
@@ -199,6 +202,8 @@ pub struct Coordinator {
     /// The earliest entry of each group in `deadlines`. Later ones are not needed: the group is
     /// looked at then.
     armed: HashMap<String, i64>,
+    /// Producer id and group id of each transaction in a group's `pending_offsets`.
+    transactions: BTreeSet<(i64, String)>,
     accounts: Accounts,
     outputs: VecDeque<Output>,
 }
@@ -212,6 +217,7 @@ impl Coordinator {
             groups: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             armed: HashMap::new(),
+            transactions: BTreeSet::new(),
             accounts: Accounts::default(),
             outputs: VecDeque::new(),
         }
@@ -233,6 +239,9 @@ impl Coordinator {
         let mut copy = Self::new(self.config.clone());
         for group in groups {
             let id = group.id.clone();
+            let producer_ids = group.pending_offsets.producer_ids();
+            copy.transactions
+                .extend(producer_ids.map(|producer| (producer, id.clone())));
             copy.groups.insert(id.clone(), group);
             copy.arm(&id);
         }
@@ -305,38 +314,61 @@ impl Coordinator {
                 partition,
                 committed,
             } => match committed {
-                Some(committed) => self
-                    .groups
-                    .entry(group.clone())
-                    .or_insert_with(|| Group::new(group, now))
-                    .offsets
-                    .put(&topic, partition, committed),
+                Some(committed) => self.put_committed(group, (&topic, partition), committed, false, now),
                 None => {
                     if let Some(g) = self.groups.get_mut(&group) {
-                        g.offsets.remove(&topic, partition);
+                        g.remove_offset(&topic, partition);
                     }
                 }
             },
             GroupRecord::Group { group, state } => {
-                let old = self.groups.remove(&group);
-                if let Some(mut state) = state {
-                    if let Some(old) = old {
-                        state.offsets = old.offsets;
-                    }
-                    self.groups.insert(group, *state);
-                } else if let Some(old) = old.filter(|g| !g.offsets.is_empty()) {
-                    let mut empty = Group::new(group.clone(), now);
-                    empty.offsets = old.offsets;
-                    self.groups.insert(group, empty);
+                if state.is_none() && !self.groups.get(&group).is_some_and(Group::has_offsets) {
+                    self.take_group(&group);
+                    return;
                 }
+                let mut state = state.map_or_else(|| Group::new(group.clone(), now), |state| *state);
+                if let Some(old) = self.groups.remove(&group) {
+                    state.offsets = old.offsets;
+                    state.pending_offsets = old.pending_offsets;
+                }
+                self.groups.insert(group, state);
             }
         }
+    }
+
+    /// Stores a committed offset. It replaces the pending ones, unless a snapshot only `repeats` it.
+    fn put_committed(
+        &mut self,
+        id: String,
+        (topic, partition): (&str, i32),
+        offset: Committed,
+        repeats: bool,
+        now: i64,
+    ) {
+        let group = self
+            .groups
+            .entry(id)
+            .or_insert_with_key(|id| Group::new(id.clone(), now));
+        group.offsets.put(topic, partition, offset);
+        if !repeats {
+            group.pending_offsets.remove(topic, partition);
+        }
+    }
+
+    /// Takes a group out of the state, with its transactions.
+    fn take_group(&mut self, id: &str) -> Option<Group> {
+        let group = self.groups.remove(id)?;
+        for producer_id in group.pending_offsets.producer_ids() {
+            self.transactions.remove(&(producer_id, id.to_owned()));
+        }
+        Some(group)
     }
 
     /// Removes groups that another node coordinates now. Waiting requests are told so; nothing is
     /// written to the log.
     pub fn unload(&mut self, of: impl Fn(&str) -> bool) {
         let gone: Vec<Group> = self.groups.extract_if(.., |id, _| of(id)).map(|(_, g)| g).collect();
+        self.transactions.retain(|(_, id)| !of(id));
         // The next coordinator does not know what they wanted persisted; nor may anyone else.
         self.outputs
             .retain(|output| !matches!(output, Output::Persist { group, .. } if of(group)));
@@ -374,7 +406,8 @@ impl Coordinator {
         }
     }
 
-    /// The state of these groups as records.
+    /// The state of these groups as records, without their
+    /// [pending offsets](Self::snapshot_transactions).
     #[must_use]
     pub fn snapshot(&self, ids: &[String]) -> Vec<(Bytes, Option<Bytes>)> {
         let mut out = Vec::new();
@@ -383,10 +416,11 @@ impl Coordinator {
                 out.push((records::group_key(&group.id), Some(records::group_value(group))));
             }
             for (topic, partition, committed) in group.offsets.iter() {
-                out.push((
-                    records::offset_key(&group.id, topic, partition),
-                    Some(records::offset_value(committed)),
-                ));
+                let value = match group.pending_offsets.contains(topic, partition) {
+                    true => records::repeated_offset_value(committed),
+                    false => records::offset_value(committed),
+                };
+                out.push((records::offset_key(&group.id, topic, partition), Some(value)));
             }
         }
         out
@@ -403,7 +437,7 @@ impl Coordinator {
         let before = self.accounts.of_group(id).filter(|taken| taken.members > 0);
         let now = self.groups.get(id).map(|group| match before {
             Some(before) if !group.members.is_empty() => GroupMemory {
-                offsets: group.offsets.bytes(),
+                offsets: group.stored_offsets_bytes(),
                 ..before
             },
             _ => GroupMemory::of(group),

@@ -1,6 +1,6 @@
 //! Committed offsets of all groups, and the end of groups.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use bytes::Bytes;
 
@@ -75,7 +75,7 @@ impl Coordinator {
         id: &str,
         offsets: &[(String, i32, Committed)],
     ) -> Result<(), GroupError> {
-        let known = self.groups.get(id).filter(|group| !group.offsets.is_empty());
+        let known = self.groups.get(id);
         let before = |topic: &str, partition| known.and_then(|group| group.offsets.get(topic, partition));
         let more: usize = (offsets.iter())
             .map(|(topic, partition, committed)| {
@@ -83,6 +83,12 @@ impl Coordinator {
                 committed.bytes().saturating_sub(before)
             })
             .sum();
+        self.check_room_for(user, id, more)
+    }
+
+    /// Whether the offsets of a group may take `more` bytes.
+    pub(super) fn check_room_for(&self, user: Option<&str>, id: &str, more: usize) -> Result<(), GroupError> {
+        let known = self.groups.get(id).filter(|group| group.has_offsets());
         let purpose = known.map_or(Purpose::New, |_| Purpose::Growth);
         let of_offsets = |memory: GroupMemory| memory.offsets;
         if !(self.accounts).has_room(user, purpose, more, (of_offsets, self.config.memory_max)) {
@@ -93,11 +99,7 @@ impl Coordinator {
 
     /// Stores a committed offset, which is durable.
     pub fn committed(&mut self, id: &str, topic: &str, partition: i32, committed: Committed, now: i64) {
-        self.groups
-            .entry(id.to_owned())
-            .or_insert_with(|| Group::new(id.to_owned(), now))
-            .offsets
-            .put(topic, partition, committed);
+        self.put_committed(id.to_owned(), (topic, partition), committed, false, now);
         self.offsets_changed(id);
     }
 
@@ -115,12 +117,13 @@ impl Coordinator {
     }
 
     pub(super) fn remove_group(&mut self, id: &str) {
-        let Some(group) = self.groups.remove(id) else { return };
+        let Some(group) = self.take_group(id) else { return };
         self.count(id);
-        let mut tombstones: Vec<(Bytes, Option<Bytes>)> = group
-            .offsets
-            .iter()
-            .map(|(topic, partition, _)| (records::offset_key(id, topic, partition), None))
+        let only_pending = (group.pending_offsets.partitions()).filter(|(t, p)| group.offsets.get(t, *p).is_none());
+        let mut tombstones: Vec<(Bytes, Option<Bytes>)> = (group.offsets.iter())
+            .map(|(topic, partition, _)| (topic, partition))
+            .chain(only_pending)
+            .map(|(topic, partition)| (records::offset_key(id, topic, partition), None))
             .collect();
         tombstones.push((records::group_key(id), None));
         self.outputs.push_back(Output::Persist {
@@ -159,7 +162,7 @@ impl Coordinator {
                 if subscribed.as_ref().is_some_and(|s| s.contains(topic)) {
                     return Err(GroupError::SubscribedToTopic);
                 }
-                if group.offsets.remove(topic, *partition).is_some() {
+                if group.remove_offset(topic, *partition) {
                     tombstones.push((records::offset_key(id, topic, *partition), None));
                 }
                 Ok(())
@@ -176,12 +179,12 @@ impl Coordinator {
         Ok(results)
     }
 
-    /// The topics that these groups have committed offsets of.
+    /// The topics that these groups have committed or pending offsets of.
     #[must_use]
     pub fn committed_topics(&self, of: impl Fn(&str) -> bool) -> TopicIds {
         let mut topics = TopicIds::new();
         let groups = self.groups.values().filter(|group| of(&group.id));
-        for (topic, _, committed) in groups.flat_map(|group| group.offsets.iter()) {
+        for (topic, _, committed) in groups.flat_map(all_offsets) {
             match topics.get_mut(topic) {
                 Some(ids) => _ = ids.insert(committed.topic_id),
                 None => _ = topics.insert(topic.to_owned(), HashSet::from([committed.topic_id])),
@@ -197,12 +200,12 @@ impl Coordinator {
         }
         let mut changed = Vec::new();
         let groups = self.groups.values_mut().filter(|group| of(&group.id));
-        for group in groups.filter(|group| group.offsets.are_of_any(topics)) {
-            let is_gone = |topic: &str, committed: &Committed| {
-                let ids = topics.get(topic);
-                ids.is_some_and(|ids| ids.contains(&committed.topic_id))
-            };
-            if let Some(output) = forget(group, is_gone) {
+        for group in groups.filter(|group| group.offsets.are_of_any(topics) || !group.pending_offsets.is_empty()) {
+            let gone = all_offsets(group)
+                .filter(|(topic, _, offset)| topics.get(*topic).is_some_and(|ids| ids.contains(&offset.topic_id)))
+                .map(|(topic, partition, _)| (topic.to_owned(), partition))
+                .collect();
+            if let Some(output) = forget(group, gone) {
                 self.outputs.push_back(output);
                 changed.push(group.id.clone());
             }
@@ -214,14 +217,12 @@ impl Coordinator {
 
     /// Those of these groups of which something has expired. Offsets expire after
     /// `offsets.retention.minutes` without members; in a stable consumer group, those of topics
-    /// that no member subscribes to (KIP-211).
+    /// that no member subscribes to (KIP-211). A partition with a pending offset keeps its own.
     #[must_use]
     pub fn expiring(&self, ids: &[String], now: i64) -> Vec<String> {
         let retention = self.config.offsets_retention_ms;
         let is_expiring = |group: &Group| {
-            let expired = expired_offset(group, retention, now);
-            let has_expired = expired.is_some_and(|expired| group.offsets.iter().any(|(t, _, c)| expired(t, c)));
-            has_expired || is_over(group, retention, now)
+            expired_partitions(group, retention, now).next().is_some() || is_over(group, retention, now)
         };
         let ids = ids.iter().filter(|id| self.groups.get(*id).is_some_and(is_expiring));
         ids.cloned().collect()
@@ -233,9 +234,11 @@ impl Coordinator {
         let retention = self.config.offsets_retention_ms;
         for id in ids.iter().filter(|id| of(id)) {
             let Some(group) = self.groups.get_mut(id) else { continue };
-            if let Some(expired) = expired_offset(group, retention, now) {
-                self.outputs.extend(forget(group, expired));
-            }
+            let expired = expired_partitions(group, retention, now);
+            let expired = expired
+                .map(|(topic, partition)| (topic.to_owned(), partition))
+                .collect();
+            self.outputs.extend(forget(group, expired));
             if is_over(group, retention, now) {
                 self.remove_group(id);
             } else {
@@ -243,6 +246,22 @@ impl Coordinator {
             }
         }
     }
+}
+
+/// The committed and the pending offsets of a group.
+fn all_offsets(group: &Group) -> impl Iterator<Item = (&str, i32, &Committed)> {
+    group.offsets.iter().chain(group.pending_offsets.iter())
+}
+
+/// The partitions whose committed offsets have expired.
+fn expired_partitions(group: &Group, retention: i64, now: i64) -> impl Iterator<Item = (&str, i32)> {
+    let has_expired = expired_offset(group, retention, now);
+    has_expired.into_iter().flat_map(move |has_expired| {
+        (group.offsets.iter())
+            .filter(move |(topic, _, committed)| has_expired(topic, committed))
+            .map(|(topic, partition, _)| (topic, partition))
+            .filter(move |(topic, partition)| !group.pending_offsets.contains(topic, *partition))
+    })
 }
 
 /// Says which offsets of a group have expired; `None` if it keeps all for now.
@@ -267,24 +286,18 @@ fn expired_offset(group: &Group, retention: i64, now: i64) -> Option<impl Fn(&st
 
 /// Whether a group has nothing left, and had no members for a while.
 fn is_over(group: &Group, retention: i64, now: i64) -> bool {
-    let is_empty = group.state == GroupState::Empty && group.pending.is_empty() && group.offsets.is_empty();
+    let is_empty = group.state == GroupState::Empty && group.pending.is_empty() && !group.has_offsets();
     is_empty && now - group.state_since >= retention.min(60_000)
 }
 
-/// Removes offsets from a group. Returns the records that remove them from the log, if there were
-/// any.
-fn forget(group: &mut Group, gone: impl Fn(&str, &Committed) -> bool) -> Option<Output> {
-    let gone: Vec<(String, i32)> = group
-        .offsets
-        .iter()
-        .filter(|(topic, _, committed)| gone(topic, committed))
-        .map(|(topic, partition, _)| (topic.to_owned(), partition))
-        .collect();
+/// Removes the offsets of partitions from a group. Returns the records that remove them from the log,
+/// if there were any.
+fn forget(group: &mut Group, gone: BTreeSet<(String, i32)>) -> Option<Output> {
     if gone.is_empty() {
         return None;
     }
     let tombstone = |(topic, partition): (String, i32)| {
-        group.offsets.remove(&topic, partition);
+        group.remove_offset(&topic, partition);
         (records::offset_key(&group.id, &topic, partition), None)
     };
     let records = gone.into_iter().map(tombstone).collect();

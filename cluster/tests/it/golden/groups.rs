@@ -4,7 +4,10 @@ use bytes::{BufMut, Bytes};
 use millrace_cluster::group::{
     classic::GroupState,
     offsets::Committed,
-    records::{GroupRecord, decode, group_key, group_value, offset_key, offset_value},
+    records::{
+        GroupRecord, decode, group_key, group_value, is_repeated_offset, offset_key, offset_value,
+        repeated_offset_value,
+    },
 };
 use millrace_engine::{LeaderEpoch, Offset};
 use uuid::Uuid;
@@ -51,6 +54,28 @@ fn committed_offset_1() {
             (&*group, &*topic, partition, committed),
             ("billing", "orders", 7, expected)
         );
+    }
+}
+
+#[test]
+fn repeated_offset_1() {
+    let offsets = [Some(Uuid::from_bytes(*b"id of this topic")), None].map(|topic_id| Committed {
+        offset: Offset(1_000_001),
+        leader_epoch: LeaderEpoch(11),
+        metadata: "note".into(),
+        commit_ms: SINCE_MS,
+        topic_id,
+    });
+    let names = ["value", "value without a topic id"].map(str::to_owned);
+    let values = offsets.iter().map(|offset| repeated_offset_value(offset).to_vec());
+    let written: Vec<_> = names.into_iter().zip(values).collect();
+    let samples = stored("repeated-offset-1", || written.clone());
+    assert_eq!(written, samples);
+
+    for ((_, value), offset) in samples.iter().zip(offsets) {
+        assert!(is_repeated_offset(value) && !is_repeated_offset(&offset_value(&offset)));
+        let read = decode(&offset_key("billing", "orders", 7), Some(value), NOW_MS);
+        assert!(matches!(read, Some(GroupRecord::Offset { committed, .. }) if committed == Some(offset)));
     }
 }
 
