@@ -181,6 +181,37 @@ pub enum AppendError {
         /// Epoch of the batch.
         got: ProducerEpoch,
     },
+    /// The batch is not transactional, or has another epoch, while its producer has a transaction open.
+    #[error(
+        "producer {producer_id} has a transaction of epoch {epoch} open since offset {first_offset}, and this batch \
+         is not part of it: commit or abort the transaction first"
+    )]
+    TransactionOpen {
+        /// The producer.
+        producer_id: ProducerId,
+        /// Epoch of the open transaction.
+        epoch: ProducerEpoch,
+        /// Its first offset.
+        first_offset: Offset,
+    },
+    /// The batch would open one transaction too many.
+    #[error("this {scope} has reached its limit of {max} open transactions: try again when some have ended")]
+    TooManyTransactions {
+        /// The limit.
+        max: usize,
+        /// What it is the limit of: "partition" or "core".
+        scope: &'static str,
+    },
+    /// A later coordinator has written a marker for this producer.
+    #[error("the marker of producer {producer_id} has coordinator epoch {got}, which is fenced by {current}")]
+    CoordinatorFenced {
+        /// The producer.
+        producer_id: ProducerId,
+        /// Coordinator epoch of its last marker.
+        current: i32,
+        /// Coordinator epoch of this marker.
+        got: i32,
+    },
 }
 
 /// Records could not be read.

@@ -152,6 +152,9 @@ fn append_code(e: &AppendError) -> ResponseError {
         AppendError::Batch(b) => batch_code(b),
         AppendError::OutOfOrderSequence { .. } => ResponseError::OutOfOrderSequenceNumber,
         AppendError::ProducerFenced { .. } => ResponseError::InvalidProducerEpoch,
+        AppendError::TransactionOpen { .. } => ResponseError::InvalidTxnState,
+        AppendError::TooManyTransactions { .. } => ResponseError::PolicyViolation,
+        AppendError::CoordinatorFenced { .. } => ResponseError::TransactionCoordinatorFenced,
     }
 }
 
@@ -329,6 +332,24 @@ mod tests {
         check(BrokerError::NoReplica, ResponseError::ReplicaNotAvailable);
         check(BrokerError::UnknownCore { cores: 2 }, ResponseError::LogDirNotFound);
         check(BrokerError::PinnedToFirstCore, ResponseError::PolicyViolation);
+    }
+
+    #[test]
+    fn refused_transactional_appends_have_kafkas_codes() {
+        let open = AppendError::TransactionOpen {
+            producer_id: 1,
+            epoch: 0,
+            first_offset: Offset(5),
+        };
+        check(open, ResponseError::InvalidTxnState);
+        let too_many = AppendError::TooManyTransactions { max: 1, scope: "core" };
+        check(too_many, ResponseError::PolicyViolation);
+        let fenced = AppendError::CoordinatorFenced {
+            producer_id: 1,
+            current: 2,
+            got: 1,
+        };
+        check(fenced, ResponseError::TransactionCoordinatorFenced);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use millrace_cluster::{
     replica::{Leader, Replica, ReplicaError, Timing, follower::Log, sequence_gap_grace},
 };
 use millrace_engine::{
-    LeaderEpoch, Offset, PartitionKey, ShardId,
+    AppendError, LeaderEpoch, Offset, PartitionKey, ShardId,
     host::Host,
     kafka_batch::BatchInfo,
     shard::Partition,
@@ -176,7 +176,8 @@ impl Slot {
         self.replica().check_end_known()
     }
 
-    /// Fails if batches that idempotent producers sent before these may still have to come again.
+    /// Fails if batches that idempotent producers sent before these may still have to come again. For
+    /// clients' batches only: markers and a coordinator's batches have no sequence numbers.
     ///
     /// # Errors
     /// [`ReplicaError::SequenceGap`].
@@ -184,6 +185,26 @@ impl Slot {
         let infos = batches.iter().map(|(info, _)| info);
         self.partition
             .with_state(|log| (self.replica.borrow_mut()).check_sequence(&log.producers, infos, now_ms))
+    }
+
+    /// Fails unless a producer that the log does not know begins with sequence number 0, as
+    /// transactions of protocol version 2 must (KIP-890). Call it after
+    /// [`check_sequence`](Self::check_sequence), which has the producer retry while its first batch
+    /// may still come.
+    ///
+    /// # Errors
+    /// [`AppendError::OutOfOrderSequence`].
+    pub fn check_first_sequence(&self, batches: &[(BatchInfo, Bytes)]) -> Result<(), AppendError> {
+        match batches.first() {
+            Some((info, _)) if info.base_sequence > 0 && self.partition.producer_epoch(info.producer_id).is_none() => {
+                Err(AppendError::OutOfOrderSequence {
+                    producer_id: info.producer_id,
+                    expected: 0,
+                    got: info.base_sequence,
+                })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Fails if too few replicas are in sync for a batch that all of them are to have.

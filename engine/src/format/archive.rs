@@ -7,7 +7,7 @@ use rkyv::{Serialize, api::high::HighSerializer, rancor, ser::allocator::ArenaHa
 
 use crate::{
     error::StorageError,
-    format::layout::{BLOCK, FileHeader, FileKind},
+    format::layout::{BLOCK, FileHeader, FileKind, Format},
     host::{Host, HostFile, OpenMode},
     late_writes,
     types::align_up,
@@ -22,6 +22,7 @@ const PIECE: usize = 1 << 20;
 pub(crate) struct Packed {
     bytes: AlignedVec,
     crc: u32,
+    format: Format,
 }
 
 impl Packed {
@@ -34,7 +35,13 @@ impl Packed {
     ) -> Self {
         let bytes = rkyv::to_bytes::<rancor::Error>(value).expect("serialising into memory does not fail");
         let crc = crc32c::crc32c(&bytes);
-        Self { bytes, crc }
+        let format = Format::FIRST;
+        Self { bytes, crc, format }
+    }
+
+    /// States that the value is of a later format than the first.
+    pub(crate) fn of_format(self, format: Format) -> Self {
+        Self { format, ..self }
     }
 }
 
@@ -66,7 +73,7 @@ pub(crate) async fn write<H: Host>(
         .await
         .map_err(StorageError::io("create", path))?;
     let mut front = vec![0; BLOCK as usize + PREFIX];
-    header.encode(&mut front);
+    header.encode_as(archive.format, &mut front);
     let (len, crc) = front[BLOCK as usize..].split_at_mut(8);
     len.copy_from_slice(&(archive.bytes.len() as u64).to_le_bytes());
     crc[..4].copy_from_slice(&archive.crc.to_le_bytes());
@@ -96,12 +103,16 @@ fn overlap(piece: &mut [u8], at: usize, part: &[u8], start: usize) {
     }
 }
 
-/// Reads an archive's file; `None` if it is not there.
+/// Reads an archive's file, and returns the version of its format with it; `None` if it is not there.
 ///
 /// # Errors
 /// [`StorageError::Corrupt`] if length or checksum fail, [`StorageError::Incompatible`] for another
 /// format.
-pub(crate) async fn load<H: Host>(host: &H, path: &Path, kind: FileKind) -> Result<Option<AlignedVec>, StorageError> {
+pub(crate) async fn load<H: Host>(
+    host: &H,
+    path: &Path,
+    kind: FileKind,
+) -> Result<Option<(u16, AlignedVec)>, StorageError> {
     let file = match late_writes::open(host, path, OpenMode::Existing).await {
         Ok(file) => file,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -112,7 +123,7 @@ pub(crate) async fn load<H: Host>(host: &H, path: &Path, kind: FileKind) -> Resu
         .read_at(0, len as usize)
         .await
         .map_err(StorageError::io("read", path))?;
-    FileHeader::decode(&bytes, kind, path)?;
+    let (_, format) = FileHeader::decode_with_format(&bytes, kind, path)?;
     let corrupt = |reason: &str| StorageError::Corrupt {
         path: path.to_owned(),
         position: BLOCK,
@@ -131,5 +142,5 @@ pub(crate) async fn load<H: Host>(host: &H, path: &Path, kind: FileKind) -> Resu
     }
     let mut aligned = AlignedVec::new();
     aligned.extend_from_slice(archive);
-    Ok(Some(aligned))
+    Ok(Some((format.version, aligned)))
 }

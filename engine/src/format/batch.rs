@@ -16,7 +16,7 @@ use rkyv::{Archive, Deserialize, Serialize, rancor, ser::writer::Buffer};
 use uuid::Uuid;
 
 use crate::{
-    kafka_batch::{self, BatchInfo},
+    kafka_batch::{self, BatchInfo, Marker, Outcome},
     stream,
     types::{LeaderEpoch, Offset, PartitionKey, ProducerEpoch, ProducerId, align_up},
 };
@@ -55,6 +55,43 @@ pub enum PayloadFormat {
     KafkaV2 = 1,
     /// A record of the metadata log.
     Metadata = 2,
+    /// Kafka control batch that ends a transaction. The header says all that the log needs to know of
+    /// it, and has the coordinator's epoch in place of a sequence number.
+    Marker {
+        /// Commit or abort.
+        outcome: Outcome,
+        /// Offset of the transaction's first batch; the marker's own if there is none.
+        first_offset: Offset,
+    } = 3,
+}
+
+impl PayloadFormat {
+    /// The format's number, and the details that the header stores with it.
+    fn encode(self) -> (u8, [u8; 9]) {
+        let mut details = [0; 9];
+        match self {
+            Self::KafkaV2 => (1, details),
+            Self::Metadata => (2, details),
+            Self::Marker { outcome, first_offset } => {
+                details[0] = u8::from(outcome == Outcome::Commit);
+                details[1..].copy_from_slice(&first_offset.0.to_le_bytes());
+                (3, details)
+            }
+        }
+    }
+
+    fn decode(number: u8, details: [u8; 9]) -> Option<Self> {
+        let [outcome, first_offset @ ..] = details;
+        let first_offset = Offset(i64::from_le_bytes(first_offset));
+        let marker = |outcome| (first_offset >= Offset(0)).then_some(Self::Marker { outcome, first_offset });
+        match (number, outcome) {
+            (1, _) => Some(Self::KafkaV2),
+            (2, _) => Some(Self::Metadata),
+            (3, 0) => marker(Outcome::Abort),
+            (3, 1) => marker(Outcome::Commit),
+            _ => None,
+        }
+    }
 }
 
 /// The header as it stands on disk and between nodes. Field order leaves no padding.
@@ -81,7 +118,8 @@ struct Raw {
     kind: u8,
     format: u8,
     version: u8,
-    reserved: [u8; 9],
+    /// See [`PayloadFormat::encode`]; zero for formats that have none.
+    format_details: [u8; 9],
     written_below: i64,
 }
 
@@ -175,6 +213,48 @@ impl BatchHeader {
         }
     }
 
+    /// The header of a transaction's marker; `payload` is from [`Marker::to_batch`]. The append adds
+    /// the transaction's first offset.
+    ///
+    /// # Panics
+    /// If the payload is not a batch: a bug of ours.
+    #[must_use]
+    pub fn for_marker(key: PartitionKey, marker: &Marker, payload: &[u8]) -> Self {
+        let info = kafka_batch::header(payload).expect("a marker's batch has a header");
+        Self {
+            format: PayloadFormat::Marker {
+                outcome: marker.outcome,
+                first_offset: Offset::MAX,
+            },
+            base_sequence: marker.coordinator_epoch,
+            ..Self::for_kafka(key, &info, payload)
+        }
+    }
+
+    /// Whether the payload is a Kafka batch: records or a transaction's marker.
+    #[must_use]
+    pub fn is_kafka(&self) -> bool {
+        self.format == PayloadFormat::KafkaV2 || self.is_marker()
+    }
+
+    /// Whether it is the marker that ends a transaction.
+    #[must_use]
+    pub fn is_marker(&self) -> bool {
+        matches!(self.format, PayloadFormat::Marker { .. })
+    }
+
+    /// Whether it belongs to a transaction, as a batch of records or as its marker.
+    #[must_use]
+    pub fn is_transactional(&self) -> bool {
+        self.attributes & kafka_batch::ATTR_TRANSACTIONAL != 0 && self.producer_id >= 0
+    }
+
+    /// The epoch of the coordinator that wrote it, if it is a transaction's marker.
+    #[must_use]
+    pub fn coordinator_epoch(&self) -> Option<i32> {
+        self.is_marker().then_some(self.base_sequence)
+    }
+
     /// A journal record without a batch.
     #[must_use]
     pub fn marker(kind: RecordKind, key: PartitionKey, offset: Offset) -> Self {
@@ -227,6 +307,7 @@ impl BatchHeader {
 
     /// Writes the 128 bytes, checksum included.
     pub fn encode(&self, out: &mut [u8; HEADER_LEN]) {
+        let (format, format_details) = self.format.encode();
         let raw = Raw {
             magic: MAGIC,
             header_crc: 0,
@@ -247,9 +328,9 @@ impl BatchHeader {
             producer_epoch: self.producer_epoch,
             attributes: self.attributes,
             kind: self.kind as u8,
-            format: self.format as u8,
+            format,
             version: 1,
-            reserved: [0; 9],
+            format_details,
             written_below: self.written_below.0,
         };
         let mut aligned = Aligned([0; HEADER_LEN]);
@@ -289,11 +370,7 @@ impl BatchHeader {
                 6 => RecordKind::PendingExtent,
                 _ => return Err(HeaderError::Damaged),
             },
-            format: match raw.format {
-                1 => PayloadFormat::KafkaV2,
-                2 => PayloadFormat::Metadata,
-                _ => return Err(HeaderError::Damaged),
-            },
+            format: PayloadFormat::decode(raw.format, raw.format_details).ok_or(HeaderError::Damaged)?,
             key: PartitionKey {
                 topic: Uuid::from_bytes(raw.topic),
                 partition: raw.partition.to_native(),
@@ -354,7 +431,7 @@ impl Batch {
     pub fn write_served(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&self.payload);
-        if self.header.format == PayloadFormat::KafkaV2 {
+        if self.header.is_kafka() {
             out[start..start + 8].copy_from_slice(&self.header.base_offset.0.to_be_bytes());
             out[start + 12..start + 16].copy_from_slice(&self.header.leader_epoch.0.to_be_bytes());
         }

@@ -8,10 +8,15 @@
 //! │ 8 B    │ u16    │ u16      │ u32     │ 16 + 4 B     │ i64    │ u32   │ zeros …      │
 //! └────────┴────────┴──────────┴─────────┴──────────────┴────────┴───────┴──────────────┘
 //! ```
-//! A file with an unknown magic, version or incompatible feature bit is refused, with an error that
-//! names it.
+//! Each kind of file has its own versions, and all of them stay readable. A file is written in the
+//! oldest version that can hold it, and has the bits of only those [`Features`] that it uses, so that
+//! older builds can read it until then. A file with an unknown magic, version or feature bit is
+//! refused, with an error that names it.
 
-use std::path::{Path, PathBuf};
+use std::{
+    ops::BitOr,
+    path::{Path, PathBuf},
+};
 
 use uuid::Uuid;
 
@@ -57,11 +62,52 @@ pub fn removed_dir(data: &Path) -> PathBuf {
     data.join("removed")
 }
 
-/// Version of all formats together. `tests/golden` has a file of each.
+/// The first version of every kind of file. `tests/golden` has a file of each kind and version.
 pub const FORMAT_VERSION: u16 = 1;
 
-/// Bits of the incompatible features that this build knows: none yet.
-const KNOWN_FEATURES: u32 = 0;
+/// Features that a build must know to open a file.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Features(u32);
+
+impl Features {
+    /// No feature.
+    pub const NONE: Self = Self(0);
+    /// Transactional batches and their markers.
+    pub const TRANSACTIONS: Self = Self(1);
+    /// All that this build knows.
+    const KNOWN: Self = Self::TRANSACTIONS;
+
+    /// Whether all of `other` are among these.
+    #[must_use]
+    pub fn contains(self, other: Self) -> bool {
+        self.0 & other.0 == other.0
+    }
+}
+
+impl BitOr for Features {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
+/// The format of one file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Format {
+    /// Version of the layout, counted for each [`FileKind`].
+    pub version: u16,
+    /// The features that the file uses.
+    pub features: Features,
+}
+
+impl Format {
+    /// The format that every build reads.
+    pub const FIRST: Self = Self {
+        version: FORMAT_VERSION,
+        features: Features::NONE,
+    };
+}
 
 /// Kind of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,6 +123,17 @@ pub enum FileKind {
     Checkpoint = 4,
     /// High watermark checkpoints.
     HighWatermarks = 5,
+}
+
+impl FileKind {
+    /// The latest version of this kind that this build reads.
+    #[must_use]
+    pub fn latest_version(self) -> u16 {
+        match self {
+            Self::Journal | Self::Segment | Self::HighWatermarks => 1,
+            Self::Index | Self::Checkpoint => 2,
+        }
+    }
 }
 
 /// The header block at position 0 of every file.
@@ -98,11 +155,16 @@ impl FileHeader {
 
     /// Writes the whole block at the start of `out`, which is at least [`BLOCK`] long.
     pub fn encode(&self, out: &mut [u8]) {
+        self.encode_as(Format::FIRST, out);
+    }
+
+    /// As [`encode`](Self::encode), for a file of any format.
+    pub fn encode_as(&self, format: Format, out: &mut [u8]) {
         out[Self::LEN..BLOCK as usize].fill(0);
         out[0..8].copy_from_slice(&MAGIC);
-        out[8..10].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
+        out[8..10].copy_from_slice(&format.version.to_le_bytes());
         out[10..12].copy_from_slice(&(self.kind as u16).to_le_bytes());
-        out[12..16].copy_from_slice(&KNOWN_FEATURES.to_le_bytes());
+        out[12..16].copy_from_slice(&format.features.0.to_le_bytes());
         out[16..32].copy_from_slice(self.id.as_bytes());
         out[32..36].copy_from_slice(&self.number.to_le_bytes());
         out[36..44].copy_from_slice(&self.base.to_le_bytes());
@@ -116,6 +178,14 @@ impl FileHeader {
     /// [`StorageError::Incompatible`] names the magic, version, feature or kind that differs;
     /// [`StorageError::Corrupt`] if the checksum fails.
     pub fn decode(bytes: &[u8], kind: FileKind, path: &Path) -> Result<Self, StorageError> {
+        Self::decode_with_format(bytes, kind, path).map(|(header, _)| header)
+    }
+
+    /// As [`decode`](Self::decode), and returns the file's format, too.
+    ///
+    /// # Errors
+    /// As [`decode`](Self::decode).
+    pub fn decode_with_format(bytes: &[u8], kind: FileKind, path: &Path) -> Result<(Self, Format), StorageError> {
         let incompatible = |reason: String| StorageError::Incompatible {
             path: path.to_owned(),
             reason,
@@ -127,16 +197,17 @@ impl FileHeader {
             return Err(incompatible("not a Millrace file (magic differs)".into()));
         }
         let version = u16::from_le_bytes([head[8], head[9]]);
-        if version != FORMAT_VERSION {
+        let latest = kind.latest_version();
+        if !(FORMAT_VERSION..=latest).contains(&version) {
             return Err(incompatible(format!(
-                "format version {version}, this build reads {FORMAT_VERSION}; use the release that wrote it"
+                "format version {version}, this build reads up to {latest}; use the release that wrote it"
             )));
         }
         let features = u32::from_le_bytes([head[12], head[13], head[14], head[15]]);
-        if features & !KNOWN_FEATURES != 0 {
+        if features & !Features::KNOWN.0 != 0 {
             return Err(incompatible(format!(
-                "feature bits {:#x} are unknown to this build",
-                features & !KNOWN_FEATURES
+                "feature bits {:#x} are unknown to this build; use the release that wrote it",
+                features & !Features::KNOWN.0
             )));
         }
         let crc = u32::from_le_bytes([head[44], head[45], head[46], head[47]]);
@@ -154,11 +225,13 @@ impl FileHeader {
         id.copy_from_slice(&head[16..32]);
         let mut base = [0; 8];
         base.copy_from_slice(&head[36..44]);
-        Ok(Self {
+        let header = Self {
             kind,
             id: Uuid::from_bytes(id),
             number: u32::from_le_bytes([head[32], head[33], head[34], head[35]]),
             base: i64::from_le_bytes(base),
-        })
+        };
+        let features = Features(features);
+        Ok((header, Format { version, features }))
     }
 }

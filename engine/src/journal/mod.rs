@@ -10,6 +10,7 @@
 //! [`format`](mod@format) describes a group on disk, [`replay`] reads groups back after a crash, and
 //! [`pending_extents`] looks whether the segments have what the journal only has headers of.
 
+mod features;
 pub mod format;
 pub mod pending_extents;
 pub mod replay;
@@ -30,7 +31,7 @@ use crate::{
     error::StorageError,
     format::{
         batch::Batch,
-        layout::{BLOCK, FileHeader, FileKind},
+        layout::{BLOCK, Features, FileHeader, FileKind},
     },
     host::{Host, HostFile, OpenMode},
     journal::{format::GroupHeader, ring::Ring},
@@ -149,6 +150,9 @@ pub struct Journal<H: Host, C> {
     failure: RefCell<Option<String>>,
     /// When a group was last written, ms.
     used_ms: Cell<i64>,
+    /// Features that records need, and those that the first file's header durably states.
+    required: Cell<Features>,
+    stored: Cell<Features>,
 }
 
 /// Groups in flight: an append that comes during one write need not wait for its end.
@@ -224,6 +228,8 @@ impl<H: Host, C> Journal<H, C> {
             flush_turn: Budget::new(1),
             failure: RefCell::default(),
             used_ms: Cell::new(i64::MIN),
+            required: Cell::default(),
+            stored: Cell::default(),
         };
         journal.add_slot(0, u64::MAX).await?;
         Ok(journal)

@@ -101,6 +101,7 @@ impl<H: Host, C> Journal<H, C> {
                 .wait(|| (self.written.get() == before).then_some(()))
                 .await;
         }
+        self.store_features().await?;
         self.used_ms.set(self.host.now_ms());
         if let Some(old) = self.unflushed_slot.get()
             && old != slot
@@ -197,7 +198,7 @@ impl<H: Host, C> Journal<H, C> {
     }
 
     /// Fails once a flush has failed.
-    fn check_sound(&self) -> Result<(), StorageError> {
+    pub(super) fn check_sound(&self) -> Result<(), StorageError> {
         match &*self.failure.borrow() {
             Some(cause) => Err(StorageError::Offline { cause: cause.clone() }),
             None => Ok(()),

@@ -1,13 +1,16 @@
 //! The state of one partition's log, without files.
 //!
 //! [`state`] assigns offsets and segment positions, [`epoch_cache`] has the first offset of each
-//! leader epoch, [`producer_state`] the last batches of idempotent producers.
+//! leader epoch, [`producer_state`] the last batches of idempotent producers, [`transactions`] the
+//! open ones and the last stable offset.
 
 pub mod epoch_cache;
 pub mod producer_state;
 pub mod retention;
 pub mod state;
+pub mod transactions;
 
 pub use epoch_cache::EpochCache;
 pub use producer_state::{IN_FLIGHT, ProducerEntry, ProducerStates, SequenceCheck, User};
 pub use state::{LogConfig, LogState, SegmentMeta, Truncation};
+pub use transactions::{ABORTS_PER_SEGMENT, Aborted, OPEN_TRANSACTIONS_MAX, OpenTransaction, Transactions};

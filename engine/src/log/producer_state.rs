@@ -1,6 +1,6 @@
 //! Idempotent producers (KIP-98): the last batches of each are remembered, so that a retry is
 //! answered with the offset of the first attempt instead of being appended again, and a gap is
-//! refused.
+//! refused. A producer with an open transaction is *held*: it is never forgotten.
 
 use std::{
     cmp::Reverse,
@@ -43,12 +43,12 @@ pub struct WrittenBatch {
     pub last_offset: Offset,
 }
 
-/// One producer's state on one partition.
+/// One producer's state on one partition. The layout is part of checkpoint format 1.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct ProducerEntry {
     /// Latest epoch.
     pub epoch: ProducerEpoch,
-    /// Its last batches, oldest first.
+    /// Its last batches, oldest first. Empty if a marker has begun the epoch.
     pub window: VecDeque<WrittenBatch>,
     /// Time of its last append, ms since 1970 by the broker's clock.
     pub last_written_ms: i64,
@@ -61,9 +61,24 @@ impl ProducerEntry {
         self.window.back().map_or(-1, |b| b.last_sequence)
     }
 
+    /// Sequence numbers begin at 0 in each epoch.
+    fn set_epoch(&mut self, epoch: ProducerEpoch) {
+        if epoch != self.epoch {
+            self.epoch = epoch;
+            self.window.clear();
+        }
+    }
+
     fn last_offset(&self) -> Offset {
         self.window.back().map_or(Offset(-1), |b| b.last_offset)
     }
+}
+
+/// A transactional producer's last marker. The layout is part of checkpoint format 2.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct LastMarker {
+    offset: Offset,
+    coordinator_epoch: i32,
 }
 
 /// Result of [`ProducerStates::check`].
@@ -99,6 +114,11 @@ impl User {
 struct Place {
     index: usize,
     user: Option<User>,
+    /// Index of its last marker.
+    marker: Option<usize>,
+    is_held: bool,
+    /// False once it has come up in its user's queue while it was held.
+    is_queued: bool,
 }
 
 /// The producers of one user.
@@ -115,13 +135,16 @@ struct Share {
 pub struct ProducerStates {
     places: HashMap<ProducerId, Place>,
     entries: Slab<(ProducerId, ProducerEntry)>,
+    markers: Slab<(ProducerId, LastMarker)>,
+    held: usize,
     /// None is empty. Producers that are not [claimed](Self::claim) are under `None`.
     shares: BTreeMap<Option<User>, Share>,
 }
 
 impl PartialEq for ProducerStates {
     fn eq(&self, other: &Self) -> bool {
-        self.len() == other.len() && self.iter().all(|(id, entry)| other.get(id) == Some(entry))
+        let is_same = |id, entry| other.get(id) == Some(entry) && other.last_marker(id) == self.last_marker(id);
+        (self.len(), self.held) == (other.len(), other.held) && self.iter().all(|(id, entry)| is_same(id, entry))
     }
 }
 
@@ -143,6 +166,22 @@ fn add_sequence(sequence: i32, n: i32) -> i32 {
     ((i64::from(sequence) + i64::from(n)) % (i64::from(i32::MAX) + 1)) as i32
 }
 
+/// Taken from the offsets, because compaction removes records and leaves the offsets.
+fn last_sequence(header: &BatchHeader) -> i32 {
+    add_sequence(header.base_sequence, (header.last_offset - header.base_offset) as i32)
+}
+
+fn check_epoch(entry: &ProducerEntry, header: &BatchHeader) -> Result<(), AppendError> {
+    if header.producer_epoch < entry.epoch {
+        return Err(AppendError::ProducerFenced {
+            producer_id: header.producer_id,
+            current: entry.epoch,
+            got: header.producer_epoch,
+        });
+    }
+    Ok(())
+}
+
 impl ProducerStates {
     /// Checks the sequence number of a batch. Batches without producer id are always new.
     ///
@@ -162,13 +201,7 @@ impl ProducerStates {
             expected,
             got: header.base_sequence,
         };
-        if header.producer_epoch < entry.epoch {
-            return Err(AppendError::ProducerFenced {
-                producer_id: header.producer_id,
-                current: entry.epoch,
-                got: header.producer_epoch,
-            });
-        }
+        check_epoch(entry, header)?;
         if header.producer_epoch > entry.epoch {
             return if header.base_sequence == 0 {
                 Ok(SequenceCheck::New)
@@ -176,7 +209,7 @@ impl ProducerStates {
                 Err(out_of_order(0))
             };
         }
-        let last = add_sequence(header.base_sequence, header.record_count - 1);
+        let last = last_sequence(header);
         if let Some(seen) = entry
             .window
             .iter()
@@ -187,52 +220,56 @@ impl ProducerStates {
                 last_offset: seen.last_offset,
             });
         }
-        match entry.window.back() {
-            None => Ok(SequenceCheck::New),
-            Some(b) if add_sequence(b.last_sequence, 1) == header.base_sequence => Ok(SequenceCheck::New),
-            Some(b) => Err(out_of_order(add_sequence(b.last_sequence, 1))),
+        match add_sequence(entry.last_sequence(), 1) {
+            next if next == header.base_sequence => Ok(SequenceCheck::New),
+            next => Err(out_of_order(next)),
         }
+    }
+
+    /// Fails if the batch has an older epoch than its producer.
+    pub(crate) fn check_epoch(&self, header: &BatchHeader) -> Result<(), AppendError> {
+        (self.get(header.producer_id)).map_or(Ok(()), |entry| check_epoch(entry, header))
     }
 
     /// Whether earlier batches of its producer are missing: the log neither has this batch nor ends
     /// where it follows.
     #[must_use]
     pub fn misses_before(&self, batch: &BatchInfo) -> bool {
-        if batch.producer_id < 0 {
+        if batch.producer_id < 0 || batch.is_control() {
             return false;
         }
-        let entry = self.get(batch.producer_id);
-        match entry.and_then(|e| e.window.back().map(|last| (e, last))) {
-            Some((entry, last)) if batch.producer_epoch == entry.epoch => {
+        match self.get(batch.producer_id) {
+            Some(entry) if batch.producer_epoch == entry.epoch => {
                 let there = entry.window.iter().any(|b| b.first_sequence == batch.base_sequence);
-                !there && add_sequence(last.last_sequence, 1) != batch.base_sequence
+                !there && add_sequence(entry.last_sequence(), 1) != batch.base_sequence
             }
-            Some((entry, _)) => batch.producer_epoch > entry.epoch && batch.base_sequence != 0,
+            Some(entry) => batch.producer_epoch > entry.epoch && batch.base_sequence != 0,
             None => batch.base_sequence != 0,
         }
     }
 
+    /// The index of a batch's producer, which is added if it is new.
+    fn index_for(&mut self, header: &BatchHeader, now_ms: i64) -> usize {
+        if let Some(place) = self.places.get(&header.producer_id) {
+            return place.index;
+        }
+        if self.len() >= PRODUCERS_MAX {
+            self.forget_idlest(i64::MAX, self.len() >= PRODUCERS_MAX + PRODUCERS_MAX / 16);
+        }
+        let entry = ProducerEntry {
+            epoch: header.producer_epoch,
+            window: VecDeque::new(),
+            last_written_ms: now_ms,
+        };
+        self.add(header.producer_id, entry, header.last_offset)
+    }
+
     /// Notes an appended batch. Noting one again, as replay does, changes nothing.
     pub fn note(&mut self, header: &BatchHeader, now_ms: i64) {
-        let id = header.producer_id;
-        if id < 0 {
+        if header.producer_id < 0 {
             return;
         }
-        let known = self.places.get(&id).map(|place| place.index);
-        let index = known.unwrap_or_else(|| {
-            if self.len() >= PRODUCERS_MAX {
-                self.forget_idlest(i64::MAX, self.len() >= PRODUCERS_MAX + PRODUCERS_MAX / 16);
-            }
-            self.add(
-                id,
-                ProducerEntry {
-                    epoch: header.producer_epoch,
-                    window: VecDeque::new(),
-                    last_written_ms: now_ms,
-                },
-                header.last_offset,
-            )
-        });
+        let index = self.index_for(header, now_ms);
         let there = |entry: &ProducerEntry| entry.window.back().is_some_and(|b| b.last_offset >= header.base_offset);
         if self.entries.get(index).is_none_or(|(_, entry)| there(entry)) {
             return;
@@ -240,31 +277,29 @@ impl ProducerStates {
         let Some((_, entry)) = self.entries.get_mut(index) else {
             return;
         };
-        if header.producer_epoch != entry.epoch {
-            entry.epoch = header.producer_epoch;
-            entry.window.clear();
-        }
+        entry.set_epoch(header.producer_epoch);
         if entry.window.len() == WINDOW {
             entry.window.pop_front();
         }
         entry.window.push_back(WrittenBatch {
             first_sequence: header.base_sequence,
-            last_sequence: add_sequence(header.base_sequence, header.record_count - 1),
+            last_sequence: last_sequence(header),
             first_offset: header.base_offset,
             last_offset: header.last_offset,
         });
         entry.last_written_ms = now_ms;
     }
 
-    /// Forgets batches at or after `log_end`, and producers of which none is left.
+    /// Forgets batches at or after `log_end`, and producers of which no batch or marker is left.
     pub fn truncate(&mut self, log_end: Offset) {
         let truncated = |entry: &ProducerEntry| entry.window.iter().any(|b| b.first_offset >= log_end);
         let concerned: Vec<ProducerId> = self.iter().filter(|(_, e)| truncated(e)).map(|(id, _)| id).collect();
         let mut gone = Vec::new();
         for id in concerned {
-            if let Some((_, entry)) = self.places.get(&id).and_then(|place| self.entries.get_mut(place.index)) {
+            let place = self.places[&id];
+            if let Some((_, entry)) = self.entries.get_mut(place.index) {
                 entry.window.retain(|b| b.first_offset < log_end);
-                if entry.window.is_empty() {
+                if entry.window.is_empty() && place.marker.is_none() && !place.is_held {
                     gone.push(id);
                 }
             }
@@ -283,7 +318,10 @@ impl ProducerStates {
             return;
         };
         let idle = self.iter().filter(|(_, e)| e.last_written_ms < latest);
-        let expired = idle.filter(|(id, e)| e.last_written_ms < before_ms(self.places[id].user));
+        let expired = idle.filter(|(id, e)| {
+            let place = &self.places[id];
+            !place.is_held && e.last_written_ms < before_ms(place.user)
+        });
         let gone: Vec<ProducerId> = expired.map(|(id, _)| id).collect();
         gone.into_iter().for_each(|id| self.remove(id));
     }
@@ -297,7 +335,7 @@ impl ProducerStates {
         let place = self.places.get_mut(&id).filter(|place| place.user.is_none())?;
         let last_offset = self.entries.get(place.index)?.1.last_offset();
         let user = Some(user());
-        place.user = user;
+        (place.user, place.is_queued) = (user, true);
         self.leave(None);
         self.enter(user, id, last_offset);
         user
@@ -318,12 +356,20 @@ impl ProducerStates {
         };
         let mut looks = 0;
         while let Some(Reverse((then, id))) = queue.pop() {
-            let place = self.places.get(&id).filter(|place| place.user == user);
-            let Some((_, entry)) = place.and_then(|place| self.entries.get(place.index)) else {
+            let Some(place) = self.places.get_mut(&id).filter(|place| place.user == user) else {
                 continue;
             };
-            if looks < LOOKS && entry.last_offset() > then {
-                queue.push(Reverse((entry.last_offset(), id)));
+            if place.is_held {
+                place.is_queued = false;
+                continue;
+            }
+            let Some((_, entry)) = self.entries.get(place.index) else {
+                continue;
+            };
+            let marker = place.marker.and_then(|index| self.markers.get(index));
+            let last_offset = marker.map_or(Offset(-1), |(_, m)| m.offset).max(entry.last_offset());
+            if looks < LOOKS && last_offset > then {
+                queue.push(Reverse((last_offset, id)));
                 looks += 1;
             } else if must_forget || looks < LOOKS && entry.last_written_ms < before_ms {
                 self.remove(id);
@@ -338,7 +384,14 @@ impl ProducerStates {
 
     fn add(&mut self, id: ProducerId, entry: ProducerEntry, last_offset: Offset) -> usize {
         let index = self.entries.insert((id, entry));
-        self.places.insert(id, Place { index, user: None });
+        let place = Place {
+            index,
+            user: None,
+            marker: None,
+            is_held: false,
+            is_queued: true,
+        };
+        self.places.insert(id, place);
         self.enter(None, id, last_offset);
         index
     }
@@ -346,6 +399,8 @@ impl ProducerStates {
     fn remove(&mut self, id: ProducerId) {
         if let Some(place) = self.places.remove(&id) {
             self.entries.remove(place.index);
+            place.marker.and_then(|index| self.markers.remove(index));
+            self.held -= usize::from(place.is_held);
             self.leave(place.user);
         }
     }
@@ -413,6 +468,89 @@ impl ProducerStates {
     #[must_use]
     pub fn snapshot(&self) -> Snapshot<(ProducerId, ProducerEntry)> {
         self.entries.snapshot()
+    }
+}
+
+/// Transactional producers.
+impl ProducerStates {
+    /// The epoch of a producer's last batch or marker.
+    #[must_use]
+    pub fn epoch_of(&self, id: ProducerId) -> Option<ProducerEpoch> {
+        self.get(id).map(|entry| entry.epoch)
+    }
+
+    /// The coordinator epoch of a producer's last marker.
+    #[must_use]
+    pub fn coordinator_epoch_of(&self, id: ProducerId) -> Option<i32> {
+        self.last_marker(id).map(|marker| marker.coordinator_epoch)
+    }
+
+    /// Number of producers with an open transaction.
+    #[must_use]
+    pub fn held(&self) -> usize {
+        self.held
+    }
+
+    pub(super) fn hold(&mut self, id: ProducerId) {
+        if let Some(place) = self.places.get_mut(&id) {
+            self.held += usize::from(!std::mem::replace(&mut place.is_held, true));
+        }
+    }
+
+    pub(super) fn release(&mut self, id: ProducerId) {
+        let Some(place) = self.places.get_mut(&id) else { return };
+        self.held -= usize::from(std::mem::take(&mut place.is_held));
+        if !std::mem::replace(&mut place.is_queued, true)
+            && let Some(share) = self.shares.get_mut(&place.user)
+        {
+            // It gets its real position when it comes up.
+            share.queue.push(Reverse((Offset(-1), id)));
+        }
+    }
+
+    pub(super) fn note_marker(&mut self, header: &BatchHeader, now_ms: i64) {
+        let index = self.index_for(header, now_ms);
+        if let Some((_, entry)) = self.entries.get_mut(index) {
+            entry.set_epoch(header.producer_epoch);
+            entry.last_written_ms = now_ms;
+        }
+        let marker = header.coordinator_epoch().map(|coordinator_epoch| LastMarker {
+            offset: header.base_offset,
+            coordinator_epoch,
+        });
+        self.set_last_marker(header.producer_id, marker);
+    }
+
+    /// A producer's state, for [`restore`](Self::restore).
+    pub(super) fn saved(&self, id: ProducerId) -> Option<(ProducerEntry, Option<LastMarker>)> {
+        Some((self.get(id)?.clone(), self.last_marker(id)))
+    }
+
+    /// Puts a producer back into an earlier state, also if it was forgotten since.
+    pub(super) fn restore(&mut self, id: ProducerId, saved: Option<(ProducerEntry, Option<LastMarker>)>) {
+        self.remove(id);
+        if let Some((entry, marker)) = saved {
+            let last_offset = entry.last_offset();
+            self.add(id, entry, last_offset);
+            self.set_last_marker(id, marker);
+        }
+    }
+
+    fn last_marker(&self, id: ProducerId) -> Option<LastMarker> {
+        let index = self.places.get(&id)?.marker?;
+        self.markers.get(index).map(|(_, marker)| *marker)
+    }
+
+    pub(crate) fn set_last_marker(&mut self, id: ProducerId, marker: Option<LastMarker>) {
+        if let Some(place) = self.places.get_mut(&id) {
+            place.marker.and_then(|index| self.markers.remove(index));
+            place.marker = marker.map(|marker| self.markers.insert((id, marker)));
+        }
+    }
+
+    /// As [`snapshot`](Self::snapshot), of the producers' last markers.
+    pub(crate) fn last_markers(&self) -> Snapshot<(ProducerId, LastMarker)> {
+        self.markers.snapshot()
     }
 }
 

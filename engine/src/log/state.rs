@@ -3,10 +3,10 @@
 
 use crate::{
     format::{
-        batch::{BatchHeader, RecordKind},
+        batch::{BatchHeader, PayloadFormat, RecordKind},
         layout::BLOCK,
     },
-    log::{EpochCache, ProducerStates},
+    log::{EpochCache, ProducerStates, Transactions},
     types::{Offset, PartitionKey, align_up},
 };
 use rkyv::{Archive, Deserialize, Serialize};
@@ -44,7 +44,7 @@ impl Default for LogConfig {
     }
 }
 
-/// A segment as the log knows it.
+/// A segment as the log knows it. The layout is part of checkpoint format 1.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentMeta {
     /// Offset of its first batch. Names the file.
@@ -173,6 +173,8 @@ pub struct LogState {
     pub epochs: EpochCache,
     /// Last batches of idempotent producers.
     pub producers: ProducerStates,
+    /// Transactions that are open, or whose markers may still be truncated.
+    pub transactions: Transactions,
     segments: Vec<SegmentMeta>,
 }
 
@@ -209,6 +211,7 @@ impl LogState {
             last_append_ms: None,
             epochs,
             producers,
+            transactions: Transactions::default(),
             segments,
         };
         state.assert_order();
@@ -246,6 +249,17 @@ impl LogState {
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
+    }
+
+    /// Offset after the last one that `read_committed` consumers may see: every transaction below it
+    /// has its marker below the high watermark. It is never below the log start, and it moves only
+    /// when the high watermark or the log start does.
+    #[must_use]
+    pub fn last_stable_offset(&self) -> Offset {
+        let undecided = self.transactions.first_undecided();
+        undecided.map_or(self.high_watermark, |first| {
+            first.clamp(self.log_start, self.high_watermark)
+        })
     }
 
     /// Next offset to be assigned.
@@ -289,12 +303,19 @@ impl LogState {
     pub fn assign(&mut self, header: &mut BatchHeader, config: &LogConfig, now_ms: i64, direct: bool) {
         header.last_offset += self.log_end - header.base_offset;
         header.base_offset = self.log_end;
+        if let PayloadFormat::Marker { first_offset, .. } = &mut header.format {
+            // A leader and its follower may each have earlier batches of it than the other.
+            let open = self.transactions.open_of(header.producer_id);
+            *first_offset = open.map_or(self.log_end, |t| t.first_offset).min(*first_offset);
+        }
         let need = header.stored_len();
         // One that was begun while the clock was ahead is as old as the clock has gone back.
         let age = |segment: &SegmentMeta| now_ms.abs_diff(segment.created_ms);
         let is_due = self.segments.last().is_none_or(|s| {
             s.end > BLOCK
-                && (s.end + need > config.segment_bytes.max(2 * BLOCK) || age(s) >= config.segment_ms.unsigned_abs())
+                && (s.end + need > config.segment_bytes.max(2 * BLOCK)
+                    || age(s) >= config.segment_ms.unsigned_abs()
+                    || self.transactions.fills_segment(s.base))
         });
         if is_due {
             self.segments.push(SegmentMeta {
@@ -337,7 +358,11 @@ impl LogState {
             segment.max_timestamp_offset = header.last_offset;
         }
         self.epochs.note(header.leader_epoch, header.base_offset);
-        self.producers.note(header, now_ms);
+        if header.is_transactional() {
+            self.transactions.note(header, &mut self.producers, now_ms);
+        } else {
+            self.producers.note(header, now_ms);
+        }
         self.log_end = header.last_offset + 1;
         self.last_append_ms = Some(now_ms);
     }
@@ -395,12 +420,14 @@ impl LogState {
                     *mine = *last;
                 }
                 self.epochs.trim_end(*to);
+                self.transactions.truncate(*to, &mut self.producers);
                 self.producers.truncate(*to);
                 self.roll(now_ms);
             }
             Truncation::Restart { at } => {
                 self.epochs = EpochCache::default();
                 self.producers = ProducerStates::default();
+                self.transactions = Transactions::default();
                 (self.log_start, self.high_watermark, self.durable_end) = (*at, *at, *at);
             }
         }
@@ -418,6 +445,12 @@ impl LogState {
         true
     }
 
+    /// Lets the last stable offset pass the transactions whose markers are below the high watermark.
+    /// Replay must not call it: there the high watermark is only the log end.
+    pub fn settle_transactions(&mut self) {
+        self.transactions.settle(self.high_watermark);
+    }
+
     /// Whether the log start may move to `to`.
     #[must_use]
     pub fn can_start_at(&self, to: Offset) -> bool {
@@ -430,6 +463,7 @@ impl LogState {
             self.log_start = to;
             self.assert_order();
             self.epochs.trim_start(to);
+            self.transactions.trim_start(to);
         }
         // A segment ends where the next begins; the last one stays for appends.
         let kept_from = self.segments.partition_point(|s| s.base <= self.log_start);

@@ -5,10 +5,13 @@
 //! has replayed the journals of the start before. Then each shard stores checkpoints of its own
 //! partitions, each in place of its last one. Files are written under a temporary name, flushed,
 //! and renamed.
+//!
+//! Format 1 is an archive of [`Checkpoint`], and its layout never changes. Format 2 is the same with a
+//! list of [`Extension`]s for each partition. It is written only if some partition has one.
 
 use std::{collections::HashMap, path::Path, sync::Arc};
 
-use rkyv::{Archive, Deserialize, Serialize, rancor};
+use rkyv::{Archive, Deserialize, Serialize, rancor, with::Skip};
 use uuid::Uuid;
 
 use crate::{
@@ -16,11 +19,14 @@ use crate::{
     error::StorageError,
     format::{
         archive::{self, Packed},
-        layout::{BLOCK, FileHeader, FileKind},
+        layout::{BLOCK, Features, FileHeader, FileKind, Format},
     },
     host::Host,
     journal::Position,
-    log::{EpochCache, LogState, ProducerEntry, SegmentMeta},
+    log::{
+        EpochCache, LogState, ProducerEntry, SegmentMeta, Transactions, producer_state::LastMarker,
+        transactions::StoredTransactions,
+    },
     types::{Offset, PartitionKey, ProducerId, ShardId},
 };
 
@@ -42,6 +48,8 @@ pub struct Captured {
     epochs: EpochCache,
     producers: Snapshot<(ProducerId, ProducerEntry)>,
     segments: Vec<SegmentMeta>,
+    transactions: Option<StoredTransactions>,
+    last_markers: Snapshot<(ProducerId, LastMarker)>,
 }
 
 impl Captured {
@@ -55,6 +63,8 @@ impl Captured {
             epochs: state.epochs.clone(),
             producers: state.producers.snapshot(),
             segments: state.segments().to_vec(),
+            transactions: state.transactions.stored(),
+            last_markers: state.producers.last_markers(),
         }
     }
 
@@ -73,8 +83,63 @@ impl Captured {
 
     /// Partitions, producers and segments to serialize.
     fn parts(&self) -> usize {
-        1 + self.producers.slots() + self.segments.len()
+        let transactions = self.transactions.as_ref().map_or(0, StoredTransactions::len);
+        1 + self.producers.slots() + self.segments.len() + transactions
     }
+
+    fn extensions(&self) -> Vec<Extension> {
+        let transactions = self.transactions.clone().map(|transactions| {
+            let last_markers = self.last_markers.iter().copied().collect();
+            Extension::Transactions(Box::new((transactions, last_markers)))
+        });
+        transactions.into_iter().collect()
+    }
+}
+
+/// State of a partition that format 1 has no room for. A new variant goes last, holds one `Box` so
+/// that the layout of the others stays, and has a feature bit of its own.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+enum Extension {
+    Transactions(Box<(StoredTransactions, Vec<(ProducerId, LastMarker)>)>),
+}
+
+const _: () = assert!(size_of::<ArchivedExtension>() == 8);
+
+impl Extension {
+    fn feature(&self) -> Features {
+        match self {
+            Self::Transactions(_) => Features::TRANSACTIONS,
+        }
+    }
+
+    /// As [`PartitionCheckpoint::fault`].
+    fn fault(&self, partition: &PartitionCheckpoint) -> Option<&'static str> {
+        match self {
+            Self::Transactions(stored) => {
+                (!stored.0.fits(partition.log_end)).then_some("transactions are out of order")
+            }
+        }
+    }
+
+    fn restore(self, log: &mut LogState) {
+        match self {
+            Self::Transactions(stored) => {
+                let (transactions, last_markers) = *stored;
+                for (id, marker) in last_markers {
+                    log.producers.set_last_marker(id, Some(marker));
+                }
+                log.transactions = Transactions::restore(transactions, &mut log.producers);
+            }
+        }
+    }
+}
+
+/// The content of a file of format 2.
+#[derive(Archive, Serialize, Deserialize)]
+struct Extended {
+    checkpoint: Checkpoint,
+    /// One list for each of its partitions.
+    extensions: Vec<Vec<Extension>>,
 }
 
 /// A partition whose offsets below `log_end` are all in its segments.
@@ -87,6 +152,9 @@ pub struct PartitionCheckpoint {
     epochs: EpochCache,
     producers: HashMap<ProducerId, ProducerEntry>,
     segments: Vec<SegmentMeta>,
+    /// Stored apart, in format 2.
+    #[rkyv(with = Skip)]
+    extensions: Vec<Extension>,
 }
 
 impl From<&Captured> for PartitionCheckpoint {
@@ -99,6 +167,7 @@ impl From<&Captured> for PartitionCheckpoint {
             epochs: captured.epochs.clone(),
             producers: captured.producers.iter().cloned().collect(),
             segments: captured.segments.clone(),
+            extensions: captured.extensions(),
         }
     }
 }
@@ -125,20 +194,24 @@ impl PartitionCheckpoint {
         if !rising || !self.segments.iter().all(within) {
             return Some("segments are out of order");
         }
-        None
+        self.extensions.iter().find_map(|extension| extension.fault(self))
     }
 
     /// The log, as replay begins with it.
     #[must_use]
     pub fn restore(self) -> LogState {
-        LogState::restore(
+        let mut log = LogState::restore(
             self.key(),
             self.log_start,
             self.log_end,
             self.epochs,
             self.producers.into_iter().collect(),
             self.segments,
-        )
+        );
+        for extension in self.extensions {
+            extension.restore(&mut log);
+        }
+        log
     }
 }
 
@@ -161,6 +234,37 @@ impl Checkpoint {
             seq: self.replay_seq,
             offset: self.replay_offset,
         }
+    }
+
+    /// Serializes it in the oldest format that can hold it.
+    fn pack(mut self) -> Packed {
+        let extensions = self.partitions.iter().flat_map(|p| &p.extensions);
+        let Some(features) = extensions.map(Extension::feature).reduce(|a, b| a | b) else {
+            return Packed::new(&self);
+        };
+        let extensions = self.partitions.iter_mut().map(|p| std::mem::take(&mut p.extensions));
+        let extended = Extended {
+            extensions: extensions.collect(),
+            checkpoint: self,
+        };
+        Packed::new(&extended).of_format(Format { version: 2, features })
+    }
+
+    fn unpack(version: u16, archive: &[u8]) -> Result<Self, String> {
+        if version == 1 {
+            return rkyv::from_bytes::<Self, rancor::Error>(archive).map_err(|e| e.to_string());
+        }
+        let Extended {
+            mut checkpoint,
+            extensions,
+        } = rkyv::from_bytes::<Extended, rancor::Error>(archive).map_err(|e| e.to_string())?;
+        if extensions.len() != checkpoint.partitions.len() {
+            return Err("the numbers of partitions and of their extensions differ".into());
+        }
+        for (partition, extensions) in checkpoint.partitions.iter_mut().zip(extensions) {
+            partition.extensions = extensions;
+        }
+        Ok(checkpoint)
     }
 }
 
@@ -237,12 +341,13 @@ pub async fn store<H: Host>(
     };
     let parts: usize = partitions.iter().map(|p| p.parts()).sum();
     let pack = move || {
-        Packed::new(&Checkpoint {
+        let checkpoint = Checkpoint {
             replay_seq: replay_from.seq,
             replay_offset: replay_from.offset,
             shards,
             partitions: partitions.iter().map(|p| PartitionCheckpoint::from(&**p)).collect(),
-        })
+        };
+        checkpoint.pack()
     };
     let packed = if parts > PARTS_HERE {
         host.spawn_blocking(pack).await
@@ -316,10 +421,10 @@ async fn read<H: Host>(host: &H, path: &Path) -> Result<Checkpoint, StorageError
         position: 0,
         reason,
     };
-    let archive = archive::load(host, path, FileKind::Checkpoint)
+    let (version, archive) = archive::load(host, path, FileKind::Checkpoint)
         .await?
         .ok_or_else(|| corrupt("listed but not there".into()))?;
-    let checkpoint = rkyv::from_bytes::<Checkpoint, rancor::Error>(&archive).map_err(|e| corrupt(e.to_string()))?;
+    let checkpoint = Checkpoint::unpack(version, &archive).map_err(corrupt)?;
     if checkpoint.shards > SHARDS_MAX {
         return Err(corrupt(format!("{} shards", checkpoint.shards)));
     }

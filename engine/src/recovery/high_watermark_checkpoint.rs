@@ -150,7 +150,7 @@ pub async fn load<H: Host>(host: &H, dir: &Path) -> Result<PartitionMap<HighWate
 }
 
 async fn read<H: Host>(host: &H, path: &Path) -> Result<Vec<Stored>, StorageError> {
-    let Some(archive) = archive::load(host, path, FileKind::HighWatermarks).await? else {
+    let Some((_, archive)) = archive::load(host, path, FileKind::HighWatermarks).await? else {
         return Ok(Vec::new());
     };
     rkyv::from_bytes::<Vec<Stored>, rancor::Error>(&archive).map_err(|e| StorageError::Corrupt {

@@ -1,20 +1,25 @@
-//! The sparse index of a segment: finds a position not far before an offset or timestamp.
+//! The sparse index of a segment: finds a position not far before an offset or timestamp. It also
+//! lists the transactions that the segment's markers abort.
+//!
+//! Format 1 is an archive of [`SegmentIndex`] without that list, and its layout never changes. Format 2
+//! has the list, too, and is written only if it is not empty.
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 
 use std::path::Path;
 
-use rkyv::{Archive, Deserialize, Serialize, rancor};
+use rkyv::{Archive, Deserialize, Serialize, rancor, with::Skip};
 
 use crate::{
     error::StorageError,
     format::{
         archive::{self, Packed},
         batch::BatchHeader,
-        layout::{BLOCK, FileHeader, FileKind},
+        layout::{BLOCK, Features, FileHeader, FileKind, Format},
     },
     host::Host,
+    log::Aborted,
     types::{Offset, PartitionKey},
 };
 
@@ -40,6 +45,19 @@ pub struct SegmentIndex {
     pub complete_from: u64,
     entries: Vec<IndexEntry>,
     max_timestamp: i64,
+    /// In the order of their markers.
+    #[rkyv(with = Skip)]
+    aborted: Vec<Aborted>,
+    /// The segment position up to which a cached index was made.
+    #[rkyv(with = Skip)]
+    pub(crate) made_until: u64,
+}
+
+/// The content of a file of format 2.
+#[derive(Archive, Serialize, Deserialize)]
+struct WithAborted {
+    index: SegmentIndex,
+    aborted: Vec<Aborted>,
 }
 
 impl SegmentIndex {
@@ -50,6 +68,8 @@ impl SegmentIndex {
             complete_from,
             entries: Vec::new(),
             max_timestamp: i64::MIN,
+            aborted: Vec::new(),
+            made_until: 0,
         }
     }
 
@@ -67,6 +87,9 @@ impl SegmentIndex {
             });
         }
         self.max_timestamp = self.max_timestamp.max(header.max_timestamp);
+        if let Some(aborted) = Aborted::by(header) {
+            self.aborted.push(aborted);
+        }
     }
 
     /// Forgets the batches at or after `position`. Batches from the last entry's on must be noted
@@ -75,6 +98,14 @@ impl SegmentIndex {
         self.entries
             .truncate(self.entries.partition_point(|e| e.position < position));
         self.max_timestamp = self.entries.last().map_or(i64::MIN, |e| e.max_timestamp_before);
+        let noted_again = self.entries.last().map_or(Offset::MIN, |e| e.offset);
+        (self.aborted).truncate(self.aborted.partition_point(|a| a.marker < noted_again));
+    }
+
+    /// The aborted transactions whose markers are at or after `offset`, in that order.
+    #[must_use]
+    pub fn aborted_from(&self, offset: Offset) -> &[Aborted] {
+        &self.aborted[self.aborted.partition_point(|a| a.marker < offset)..]
     }
 
     /// The last entry.
@@ -91,6 +122,7 @@ impl SegmentIndex {
             ..*e
         }));
         self.entries = entries;
+        self.aborted.splice(..0, before.aborted);
         self.complete_from = before.complete_from;
         self.max_timestamp = self.max_timestamp.max(before.max_timestamp);
     }
@@ -146,12 +178,24 @@ impl SegmentIndex {
             number: key.partition,
             base: base.0,
         };
-        archive::write(host, path, header, &Packed::new(self)).await.map(drop)
+        let packed = if self.aborted.is_empty() {
+            Packed::new(self)
+        } else {
+            let mut index = self.clone();
+            let aborted = std::mem::take(&mut index.aborted);
+            let features = Features::TRANSACTIONS;
+            Packed::new(&WithAborted { index, aborted }).of_format(Format { version: 2, features })
+        };
+        archive::write(host, path, header, &packed).await.map(drop)
     }
 
     /// Reads a stored index; `None` if there is none or it is damaged.
     pub async fn load<H: Host>(host: &H, path: &Path) -> Option<Self> {
-        let archive = archive::load(host, path, FileKind::Index).await.ok()??;
-        rkyv::from_bytes::<Self, rancor::Error>(&archive).ok()
+        let (version, archive) = archive::load(host, path, FileKind::Index).await.ok()??;
+        if version == 1 {
+            return rkyv::from_bytes::<Self, rancor::Error>(&archive).ok();
+        }
+        let WithAborted { index, aborted } = rkyv::from_bytes::<_, rancor::Error>(&archive).ok()?;
+        Some(Self { aborted, ..index })
     }
 }

@@ -29,7 +29,7 @@ impl IndexCache {
 
     /// Adds the index of a segment.
     pub fn insert(&self, key: PartitionKey, base: Offset, index: Rc<SegmentIndex>) {
-        let bytes = OVERHEAD + index.len() * size_of::<IndexEntry>();
+        let bytes = OVERHEAD + index.len() * size_of::<IndexEntry>() + size_of_val(index.aborted_from(Offset::MIN));
         self.0.borrow_mut().insert((key, base), index, bytes);
     }
 

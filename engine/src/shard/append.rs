@@ -10,8 +10,11 @@ use bytes::Bytes;
 
 use crate::{
     collections::arena::PLACED_MAX,
-    error::{AppendError, StorageError},
-    format::batch::{Batch, BatchHeader, PayloadFormat, RecordKind},
+    error::{AppendError, BatchError, StorageError},
+    format::{
+        batch::{Batch, BatchHeader, PayloadFormat, RecordKind},
+        layout::Features,
+    },
     host::Host,
     journal::{Entry, Priority},
     kafka_batch::BatchInfo,
@@ -64,7 +67,8 @@ impl<H: Host> Shard<H> {
     }
 
     /// As [`append`](Self::append), for a user: its idempotent producers count against its own share
-    /// of those that the shard remembers.
+    /// of those that the shard remembers. The caller must have verified with the coordinator that a
+    /// transactional batch belongs to an ongoing transaction.
     ///
     /// # Errors
     /// [`AppendError`]; nothing is appended then.
@@ -76,15 +80,7 @@ impl<H: Host> Shard<H> {
         batches: Vec<(BatchInfo, Bytes)>,
         permit: Permit,
     ) -> Result<Appended, AppendError> {
-        let headers = batches
-            .into_iter()
-            .map(|(info, payload)| {
-                let mut header = BatchHeader::for_kafka(key, &info, &payload);
-                header.leader_epoch = epoch;
-                Batch { header, payload }
-            })
-            .collect();
-        self.append_batches(user, key, headers, permit)
+        self.append_batches(user, key, kafka_batches(key, epoch, batches)?, permit)
     }
 
     /// Appends a record of the metadata log. It waits neither for room in the queue of appends nor
@@ -136,8 +132,20 @@ impl<H: Host> Shard<H> {
         if let Some(duplicate) = check_sequences(&partition, &batches)? {
             return Ok(duplicate);
         }
+        self.append_checked(&partition, user, batches, permit)
+    }
+
+    /// Appends batches of records whose epochs and sequence numbers are checked.
+    pub(super) fn append_checked(
+        &self,
+        partition: &Rc<Partition>,
+        user: Option<&str>,
+        batches: Vec<Batch>,
+        permit: Permit,
+    ) -> Result<Appended, AppendError> {
+        self.check_transactions(&partition.state.borrow(), &batches)?;
         let bytes = batches.iter().map(|b| b.payload.len()).sum();
-        let appended = self.take_in(&partition, batches, permit, Source::Producer(user));
+        let appended = self.take_in(partition, batches, permit, Source::Producer(user));
         let records = appended.end_offset.0 - appended.base_offset.0;
         partition.note_produced(bytes, records.unsigned_abs());
         Ok(appended)
@@ -156,7 +164,10 @@ impl<H: Host> Shard<H> {
             return Ok(());
         }
         let bytes = batches.iter().map(|b| b.header.stored_len()).sum();
-        (self.0.disk_space.check_append(bytes, &partition.config())).map_err(|reason| AppendError::DiskFull { reason })
+        let mut config = partition.config();
+        // A marker that is refused would hold up `read_committed` consumers until there is space.
+        config.is_internal |= batches.iter().all(|b| b.header.is_marker());
+        (self.0.disk_space.check_append(bytes, &config)).map_err(|reason| AppendError::DiskFull { reason })
     }
 
     /// Appends batches under the epochs that their headers say.
@@ -184,14 +195,17 @@ impl<H: Host> Shard<H> {
                 Source::Producer(user) => (user, config),
                 Source::Leader => (None, inner.small_segments.for_follower(partition, config)),
             };
+            if batch.header.is_transactional() {
+                inner.journal.require(Features::TRANSACTIONS);
+            }
             let mut state = partition.state.borrow_mut();
             let last = state.segments().last().map(|s| (s.base, s.end));
-            let producers = state.producers.len();
+            let producers = (state.producers.len(), state.producers.held());
             state.assign(&mut batch.header, &rolls_by, now, is_direct);
             let writer = user.and_then(|name| state.producers.claim(batch.header.producer_id, || User::named(name)));
-            let has_new_producer = writer.is_some() || state.producers.len() != producers;
+            let have_changed = writer.is_some() || (state.producers.len(), state.producers.held()) != producers;
             drop(state);
-            if has_new_producer {
+            if have_changed {
                 self.limit_producers(partition, writer);
             }
             let segment_end = match last {
@@ -250,7 +264,9 @@ impl<H: Host> Shard<H> {
         self.0.write_back.add(partition);
         self.0.recent.add(partition, batch.clone());
         let records = batch.header.record_count;
-        let must_flush = partition.unpersisted.borrow_mut().count_records(records, config);
+        // The coordinator never repeats what it has seen committed, so a power cut must not take it.
+        let is_decisive = batch.header.is_marker() || config.is_internal && batch.header.is_transactional();
+        let must_flush = partition.unpersisted.borrow_mut().count_records(records, config) || is_decisive;
         if !must_flush {
             self.arm_flush_timer(config.flush_ms);
         }
@@ -293,7 +309,7 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// [`StorageError::Offline`] if the disk failed before that, [`StorageError::Removed`].
-    pub(super) async fn append_marker<T>(
+    pub(super) async fn append_journal_record<T>(
         &self,
         partition: &Rc<Partition>,
         header: BatchHeader,
@@ -332,6 +348,30 @@ impl<H: Host> Shard<H> {
         };
         self.0.journal.push(entry, priority);
     }
+}
+
+/// Checked batches of records with their headers, which have no offsets yet.
+pub(super) fn kafka_batches(
+    key: PartitionKey,
+    epoch: LeaderEpoch,
+    batches: Vec<(BatchInfo, Bytes)>,
+) -> Result<Vec<Batch>, BatchError> {
+    for (info, _) in &batches {
+        if info.is_control() {
+            let reason = "only the transaction coordinator writes control batches";
+            return Err(BatchError::Invalid { reason });
+        }
+        if info.is_transactional() && info.producer_id < 0 {
+            let reason = "a transactional batch has no producer id";
+            return Err(BatchError::Invalid { reason });
+        }
+    }
+    let with_header = |(info, payload): (BatchInfo, Bytes)| {
+        let mut header = BatchHeader::for_kafka(key, &info, &payload);
+        header.leader_epoch = epoch;
+        Batch { header, payload }
+    };
+    Ok(batches.into_iter().map(with_header).collect())
 }
 
 /// `Some` if all batches are a retry of what is there.

@@ -66,7 +66,7 @@ impl<H: Host> Shard<H> {
             partition: Rc::clone(partition),
             is_through: Rc::clone(&is_through),
         };
-        self.append_marker(partition, header, barrier, || is_through.get().then_some(()))
+        self.append_journal_record(partition, header, barrier, || is_through.get().then_some(()))
             .await?;
         self.0.write_back.add(partition);
         // After a pass that failed, the next checkpoint may have replay begin earlier.

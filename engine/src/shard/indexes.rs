@@ -57,10 +57,15 @@ impl<H: Host> Shard<H> {
                 return Ok(ask(index));
             }
         }
-        if let Some(index) = self.0.index_cache.get(partition.key, segment.meta.base) {
+        // One that was made before the segment's last appends may lack aborted transactions.
+        if let Some(index) = self.0.index_cache.get(partition.key, segment.meta.base)
+            && index.made_until >= segment.meta.end
+        {
             return Ok(ask(&index));
         }
-        let index = Rc::new(self.index_below(partition, segment, segment.meta.end).await?);
+        let mut index = self.index_below(partition, segment, segment.meta.end).await?;
+        index.made_until = segment.meta.end;
+        let index = Rc::new(index);
         // After a truncation it may name batches that are gone.
         if partition.truncations() == segment.truncations && !partition.is_removed() {
             (self.0.index_cache).insert(partition.key, segment.meta.base, Rc::clone(&index));
@@ -85,7 +90,9 @@ impl<H: Host> Shard<H> {
             stored.forget_from(until);
             if let Some(last) = stored.last().copied() {
                 let is_closed = partition.closed_end(segment.meta.base) == Some(until);
-                if is_closed && until <= last.position + INTERVAL {
+                // The batches from the last entry's on add no entry, but may be abort markers.
+                let next_abort = partition.with_state(|s| s.transactions.next_abort(last.offset, Offset::MAX));
+                if is_closed && until <= last.position + INTERVAL && next_abort.is_none() {
                     return Ok(stored);
                 }
                 if self.stands(partition, segment, last).await? {
@@ -216,11 +223,14 @@ impl<H: Host> Shard<H> {
     pub(super) async fn store_active_indexes(&self) {
         for partition in self.partitions() {
             let active = partition.indexes.borrow().active().cloned();
+            let checkpointed = partition.unpersisted.borrow().in_segments().active_end();
             // Thousands of small files would only delay the stop.
-            if let Some((base, index)) = active
+            if let Some((base, mut index)) = active
                 && index.len() >= ACTIVE_INDEX_MIN
                 && index.complete_from <= BLOCK
+                && let Some((_, end)) = checkpointed.filter(|(b, _)| *b == base)
             {
+                index.forget_from(end);
                 self.store_index(&partition, base, &index).await;
             }
         }

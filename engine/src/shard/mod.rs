@@ -9,6 +9,7 @@
 //!   from disturbing those of others.
 //! - Read: [`read`] (recent batches in memory) → [`indexes`] (where to begin) → [`segment_reads`]
 //!   (through the read cache, within [`read_memory`]); by timestamp [`time_lookup`].
+//! - Transactions: [`transactions`] (markers, and reads up to the last stable offset).
 //! - Follower: [`replica`] (appends at a leader's offsets, truncations).
 //! - Removal: [`retention`], [`replica_removal`] (the partition leaves the node), [`core_transfer`]
 //!   (it goes to another shard), [`file_reaper`].
@@ -34,6 +35,7 @@ mod segment_reads;
 mod segment_writes;
 mod small_segments;
 mod time_lookup;
+mod transactions;
 mod write_back;
 mod write_back_schedule;
 

@@ -40,11 +40,18 @@ impl Owner {
 #[derive(Default)]
 pub(super) struct ProducerShares {
     all: usize,
+    /// Those with an open transaction.
+    held: usize,
     by_owner: BTreeMap<Owner, usize>,
     by_count: BTreeSet<(usize, Owner)>,
 }
 
 impl ProducerShares {
+    /// Open transactions of all partitions.
+    pub(super) fn held(&self) -> usize {
+        self.held
+    }
+
     fn of(&self, owner: Owner) -> usize {
         self.by_owner.get(&owner).copied().unwrap_or(0)
     }
@@ -72,6 +79,7 @@ impl ProducerShares {
 
     /// Counts `producers` in place of those that the partition had before.
     pub(super) fn count(&mut self, partition: &Partition, producers: &ProducerStates) {
+        self.held = self.held + producers.held() - partition.counted_held.replace(producers.held());
         let mut counted = partition.counted_producers.borrow_mut();
         for (user, _) in producers.users() {
             counted.entry(user).or_default();

@@ -52,11 +52,24 @@ impl<H: Host> Shard<H> {
         at_least_one: bool,
     ) -> Result<Records, ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
+        (self.read_below(&partition, offset, LogState::high_watermark, max_bytes, at_least_one)).await
+    }
+
+    /// As [`read`](Self::read), below the offset that `limit` gives when the call begins.
+    pub(super) async fn read_below(
+        &self,
+        partition: &Partition,
+        offset: Offset,
+        limit: impl FnOnce(&LogState) -> Offset,
+        max_bytes: usize,
+        at_least_one: bool,
+    ) -> Result<Records, ReadError> {
+        let (key, limit) = (partition.key, partition.with_state(limit));
         let mut out = Records::default();
-        let expected = partition.bytes_behind(offset, max_bytes as u64).readable as usize;
+        let expected = partition.bytes_behind_below(offset, limit, max_bytes as u64).readable as usize;
         let mut next = offset;
         let nothing_fits = max_bytes == 0 && !at_least_one;
-        let limit = |state: &LogState| if nothing_fits { offset } else { state.high_watermark() };
+        let limit = |_: &LogState| if nothing_fits { offset } else { limit };
         let given = Cell::new(0);
         // Asked before a payload is read from the disk.
         let fits = |header: &BatchHeader| {
@@ -319,7 +332,7 @@ impl<H: Host> Shard<H> {
     }
 }
 
-fn out_of_range(state: &LogState, offset: Offset) -> ReadError {
+pub(super) fn out_of_range(state: &LogState, offset: Offset) -> ReadError {
     ReadError::OffsetOutOfRange {
         offset,
         log_start: state.log_start(),

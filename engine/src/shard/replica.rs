@@ -45,6 +45,7 @@ impl<H: Host> Shard<H> {
         let to = to.min(partition.state.borrow().durable_end());
         let has_moved = partition.state.borrow_mut().advance_high_watermark(to);
         if has_moved {
+            partition.state.borrow_mut().settle_transactions();
             partition.waits.high_watermark_moved(to);
         }
     }
@@ -131,10 +132,13 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// [`StorageError::Offline`] if `to` is below the high watermark: all replicas in sync have
-    /// acknowledged what would go. Also [`StorageError::Removed`] and any failure of the disk.
+    /// acknowledged what would go. The same below a marker that was once below the high watermark,
+    /// which only an unclean election can ask for. Also [`StorageError::Removed`] and any failure of the disk.
     pub async fn truncate(&self, partition: &Rc<Partition>, to: Offset) -> Result<(), ReadError> {
         partition.check_writable()?;
-        let (high_watermark, log_end) = partition.with_state(|s| (s.high_watermark(), s.log_end()));
+        // After a restart only settled transactions tell how far the high watermark had come.
+        let known = |s: &LogState| s.high_watermark().max(s.transactions.settled_end().min(s.log_end()));
+        let (high_watermark, log_end) = partition.with_state(|s| (known(s), s.log_end()));
         if to < high_watermark {
             let cause = format!("asked to truncate the log at {to}, below its high watermark {high_watermark}");
             tracing::error!(partition = %partition.key, "{cause}: refused, the partition is offline");
@@ -236,7 +240,7 @@ impl<H: Host> Shard<H> {
         let header = truncation.header(partition.key, self.number_truncation());
         // Later batches take the place of truncated ones.
         self.wait_written_directly(partition).await;
-        let removed = (self.append_marker(partition, header, context, || removed.take())).await?;
+        let removed = (self.append_journal_record(partition, header, context, || removed.take())).await?;
         // A pass of write-back that began before may still be writing what was truncated.
         self.0.write_back.wait_pass().await;
         partition.check_here()?;
@@ -269,6 +273,7 @@ impl<H: Host> Shard<H> {
     /// that hold nothing any more.
     pub(super) fn apply_truncation(&self, partition: &Rc<Partition>, truncation: &Truncation) -> Vec<SegmentMeta> {
         let removed = partition.state.borrow_mut().truncate(truncation, self.0.host.now_ms());
+        (self.0.producers.borrow_mut()).count(partition, &partition.state.borrow().producers);
         let freed = partition.recent.borrow_mut().truncate(truncation);
         self.0.recent.freed(freed);
         partition.unpersisted.borrow_mut().truncate(truncation);

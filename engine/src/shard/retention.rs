@@ -53,7 +53,7 @@ impl<H: Host> Shard<H> {
             partition: Rc::clone(partition),
             to,
         };
-        self.append_marker(partition, header, context, || {
+        self.append_journal_record(partition, header, context, || {
             let log_start = partition.status().log_start;
             (log_start >= to).then_some(log_start)
         })

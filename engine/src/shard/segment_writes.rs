@@ -131,6 +131,7 @@ impl<H: Host> Shard<H> {
             true => Missing::MakeUnsynced,
             false => Missing::Make,
         };
+        inner.journal.store_features().await?;
         let mut flush_last = None;
         for run in segment::runs(batches) {
             let base = run[0].header.segment_base;

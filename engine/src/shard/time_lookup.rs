@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use crate::{
     error::{BatchError, ReadError},
-    format::batch::{Batch, PayloadFormat},
+    format::batch::Batch,
     host::Host,
-    kafka_batch::{self, BATCH_HEADER_LEN, BatchInfo},
+    kafka_batch::{BATCH_HEADER_LEN, BatchInfo, stored},
     log::{LogState, SegmentMeta},
     shard::{Shard, partition::Partition},
     types::{LeaderEpoch, Offset, PartitionKey},
@@ -236,11 +236,11 @@ async fn each_record(
         timestamp: header.max_timestamp,
         leader_epoch: header.leader_epoch,
     };
-    if header.format != PayloadFormat::KafkaV2 {
+    if !header.is_kafka() {
         visit(whole);
         return Ok(());
     }
-    let (info, len) = kafka_batch::parse(&batch.payload)?;
+    let (info, len) = stored::parse(&batch.payload)?;
     let mut visit = |delta: i32, timestamp: i64| {
         let offset = header.base_offset + i64::from(delta);
         offset < from
@@ -251,8 +251,8 @@ async fn each_record(
             })
     };
     let records = batch.payload.slice(BATCH_HEADER_LEN..len);
-    if info.compression() == 0 {
-        return kafka_batch::for_each_record(&records, &info, |r| visit(r.offset_delta, r.timestamp));
+    if info.compression() == 0 || info.record_count == 0 {
+        return stored::for_each_record(&records, &info, |r| visit(r.offset_delta, r.timestamp));
     }
     times.each(&info, records, &mut visit).await
 }

@@ -26,7 +26,8 @@ pub(crate) const LENGTH_PREFIX: usize = 12;
 
 const ATTR_COMPRESSION: i16 = 0x07;
 const ATTR_TIMESTAMP_TYPE: i16 = 0x08;
-pub(crate) const ATTR_TRANSACTIONAL: i16 = 0x10;
+/// The attribute bit of the batches of a transaction, markers included.
+pub const ATTR_TRANSACTIONAL: i16 = 0x10;
 pub(crate) const ATTR_CONTROL: i16 = 0x20;
 
 /// The fields of a batch header that the log acts on.

@@ -36,7 +36,7 @@ impl Unpacked<'_> {
         let failed = |e: CompressionError| BatchError::Decompress { reason: e.to_string() };
         let limit = self.0.context.settings().decompress_max_bytes.as_usize();
         let mut pieces = unpacker.begin(info.compression(), packed, limit).map_err(failed)?;
-        let mut walk = RecordWalk::new(info);
+        let mut walk = RecordWalk::stored(info);
         let (mut goes_on, mut turn) = (true, 0);
         while goes_on && let Some(piece) = pieces.next_piece().map_err(failed)? {
             turn += piece.len();

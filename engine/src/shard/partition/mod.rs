@@ -55,6 +55,8 @@ pub struct Partition {
     traffic: Cell<Traffic>,
     /// Producers that the shard counts as remembered here.
     pub(super) counted_producers: Counted,
+    /// How many of them it counts as having an open transaction.
+    pub(super) counted_held: Cell<usize>,
     pub(super) rolls: Rolls,
     /// The log has a line that says that records of the future hold up retention.
     is_future_logged: Cell<bool>,
@@ -100,7 +102,7 @@ impl Traffic {
 /// How much of a log stands behind an offset.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct BytesBehind {
-    /// Bytes below the high watermark: a lower bound of what a read would give.
+    /// Bytes below the reader's limit: a lower bound of what a read would give.
     pub readable: u64,
     /// Bytes up to the log end.
     pub appended: u64,
@@ -126,7 +128,9 @@ impl SegmentSnapshot {
 }
 
 impl Partition {
-    pub(super) fn new(state: LogState, config: LogConfig) -> Self {
+    pub(super) fn new(mut state: LogState, config: LogConfig) -> Self {
+        // A replica that has yet to learn its high watermark comes with it set back.
+        state.settle_transactions();
         Self {
             key: state.key,
             waits: Waits::default(),
@@ -143,6 +147,7 @@ impl Partition {
             truncations: Cell::new(0),
             traffic: Cell::default(),
             counted_producers: Counted::default(),
+            counted_held: Cell::new(0),
             rolls: Rolls::default(),
             is_future_logged: Cell::new(false),
         }
@@ -324,6 +329,7 @@ impl Partition {
         if !self.is_replicated() {
             let end = state.durable_end();
             state.advance_high_watermark(end);
+            state.settle_transactions();
         }
     }
 
@@ -379,18 +385,24 @@ impl Partition {
     /// Bytes of batches after `offset`, counted until they are `enough`.
     #[must_use]
     pub fn bytes_behind(&self, offset: Offset, enough: u64) -> BytesBehind {
-        let status = self.status();
-        if offset >= status.log_end {
+        let high_watermark = self.state.borrow().high_watermark();
+        self.bytes_behind_below(offset, high_watermark, enough)
+    }
+
+    /// As [`bytes_behind`](Self::bytes_behind), for a reader that may read only below `limit`.
+    #[must_use]
+    pub fn bytes_behind_below(&self, offset: Offset, limit: Offset, enough: u64) -> BytesBehind {
+        if offset >= self.state.borrow().log_end() {
             return BytesBehind::default();
         }
         let recent = self.recent.borrow();
         // What lies in segments is not counted batch by batch; it is there, and that is enough to
         // answer.
         let mut appended = if self.is_in_memory(offset) { 0 } else { 1 << 20 };
-        let mut readable = if offset < status.high_watermark { appended } else { 0 };
+        let mut readable = if offset < limit { appended } else { 0 };
         for batch in recent.batches_from(offset) {
             appended += u64::from(batch.header.payload_len);
-            if batch.header.last_offset < status.high_watermark {
+            if batch.header.last_offset < limit {
                 readable = appended;
             }
             if appended >= enough {
