@@ -24,7 +24,7 @@ pub(crate) const CRC_FROM: usize = CRC_AT + 4;
 /// First byte that `batchLength` counts.
 pub(crate) const LENGTH_PREFIX: usize = 12;
 
-const ATTR_COMPRESSION: i16 = 0x07;
+pub(crate) const ATTR_COMPRESSION: i16 = 0x07;
 const ATTR_TIMESTAMP_TYPE: i16 = 0x08;
 /// The attribute bit of the batches of a transaction, markers included.
 pub const ATTR_TRANSACTIONAL: i16 = 0x10;

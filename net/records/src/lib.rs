@@ -4,7 +4,7 @@
 //! [`kafka_batch`] is the header and the checks of what a producer sends; [`record_walk`] makes the
 //! same checks of records that come out of a decompressor. [`writer`] builds batches, and [`fetched`]
 //! reads them as a consumer does. [`stored`] reads what a log holds, such as the [`Marker`] that ends
-//! a transaction. [`checksum`] combines checksums.
+//! a transaction, and [`rewrite`] removes records from it. [`checksum`] combines checksums.
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
@@ -16,6 +16,7 @@ pub mod kafka_batch;
 mod marker;
 mod record;
 pub mod record_walk;
+pub mod rewrite;
 pub mod stored;
 pub mod writer;
 

@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes};
 
 use crate::{
-    kafka_batch::{ATTR_TRANSACTIONAL, BATCH_HEADER_LEN, LENGTH_PREFIX, seal},
+    kafka_batch::{ATTR_TRANSACTIONAL, BATCH_HEADER_LEN, BatchInfo, LENGTH_PREFIX, seal},
     record::Record,
 };
 
@@ -96,23 +96,18 @@ impl BatchWriter {
     /// If the batch is longer than 2 GiB.
     #[must_use]
     pub fn finish(mut self, producer: (i64, i16, i32)) -> Bytes {
-        let length = i32::try_from(self.out.len() - LENGTH_PREFIX).expect("a batch is below 2 GiB");
-        let mut header = &mut self.out[..BATCH_HEADER_LEN];
-        // Base offset, length, leader epoch, magic and CRC.
-        header.put_i64(0);
-        header.put_i32(length);
-        header.put_i32(-1);
-        header.put_i8(2);
-        header.put_u32(0);
-        header.put_i16(self.attributes);
-        header.put_i32(self.count - 1);
-        header.put_i64(self.base_timestamp);
-        header.put_i64(self.max_timestamp);
-        header.put_i64(producer.0);
-        header.put_i16(producer.1);
-        header.put_i32(producer.2);
-        header.put_i32(self.count);
-        seal(&mut self.out);
+        let info = BatchInfo {
+            attributes: self.attributes,
+            last_offset_delta: self.count - 1,
+            base_timestamp: self.base_timestamp,
+            min_timestamp: self.base_timestamp,
+            max_timestamp: self.max_timestamp,
+            producer_id: producer.0,
+            producer_epoch: producer.1,
+            base_sequence: producer.2,
+            record_count: self.count,
+        };
+        put_header(&mut self.out, &info);
         self.out.into()
     }
 
@@ -127,18 +122,39 @@ impl BatchWriter {
     }
 }
 
+/// Writes the header in front of a batch's records, with its length and CRC.
+pub(crate) fn put_header(batch: &mut [u8], info: &BatchInfo) {
+    let length = i32::try_from(batch.len() - LENGTH_PREFIX).expect("a batch is below 2 GiB");
+    let mut header = &mut batch[..BATCH_HEADER_LEN];
+    // Base offset, length, leader epoch, magic and CRC.
+    header.put_i64(0);
+    header.put_i32(length);
+    header.put_i32(-1);
+    header.put_i8(2);
+    header.put_u32(0);
+    header.put_i16(info.attributes);
+    header.put_i32(info.last_offset_delta);
+    header.put_i64(info.base_timestamp);
+    header.put_i64(info.max_timestamp);
+    header.put_i64(info.producer_id);
+    header.put_i16(info.producer_epoch);
+    header.put_i32(info.base_sequence);
+    header.put_i32(info.record_count);
+    seal(batch);
+}
+
 #[inline]
 fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)).cast_unsigned()
 }
 
 #[inline]
-fn varint_len(value: i64) -> usize {
+pub(crate) fn varint_len(value: i64) -> usize {
     (64 - (zigzag(value) | 1).leading_zeros() as usize).div_ceil(7)
 }
 
 #[inline]
-fn put_varint(out: &mut Vec<u8>, value: i64) {
+pub(crate) fn put_varint(out: &mut Vec<u8>, value: i64) {
     let mut n = zigzag(value);
     while n >= 0x80 {
         out.push((n & 0x7f) as u8 | 0x80);
