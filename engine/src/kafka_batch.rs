@@ -3,7 +3,7 @@
 pub use millrace_records::{
     Marker, Outcome,
     kafka_batch::*,
-    stored,
+    rewrite, stored,
     writer::{BatchWriter, NewRecord, build, build_transactional},
 };
 

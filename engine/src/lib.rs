@@ -7,9 +7,10 @@
 //!
 //! Reading order: [`mod@format`] (formats on disk) → [`journal`] (how an append becomes durable) →
 //! [`log`] (one partition) → [`segment`] (its files) → [`shard`] (all partitions: appends, reads,
-//! write-back) → [`recovery`].
+//! write-back) → [`recovery`] → [`compaction`].
 
 pub mod collections;
+pub mod compaction;
 mod config;
 pub mod delays;
 pub mod disk;

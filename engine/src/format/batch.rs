@@ -63,6 +63,8 @@ pub enum PayloadFormat {
         /// Offset of the transaction's first batch; the marker's own if there is none.
         first_offset: Offset,
     } = 3,
+    /// No payload: compaction has removed the batches with these offsets, all of one leader epoch.
+    Gap = 4,
 }
 
 impl PayloadFormat {
@@ -72,6 +74,7 @@ impl PayloadFormat {
         match self {
             Self::KafkaV2 => (1, details),
             Self::Metadata => (2, details),
+            Self::Gap => (4, details),
             Self::Marker { outcome, first_offset } => {
                 details[0] = u8::from(outcome == Outcome::Commit);
                 details[1..].copy_from_slice(&first_offset.0.to_le_bytes());
@@ -89,6 +92,7 @@ impl PayloadFormat {
             (2, _) => Some(Self::Metadata),
             (3, 0) => marker(Outcome::Abort),
             (3, 1) => marker(Outcome::Commit),
+            (4, _) => Some(Self::Gap),
             _ => None,
         }
     }
@@ -128,8 +132,8 @@ const _: () = assert!(align_of::<ArchivedRaw>() as u64 == BATCH_ALIGN);
 
 /// Header of a stored batch, or a marker of the journal.
 ///
-/// Invariants: `last_offset - base_offset + 1 == record_count` for Kafka batches;
-/// `segment_base ≤ base_offset`.
+/// Invariants: `last_offset - base_offset + 1 == record_count` for Kafka batches that are not
+/// [thinned](Self::is_thinned); `segment_base ≤ base_offset`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchHeader {
     /// Kind of journal record.
@@ -148,7 +152,8 @@ pub struct BatchHeader {
     pub record_count: i32,
     /// Kafka's batch attributes: compression, timestamp type, transactional, control.
     pub attributes: i16,
-    /// Timestamp of the first record, ms since 1970.
+    /// Timestamp of the first record, ms since 1970. A thinned batch or gap has
+    /// [`replaced_below`](Self::replaced_below) here.
     pub base_timestamp: i64,
     /// Largest timestamp, ms since 1970.
     pub max_timestamp: i64,
@@ -253,6 +258,42 @@ impl BatchHeader {
     #[must_use]
     pub fn coordinator_epoch(&self) -> Option<i32> {
         self.is_marker().then_some(self.base_sequence)
+    }
+
+    /// Whether it stands for batches that compaction has removed.
+    #[must_use]
+    pub fn is_gap(&self) -> bool {
+        self.format == PayloadFormat::Gap
+    }
+
+    /// Whether compaction has removed some or all of its records.
+    #[must_use]
+    pub fn is_thinned(&self) -> bool {
+        let has_holes = i64::from(self.record_count) <= self.last_offset.0.saturating_sub(self.base_offset.0);
+        has_holes && matches!(self.format, PayloadFormat::KafkaV2 | PayloadFormat::Gap)
+    }
+
+    /// If it is thinned: the records that replace its removed ones are all below this offset. A
+    /// follower learns from it how far its log must not be truncated.
+    #[must_use]
+    pub fn replaced_below(&self) -> Option<Offset> {
+        self.is_thinned().then_some(Offset(self.base_timestamp))
+    }
+
+    /// For a thinned batch or gap.
+    pub(crate) fn set_replaced_below(&mut self, offset: Offset) {
+        self.base_timestamp = offset.0;
+    }
+
+    /// The gap that stands for this batch.
+    pub(crate) fn gap(&self) -> Self {
+        Self {
+            format: PayloadFormat::Gap,
+            last_offset: self.last_offset,
+            leader_epoch: self.leader_epoch,
+            max_timestamp: kafka_batch::NO_TIMESTAMP,
+            ..Self::marker(RecordKind::Batch, self.key, self.base_offset)
+        }
     }
 
     /// A journal record without a batch.

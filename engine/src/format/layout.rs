@@ -74,8 +74,10 @@ impl Features {
     pub const NONE: Self = Self(0);
     /// Transactional batches and their markers.
     pub const TRANSACTIONS: Self = Self(1);
+    /// Gaps, batches that lack records, and generations of segments.
+    pub const COMPACTION: Self = Self(2);
     /// All that this build knows.
-    const KNOWN: Self = Self::TRANSACTIONS;
+    const KNOWN: Self = Self(Self::TRANSACTIONS.0 | Self::COMPACTION.0);
 
     /// Whether all of `other` are among these.
     #[must_use]

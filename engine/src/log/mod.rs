@@ -2,14 +2,16 @@
 //!
 //! [`state`] assigns offsets and segment positions, [`epoch_cache`] has the first offset of each
 //! leader epoch, [`producer_state`] the last batches of idempotent producers, [`transactions`] the
-//! open ones and the last stable offset.
+//! open ones and the last stable offset, [`cleaning`] what compaction has done.
 
+pub mod cleaning;
 pub mod epoch_cache;
 pub mod producer_state;
 pub mod retention;
 pub mod state;
 pub mod transactions;
 
+pub use cleaning::Cleaning;
 pub use epoch_cache::EpochCache;
 pub use producer_state::{IN_FLIGHT, ProducerEntry, ProducerStates, SequenceCheck, User};
 pub use state::{LogConfig, LogState, SegmentMeta, Truncation};

@@ -88,7 +88,7 @@ pub fn new_log_start(state: &LogState, config: &LogConfig, now_ms: i64) -> Optio
 
 /// When a segment's age begins, ms: its largest timestamp or, if none of its records has one, a
 /// time by which the last of them was appended. `None` while that is unknown.
-fn newest(state: &LogState, index: usize) -> Option<i64> {
+pub(crate) fn newest(state: &LogState, index: usize) -> Option<i64> {
     let segments = state.segments();
     let stated = Some(segments[index].max_timestamp).filter(|time| *time >= 0);
     stated.or_else(|| match segments.get(index + 1) {

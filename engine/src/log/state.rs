@@ -6,7 +6,7 @@ use crate::{
         batch::{BatchHeader, PayloadFormat, RecordKind},
         layout::BLOCK,
     },
-    log::{EpochCache, ProducerStates, Transactions},
+    log::{Cleaning, EpochCache, ProducerStates, Transactions, cleaning::Swap},
     types::{Offset, PartitionKey, align_up},
 };
 use rkyv::{Archive, Deserialize, Serialize};
@@ -64,6 +64,14 @@ impl SegmentMeta {
     #[must_use]
     pub fn until(self, end: u64) -> Self {
         Self { end, ..self }
+    }
+
+    /// Takes in the segment's next batch.
+    pub(crate) fn note(&mut self, header: &BatchHeader) {
+        self.end = header.segment_end();
+        if header.max_timestamp > self.max_timestamp {
+            (self.max_timestamp, self.max_timestamp_offset) = (header.max_timestamp, header.last_offset);
+        }
     }
 }
 
@@ -175,6 +183,8 @@ pub struct LogState {
     pub producers: ProducerStates,
     /// Transactions that are open, or whose markers may still be truncated.
     pub transactions: Transactions,
+    /// How far it is compacted, and the generations of its segments.
+    pub cleaning: Cleaning,
     segments: Vec<SegmentMeta>,
 }
 
@@ -212,6 +222,7 @@ impl LogState {
             epochs,
             producers,
             transactions: Transactions::default(),
+            cleaning: Cleaning::default(),
             segments,
         };
         state.assert_order();
@@ -352,10 +363,9 @@ impl LogState {
             });
         }
         let segment = self.segments.last_mut().expect("a segment was just ensured");
-        segment.end = header.segment_end();
-        if header.max_timestamp > segment.max_timestamp {
-            segment.max_timestamp = header.max_timestamp;
-            segment.max_timestamp_offset = header.last_offset;
+        segment.note(header);
+        if let Some(offset) = header.replaced_below() {
+            self.cleaning.note_replaced(offset);
         }
         self.epochs.note(header.leader_epoch, header.base_offset);
         if header.is_transactional() {
@@ -420,6 +430,7 @@ impl LogState {
                     *mine = *last;
                 }
                 self.epochs.trim_end(*to);
+                self.cleaning.truncate(*to);
                 self.transactions.truncate(*to, &mut self.producers);
                 self.producers.truncate(*to);
                 self.roll(now_ms);
@@ -428,6 +439,7 @@ impl LogState {
                 self.epochs = EpochCache::default();
                 self.producers = ProducerStates::default();
                 self.transactions = Transactions::default();
+                self.cleaning.restart();
                 (self.log_start, self.high_watermark, self.durable_end) = (*at, *at, *at);
             }
         }
@@ -468,6 +480,19 @@ impl LogState {
         // A segment ends where the next begins; the last one stays for appends.
         let kept_from = self.segments.partition_point(|s| s.base <= self.log_start);
         self.segments.drain(..kept_from.saturating_sub(1)).collect()
+    }
+
+    /// Puts a cleaned segment in the place of those that it was made from.
+    pub(crate) fn swap(&mut self, swap: &Swap) {
+        self.cleaning.swap(&mut self.segments, swap);
+        // A pass begins at the log start, and leaves nothing of an aborted transaction but its marker.
+        self.transactions.trim_start(swap.until);
+    }
+
+    /// Forgets the generations of segments that the log start has passed, once their files are removed.
+    pub(crate) fn forget_removed_generations(&mut self) {
+        let first = self.segments.first().map_or(Offset::MAX, |s| s.base);
+        self.cleaning.forget_below(first);
     }
 
     /// Index of the segment that holds `offset`.

@@ -24,7 +24,9 @@ use crate::{
     host::Host,
     journal::Position,
     log::{
-        EpochCache, LogState, ProducerEntry, SegmentMeta, Transactions, producer_state::LastMarker,
+        Cleaning, EpochCache, LogState, ProducerEntry, SegmentMeta, Transactions,
+        cleaning::{Progress, Swap},
+        producer_state::LastMarker,
         transactions::StoredTransactions,
     },
     types::{Offset, PartitionKey, ProducerId, ShardId},
@@ -40,7 +42,7 @@ const PARTS_HERE: usize = 1_000;
 const SHARDS_MAX: u32 = 1 << 16;
 
 /// A log's state at one time. Taking it costs little, however many producers there are.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Captured {
     key: PartitionKey,
     log_start: Offset,
@@ -50,6 +52,7 @@ pub struct Captured {
     segments: Vec<SegmentMeta>,
     transactions: Option<StoredTransactions>,
     last_markers: Snapshot<(ProducerId, LastMarker)>,
+    cleaning: Cleaning,
 }
 
 impl Captured {
@@ -65,7 +68,16 @@ impl Captured {
             segments: state.segments().to_vec(),
             transactions: state.transactions.stored(),
             last_markers: state.producers.last_markers(),
+            cleaning: state.cleaning.clone(),
         }
+    }
+
+    /// Takes in what a pass of the cleaner has done since.
+    pub(crate) fn cleaned(&mut self, swap: Option<&Swap>, progress: Progress) {
+        if let Some(swap) = swap {
+            self.cleaning.swap(&mut self.segments, swap);
+        }
+        self.cleaning.progress = progress;
     }
 
     /// Base offset and end of the segment that takes appends.
@@ -74,11 +86,13 @@ impl Captured {
         self.segments.last().map(|s| (s.base, s.end))
     }
 
-    /// The last segment with batches, if the log ended at `end`.
+    /// The last segment with batches, if the log ended at `end`. `None` for a cleaned one, which no
+    /// truncation changes.
     #[must_use]
     pub fn last_segment_at(&self, end: Offset) -> Option<SegmentMeta> {
         let last = self.segments.iter().rfind(|s| s.base < end);
-        last.filter(|_| self.log_end == end).copied()
+        last.filter(|s| self.log_end == end && self.cleaning.generation_of(s.base) == 0)
+            .copied()
     }
 
     /// Partitions, producers and segments to serialize.
@@ -92,7 +106,8 @@ impl Captured {
             let last_markers = self.last_markers.iter().copied().collect();
             Extension::Transactions(Box::new((transactions, last_markers)))
         });
-        transactions.into_iter().collect()
+        let cleaning = (self.cleaning.is_used()).then(|| Extension::Cleaning(Box::new(self.cleaning.clone())));
+        transactions.into_iter().chain(cleaning).collect()
     }
 }
 
@@ -101,6 +116,7 @@ impl Captured {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 enum Extension {
     Transactions(Box<(StoredTransactions, Vec<(ProducerId, LastMarker)>)>),
+    Cleaning(Box<Cleaning>),
 }
 
 const _: () = assert!(size_of::<ArchivedExtension>() == 8);
@@ -109,6 +125,7 @@ impl Extension {
     fn feature(&self) -> Features {
         match self {
             Self::Transactions(_) => Features::TRANSACTIONS,
+            Self::Cleaning(_) => Features::COMPACTION,
         }
     }
 
@@ -117,6 +134,9 @@ impl Extension {
         match self {
             Self::Transactions(stored) => {
                 (!stored.0.fits(partition.log_end)).then_some("transactions are out of order")
+            }
+            Self::Cleaning(cleaning) => {
+                (!cleaning.is_sound(partition.log_end)).then_some("generations are out of order")
             }
         }
     }
@@ -130,6 +150,7 @@ impl Extension {
                 }
                 log.transactions = Transactions::restore(transactions, &mut log.producers);
             }
+            Self::Cleaning(cleaning) => log.cleaning = *cleaning,
         }
     }
 }

@@ -27,6 +27,7 @@
 
 pub mod checkpoint;
 pub mod high_watermark_checkpoint;
+mod leftovers;
 pub mod salvage;
 
 use std::{
@@ -47,7 +48,7 @@ use crate::{
         replay,
     },
     log::{LogState, Truncation},
-    segment::{self, FileCache, Missing, segment_path},
+    segment::{self, FileCache, Missing, SegmentName, segment_path},
     sync::concurrently,
     types::{Offset, PartitionKey, ShardId},
 };
@@ -213,10 +214,14 @@ async fn recover_once<H: Host>(host: &H, config: &ShardConfig, shards: u32) -> R
         }
         // Appends begin in blocks of their own, so that no block is written twice.
         log.close_block();
+        log.forget_removed_generations();
     }
     out.partitions = logs.into_values().collect();
     store_base(host, config, out.incarnation, shards, out.partitions.iter()).await?;
     checkpoint::remove_others(host, &config.checkpoint_dir(), out.incarnation).await?;
+    for log in out.partitions.iter().filter(|log| log.cleaning.is_used()) {
+        leftovers::remove(host, config, log).await?;
+    }
     Ok(out)
 }
 
@@ -409,9 +414,10 @@ async fn remove_if_there<H: Host>(host: &H, path: &Path) -> Result<(), StorageEr
 async fn remove_truncated_segments<H: Host>(host: &H, logs_dir: &Path, log: &LogState) -> Result<(), StorageError> {
     let dir = segment::partition_dir(logs_dir, &log.key);
     for name in host.list(&dir).map_err(StorageError::io("list", &dir))? {
-        let base = name.strip_suffix(".segment").and_then(|b| b.parse().ok()).map(Offset);
-        if let Some(base) = base.filter(|b| log.segments().iter().all(|s| s.base != *b)) {
-            remove_segment(host, logs_dir, log.key, base).await?;
+        // Those of a cleaned log are removed later, as leftovers.
+        let of_segment = SegmentName::parse(&name).filter(|_| !log.cleaning.is_used());
+        if of_segment.is_some_and(|(of, _)| log.segments().iter().all(|s| s.base != of.base)) {
+            remove_if_there(host, &dir.join(name)).await?;
         }
     }
     // Indexes may name truncated batches.

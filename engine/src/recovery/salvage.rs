@@ -8,7 +8,8 @@
 //! segment, a segment's batches count only up to the base of the next one, and those of the last up
 //! to the log end. Which segments there are and where the log ends follows, as in [`recovery`],
 //! from the checkpoints and then from the journals, record by record. If these are damaged, segment
-//! files that they do not name count, too, and truncated batches may be among the others.
+//! files that they do not name count, too, and truncated batches may be among the others. Of each
+//! segment the latest generation counts then, to its end: it may have been merged with later ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,7 +36,7 @@ use crate::{
     late_writes,
     log::{LogState, Truncation},
     recovery::{self, checkpoint},
-    segment::{partition_dir, segment_path},
+    segment::{Part, SegmentName, partition_dir},
     types::{LeaderEpoch, Offset, PartitionKey, ShardId, align_up},
 };
 
@@ -53,6 +54,10 @@ struct Log {
     end: Offset,
     /// Base offsets of its segments. The last one may have no file yet.
     segments: BTreeSet<Offset>,
+    /// The generations of those that were cleaned.
+    generations: BTreeMap<Offset, u32>,
+    /// A checkpoint names the log.
+    is_restored: bool,
     /// Batches of the journals, and extents without their payload, by the base offset of their
     /// segment and their first offset.
     journal: BTreeMap<(Offset, Offset), Batch>,
@@ -65,6 +70,8 @@ impl Log {
         (self.written, self.end) = (state.log_end(), state.log_end());
         self.segments.retain(|base| *base >= state.log_end());
         self.segments.extend(state.segments().iter().map(|s| s.base));
+        self.generations = state.cleaning.generations().iter().copied().collect();
+        self.is_restored = true;
         self.journal
             .retain(|_, batch| batch.header.last_offset < state.log_end());
     }
@@ -79,6 +86,8 @@ impl Log {
             self.written = self.written.min(self.end);
             if let Truncation::Restart { at } = truncation {
                 self.start = at;
+                // Without a checkpoint the record may be older than the files.
+                self.generations.retain(|_, _| !self.is_restored);
             }
         } else if header.kind == RecordKind::LogStart {
             self.start = self.start.max(header.base_offset);
@@ -236,9 +245,15 @@ impl<H: Host> Salvage<H> {
                 let Ok(partition) = partition.parse() else { continue };
                 let key = PartitionKey { topic: id, partition };
                 let names = list(&partition_dir(&self.dir, &key))?;
-                let base = |name: &String| name.strip_suffix(".segment")?.parse().ok().map(Offset);
+                let files = names.iter().filter_map(|name| SegmentName::parse(name));
+                let files: BTreeSet<_> = files
+                    .filter(|(_, part)| *part == Part::Segment)
+                    .map(|(name, _)| name)
+                    .collect();
                 let log = Log {
-                    segments: names.iter().filter_map(base).collect(),
+                    segments: files.iter().map(|name| name.base).collect(),
+                    // The last of each base stays.
+                    generations: files.iter().map(|name| (name.base, name.generation)).collect(),
                     ..Log::default()
                 };
                 self.logs.insert(key, log);
@@ -259,7 +274,14 @@ impl<H: Host> Salvage<H> {
         self.logs.keys().copied()
     }
 
-    /// Shows a partition's sound batches in the order of their offsets; returns the damage between
+    /// The generation of a partition's segment: 0 unless the cleaner has rewritten it.
+    #[must_use]
+    pub fn generation(&self, key: PartitionKey, base: Offset) -> u32 {
+        let generation = self.logs.get(&key).and_then(|log| log.generations.get(&base));
+        generation.copied().unwrap_or(0)
+    }
+
+    /// Shows a partition's sound batches and gaps in the order of their offsets; returns the damage between
     /// and behind them.
     ///
     /// # Errors
@@ -285,10 +307,15 @@ impl<H: Host> Salvage<H> {
         };
         let mut segments = log.segments.iter().copied().peekable();
         while let Some(base) = segments.next() {
-            let until = segments.peek().copied().unwrap_or(log_end);
+            // A cleaned segment holds no truncated batch, and journals know only its old positions.
+            let generation = self.generation(key, base);
+            let until = match generation {
+                0 => segments.peek().copied().unwrap_or(log_end),
+                _ => log_end,
+            };
             let journal = log.journal.range((base, Offset::MIN)..(base, until));
-            let mut journal = journal.map(|(_, batch)| batch).peekable();
-            let mut scan = self.scan(key, base).await?;
+            let mut journal = journal.map(|(_, batch)| batch).filter(|_| generation == 0).peekable();
+            let mut scan = self.scan(key, SegmentName { base, generation }).await?;
             while order.next < until {
                 // The next start writes what no checkpoint covers. Until then half of it may stand
                 // in the file, or truncated batches in its place.
@@ -328,8 +355,8 @@ impl<H: Host> Salvage<H> {
     }
 
     /// Opens a segment's file; `None` if it has none yet.
-    async fn scan(&self, key: PartitionKey, base: Offset) -> Result<Option<Scan<H>>, StorageError> {
-        let path = segment_path(&self.dir, &key, base);
+    async fn scan(&self, key: PartitionKey, name: SegmentName) -> Result<Option<Scan<H>>, StorageError> {
+        let path = name.path(&self.dir, &key, Part::Segment);
         let file = match late_writes::open(&self.host, &path, OpenMode::Existing).await {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -339,7 +366,7 @@ impl<H: Host> Salvage<H> {
             size: file.size().await.map_err(StorageError::io("stat", &path))?,
             file,
             key,
-            base,
+            base: name.base,
             position: BLOCK,
             window: (0, Bytes::new()),
             path,

@@ -16,7 +16,7 @@ use crate::{
     format::layout::BLOCK,
     host::{Host, HostFile, OpenMode},
     late_writes,
-    segment::{partition_dir, segment_path, topic_dir},
+    segment::{Part, SegmentName, partition_dir, topic_dir},
     sync::WaitList,
     types::{Offset, PartitionKey, align_up},
 };
@@ -96,8 +96,7 @@ pub enum Missing {
     MakeUnsynced,
 }
 
-/// Partition and base offset of a segment.
-type SegmentKey = (PartitionKey, Offset);
+type SegmentKey = (PartitionKey, SegmentName);
 
 /// Open segment files of a shard. Above the limit the least recently used one is closed.
 pub struct FileCache<H: Host> {
@@ -148,68 +147,78 @@ impl<H: Host> FileCache<H> {
         base: Offset,
         missing: Missing,
     ) -> Result<SharedSegment<H>, StorageError> {
+        self.get_named(key, SegmentName::first(base), missing).await
+    }
+
+    /// As [`get`](Self::get), of any generation.
+    pub(crate) async fn get_named(
+        &self,
+        key: PartitionKey,
+        name: SegmentName,
+        missing: Missing,
+    ) -> Result<SharedSegment<H>, StorageError> {
         self.opened
-            .wait(|| (!self.opening.borrow().contains_key(&(key, base))).then_some(()))
+            .wait(|| (!self.opening.borrow().contains_key(&(key, name))).then_some(()))
             .await;
-        let known = self.open.borrow_mut().get(&(key, base)).cloned();
-        let sync = missing == Missing::Make && !self.has_durable_name(key, base);
+        let known = self.open.borrow_mut().get(&(key, name)).cloned();
+        let sync = missing == Missing::Make && !self.has_durable_name(key, name);
         if let Some(file) = known.as_ref().filter(|_| !sync) {
             return Ok(Rc::clone(file));
         }
-        self.opening.borrow_mut().insert((key, base), false);
+        self.opening.borrow_mut().insert((key, name), false);
         let _opening = Opening {
             files: self,
-            of: (key, base),
+            of: (key, name),
         };
-        let path = segment_path(&self.logs, &key, base);
+        let path = name.path(&self.logs, &key, Part::Segment);
         let file = match known {
             Some(file) => file,
             None => match late_writes::open(&self.host, &path, OpenMode::Existing).await {
                 Ok(file) => Rc::new(SegmentFile::new(file)),
                 Err(e) if missing != Missing::Refuse && e.kind() == std::io::ErrorKind::NotFound => {
-                    Rc::new(SegmentFile::new(self.create(key, base, &path).await?))
+                    Rc::new(SegmentFile::new(self.create(key, name, &path).await?))
                 }
                 Err(e) => return Err(StorageError::io("open", &path)(e)),
             },
         };
-        if missing == Missing::Make && !self.has_durable_name(key, base) {
-            self.sync_name(key, base).await?;
-            self.unsynced.borrow_mut().remove(&(key, base));
+        if missing == Missing::Make && !self.has_durable_name(key, name) {
+            self.sync_name(key, name).await?;
+            self.unsynced.borrow_mut().remove(&(key, name));
         }
-        if !self.is_forgotten(key, base) {
-            self.open.borrow_mut().insert((key, base), Rc::clone(&file), 1);
+        if !self.is_forgotten(key, name) {
+            self.open.borrow_mut().insert((key, name), Rc::clone(&file), 1);
         }
         Ok(file)
     }
 
     /// Whether a segment was forgotten while its file is being opened.
-    fn is_forgotten(&self, key: PartitionKey, base: Offset) -> bool {
-        self.opening.borrow().get(&(key, base)).copied().unwrap_or(false)
+    fn is_forgotten(&self, key: PartitionKey, name: SegmentName) -> bool {
+        self.opening.borrow().get(&(key, name)).copied().unwrap_or(false)
     }
 
-    fn has_durable_name(&self, key: PartitionKey, base: Offset) -> bool {
-        self.synced_dirs.borrow().contains(&key) && !self.unsynced.borrow().contains(&(key, base))
+    fn has_durable_name(&self, key: PartitionKey, name: SegmentName) -> bool {
+        self.synced_dirs.borrow().contains(&key) && !self.unsynced.borrow().contains(&(key, name))
     }
 
     /// Creates the file of a segment that is being opened, with its folders. Fails with
     /// [`StorageError::Removed`] if the segment was forgotten meanwhile: no other task would remove
     /// a new folder.
-    async fn create(&self, key: PartitionKey, base: Offset, path: &Path) -> Result<H::File, StorageError> {
+    async fn create(&self, key: PartitionKey, name: SegmentName, path: &Path) -> Result<H::File, StorageError> {
         let dir = partition_dir(&self.logs, &key);
         let mut again = true;
         loop {
-            if !self.is_forgotten(key, base) {
+            if !self.is_forgotten(key, name) {
                 let made = self.host.create_dir(&dir).await;
                 made.map_err(StorageError::io("create", &dir))?;
             }
-            if self.is_forgotten(key, base) {
+            if self.is_forgotten(key, name) {
                 // This fails unless they are empty.
                 for dir in [&dir, &topic_dir(&self.logs, &key)] {
                     let _ = self.host.remove_dir(dir).await;
                 }
                 return Err(StorageError::Removed);
             }
-            self.unsynced.borrow_mut().insert((key, base));
+            self.unsynced.borrow_mut().insert((key, name));
             match late_writes::open(&self.host, path, OpenMode::Create).await {
                 // A late task of a removed replica has removed the folder, as empty.
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound && again => again = false,
@@ -219,7 +228,7 @@ impl<H: Host> FileCache<H> {
     }
 
     /// Makes the names in a partition's folder durable, and that of the folder itself.
-    async fn sync_name(&self, key: PartitionKey, base: Offset) -> Result<(), StorageError> {
+    async fn sync_name(&self, key: PartitionKey, name: SegmentName) -> Result<(), StorageError> {
         let dir = partition_dir(&self.logs, &key);
         self.host.sync_dir(&dir).await.map_err(StorageError::io("sync", &dir))?;
         if self.synced_dirs.borrow().contains(&key) {
@@ -228,7 +237,7 @@ impl<H: Host> FileCache<H> {
         for dir in [&topic_dir(&self.logs, &key), &self.logs] {
             self.host.sync_dir(dir).await.map_err(StorageError::io("sync", dir))?;
         }
-        if !self.is_forgotten(key, base) {
+        if !self.is_forgotten(key, name) {
             self.synced_dirs.borrow_mut().insert(key);
         }
         Ok(())
@@ -237,12 +246,16 @@ impl<H: Host> FileCache<H> {
     /// The file of a segment if it is open.
     #[must_use]
     pub fn opened(&self, key: PartitionKey, base: Offset) -> Option<SharedSegment<H>> {
-        self.open.borrow().peek(&(key, base)).cloned()
+        self.open.borrow().peek(&(key, SegmentName::first(base))).cloned()
     }
 
-    /// Closes all files of a partition, or that of one segment.
+    /// Closes all files of a partition, or those of one segment.
     pub fn forget(&self, key: PartitionKey, base: Option<Offset>) {
-        let gone = (key, base.unwrap_or(Offset::MIN))..=(key, base.unwrap_or(Offset::MAX));
+        let bound = |or, generation| {
+            let base = base.unwrap_or(or);
+            (key, SegmentName { base, generation })
+        };
+        let gone = bound(Offset::MIN, 0)..=bound(Offset::MAX, u32::MAX);
         self.open.borrow_mut().remove_range(gone.clone());
         (self.opening.borrow_mut().range_mut(gone.clone())).for_each(|(_, forgotten)| *forgotten = true);
         self.unsynced.borrow_mut().extract_if(gone, |_| true).for_each(drop);

@@ -5,6 +5,7 @@ pub mod cache;
 mod file_cache;
 pub mod index;
 pub mod index_cache;
+mod name;
 mod write;
 
 use std::path::{Path, PathBuf};
@@ -12,6 +13,10 @@ use std::path::{Path, PathBuf};
 pub use self::{
     file_cache::{FileCache, Missing, SegmentFile, SharedSegment},
     write::{Pace, runs, write_run},
+};
+pub(crate) use self::{
+    name::{Part, SegmentName},
+    write::write_blocks,
 };
 use crate::types::{Offset, PartitionKey};
 
@@ -27,14 +32,14 @@ pub fn partition_dir(logs: &Path, key: &PartitionKey) -> PathBuf {
     topic_dir(logs, key).join(key.partition.to_string())
 }
 
-/// Path of a segment's file.
+/// Path of a segment's file, as it was appended.
 #[must_use]
 pub fn segment_path(logs: &Path, key: &PartitionKey, base: Offset) -> PathBuf {
-    partition_dir(logs, key).join(format!("{base:020}.segment"))
+    SegmentName::first(base).path(logs, key, Part::Segment)
 }
 
-/// Path of a segment's index file.
+/// Path of that file's index.
 #[must_use]
 pub fn index_path(logs: &Path, key: &PartitionKey, base: Offset) -> PathBuf {
-    partition_dir(logs, key).join(format!("{base:020}.index"))
+    SegmentName::first(base).path(logs, key, Part::Index)
 }

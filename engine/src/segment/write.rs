@@ -1,6 +1,6 @@
 //! Writes batches to segment files in whole blocks.
 
-use std::{cell::Cell, path::Path, rc::Rc};
+use std::{cell::Cell, io, path::Path, rc::Rc};
 
 use crate::{
     error::StorageError,
@@ -9,6 +9,7 @@ use crate::{
         layout::{BLOCK, FileHeader, FileKind},
     },
     host::{Host, HostFile},
+    stream,
     sync::{Budget, Permit},
     types::align_up,
 };
@@ -120,6 +121,26 @@ pub async fn write_run<H: Host>(
         buf[filled..].fill(0);
         file.write_at(buf, at).await.map_err(StorageError::io("write", path))?;
         at = piece_end;
+    }
+    Ok(())
+}
+
+/// Writes whole blocks at byte `at`, in small pieces that `pace` counts with those of write-back.
+pub(crate) async fn write_blocks<H: Host>(
+    host: &H,
+    file: &H::File,
+    at: u64,
+    blocks: &[u8],
+    pace: &Pace,
+) -> io::Result<()> {
+    for (piece, at) in blocks
+        .chunks(PACED_PIECE as usize)
+        .zip((at..).step_by(PACED_PIECE as usize))
+    {
+        let _permit = pace.enter(piece.len() as u64).await;
+        let mut buf = host.buffer(piece.len());
+        stream::copy(&mut buf, piece);
+        file.write_at(buf, at).await?;
     }
     Ok(())
 }

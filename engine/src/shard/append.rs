@@ -198,6 +198,9 @@ impl<H: Host> Shard<H> {
             if batch.header.is_transactional() {
                 inner.journal.require(Features::TRANSACTIONS);
             }
+            if batch.header.is_thinned() {
+                inner.journal.require(Features::COMPACTION);
+            }
             let mut state = partition.state.borrow_mut();
             let last = state.segments().last().map(|s| (s.base, s.end));
             let producers = (state.producers.len(), state.producers.held());
@@ -263,7 +266,8 @@ impl<H: Host> Shard<H> {
         (counters.bytes_in).set(counters.bytes_in.get() + batch.payload.len() as u64);
         self.0.write_back.add(partition);
         self.0.recent.add(partition, batch.clone());
-        let records = batch.header.record_count;
+        // A follower reports gaps and empty batches as durable, too.
+        let records = batch.header.record_count.max(1);
         // The coordinator never repeats what it has seen committed, so a power cut must not take it.
         let is_decisive = batch.header.is_marker() || config.is_internal && batch.header.is_transactional();
         let must_flush = partition.unpersisted.borrow_mut().count_records(records, config) || is_decisive;

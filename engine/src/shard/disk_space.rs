@@ -7,6 +7,8 @@ use crate::{config::ShardConfig, host::Host, log::LogConfig, types::ShardId};
 /// The broker's own logs are refused only when less than this part of `free_bytes_min` is free.
 /// What is left then is for metadata, which goes on as long as there is any space.
 const INTERNAL_SHARE: u64 = 4;
+/// The cleaner frees a full disk, so it may write until only this part of `free_bytes_min` is free.
+const CLEANER_SHARE: u64 = 2;
 
 /// Free space as the shard knows it: asked for once a second and after each pass of write-back, and
 /// counted down by appends.
@@ -69,6 +71,11 @@ impl DiskSpace {
     /// Bytes that clients may still append.
     pub(super) fn for_clients(&self) -> u64 {
         self.free_bytes.get().saturating_sub(self.free_bytes_min)
+    }
+
+    /// Bytes that the cleaner may still write.
+    pub(super) fn for_cleaner(&self) -> u64 {
+        (self.free_bytes.get()).saturating_sub(self.free_bytes_min / CLEANER_SHARE)
     }
 
     /// Whether clients' appends are refused.

@@ -15,6 +15,7 @@ use crate::{
     },
     host::Host,
     segment::{
+        Part,
         index::{INTERVAL, IndexEntry, SegmentIndex},
         index_path,
     },
@@ -82,7 +83,8 @@ impl<H: Host> Shard<H> {
         until: u64,
     ) -> Result<SegmentIndex, ReadError> {
         let (mut index, mut position) = (SegmentIndex::new(BLOCK), BLOCK);
-        let path = index_path(self.0.files.logs(), &partition.key, segment.meta.base);
+        let name = partition.name_of(segment.meta.base);
+        let path = name.path(self.0.files.logs(), &partition.key, Part::Index);
         let memory = self.0.read_memory.for_load().await;
         let stored = SegmentIndex::load(&self.0.host, &path).await;
         drop(memory);

@@ -11,12 +11,14 @@
 //!   (through the read cache, within [`read_memory`]); by timestamp [`time_lookup`].
 //! - Transactions: [`transactions`] (markers, and reads up to the last stable offset).
 //! - Follower: [`replica`] (appends at a leader's offsets, truncations).
+//! - Compaction: [`cleaner`].
 //! - Removal: [`retention`], [`replica_removal`] (the partition leaves the node), [`core_transfer`]
 //!   (it goes to another shard), [`file_reaper`].
 //!
 //! Runs on one thread; every borrow of a cell ends before the next await.
 
 mod append;
+mod cleaner;
 mod commit;
 mod core_transfer;
 mod disk_space;
@@ -54,9 +56,9 @@ pub use self::{
     time_lookup::{FoundTime, RecordTimes},
 };
 use self::{
-    disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer, producer_shares::ProducerShares,
-    read_memory::ReadMemory, recent_memory::RecentMemory, replica_removal::ReplicaRemoval,
-    small_segments::SmallSegments, write_back_schedule::WriteBack,
+    cleaner::Cleaner, disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer,
+    producer_shares::ProducerShares, read_memory::ReadMemory, recent_memory::RecentMemory,
+    replica_removal::ReplicaRemoval, small_segments::SmallSegments, write_back_schedule::WriteBack,
 };
 pub use crate::config::ShardConfig;
 use crate::{
@@ -122,6 +124,7 @@ struct Inner<H: Host> {
     clock_stepped: Cell<bool>,
     files: FileCache<H>,
     reaper: FileReaper<H>,
+    cleaner: Cleaner,
     replica_removal: ReplicaRemoval,
     read_cache: ReadCache,
     read_memory: ReadMemory,
@@ -200,6 +203,7 @@ impl<H: Host> Shard<H> {
             clock_stepped: Cell::new(false),
             files: FileCache::new(host.clone(), config.logs_dir(), config.open_files),
             reaper,
+            cleaner: Cleaner::default(),
             replica_removal: ReplicaRemoval::default(),
             read_cache: ReadCache::new(config.read_cache_bytes - index_bytes),
             read_memory: ReadMemory::new(config.read_cache_bytes),
@@ -384,6 +388,7 @@ impl<H: Host> Shard<H> {
     /// # Errors
     /// Any failure of the disk.
     pub async fn close(&self) -> Result<(), StorageError> {
+        self.0.cleaner.stop();
         self.wait_all_purged().await;
         match self.flush_all().await {
             Err(error) if error.is_disk_full() => {

@@ -5,10 +5,11 @@ use std::{cell::Cell, rc::Rc};
 use crate::{
     error::{ReadError, StorageError},
     format::{
-        batch::{self, Batch, BatchHeader},
+        batch::{self, Batch, BatchHeader, PayloadFormat},
         layout::BLOCK,
     },
     host::Host,
+    kafka_batch::rewrite,
     log::LogState,
     segment::cache::{CHUNK, ChunkKey},
     shard::{
@@ -76,7 +77,12 @@ impl<H: Host> Shard<H> {
             let is_first = at_least_one && given.get() == 0;
             is_first || header.payload_len as usize <= max_bytes.saturating_sub(given.get())
         };
+        let mut last_gap = None;
         let mut take = |batch: &Batch| {
+            if batch.header.is_gap() {
+                last_gap = Some(batch.header);
+                return true;
+            }
             if out.bytes.is_empty() {
                 // Growing step by step would copy a large answer several times.
                 out.bytes.reserve(expected.min(max_bytes));
@@ -94,6 +100,13 @@ impl<H: Host> Shard<H> {
         }
         if partition.is_removed() {
             return Err(ReadError::UnknownPartition(key));
+        }
+        // A reader must get past a gap even if no batch follows it yet, or none that fits.
+        if let Some(filler) = last_gap.filter(|_| out.bytes.is_empty()).map(filler_for)
+            && fits(&filler.header)
+        {
+            filler.write_served(&mut out.bytes);
+            next = filler.header.last_offset + 1;
         }
         // What is in segments was guessed, and a response is counted by its length.
         if out.bytes.len() < out.bytes.capacity() / 2 {
@@ -118,12 +131,13 @@ impl<H: Host> Shard<H> {
         offset: Offset,
         mut visit: impl FnMut(&Batch) -> bool,
     ) -> Result<(), ReadError> {
+        let mut visit = |batch: &Batch| batch.header.is_gap() || visit(batch);
         self.visit_below(key, offset, LogState::high_watermark, &|_| true, &mut visit)
             .await
     }
 
     /// As [`visit`](Self::visit), below the offset that `limit` gives when the call begins, and up
-    /// to the first batch that is not `wanted`.
+    /// to the first batch that is not `wanted`. It shows gaps, too.
     pub(super) async fn visit_below(
         &self,
         key: PartitionKey,
@@ -179,7 +193,7 @@ impl<H: Host> Shard<H> {
                 Ok(true) => {}
                 Ok(false) => return Ok(()),
                 Err(error) => {
-                    // The segment may have been removed, or the log truncated, while it was read.
+                    // The segment may have been removed or cleaned, or the log truncated, while it was read.
                     if partition.is_removed() {
                         return Err(ReadError::UnknownPartition(key));
                     }
@@ -211,7 +225,7 @@ impl<H: Host> Shard<H> {
         let mut cursor = self.locate(partition, offset, truncations).await?;
         while next < until {
             let Some(meta) = partition.segment(cursor.base) else {
-                // Retention removed it meanwhile.
+                // Retention removed it meanwhile, or the cleaner merged it.
                 return Err(out_of_range(&partition.state.borrow(), offset));
             };
             let segment = SegmentSnapshot { meta, truncations };
@@ -330,6 +344,17 @@ impl<H: Host> Shard<H> {
         let reason = format!("offset {offset} should stand here and does not");
         self.corrupt(partition, segment, position, &reason)
     }
+}
+
+/// An empty Kafka batch with the offsets of a gap.
+fn filler_for(gap: BatchHeader) -> Batch {
+    let payload = rewrite::filler(i32::try_from(gap.last_offset - gap.base_offset).unwrap_or(i32::MAX));
+    let header = BatchHeader {
+        format: PayloadFormat::KafkaV2,
+        payload_len: payload.len() as u32,
+        ..gap
+    };
+    Batch { header, payload }
 }
 
 pub(super) fn out_of_range(state: &LogState, offset: Offset) -> ReadError {

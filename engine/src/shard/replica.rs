@@ -8,12 +8,12 @@ use bytes::Bytes;
 use crate::{
     error::{AppendError, BatchError, ReadError, StorageError},
     format::{
-        batch::{Batch, BatchHeader},
+        batch::{Batch, BatchHeader, HEADER_LEN},
         layout::BLOCK,
     },
     host::Host,
     log::{LogState, SegmentMeta, Truncation},
-    segment::{Missing, index_path, segment_path},
+    segment::{Missing, SegmentName, index_path, segment_path},
     shard::{
         Shard,
         append::Source,
@@ -51,7 +51,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Batches from the one that holds `offset` to the log end, durable or not, until they are
-    /// `max_bytes`; at least one if there is any.
+    /// `max_bytes`; at least one if there is any. Gaps are among them, and none begins before `offset`.
     ///
     /// # Errors
     /// As [`read`](Self::read).
@@ -66,9 +66,17 @@ impl<H: Host> Shard<H> {
         let mut bytes = 0;
         let visited = self
             .visit_below(key, offset, LogState::log_end, &|_| true, &mut |batch: &Batch| {
-                bytes += batch.payload.len();
+                bytes += if batch.header.is_gap() {
+                    HEADER_LEN
+                } else {
+                    batch.payload.len()
+                };
                 if batches.is_empty() || bytes <= max_bytes {
                     let mut batch = batch.clone();
+                    // The follower may have the first of the batches that a gap stands for.
+                    if batch.header.is_gap() {
+                        batch.header.base_offset = batch.header.base_offset.max(offset);
+                    }
                     // A small one would keep the whole chunk in memory until the follower has it.
                     if batch.payload.len() < COPIED_MAX && !partition.is_in_memory(batch.header.base_offset) {
                         batch.payload = Bytes::copy_from_slice(&batch.payload);
@@ -107,7 +115,8 @@ impl<H: Host> Shard<H> {
                 && header.base_offset == next
                 && header.leader_epoch >= epoch
                 && span.is_some_and(|s| (0..=i64::from(i32::MAX)).contains(&s))
-                && header.payload_len as usize == payload.len();
+                && header.payload_len as usize == payload.len()
+                && (!header.is_gap() || payload.is_empty() && header.record_count == 0 && header.producer_id < 0);
             if !is_next {
                 return Err(BatchError::Invalid {
                     reason: "a leader's batch does not follow the end of this log",
@@ -133,11 +142,17 @@ impl<H: Host> Shard<H> {
     /// # Errors
     /// [`StorageError::Offline`] if `to` is below the high watermark: all replicas in sync have
     /// acknowledged what would go. The same below a marker that was once below the high watermark,
-    /// which only an unclean election can ask for. Also [`StorageError::Removed`] and any failure of the disk.
+    /// or below records in favour of which compaction has removed others; only an unclean election can
+    /// ask for that. Also [`StorageError::Removed`] and any failure of the disk.
     pub async fn truncate(&self, partition: &Rc<Partition>, to: Offset) -> Result<(), ReadError> {
         partition.check_writable()?;
-        // After a restart only settled transactions tell how far the high watermark had come.
-        let known = |s: &LogState| s.high_watermark().max(s.transactions.settled_end().min(s.log_end()));
+        let _truncating = partition.begin_truncation();
+        // After a restart only settled transactions and compaction tell how far the high watermark had
+        // come.
+        let known = |s: &LogState| {
+            let passed = s.transactions.settled_end().max(s.cleaning.replaced_below());
+            s.high_watermark().max(passed.min(s.log_end()))
+        };
         let (high_watermark, log_end) = partition.with_state(|s| (known(s), s.log_end()));
         if to < high_watermark {
             let cause = format!("asked to truncate the log at {to}, below its high watermark {high_watermark}");
@@ -148,7 +163,9 @@ impl<H: Host> Shard<H> {
         if to >= log_end {
             return Ok(());
         }
-        let last = match partition.with_state(|s| s.segments().iter().rfind(|s| s.base < to).copied()) {
+        let last = partition.with_state(|s| s.segments().iter().rfind(|s| s.base < to).copied());
+        // A cleaned segment stays whole, and its positions must not be applied to an earlier generation.
+        let last = match last.filter(|s| partition.name_of(s.base).generation == 0) {
             Some(segment) => Some(self.truncated_segment(partition, segment, to).await?),
             None => None,
         };
@@ -165,7 +182,13 @@ impl<H: Host> Shard<H> {
     /// Any failure of the disk.
     pub async fn restart_at(&self, partition: &Rc<Partition>, at: Offset) -> Result<(), StorageError> {
         partition.check_writable()?;
-        self.append_truncation(partition, Truncation::Restart { at }).await
+        let _truncating = partition.begin_truncation();
+        let cleaned = partition.with_state(|s| s.cleaning.generations().to_vec());
+        self.append_truncation(partition, Truncation::Restart { at }).await?;
+        for (base, generation) in cleaned {
+            self.remove_segment_files(partition.key, SegmentName { base, generation });
+        }
+        Ok(())
     }
 
     /// What a segment is without its batches from offset `to` on.
@@ -213,10 +236,7 @@ impl<H: Host> Shard<H> {
             if header.base_offset >= to {
                 return false;
             }
-            kept.end = header.segment_end();
-            if header.max_timestamp > kept.max_timestamp {
-                (kept.max_timestamp, kept.max_timestamp_offset) = (header.max_timestamp, header.last_offset);
-            }
+            kept.note(header);
             true
         };
         (self.visit_headers(partition, segment, position, segment.meta.end, &mut note)).await?;

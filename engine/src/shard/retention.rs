@@ -10,9 +10,9 @@ use crate::{
         SegmentMeta,
         retention::{self, SEGMENTS_AT_ONCE},
     },
-    segment::{index_path, segment_path},
+    segment::{Part, SegmentName},
     shard::{Shard, commit::Completion, partition::Partition},
-    types::Offset,
+    types::{Offset, PartitionKey},
 };
 
 /// Partitions that retention looks at before other tasks run.
@@ -134,15 +134,22 @@ impl<H: Host> Shard<H> {
         let inner = &self.0;
         let unwritten = partition.recent.borrow_mut().segments_removed(&removed);
         partition.unpersisted.borrow_mut().add_extents(unwritten);
-        let logs = inner.files.logs();
-        for segment in removed {
-            inner.files.forget(partition.key, Some(segment.base));
+        for segment in &removed {
             inner.index_cache.forget(partition.key, segment.base);
             partition.indexes.borrow_mut().forget(segment.base);
-            (inner.reaper).remove_file(&segment_path(logs, &partition.key, segment.base));
-            (inner.reaper).remove_file(&index_path(logs, &partition.key, segment.base));
+            self.remove_segment_files(partition.key, partition.name_of(segment.base));
         }
+        partition.state.borrow_mut().forget_removed_generations();
         inner.read_cache.forget(partition.key);
+    }
+
+    /// Closes a segment's file, and has it and its index removed.
+    pub(super) fn remove_segment_files(&self, key: PartitionKey, name: SegmentName) {
+        let inner = &self.0;
+        inner.files.forget(key, Some(name.base));
+        for part in [Part::Segment, Part::Index] {
+            inner.reaper.remove_file(&name.path(inner.files.logs(), &key, part));
+        }
     }
 
     /// Whether clients' appends are refused because too little of the disk is free.

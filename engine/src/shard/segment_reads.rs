@@ -10,16 +10,15 @@ use crate::{
     },
     host::{self, Host, HostFile},
     segment::{
-        Missing,
+        Missing, Part, SegmentName,
         cache::{CHUNK, ChunkKey},
-        segment_path,
     },
     shard::{
         Shard,
         partition::{Partition, SegmentSnapshot},
     },
     sync::Permit,
-    types::align_up,
+    types::{PartitionKey, align_up},
 };
 
 /// Bytes of one read while the journal is in use: its next write stands behind all reads in the
@@ -98,7 +97,8 @@ impl<H: Host> Shard<H> {
         Ok(())
     }
 
-    /// Bytes of a segment, `len` of them. A single chunk's are not copied.
+    /// Bytes of a segment, `len` of them. A single chunk's are not copied. Fails with
+    /// [`StorageError::Truncated`] if the snapshot is out of date: the bytes may be another generation's.
     pub(super) async fn read_bytes(
         &self,
         partition: &Partition,
@@ -136,6 +136,9 @@ impl<H: Host> Shard<H> {
                 }
                 Err(error) => Err(error),
             };
+            if partition.truncations() != segment.truncations {
+                return Err(StorageError::Truncated.into());
+            }
             let piece = piece.inspect_err(|error| {
                 if !error.is_shortage() {
                     self.damaged(partition, segment, error);
@@ -183,7 +186,7 @@ impl<H: Host> Shard<H> {
     /// The blocks of a chunk before the first that cannot be read; fails with `error` if they are
     /// fewer than `until` bytes.
     async fn read_sound_start(&self, key: ChunkKey, until: usize, error: StorageError) -> Result<Bytes, StorageError> {
-        let file = self.0.files.get(key.key, key.base, Missing::Refuse).await?;
+        let file = (self.0.files.get_named(key.key, self.name_of(key), Missing::Refuse)).await?;
         let mut sound = BytesMut::new();
         while sound.len() < CHUNK as usize
             && let Ok(block) = file
@@ -200,30 +203,47 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    async fn read_chunk(&self, key: ChunkKey) -> Result<Bytes, StorageError> {
+    /// The file that a chunk is of now. A swap of segments drops all chunks, also those being read.
+    fn name_of(&self, chunk: ChunkKey) -> SegmentName {
+        let partition = self.partition(&chunk.key);
+        partition.map_or(SegmentName::first(chunk.base), |p| p.name_of(chunk.base))
+    }
+
+    /// Fills `out` with a segment's bytes from `start` on until it has `len`, or the file ends. It may
+    /// have the first blocks already.
+    pub(super) async fn read_paced(
+        &self,
+        key: PartitionKey,
+        name: SegmentName,
+        mut out: BytesMut,
+        start: u64,
+        len: usize,
+    ) -> Result<BytesMut, StorageError> {
         let inner = &self.0;
-        let file = inner.files.get(key.key, key.base, Missing::Refuse).await?;
-        let mut out = host::aligned(CHUNK as usize);
-        while out.len() < CHUNK as usize {
-            let appends_wait = inner.journal.is_in_use();
-            let (len, turn) = match appends_wait {
-                true => (PIECE, Some(inner.reads.acquire(1).await)),
-                false => (CHUNK as usize - out.len(), None),
+        let file = inner.files.get_named(key, name, Missing::Refuse).await?;
+        while out.len() < len {
+            let (piece, turn) = match inner.journal.is_in_use() {
+                true => (PIECE.min(len - out.len()), Some(inner.reads.acquire(1).await)),
+                false => (len - out.len(), None),
             };
-            let (position, expected) = (key.index * CHUNK + out.len() as u64, out.len() + len);
-            out = file
-                .read_behind(out, position, len)
-                .await
-                .map_err(|source| StorageError::Io {
-                    operation: "read",
-                    path: segment_path(inner.files.logs(), &key.key, key.base),
-                    source,
-                })?;
+            let (position, expected) = (start + out.len() as u64, out.len() + piece);
+            let read = file.read_behind(out, position, piece).await;
+            out = read.map_err(|source| StorageError::Io {
+                operation: "read",
+                path: name.path(inner.files.logs(), &key, Part::Segment),
+                source,
+            })?;
             drop(turn);
             if out.len() < expected {
                 break;
             }
         }
+        Ok(out)
+    }
+
+    async fn read_chunk(&self, key: ChunkKey) -> Result<Bytes, StorageError> {
+        let (memory, start) = (host::aligned(CHUNK as usize), key.index * CHUNK);
+        let out = (self.read_paced(key.key, self.name_of(key), memory, start, CHUNK as usize)).await?;
         // The cache counts what a chunk holds: a short one must not keep the memory of a whole one.
         Ok(match out.len() < CHUNK as usize / 2 {
             true => Bytes::copy_from_slice(&out),
@@ -233,11 +253,11 @@ impl<H: Host> Shard<H> {
 
     /// Bytes `[from, until)` of a chunk, from no more blocks than they are in.
     async fn read_blocks(&self, key: ChunkKey, from: usize, until: usize) -> Result<Bytes, StorageError> {
-        let files = &self.0.files;
-        let file = files.get(key.key, key.base, Missing::Refuse).await?;
+        let (files, name) = (&self.0.files, self.name_of(key));
+        let file = files.get_named(key.key, name, Missing::Refuse).await?;
         let first = from / BLOCK as usize * BLOCK as usize;
         let len = align_up(until as u64, BLOCK) as usize - first;
-        let path = segment_path(files.logs(), &key.key, key.base);
+        let path = name.path(files.logs(), &key.key, Part::Segment);
         let bytes = file.read_at(key.index * CHUNK + first as u64, len).await;
         let bytes = bytes.map_err(StorageError::io("read", &path))?;
         let found = bytes
@@ -258,7 +278,7 @@ impl<H: Host> Shard<H> {
         reason: &str,
     ) -> StorageError {
         let error = StorageError::Corrupt {
-            path: segment_path(self.0.files.logs(), &partition.key, segment.meta.base),
+            path: (partition.name_of(segment.meta.base)).path(self.0.files.logs(), &partition.key, Part::Segment),
             position,
             reason: reason.into(),
         };
@@ -268,7 +288,7 @@ impl<H: Host> Shard<H> {
 
     /// Takes a partition offline whose segment cannot be read, or is not what was written: other
     /// replicas may be sound, and can lead.
-    fn damaged(&self, partition: &Partition, segment: &SegmentSnapshot, error: &StorageError) {
+    pub(super) fn damaged(&self, partition: &Partition, segment: &SegmentSnapshot, error: &StorageError) {
         // The file of a segment that was removed or truncated changes while it is still being read.
         if partition.is_removed()
             || partition.truncations() != segment.truncations

@@ -53,8 +53,10 @@ impl<H: Host> Shard<H> {
         timestamp: i64,
         times: &impl RecordTimes,
     ) -> Result<Option<FoundTime>, ReadError> {
-        self.find_time_below(key, Offset::MIN, timestamp, LogState::high_watermark, times)
-            .await
+        let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
+        let limit = LogState::high_watermark;
+        let find = async || self.find_time_below(key, Offset::MIN, timestamp, limit, times).await;
+        partition.undisturbed(find).await
     }
 
     /// The first of the records with the largest timestamp (KIP-734); `None` if no record has a
@@ -68,6 +70,16 @@ impl<H: Host> Shard<H> {
         times: &impl RecordTimes,
     ) -> Result<Option<FoundTime>, ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
+        let find = async || self.find_max_once(&partition, times).await;
+        partition.undisturbed(find).await
+    }
+
+    async fn find_max_once(
+        &self,
+        partition: &Rc<Partition>,
+        times: &impl RecordTimes,
+    ) -> Result<Option<FoundTime>, ReadError> {
+        let key = partition.key;
         let (log_start, first, second, later_max) = {
             let state = partition.state.borrow();
             let Some((first, later)) = state.segments().split_first() else {
@@ -82,7 +94,7 @@ impl<H: Host> Shard<H> {
             let limit = |state: &LogState| state.log_end().min(second);
             let mut found = None;
             if first.max_timestamp_offset >= log_start {
-                found = (self.find_in_segment(&partition, first, log_start, first.max_timestamp, limit, times)).await?;
+                found = (self.find_in_segment(partition, first, log_start, first.max_timestamp, limit, times)).await?;
             }
             if found.is_none() {
                 found = self.find_latest(key, log_start, limit, times).await?;
@@ -236,6 +248,9 @@ async fn each_record(
         timestamp: header.max_timestamp,
         leader_epoch: header.leader_epoch,
     };
+    if header.is_gap() {
+        return Ok(());
+    }
     if !header.is_kafka() {
         visit(whole);
         return Ok(());

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use millrace_engine::format::batch::Batch;
+use millrace_engine::{Offset, format::batch::Batch};
 
 use super::OfflineError;
 
@@ -17,6 +17,8 @@ const FILE_BYTES: u64 = 1 << 30;
 /// Writes the files of one partition.
 pub(super) struct Files {
     dir: PathBuf,
+    /// First offset of the last file.
+    base: Offset,
     /// The file that is written, with its path and size.
     open: Option<(BufWriter<File>, PathBuf, u64)>,
 }
@@ -24,15 +26,29 @@ pub(super) struct Files {
 impl Files {
     pub(super) fn new(dir: PathBuf) -> Result<Self, OfflineError> {
         fs::create_dir_all(&dir).map_err(failed(&dir))?;
-        Ok(Self { dir, open: None })
+        Ok(Self {
+            dir,
+            base: Offset(0),
+            open: None,
+        })
     }
 
     pub(super) fn write(&mut self, batch: &Batch) -> Result<(), OfflineError> {
+        let header = &batch.header;
+        // Kafka's indexes hold offsets as 31-bit distances from the first of their file.
+        if header.last_offset - self.base > i64::from(i32::MAX) {
+            self.close()?;
+        }
+        // In Kafka's files removed batches leave no trace.
+        if header.is_gap() {
+            return Ok(());
+        }
         let mut bytes = Vec::with_capacity(batch.payload.len());
         batch.write_served(&mut bytes);
         if self.open.as_ref().is_none_or(|(_, _, written)| *written >= FILE_BYTES) {
             self.close()?;
-            let path = self.dir.join(format!("{:020}.log", batch.header.base_offset));
+            self.base = header.base_offset;
+            let path = self.dir.join(format!("{:020}.log", self.base));
             let file = File::create_new(&path).map_err(failed(&path))?;
             self.open = Some((BufWriter::with_capacity(1 << 20, file), path, 0));
         }

@@ -14,6 +14,7 @@ use millrace_engine::{
     PartitionKey, StorageError,
     disk::linux::LinuxHost,
     format::batch::{Batch, PayloadFormat},
+    kafka_batch::{self, Outcome, rewrite},
     recovery::salvage::{Damage, Salvage},
     segment::partition_dir,
 };
@@ -151,15 +152,25 @@ struct Found {
     from: Option<i64>,
     /// Offset after the last record.
     until: i64,
+    /// Without markers.
     records: u64,
     bytes: u64,
+    /// Markers of transactions.
+    markers: u64,
+    /// Offsets whose records compaction has removed.
+    compacted: u64,
 }
 
 impl Found {
     fn note(&mut self, batch: &Batch) {
         self.from.get_or_insert(batch.header.base_offset.0);
         self.until = batch.header.last_offset.0 + 1;
-        self.records += u64::from(batch.header.record_count.max(0).cast_unsigned());
+        let records = u64::from(batch.header.record_count.max(0).cast_unsigned());
+        match batch.header.is_marker() {
+            true => self.markers += 1,
+            false => self.records += records,
+        }
+        self.compacted += (self.until.abs_diff(batch.header.base_offset.0)).saturating_sub(records);
         self.bytes += u64::from(batch.header.payload_len);
     }
 }
@@ -182,6 +193,51 @@ struct Dumped {
     /// Where it is stored: first offset of the segment, and byte in its file.
     segment: i64,
     position: u64,
+    /// 0 unless compaction has rewritten the segment.
+    generation: u32,
+    /// `records`, `commit`, `abort`, or `gap` for batches that compaction has removed.
+    kind: &'static str,
+    transactional: bool,
+    /// Of a marker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    coordinator_epoch: Option<i32>,
+    /// When its tombstones, or the marker, may be removed; ms since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    delete_horizon: Option<i64>,
+}
+
+impl Dumped {
+    fn of(batch: &Batch, generation: u32) -> Self {
+        let header = &batch.header;
+        let info = kafka_batch::header(&batch.payload).ok().filter(|_| header.is_kafka());
+        Self {
+            base_offset: header.base_offset.0,
+            last_offset: header.last_offset.0,
+            records: header.record_count,
+            leader_epoch: header.leader_epoch.0,
+            max_timestamp: header.max_timestamp,
+            attributes: header.attributes,
+            producer_id: header.producer_id,
+            producer_epoch: header.producer_epoch,
+            // A marker's stored header has the coordinator's epoch there.
+            base_sequence: info.map_or(header.base_sequence, |info| info.base_sequence),
+            bytes: header.payload_len,
+            segment: header.segment_base.0,
+            position: header.segment_position,
+            generation,
+            kind: match header.format {
+                PayloadFormat::KafkaV2 | PayloadFormat::Metadata => "records",
+                PayloadFormat::Marker { outcome, .. } => match outcome {
+                    Outcome::Commit => "commit",
+                    Outcome::Abort => "abort",
+                },
+                PayloadFormat::Gap => "gap",
+            },
+            transactional: header.is_transactional(),
+            coordinator_epoch: header.coordinator_epoch(),
+            delete_horizon: info.as_ref().and_then(rewrite::delete_horizon),
+        }
+    }
 }
 
 impl Log {
@@ -362,6 +418,8 @@ impl Reader {
                 until: 0,
                 records: 0,
                 bytes: 0,
+                markers: 0,
+                compacted: 0,
             };
             let damage = self.salvage.visit(key, |batch| {
                 found.note(batch);
@@ -391,22 +449,8 @@ impl Reader {
         };
         let mut out = io::BufWriter::new(io::stdout().lock());
         let print = |batch: &Batch| {
-            let header = &batch.header;
-            let dumped = Dumped {
-                base_offset: header.base_offset.0,
-                last_offset: header.last_offset.0,
-                records: header.record_count,
-                leader_epoch: header.leader_epoch.0,
-                max_timestamp: header.max_timestamp,
-                attributes: header.attributes,
-                producer_id: header.producer_id,
-                producer_epoch: header.producer_epoch,
-                base_sequence: header.base_sequence,
-                bytes: header.payload_len,
-                segment: header.segment_base.0,
-                position: header.segment_position,
-            };
-            let line = serde_json::to_string(&dumped).expect("it has numbers only");
+            let dumped = Dumped::of(batch, self.salvage.generation(*key, batch.header.segment_base));
+            let line = serde_json::to_string(&dumped).expect("it has plain fields only");
             writeln!(out, "{line}").map_err(OfflineError::Print)
         };
         match self.salvage.visit(*key, print).await {

@@ -28,6 +28,7 @@ use self::{
 use crate::{
     error::StorageError,
     log::{LogConfig, LogState, SegmentMeta},
+    segment::SegmentName,
     types::{LeaderEpoch, Offset, PartitionKey},
 };
 
@@ -52,6 +53,8 @@ pub struct Partition {
     is_replicated: Cell<bool>,
     is_following: Cell<bool>,
     truncations: Cell<u64>,
+    /// Truncations that have begun and not ended.
+    truncating: Cell<u32>,
     traffic: Cell<Traffic>,
     /// Producers that the shard counts as remembered here.
     pub(super) counted_producers: Counted,
@@ -108,6 +111,15 @@ pub struct BytesBehind {
     pub appended: u64,
 }
 
+/// Keeps the cleaner from swapping segments while a truncation is under way.
+pub(super) struct Truncating<'a>(&'a Cell<u32>);
+
+impl Drop for Truncating<'_> {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - 1);
+    }
+}
+
 /// A segment as it was when a reader began with it. What it says of batches holds while the log is
 /// not [truncated](Partition::truncations).
 #[derive(Clone, Copy)]
@@ -145,6 +157,7 @@ impl Partition {
             is_replicated: Cell::new(false),
             is_following: Cell::new(false),
             truncations: Cell::new(0),
+            truncating: Cell::new(0),
             traffic: Cell::default(),
             counted_producers: Counted::default(),
             counted_held: Cell::new(0),
@@ -278,6 +291,16 @@ impl Partition {
     /// another shard takes it over.
     pub fn check_writable(&self) -> Result<(), StorageError> {
         self.lifecycle.borrow().check_writable()
+    }
+
+    /// Whether segments may be swapped now.
+    pub(super) fn may_be_cleaned(&self) -> bool {
+        *self.lifecycle.borrow() == Lifecycle::Serving && self.truncating.get() == 0
+    }
+
+    pub(super) fn begin_truncation(&self) -> Truncating<'_> {
+        self.truncating.set(self.truncating.get() + 1);
+        Truncating(&self.truncating)
     }
 
     pub(super) fn hold(&self) -> Result<(), StorageError> {
@@ -447,7 +470,24 @@ impl Partition {
         Some(closed[at].end)
     }
 
-    /// How often the log was truncated since it is on this shard.
+    /// The files of the segment that begins at `base`.
+    pub(super) fn name_of(&self, base: Offset) -> SegmentName {
+        let generation = self.state.borrow().cleaning.generation_of(base);
+        SegmentName { base, generation }
+    }
+
+    /// Repeats a look-up until the log was neither truncated nor cleaned meanwhile.
+    pub(super) async fn undisturbed<T>(&self, look_up: impl AsyncFn() -> T) -> T {
+        loop {
+            let truncations = self.truncations();
+            let found = look_up().await;
+            if self.truncations() == truncations {
+                return found;
+            }
+        }
+    }
+
+    /// How often the log was truncated, or had a cleaned segment swapped in, since it is on this shard.
     pub(super) fn truncations(&self) -> u64 {
         self.truncations.get()
     }
@@ -472,7 +512,7 @@ impl Partition {
         is_valid
     }
 
-    /// The log was truncated: what readers know of places may not hold any more.
+    /// The log was truncated or cleaned: what readers know of places may not hold any more.
     pub(super) fn note_truncation(&self) {
         self.truncations.set(self.truncations() + 1);
         self.cursors.borrow_mut().clear();

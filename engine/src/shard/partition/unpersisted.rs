@@ -6,7 +6,10 @@ use std::sync::Arc;
 use crate::{
     format::batch::BatchHeader,
     journal::Position,
-    log::{LogConfig, LogState, Truncation},
+    log::{
+        LogConfig, LogState, Truncation,
+        cleaning::{Progress, Swap},
+    },
     recovery::checkpoint::Captured,
     types::Offset,
 };
@@ -99,6 +102,11 @@ impl Unpersisted {
     /// of write-back runs that began before the truncation.
     pub(crate) fn written_before_truncation(&mut self, end: Offset) {
         self.written_end = self.written_end.min(end);
+    }
+
+    /// Has the next checkpoint name a cleaned segment, and how far the log is cleaned.
+    pub(crate) fn cleaned(&mut self, swap: Option<&Swap>, progress: Progress) {
+        Arc::make_mut(&mut self.in_segments).cleaned(swap, progress);
     }
 
     /// All of the log as of `captured` is in segments, with the first `markers` markers.

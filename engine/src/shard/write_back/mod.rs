@@ -102,7 +102,7 @@ impl<H: Host> Shard<H> {
 
     /// Runs a pass, alone. Returns whether it, or passes before it that failed, carried something
     /// forward.
-    async fn run_pass(&self, is_hurried: bool) -> Result<bool, StorageError> {
+    pub(super) async fn run_pass(&self, is_hurried: bool) -> Result<bool, StorageError> {
         let pass = self.0.small_segments.after(self.pass(is_hurried));
         self.0.write_back.alone(pass).await
     }
@@ -247,7 +247,7 @@ impl<H: Host> Shard<H> {
         unpersisted.persisted(written.captured, written.end, written.markers);
     }
 
-    async fn store_checkpoint(&self, replay_from: Position) -> Result<(), StorageError> {
+    pub(super) async fn store_checkpoint(&self, replay_from: Position) -> Result<(), StorageError> {
         let inner = &self.0;
         // After a failure of the journal passes did not write what this checkpoint would give up.
         self.check_healthy()?;

@@ -1,0 +1,358 @@
+//! The cleaner: drives a pass of [compaction](crate::compaction) over one partition.
+//!
+//! 1. It waits until replay would begin behind the journal's records of the segments that it takes.
+//!    Replay writes batches to their old positions.
+//! 2. It reads the dirty segments into the key map ([`scan`]).
+//! 3. For each group of segments, oldest first, it writes one new segment, and [`swap`]s it in. A
+//!    segment in which nothing changes is not written.
+//!
+//! Parsing, hashing and compression run on helper threads, a window at a time. After each await the
+//! pass checks that the log is still the one that it began with ([`Run::check`]).
+
+mod scan;
+mod swap;
+
+use std::{
+    cell::Cell,
+    rc::Rc,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use self::{scan::Scan, swap::NewSegment};
+use crate::{
+    compaction::{
+        CleanError, CompactionConfig, Need, Pass, PassReport,
+        filter::{AbortedSet, Filter, Rules},
+        output::Output,
+        plan::{self, Closed},
+    },
+    error::ReadError,
+    format::batch::Batch,
+    host::Host,
+    log::cleaning::Progress,
+    shard::{Shard, partition::Partition},
+    sync::Budget,
+    types::Offset,
+};
+
+/// The longest sleep of a throttled pass before it checks whether it must end.
+const THROTTLE_STEP: Duration = Duration::from_millis(100);
+
+/// What the passes of a shard share.
+pub(super) struct Cleaner {
+    /// Held by a pass, so that there is one key map at a time.
+    turn: Rc<Budget>,
+    is_stopped: Cell<bool>,
+}
+
+impl Default for Cleaner {
+    fn default() -> Self {
+        Self {
+            turn: Budget::new(1),
+            is_stopped: Cell::new(false),
+        }
+    }
+}
+
+impl Cleaner {
+    /// Ends the pass that is running at its next step, and all later ones at once.
+    pub(super) fn stop(&self) {
+        self.is_stopped.set(true);
+    }
+}
+
+impl Partition {
+    /// The offset below which compaction has removed every replaced record, durably; at least the log
+    /// start. It goes back when the log is emptied, or when a batch can be opened that could not before.
+    #[must_use]
+    pub fn cleaned_to(&self) -> Offset {
+        self.with_state(plan::cleaned_to)
+    }
+}
+
+impl<H: Host> Shard<H> {
+    /// How much a partition needs a pass. Closes its active segment if the maximum lag asks for that. A
+    /// partition that is offline or held is never due.
+    #[must_use]
+    pub fn cleaning_need(&self, partition: &Rc<Partition>, config: &CompactionConfig, removable_below: Offset) -> Need {
+        let (now_ms, may_change) = (self.expiry_now(), partition.may_be_cleaned());
+        if may_change && partition.with_state(|state| plan::must_roll(state, config, now_ms)) {
+            partition.state.borrow_mut().roll(self.0.host.now_ms());
+        }
+        let need = partition.with_state(|state| plan::need(state, config, removable_below, now_ms));
+        Need {
+            is_due: need.is_due && may_change,
+            ..need
+        }
+    }
+
+    /// Runs one pass over a partition, after any other of this shard. The future must not be dropped:
+    /// [`Pass::is_wanted`] ends it.
+    ///
+    /// # Errors
+    /// [`CleanError`]. Segments that were swapped by then stay cleaned.
+    pub async fn clean(&self, partition: &Rc<Partition>, pass: Pass<'_>) -> Result<PassReport, CleanError> {
+        let _turn = self.0.cleaner.turn.acquire(1).await;
+        let run = Run {
+            shard: self,
+            partition,
+            pass,
+            truncations: Cell::new(partition.truncations()),
+            front: Cell::new(None),
+            report: Cell::default(),
+            throttled_until: Cell::new(self.0.host.uptime()),
+        };
+        run.check()?;
+        let now_ms = self.expiry_now();
+        let segments = partition.with_state(|state| plan::cleanable(state, &run.pass.config, now_ms));
+        if !segments.is_empty() {
+            run.clean(&segments, now_ms).await?;
+        }
+        Ok(PassReport {
+            cleaned_to: partition.cleaned_to(),
+            ..run.report.get()
+        })
+    }
+}
+
+/// A pass that is running.
+struct Run<'a, H: Host> {
+    shard: &'a Shard<H>,
+    partition: &'a Rc<Partition>,
+    pass: Pass<'a>,
+    /// [`Partition::truncations`] after its last swap.
+    truncations: Cell<u64>,
+    /// Base offset of the first segment that it still needs.
+    front: Cell<Option<Offset>>,
+    report: Cell<PassReport>,
+    /// When the bytes so far will have taken their time ([`Host::uptime`]).
+    throttled_until: Cell<Duration>,
+}
+
+/// State that a pass lends to helper threads. The lock is never contended.
+type Lent<T> = Arc<Mutex<T>>;
+
+fn with<T, R>(lent: &Lent<T>, work: impl FnOnce(&mut T) -> R) -> R {
+    work(&mut lent.lock().expect("a panic ends the process"))
+}
+
+impl<H: Host> Run<'_, H> {
+    fn host(&self) -> &H {
+        &self.shard.0.host
+    }
+
+    /// Fails unless the pass may go on.
+    fn check(&self) -> Result<(), CleanError> {
+        let partition = self.partition;
+        partition.check_writable()?;
+        let goes_on = partition.may_be_cleaned()
+            && partition.truncations() == self.truncations.get()
+            && self.front.get().is_none_or(|base| partition.segment(base).is_some())
+            && !self.shard.0.cleaner.is_stopped.get()
+            && (self.pass.is_wanted)();
+        goes_on.then_some(()).ok_or(CleanError::Interrupted)
+    }
+
+    /// The result of a step. Files may be gone if the pass must end, which is no failure.
+    fn checked<T>(&self, result: Result<T, impl Into<CleanError>>) -> Result<T, CleanError> {
+        self.check()?;
+        result.map_err(Into::into)
+    }
+
+    fn note(&self, change: impl FnOnce(&mut PassReport)) {
+        let mut report = self.report.get();
+        change(&mut report);
+        self.report.set(report);
+    }
+
+    /// Waits until the limit allows bytes that were just read or written.
+    async fn throttle(&self, bytes: u64) -> Result<(), CleanError> {
+        let time = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / self.pass.bytes_per_second.max(1));
+        // Time that was not used is saved up for one step at most.
+        let from = (self.throttled_until.get()).max(self.host().uptime().saturating_sub(THROTTLE_STEP));
+        self.throttled_until.set(from + time);
+        loop {
+            self.check()?;
+            match (from + time).saturating_sub(self.host().uptime()) {
+                Duration::ZERO => return Ok(()),
+                left => self.host().sleep(left.min(THROTTLE_STEP)).await,
+            }
+        }
+    }
+
+    async fn on_helper<R: Send + 'static>(
+        &self,
+        filter: &Lent<Filter>,
+        work: impl FnOnce(&mut Filter) -> R + Send + 'static,
+    ) -> R {
+        let filter = Arc::clone(filter);
+        self.host().spawn_blocking(move || with(&filter, work)).await
+    }
+
+    async fn clean(&self, segments: &[Closed], now_ms: i64) -> Result<(), CleanError> {
+        self.front.set(Some(segments[0].meta.base));
+        self.leave_journal().await?;
+        let filter = self.new_filter(segments, now_ms).await;
+        let cleaned = self.map_and_filter(&filter, segments).await;
+        // Unmapping a large map takes milliseconds.
+        self.host().spawn_blocking(move || drop(filter)).await;
+        cleaned
+    }
+
+    /// Has all of the log written to its segments, with a checkpoint that says that it is cleaned and has
+    /// replay begin behind its journal records.
+    async fn leave_journal(&self) -> Result<(), CleanError> {
+        let inner = &self.shard.0;
+        self.partition.state.borrow_mut().cleaning.begin();
+        inner.write_back.add(self.partition);
+        let end = inner.journal.written();
+        loop {
+            self.checked(self.shard.run_pass(false).await)?;
+            if inner.write_back.replay_from() >= end {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn new_filter(&self, segments: &[Closed], now_ms: i64) -> Lent<Filter> {
+        let (rules, producers, high_watermark) = self.partition.with_state(|state| {
+            let rules = Rules {
+                log_start: state.log_start(),
+                before: Progress {
+                    cleaned_to: plan::cleaned_to(state),
+                    ..state.cleaning.progress
+                },
+                removable_below: self.pass.removable_below,
+                now_ms,
+                wall_ms: self.host().now_ms(),
+                delete_retention_ms: self.pass.config.delete_retention_ms,
+            };
+            (rules, state.producers.snapshot(), state.high_watermark())
+        });
+        let dirty_offsets = segments.last().map_or(0, |last| last.until - rules.before.cleaned_to);
+        let (codecs, map_bytes) = (Arc::clone(&self.pass.codecs), self.pass.map_bytes);
+        let secret = self.host().random_id().into_bytes();
+        let make = move || {
+            let mut filter = Filter::new(rules, codecs, secret, map_bytes, dirty_offsets.max(0).cast_unsigned());
+            (producers.iter()).for_each(|(id, entry)| filter.note_producer(*id, entry, high_watermark));
+            Arc::new(Mutex::new(filter))
+        };
+        self.host().spawn_blocking(make).await
+    }
+
+    async fn map_and_filter(&self, filter: &Lent<Filter>, segments: &[Closed]) -> Result<(), CleanError> {
+        let mut left = self.build_map(filter, segments).await?;
+        while let Some(first) = left.first() {
+            self.front.set(Some(first.meta.base));
+            let room_bytes = self.shard.0.disk_space.for_cleaner();
+            let (group, rest) = left.split_at(plan::group_len(left, &self.partition.config(), room_bytes));
+            let swap = match group.len() > 1 || self.would_change(filter, first).await? {
+                true => Some(self.rewrite(filter, group).await?),
+                false => None,
+            };
+            let (progress, tally) = with(filter, |f| (f.progress(group[group.len() - 1].until), f.tally));
+            if swap.is_some() || rest.is_empty() {
+                self.commit(swap, progress).await?;
+            }
+            self.note(|report| {
+                report.bytes_before += group.iter().map(|s| s.meta.end).sum::<u64>();
+                report.bytes_after += swap.map_or(first.meta.end, |swap| swap.segment.end);
+                report.removed_records = tally.removed_records;
+                report.keyless_records = tally.keyless_records;
+                report.unopened_batches = tally.unopened_batches;
+            });
+            left = rest;
+        }
+        Ok(())
+    }
+
+    /// Maps the dirty segments until the map is full. Returns the segments up to there.
+    async fn build_map<'s>(&self, filter: &Lent<Filter>, segments: &'s [Closed]) -> Result<&'s [Closed], CleanError> {
+        let cleaned_to = with(filter, |filter| filter.cleaned_to());
+        let (mut taken, mut full_at) = (segments, None);
+        for (at, segment) in segments.iter().enumerate().filter(|(_, s)| s.until > cleaned_to) {
+            let mut scan = Scan::new(self, segment);
+            while full_at.is_none()
+                && let Some((batches, aborted)) = self.next_batches(&mut scan).await?
+            {
+                full_at = self.on_helper(filter, move |f| f.map(&batches, &aborted)).await;
+            }
+            if full_at.is_some() {
+                taken = &segments[..=at];
+                break;
+            }
+        }
+        let until = taken[taken.len() - 1].until;
+        let keys = with(filter, |filter| filter.end_map(full_at.unwrap_or(until), until));
+        self.note(|report| (report.keys, report.is_map_full) = (keys, full_at.is_some()));
+        Ok(taken)
+    }
+
+    /// The next batches of a segment, and the aborted transactions that any of them may belong to.
+    async fn next_batches(&self, scan: &mut Scan<'_, H>) -> Result<Option<(Vec<Batch>, AbortedSet)>, CleanError> {
+        let Some(batches) = scan.next().await? else {
+            return Ok(None);
+        };
+        let mut headers = batches.iter().map(|b| &b.header).filter(|h| h.is_transactional());
+        let Some(first) = headers.next() else {
+            return Ok(Some((batches, AbortedSet::default())));
+        };
+        let until = headers.next_back().unwrap_or(first).last_offset + 1;
+        let from = first.base_offset.max(self.partition.status().log_start);
+        let aborted = self.shard.aborted(self.partition, from, until).await;
+        let aborted = self.checked(aborted.map_err(read_failed))?;
+        Ok(Some((batches, AbortedSet::new(aborted))))
+    }
+
+    /// Filters a segment up to its first change. If there is one, the filter forgets that it has seen
+    /// the segment.
+    async fn would_change(&self, filter: &Lent<Filter>, segment: &Closed) -> Result<bool, CleanError> {
+        let before = with(filter, |filter| filter.tally);
+        let mut scan = Scan::new(self, segment);
+        while let Some((batches, aborted)) = self.next_batches(&mut scan).await? {
+            let changes = move |f: &mut Filter| batches.iter().any(|batch| f.apply(batch, &aborted).is_some());
+            if self.on_helper(filter, changes).await {
+                with(filter, |filter| filter.tally = before);
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Writes what stays of a group of segments into `new`. Returns the output's description.
+    async fn copy(
+        &self,
+        filter: &Lent<Filter>,
+        group: &[Closed],
+        new: &mut NewSegment<'_, H>,
+    ) -> Result<Output, CleanError> {
+        let mut output = Output::new(self.partition.key, &group[0].meta);
+        for segment in group {
+            let mut scan = Scan::new(self, segment);
+            while let Some((batches, aborted)) = self.next_batches(&mut scan).await? {
+                let work = move |filter: &mut Filter| {
+                    for batch in &batches {
+                        output.push(filter.apply(batch, &aborted).as_ref().unwrap_or(batch));
+                    }
+                    output
+                };
+                output = self.on_helper(filter, work).await;
+                new.append(&output.take_blocks()).await?;
+            }
+        }
+        output.finish();
+        new.append(&output.take_blocks()).await?;
+        Ok(output)
+    }
+}
+
+fn read_failed(error: ReadError) -> CleanError {
+    match error {
+        ReadError::Storage(error) => error.into(),
+        // The log has changed; headers alone are read, so no batch is malformed.
+        ReadError::UnknownPartition(_) | ReadError::OffsetOutOfRange { .. } | ReadError::Batch(_) => {
+            CleanError::Interrupted
+        }
+    }
+}

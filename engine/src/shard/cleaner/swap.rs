@@ -1,0 +1,179 @@
+//! Writes a cleaned segment, and puts it in the place of those that it was made from.
+//!
+//! | step | after a crash |
+//! |---|---|
+//! | `{base}-{generation}.cleaning` is written and flushed | the old segments count |
+//! | it is renamed to `.segment`, and the folder is flushed | the same; salvage without a checkpoint takes the new one |
+//! | the log's state names it, and a checkpoint is stored | the new segment counts |
+//! | the old files go to the file reaper | |
+//!
+//! Recovery removes whichever files the checkpoint does not name. If the checkpoint fails, both old
+//! and new files stay until then.
+
+use std::path::PathBuf;
+
+use crate::{
+    compaction::{CleanError, filter::Filter, plan::Closed},
+    error::StorageError,
+    host::{Host, HostFile, OpenMode},
+    late_writes,
+    log::cleaning::{Progress, Swap},
+    segment::{self, Part, SegmentName},
+    shard::{
+        PAUSE,
+        cleaner::{Lent, Run, with},
+    },
+    types::Offset,
+};
+
+/// Bytes of recent batches freed before other tasks have their turn.
+const FREED_AT_ONCE: usize = 1 << 20;
+
+/// The file of a segment that is being written.
+pub(super) struct NewSegment<'a, H: Host> {
+    run: &'a Run<'a, H>,
+    file: H::File,
+    path: PathBuf,
+    len: u64,
+}
+
+impl<H: Host> NewSegment<'_, H> {
+    /// Appends whole blocks.
+    pub(super) async fn append(&mut self, blocks: &[u8]) -> Result<(), CleanError> {
+        let (run, len) = (self.run, blocks.len() as u64);
+        let inner = &run.shard.0;
+        run.check()?;
+        if len > inner.disk_space.for_cleaner() {
+            inner.check_disk_space();
+        }
+        if len > inner.disk_space.for_cleaner() {
+            return Err(CleanError::DiskFull);
+        }
+        inner.disk_space.take(len);
+        let written = segment::write_blocks(&inner.host, &self.file, self.len, blocks, &inner.pace).await;
+        run.checked(written.map_err(StorageError::io("write", &self.path)))?;
+        self.len += len;
+        run.note(|report| report.written_bytes += len);
+        run.throttle(len).await
+    }
+}
+
+impl<H: Host> Run<'_, H> {
+    fn path(&self, name: SegmentName, part: Part) -> PathBuf {
+        name.path(self.shard.0.files.logs(), &self.partition.key, part)
+    }
+
+    /// Makes a durable file of what stays of a group of segments. After a failure none is left.
+    pub(super) async fn rewrite(&self, filter: &Lent<Filter>, group: &[Closed]) -> Result<Swap, CleanError> {
+        self.check()?;
+        let name = SegmentName {
+            base: group[0].meta.base,
+            generation: self.partition.state.borrow_mut().cleaning.next_generation(),
+        };
+        let written = self.write(filter, group, name).await;
+        written.inspect_err(|_| self.discard(name))
+    }
+
+    async fn write(&self, filter: &Lent<Filter>, group: &[Closed], name: SegmentName) -> Result<Swap, CleanError> {
+        let (host, key, path) = (self.host(), self.partition.key, self.path(name, Part::Unfinished));
+        let file = late_writes::open(host, &path, OpenMode::Create).await;
+        let mut new = NewSegment {
+            run: self,
+            file: self.checked(file.map_err(StorageError::io("create", &path)))?,
+            path,
+            len: 0,
+        };
+        let output = self.copy(filter, group, &mut new).await?;
+        self.checked(new.file.flush().await.map_err(StorageError::io("flush", &new.path)))?;
+        let index = self.path(name, Part::Index);
+        self.checked(output.index.store(host, &index, key, name.base).await)?;
+        let renamed = host.replace(&new.path, &self.path(name, Part::Segment)).await;
+        self.checked(renamed.map_err(StorageError::io("rename", &new.path)))?;
+        let dir = segment::partition_dir(self.shard.0.files.logs(), &key);
+        self.checked(host.sync_dir(&dir).await.map_err(StorageError::io("sync", &dir)))?;
+        Ok(Swap {
+            segment: output.meta,
+            generation: name.generation,
+            until: group[group.len() - 1].until,
+            replaced_below: with(filter, |filter| filter.until()),
+        })
+    }
+
+    /// Removes the files of a new segment that no checkpoint names.
+    fn discard(&self, name: SegmentName) {
+        for part in [Part::Unfinished, Part::Segment, Part::Index] {
+            self.shard.0.reaper.remove_file(&self.path(name, part));
+        }
+    }
+
+    /// Makes a new segment, if there is one, and the progress of the pass count.
+    pub(super) async fn commit(&self, swap: Option<Swap>, progress: Progress) -> Result<(), CleanError> {
+        if let Some(swap) = &swap {
+            self.evict_below(swap.until).await;
+        }
+        // A pass of write-back would store the log as it was when that pass began.
+        self.shard.0.write_back.alone(self.commit_alone(swap, progress)).await
+    }
+
+    /// Drops recent batches a few at a time, so that the swap finds none: readers would get them in place
+    /// of the cleaned ones.
+    async fn evict_below(&self, until: Offset) {
+        while self.check().is_ok() {
+            let freed = self.partition.recent.borrow_mut().evict_below(until, FREED_AT_ONCE);
+            self.shard.0.recent.freed(freed);
+            if freed < FREED_AT_ONCE {
+                return;
+            }
+            self.host().sleep(PAUSE).await;
+        }
+    }
+
+    async fn commit_alone(&self, swap: Option<Swap>, progress: Progress) -> Result<(), CleanError> {
+        let (inner, partition) = (&self.shard.0, self.partition);
+        if let Err(error) = self.check() {
+            if let Some(Swap {
+                segment, generation, ..
+            }) = swap
+            {
+                let base = segment.base;
+                self.discard(SegmentName { base, generation });
+            }
+            return Err(error);
+        }
+        let replaced = swap.map_or_else(Vec::new, |swap| self.swap_in_memory(&swap));
+        (partition.unpersisted.borrow_mut()).cleaned(swap.as_ref(), progress);
+        self.shard.store_checkpoint(inner.write_back.replay_from()).await?;
+        // Other replicas remove tombstones when they hear of this, so it must survive a crash.
+        if partition.truncations() == self.truncations.get() {
+            partition.state.borrow_mut().cleaning.progress = progress;
+        }
+        // The names may be those of the next replica's files by now.
+        partition.check_here()?;
+        for name in replaced {
+            self.shard.remove_segment_files(partition.key, name);
+        }
+        Ok(())
+    }
+
+    /// Has readers use the new segment. Returns those that it replaces.
+    fn swap_in_memory(&self, swap: &Swap) -> Vec<SegmentName> {
+        let (inner, partition) = (&self.shard.0, self.partition);
+        let range = swap.segment.base..swap.until;
+        let replaced: Vec<SegmentName> = partition.with_state(|state| {
+            let from = state.segments().partition_point(|s| s.base < range.start);
+            let bases = state.segments()[from..].iter().map(|s| s.base);
+            let bases = bases.take_while(|base| range.contains(base));
+            bases.map(|base| partition.name_of(base)).collect()
+        });
+        (inner.recent).freed(partition.recent.borrow_mut().evict_below(swap.until, usize::MAX));
+        partition.state.borrow_mut().swap(swap);
+        partition.note_truncation();
+        self.truncations.set(partition.truncations());
+        partition.indexes.borrow_mut().retain(|base| !range.contains(&base));
+        for name in &replaced {
+            inner.index_cache.forget(partition.key, name.base);
+        }
+        inner.read_cache.forget(partition.key);
+        replaced
+    }
+}
