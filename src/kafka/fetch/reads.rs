@@ -12,7 +12,7 @@ use crate::{
         limits::response_memory,
         service::{Service, sessions::Partitions},
     },
-    replication::partition_operations::{self, Given, More, Read, Together, Waiting},
+    replication::partition_operations::{self, Given, Isolation, More, Read, Together, Waiting},
     router::{Stopping, by_shard},
     shard::view::{View, check_epoch},
 };
@@ -47,6 +47,7 @@ pub struct Reads<'a> {
     service: &'a Rc<Service>,
     partitions: Partitions,
     asked: Asked,
+    isolation: Isolation,
     view: Arc<View>,
     /// The first one is chosen at random, so that each has its turn.
     parts: Vec<Part>,
@@ -60,11 +61,18 @@ impl<'a> Reads<'a> {
             service,
             partitions,
             asked,
+            isolation: Isolation::Uncommitted,
             view: service.context.view(),
             parts: Vec::new(),
         };
         reads.plan();
         reads
+    }
+
+    /// Reads and waits at this isolation level.
+    #[must_use]
+    pub fn at(self, isolation: Isolation) -> Self {
+        Self { isolation, ..self }
     }
 
     fn plan(&mut self) {
@@ -127,7 +135,7 @@ impl<'a> Reads<'a> {
         })
         .await;
         let outcomes = self.read(permit.bytes() as usize).await;
-        permit.resize(outcomes.iter().flatten().map(|g| g.bytes.len() as u64).sum());
+        permit.resize(outcomes.iter().flatten().map(|g| g.memory() as u64).sum());
         (outcomes, permit)
     }
 
@@ -200,9 +208,9 @@ impl<'a> Reads<'a> {
 
     /// Reads at most `room` bytes on one shard.
     async fn ask(&self, part: &Part, room: usize, at_least_one: bool) -> Outcomes {
-        let reads = Arc::clone(&part.reads);
+        let (reads, isolation) = (Arc::clone(&part.reads), self.isolation);
         let read_there = move |service: Rc<Service>| async move {
-            partition_operations::read(&service.replication, &reads, room, at_least_one).await
+            partition_operations::read_isolated(&service.replication, &reads, isolation, room, at_least_one).await
         };
         match self.service.router.call(self.service, part.shard, read_there).await {
             Ok(given) => given,
@@ -218,7 +226,7 @@ impl<'a> Reads<'a> {
             // None of them can be read here any more.
             return;
         }
-        let together = Arc::new(Together::new(min_bytes, self.parts.len()));
+        let together = Arc::new(Together::new(min_bytes, self.parts.len()).at(self.isolation));
         let (waiting, mut waits): (Vec<_>, Vec<_>) = self
             .parts
             .iter()
@@ -258,6 +266,7 @@ fn keep_within(given: &mut [Outcomes], max_bytes: usize) {
             return;
         }
         total -= std::mem::take(&mut removed.bytes).len();
+        removed.aborted = Vec::new();
         removed.more = More::BesideOthers;
     }
 }
@@ -280,6 +289,8 @@ mod tests {
                 bytes: Bytes::from(vec![0; len]),
                 more: More::None,
                 high_watermark: Offset(1),
+                last_stable: Offset(1),
+                aborted: Vec::new(),
                 log_start: Offset(0),
                 preferred: None,
                 diverging: None,

@@ -1,4 +1,5 @@
-//! DescribeProducers, version 0 (KIP-664): the idempotent producers of a partition.
+//! DescribeProducers, version 0 (KIP-664): the idempotent producers of a partition, and their open
+//! transactions.
 
 use std::rc::Rc;
 
@@ -96,8 +97,8 @@ fn producers(
             producer_epoch: entry.epoch.into(),
             last_sequence: entry.last_sequence(),
             last_timestamp: entry.last_written_ms,
-            current_txn_start_offset: -1,
-            ..Default::default()
+            coordinator_epoch: log.producers.coordinator_epoch_of(producer_id).unwrap_or(-1),
+            current_txn_start_offset: log.transactions.open_of(producer_id).map_or(-1, |t| t.first_offset.0),
         });
         states.collect()
     }))

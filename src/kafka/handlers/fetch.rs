@@ -1,6 +1,5 @@
 //! Fetch, versions 4 to 18: size limits (KIP-74), sessions (KIP-227), leader epochs (KIP-320),
-//! topic ids (KIP-516), diverging epochs (KIP-595). Without transactions the last stable offset is
-//! the high watermark.
+//! topic ids (KIP-516), diverging epochs (KIP-595), `read_committed` (KIP-98).
 //!
 //! The partitions are read once. If that yields less than `min_bytes`, the shards wait for more,
 //! and the partitions are read again.
@@ -20,7 +19,7 @@ use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
         FetchRequest, FetchResponse,
-        fetch::{EpochEndOffset, FetchableTopicResponse, PartitionData},
+        fetch::{AbortedTransaction, EpochEndOffset, FetchableTopicResponse, PartitionData},
     },
     versions::ApiKey,
 };
@@ -40,6 +39,7 @@ use crate::{
             sessions::{Partitions, SessionError, SessionPartition, Told, Wanted},
         },
     },
+    replication::partition_operations::Isolation,
 };
 
 /// Handles a request and returns the encoded response, which refers to large record batches instead
@@ -66,6 +66,7 @@ pub async fn handle(
         followers: version >= 11,
         rack: (by_rack && !request.rack_id.is_empty()).then(|| Arc::from(request.rack_id.as_str())),
     };
+    let isolation = Isolation::of_level(request.isolation_level);
     let (session_id, epoch) = (request.session_id, request.session_epoch);
     let max_bytes = usize::try_from(request.max_bytes)
         .unwrap_or(0)
@@ -145,7 +146,7 @@ pub async fn handle(
         };
         return encode(&response, service.answers.nothing());
     }
-    let mut reads = Reads::new(service, Rc::clone(&partitions), asked);
+    let mut reads = Reads::new(service, Rc::clone(&partitions), asked).at(isolation);
     let (mut outcomes, mut permit) = reads.read_within(max_bytes).await;
     // Some clients go on asking for a topic that was deleted, or that they may not read: the others
     // are waited for, as by Kafka.
@@ -238,7 +239,8 @@ fn respond(
                     log_start: given.log_start,
                     gave,
                 });
-                // Responses of a session leave out partitions without changes.
+                // Responses of a session leave out partitions without changes. The last stable offset
+                // moves only together with one of the two offsets that are compared.
                 if incremental
                     && !gave
                     && given.diverging.is_none()
@@ -252,7 +254,12 @@ fn respond(
                     data.preferred_read_replica = closer.0;
                 }
                 data.high_watermark = given.high_watermark.0;
-                data.last_stable_offset = given.high_watermark.0;
+                data.last_stable_offset = given.last_stable.0;
+                let aborted = given.aborted.iter().map(|a| AbortedTransaction {
+                    producer_id: a.producer_id,
+                    first_offset: a.first_offset.0,
+                });
+                data.aborted_transactions = Some(aborted.collect());
                 data.log_start_offset = given.log_start.0;
                 data.records = Some(given.bytes);
                 if let Some((epoch, end)) = given.diverging {

@@ -24,7 +24,7 @@ use crate::{
         fetch::times::Unpacked,
         service::Service,
     },
-    replication::partition_operations::{self, Lookup},
+    replication::partition_operations::{self, Isolation, Lookup},
     shard::view::{View, check_epoch},
 };
 
@@ -32,6 +32,7 @@ use crate::{
 pub async fn handle(service: &Rc<Service>, version: i16, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let named = request.topics.iter().map(|t| (t.name.as_str(), Uuid::nil()));
     let view = view_for(service, named).await;
+    let isolation = Isolation::of_level(request.isolation_level);
     let mut work = Vec::new();
     let mut places = Vec::new();
     let asked = (request.topics.iter()).flat_map(|t| t.partitions.iter().map(|p| (t.name.clone(), p.partition_index)));
@@ -71,11 +72,12 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: ListOffsetsReq
     }
     let results = service
         .router
-        .scatter(service, work, |service, list| async move {
+        .scatter(service, work, move |service, list| async move {
             let mut out = Vec::with_capacity(list.len());
             for (key, epoch, lookup) in list {
+                let (replication, times) = (&service.replication, Unpacked(&service));
                 out.push(
-                    partition_operations::lookup(&service.replication, key, epoch, lookup, &Unpacked(&service)).await,
+                    partition_operations::lookup_isolated(replication, key, epoch, lookup, isolation, &times).await,
                 );
             }
             out

@@ -2,6 +2,7 @@
 
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, ReadError, shard::RecordTimes};
 
+use super::read::Isolation;
 use crate::{
     error::BrokerError,
     replication::{Replication, services::Platform},
@@ -12,7 +13,7 @@ use crate::{
 pub enum Lookup {
     /// Log start offset.
     Earliest,
-    /// High watermark.
+    /// High watermark, or last stable offset.
     Latest,
     /// The record with the largest timestamp (KIP-734).
     MaxTimestamp,
@@ -43,6 +44,22 @@ pub async fn lookup<P: Platform>(
     lookup: Lookup,
     times: &impl RecordTimes,
 ) -> Result<Looked, BrokerError> {
+    lookup_isolated(replication, key, epoch, lookup, Isolation::Uncommitted, times).await
+}
+
+/// As [`lookup`], at an isolation level. As in Kafka, a record that `read_committed` consumers cannot
+/// see yet counts as not found, also the one with the largest timestamp.
+///
+/// # Errors
+/// [`BrokerError`].
+pub async fn lookup_isolated<P: Platform>(
+    replication: &Replication<P>,
+    key: PartitionKey,
+    epoch: LeaderEpoch,
+    lookup: Lookup,
+    isolation: Isolation,
+    times: &impl RecordTimes,
+) -> Result<Looked, BrokerError> {
     let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
     slot.check_not_deposed(replication)?;
@@ -70,7 +87,7 @@ pub async fn lookup<P: Platform>(
             Lookup::Earliest => return Ok(at(status.log_start)),
             Lookup::Latest => {
                 end_known?;
-                return Ok(at(status.high_watermark));
+                return Ok(at(partition.with_state(|log| isolation.limit(log))));
             }
             Lookup::Time(time) => replication.context.engine.find_time(key, time, times).await,
             Lookup::MaxTimestamp => replication.context.engine.find_max_timestamp(key, times).await,
@@ -86,11 +103,12 @@ pub async fn lookup<P: Platform>(
             other => break other?,
         }
     };
-    if found.is_none() && matches!(lookup, Lookup::Time(_)) {
+    let visible = found.filter(|f| isolation == Isolation::Uncommitted || f.offset < partition.last_stable_offset());
+    if visible.is_none() && (found.is_some() || matches!(lookup, Lookup::Time(_))) {
         // There may be a record below the high watermark that a new leader does not know yet.
         end_known?;
     }
-    Ok(found.map_or(none, |f| Looked {
+    Ok(visible.map_or(none, |f| Looked {
         offset: f.offset,
         timestamp: f.timestamp,
         leader_epoch: f.leader_epoch,

@@ -8,7 +8,7 @@ mod wait;
 
 pub use self::{
     append::{Acked, Append, Appended, Wait, append, append_if},
-    lookup::{Looked, Lookup, lookup},
-    read::{Given, More, Read, read},
+    lookup::{Looked, Lookup, lookup, lookup_isolated},
+    read::{Given, Isolation, More, Read, read, read_isolated},
     wait::{Together, Waiting, wait_for_bytes},
 };

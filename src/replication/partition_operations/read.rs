@@ -4,7 +4,11 @@ use std::{rc::Rc, sync::Arc};
 
 use bytes::Bytes;
 use millrace_cluster::metadata::NodeId;
-use millrace_engine::{LeaderEpoch, Offset, PartitionKey, ReadError, shard::PartitionStatus};
+use millrace_engine::{
+    LeaderEpoch, Offset, PartitionKey, ReadError,
+    log::{Aborted, LogState},
+    shard::Partition,
+};
 
 use crate::{
     error::BrokerError,
@@ -14,6 +18,31 @@ use crate::{
 /// Smallest part of a response for which records are read from disk, unless the client asked for
 /// less.
 const DISK_READ_MIN: usize = 64 << 10;
+
+/// Which records a consumer may see.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Isolation {
+    /// Those below the high watermark.
+    Uncommitted,
+    /// Those below the last stable offset. The consumer skips aborted transactions itself.
+    Committed,
+}
+
+impl Isolation {
+    /// The `isolation_level` of a request. An unknown level gets the stricter one.
+    #[must_use]
+    pub fn of_level(level: i8) -> Self {
+        if level == 0 { Self::Uncommitted } else { Self::Committed }
+    }
+
+    /// The offset after the last record that may be seen.
+    pub(super) fn limit(self, log: &LogState) -> Offset {
+        match self {
+            Self::Uncommitted => log.high_watermark(),
+            Self::Committed => log.last_stable_offset(),
+        }
+    }
+}
 
 /// A read of one partition.
 #[derive(Clone, Debug)]
@@ -54,6 +83,11 @@ pub struct Given {
     pub more: More,
     /// High watermark.
     pub high_watermark: Offset,
+    /// Last stable offset.
+    pub last_stable: Offset,
+    /// Under [`Isolation::Committed`], the aborted transactions that overlap these batches, by first
+    /// offset.
+    pub aborted: Vec<Aborted>,
     /// Log start offset.
     pub log_start: Offset,
     /// Replica that the client should read from instead (KIP-392).
@@ -64,16 +98,24 @@ pub struct Given {
 }
 
 impl Given {
-    /// No records, of a partition in this state.
-    fn nothing(status: PartitionStatus) -> Self {
-        Self {
+    /// No records, and the offsets that a partition has now.
+    fn nothing(partition: &Partition) -> Self {
+        partition.with_state(|log| Self {
             bytes: Bytes::new(),
             more: More::None,
-            high_watermark: status.high_watermark,
-            log_start: status.log_start,
+            high_watermark: log.high_watermark(),
+            last_stable: log.last_stable_offset(),
+            aborted: Vec::new(),
+            log_start: log.log_start(),
             preferred: None,
             diverging: None,
-        }
+        })
+    }
+
+    /// Bytes of memory that the batches and the aborted transactions take.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.bytes.len() + size_of_val(&self.aborted[..])
     }
 }
 
@@ -82,15 +124,26 @@ impl Given {
 pub async fn read<P: Platform>(
     replication: &Rc<Replication<P>>,
     reads: &[Read],
+    room: usize,
+    at_least_one: bool,
+) -> Vec<Result<Given, BrokerError>> {
+    read_isolated(replication, reads, Isolation::Uncommitted, room, at_least_one).await
+}
+
+/// As [`read`], at an isolation level. Lists of aborted transactions use up `room`, too.
+pub async fn read_isolated<P: Platform>(
+    replication: &Rc<Replication<P>>,
+    reads: &[Read],
+    isolation: Isolation,
     mut room: usize,
     mut at_least_one: bool,
 ) -> Vec<Result<Given, BrokerError>> {
     let mut given = Vec::with_capacity(reads.len());
     for read in reads {
         let most = room.min(read.max_bytes);
-        let result = read_one(replication, read, most, at_least_one).await;
+        let result = read_one(replication, read, isolation, most, at_least_one).await;
         if let Ok(g) = &result {
-            room = room.saturating_sub(g.bytes.len());
+            room = room.saturating_sub(g.memory());
             at_least_one &= g.bytes.is_empty();
         }
         given.push(result);
@@ -101,6 +154,7 @@ pub async fn read<P: Platform>(
 async fn read_one<P: Platform>(
     replication: &Rc<Replication<P>>,
     read: &Read,
+    isolation: Isolation,
     max_bytes: usize,
     at_least_one: bool,
 ) -> Result<Given, BrokerError> {
@@ -120,7 +174,7 @@ async fn read_one<P: Platform>(
             Some((epoch, end)) if epoch < read.last_fetched_epoch || end < read.offset => {
                 return Ok(Given {
                     diverging: Some((epoch, end)),
-                    ..Given::nothing(partition.status())
+                    ..Given::nothing(&partition)
                 });
             }
             _ => {}
@@ -134,13 +188,13 @@ async fn read_one<P: Platform>(
     {
         return Ok(Given {
             preferred: Some(closer),
-            ..Given::nothing(partition.status())
+            ..Given::nothing(&partition)
         });
     }
-    let status = partition.status();
-    if read.offset == status.high_watermark && !partition.is_removed() {
+    let hidden = partition.with_state(|log| isolation.limit(log)..=log.high_watermark());
+    if hidden.contains(&read.offset) && !partition.is_removed() {
         // Most partitions of a fetch that waits have no news.
-        return Ok(Given::nothing(status));
+        return Ok(Given::nothing(&partition));
     }
     // For the last bytes of a response the disk is not read.
     let is_rest = !at_least_one && max_bytes < read.max_bytes.min(DISK_READ_MIN);
@@ -149,19 +203,23 @@ async fn read_one<P: Platform>(
     } else {
         max_bytes
     };
-    let records = match replication
-        .context
-        .engine
-        .read(read.key, read.offset, most, at_least_one)
-        .await
-    {
+    let engine = &replication.context.engine;
+    let result = match isolation {
+        Isolation::Uncommitted => {
+            (engine.read(read.key, read.offset, most, at_least_one).await).map(|r| (r, Vec::new()))
+        }
+        Isolation::Committed => engine.read_committed(read.key, read.offset, most, at_least_one).await,
+    };
+    let (records, mut aborted) = match result {
         // The leader has more, and this replica will have it soon.
         Err(ReadError::OffsetOutOfRange { offset, log_end, .. }) if offset > log_end && !leads => {
             return Err(BrokerError::NotReplicated);
         }
         other => other?,
     };
-    let more = match records.next_offset < records.high_watermark {
+    // Some clients rely on this order.
+    aborted.sort_unstable_by_key(|a| a.first_offset);
+    let more = match records.next_offset < partition.with_state(|log| isolation.limit(log)) {
         false => More::None,
         true if max_bytes < read.max_bytes => More::BesideOthers,
         true => More::BeyondItsOwn,
@@ -169,9 +227,7 @@ async fn read_one<P: Platform>(
     Ok(Given {
         bytes: records.bytes.into(),
         more,
-        high_watermark: records.high_watermark,
-        log_start: records.log_start,
-        preferred: None,
-        diverging: None,
+        aborted,
+        ..Given::nothing(&partition)
     })
 }

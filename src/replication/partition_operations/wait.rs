@@ -14,13 +14,14 @@ use std::{
 use atomic_waker::AtomicWaker;
 use millrace_engine::host::Host;
 
-use super::read::Read;
+use super::read::{Isolation, Read};
 use crate::replication::{Replication, services::Platform};
 
 /// State that the waits of one fetch share between shards.
 #[derive(Debug)]
 pub struct Together {
     min_bytes: u64,
+    isolation: Isolation,
     shards: usize,
     /// Bytes that the shards have, together.
     found: AtomicU64,
@@ -33,10 +34,18 @@ impl Together {
     pub fn new(min_bytes: u64, shards: usize) -> Self {
         Self {
             min_bytes,
+            isolation: Isolation::Uncommitted,
             shards,
             found: AtomicU64::new(0),
             over: AtomicBool::new(false),
         }
+    }
+
+    /// Counts only the bytes that may be read at this level. The last stable offset moves only with
+    /// the high watermark or the log start, and both wake the wait.
+    #[must_use]
+    pub fn at(self, isolation: Isolation) -> Self {
+        Self { isolation, ..self }
     }
 }
 
@@ -106,7 +115,8 @@ pub async fn wait_for_bytes<P: Platform>(
         let (mut bytes, mut appended) = (0, 0);
         for (slot, read) in slots.iter().zip(reads) {
             let partition = &slot.partition;
-            let behind = partition.bytes_behind(read.offset, min_bytes.saturating_sub(bytes));
+            let limit = partition.with_state(|log| waiting.together.isolation.limit(log));
+            let behind = partition.bytes_behind_below(read.offset, limit, min_bytes.saturating_sub(bytes));
             bytes += behind.readable;
             appended += behind.appended;
             if bytes >= min_bytes
