@@ -4,6 +4,7 @@
 #![expect(clippy::disallowed_methods, reason = "some tests use files of this machine")]
 
 mod common;
+mod compaction;
 mod core_transfer;
 mod crash;
 mod disk_faults;
