@@ -218,7 +218,7 @@ fn log() -> (LogState, Vec<BatchHeader>) {
     (state, headers)
 }
 
-fn on_a_new_disk(path: &Path, bytes: &[u8]) -> SimHost {
+pub(crate) fn on_a_new_disk(path: &Path, bytes: &[u8]) -> SimHost {
     let host = SimHost::new();
     let done = host.run(async {
         let file = host.open(path, OpenMode::Create).await?;

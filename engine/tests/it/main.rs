@@ -21,4 +21,5 @@ mod replica_removal;
 mod salvage;
 #[cfg(feature = "runtime")]
 mod segment_files;
+mod transactions;
 mod truncation;
