@@ -92,7 +92,7 @@ pub(crate) fn need(state: &LogState, config: &CompactionConfig, removable_below:
         is_held_back: expired().any(|horizon| horizon.last_offset >= removable_below.max(state.log_start())),
         has_unopened: progress.unopened_from.is_some_and(|from| from >= state.log_start()),
     };
-    let is_dirty = dirty_bytes > 0 && need.dirty_ratio() >= config.min_dirty_ratio;
+    let is_dirty = need.dirty_ratio() > config.min_dirty_ratio;
     Need {
         is_due: is_dirty || late_ms.is_some_and(|late| late >= 0) || can_remove && !segments.is_empty(),
         ..need
