@@ -20,9 +20,9 @@ use crate::{
 #[derive(Default)]
 pub(super) struct RecentMemory {
     /// Partition and base offset of each batch, in the order of the appends. Some are gone already:
-    /// truncated, or with their partition.
+    /// truncated, cleaned, or with their partition.
     order: RefCell<PagedDeque<(Rc<Partition>, Offset)>>,
-    /// About how many of them belong to partitions that were removed.
+    /// About how many of them were cleaned, or belong to partitions that were removed.
     removed: Cell<usize>,
     bytes: Cell<usize>,
 }
@@ -44,8 +44,8 @@ impl RecentMemory {
         self.bytes.set(self.bytes.get().saturating_sub(bytes));
     }
 
-    /// Notes that a partition with so many recent batches was removed. Removed partitions are let
-    /// go once they have more than half of the entries.
+    /// Notes that so many recent batches were cleaned, or removed with their partition. Their entries
+    /// are dropped once they are more than half of all.
     pub(super) fn removed(&self, batches: usize) {
         let mut order = self.order.borrow_mut();
         self.removed.set(self.removed.get() + batches);
@@ -54,7 +54,7 @@ impl RecentMemory {
         }
         let mut kept = PagedDeque::default();
         while let Some(entry) = order.pop_front() {
-            if !entry.0.is_removed() {
+            if entry.0.is_in_memory(entry.1) {
                 kept.push_back(entry);
             }
         }
@@ -64,6 +64,17 @@ impl RecentMemory {
 }
 
 impl<H: Host> Shard<H> {
+    /// Drops a partition's batches below `until`, which are in segments, until they are `enough` bytes.
+    /// Returns the bytes freed.
+    pub(super) fn evict_recent(&self, partition: &Partition, until: Offset, enough: usize) -> usize {
+        let before = partition.recent.borrow().len();
+        let freed = partition.recent.borrow_mut().evict_below(until, enough);
+        self.0.recent.freed(freed);
+        // Memory may never reach its limit, at which their entries would be dropped.
+        self.0.recent.removed(before - partition.recent.borrow().len());
+        freed
+    }
+
     /// Drops the oldest batches while memory is over its limit; asks for write-back where the
     /// oldest is not in its segment yet.
     pub(super) fn trim_recent(&self) {

@@ -320,7 +320,7 @@ impl<H: Host> Run<'_, H> {
         Ok(false)
     }
 
-    /// Writes what stays of a group of segments into `new`. Returns the output's description.
+    /// Writes what stays of a group of segments into `new`.
     async fn copy(
         &self,
         filter: &Lent<Filter>,

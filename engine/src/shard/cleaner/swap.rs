@@ -118,12 +118,7 @@ impl<H: Host> Run<'_, H> {
     /// Drops recent batches a few at a time, so that the swap finds none: readers would get them in place
     /// of the cleaned ones.
     async fn evict_below(&self, until: Offset) {
-        while self.check().is_ok() {
-            let freed = self.partition.recent.borrow_mut().evict_below(until, FREED_AT_ONCE);
-            self.shard.0.recent.freed(freed);
-            if freed < FREED_AT_ONCE {
-                return;
-            }
+        while self.check().is_ok() && self.shard.evict_recent(self.partition, until, FREED_AT_ONCE) >= FREED_AT_ONCE {
             self.host().sleep(PAUSE).await;
         }
     }
@@ -165,7 +160,7 @@ impl<H: Host> Run<'_, H> {
             let bases = bases.take_while(|base| range.contains(base));
             bases.map(|base| partition.name_of(base)).collect()
         });
-        (inner.recent).freed(partition.recent.borrow_mut().evict_below(swap.until, usize::MAX));
+        self.shard.evict_recent(partition, swap.until, usize::MAX);
         partition.state.borrow_mut().swap(swap);
         partition.note_truncation();
         self.truncations.set(partition.truncations());
