@@ -1,8 +1,9 @@
 //! One case for each rule of compaction.
 
-use std::{cell::Cell, sync::Arc, time::Duration};
+use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_lite::future;
 use millrace_engine::{
     Offset, ReadError, StorageError,
     compaction::{CleanError, CompactionConfig, Need, Pass},
@@ -10,11 +11,12 @@ use millrace_engine::{
     host::Host,
     kafka_batch::Outcome,
     log::{LogConfig, LogState},
-    recovery::salvage::Salvage,
+    recovery::{self, salvage::Salvage},
+    segment::{partition_dir, segment_path},
 };
 
-use super::{CONFIG, Log, Reversing, SMALL, Writer, files, model::Entry, pass};
-use crate::common::{Plain, config, key};
+use super::{CONFIG, Log, Reversing, SMALL, Writer, files, formats::write_file, model::Entry, pass};
+use crate::common::{Plain, after_cut, config, key, open_shards};
 
 impl Log {
     /// Appends a batch: `a=1` is a value, `a` a tombstone, `=1` a record without a key. A record's
@@ -284,12 +286,8 @@ fn a_follower_that_ends_in_a_gap_serves_it_and_refuses_truncation_after_a_restar
     });
     let host = host.after_kill();
     let restarted = host.run(async {
-        let mut recovered = millrace_engine::recovery::recover(&host, &config(0, 0), 1)
-            .await
-            .expect("sound");
-        let shards = crate::common::open_shards(&host, recovered.incarnation, 1)
-            .await
-            .expect("opens");
+        let mut recovered = recovery::recover(&host, &config(0, 0), 1).await.expect("sound");
+        let shards = open_shards(&host, recovered.incarnation, 1).await.expect("opens");
         for mut state in recovered.partitions.drain(..) {
             state.forget_high_watermark();
             let log = Log::add(&shards[0], state);
@@ -333,7 +331,7 @@ fn a_failed_write_or_flush_of_a_pass_loses_nothing() {
             assert!(log.consume().await.offsets().ends_with(&[27, 28, 29]), "{fault:?}");
             assert!(files(host).iter().all(|file| !file.ends_with(".cleaning")), "{fault:?}");
         });
-        let (host, _) = crate::common::after_cut(&host, 1, 1);
+        let (host, _) = after_cut(&host, 1, 1);
         let offsets = host.run(async { Log::open(&host).await.left_after(pass()).await });
         assert_eq!(offsets, Some(vec![27, 28, 29]), "{fault:?}");
     }
@@ -392,6 +390,71 @@ fn a_pass_ends_at_any_step_when_it_is_not_wanted_or_the_shard_stops() {
 }
 
 #[test]
+fn a_truncation_or_retention_ends_a_pass() {
+    for truncates in [true, false] {
+        with_log(async |host, log| {
+            log.fill(30, 3).await;
+            log.shard.set_replicated(&log.partition, true);
+            let slow = Pass {
+                bytes_per_second: 1_000,
+                ..pass()
+            };
+            let disturb = async {
+                host.sleep(Duration::from_secs(10)).await;
+                log.put(&["a=1"]).await;
+                match truncates {
+                    true => log.shard.truncate(&log.partition, Offset(30)).await.expect("truncated"),
+                    false => {
+                        _ = log
+                            .shard
+                            .delete_records(&log.partition, Offset(20))
+                            .await
+                            .expect("deleted")
+                    }
+                }
+            };
+            let (cleaned, ()) = future::zip(log.clean(slow), disturb).await;
+            assert!(matches!(cleaned, Err(CleanError::Interrupted)), "{cleaned:?}");
+            assert_eq!(log.left_after(pass()).await, [27, 28, 29]);
+        });
+    }
+}
+
+#[test]
+fn readers_that_begin_at_any_moment_of_a_pass_find_the_last_values() {
+    with_log(async |host, log| {
+        log.fill(100, 40).await;
+        // The first pass drops the batches from memory, and the second merges their segments.
+        for _ in 0..2 {
+            let (is_over, reading) = (Cell::new(false), Rc::new(Cell::new(0)));
+            let cleaning = async {
+                log.clean(pass()).await.expect("cleans");
+                is_over.set(true);
+            };
+            let starting = async {
+                while !is_over.get() || reading.get() > 0 {
+                    let (log, reading) = (log.clone(), Rc::clone(&reading));
+                    if !is_over.get() {
+                        reading.update(|n| n + 1);
+                        host.spawn(async move {
+                            let found = log.shard.find_time(key(0), 70, &Plain).await.expect("readable");
+                            assert_eq!(found.map(|f| f.offset), Some(Offset(70)));
+                            assert!(log.consume().await.offsets().ends_with(&Vec::from_iter(60..100)));
+                            reading.update(|n| n - 1);
+                        });
+                    }
+                    for _ in 0..4 {
+                        future::yield_now().await;
+                    }
+                }
+            };
+            future::zip(cleaning, starting).await;
+        }
+        log.partition.check_healthy().expect("no reader has met damage");
+    });
+}
+
+#[test]
 fn a_pass_keeps_to_its_rate() {
     with_log(async |host, log| {
         log.fill(30, 3).await;
@@ -416,7 +479,7 @@ fn damage_that_a_pass_finds_is_not_copied() {
     with_log(async |host, log| {
         log.fill(30, 30).await;
         log.shard.flush_all().await.expect("written");
-        let path = millrace_engine::segment::segment_path(&config(0, 0).logs_dir(), &key(0), Offset(0));
+        let path = segment_path(&config(0, 0).logs_dir(), &key(0), Offset(0));
         host.flip_bit(&path, 4_500);
         let damaged = log.clean(pass()).await;
         assert!(
@@ -433,7 +496,7 @@ fn salvage_without_a_checkpoint_takes_the_latest_generation() {
         log.fill(100, 3).await;
         log.clean(pass()).await.expect("cleans");
         // The segments before a merge stay beside the merged one, as after a crash.
-        let dir = millrace_engine::segment::partition_dir(&config(0, 0).logs_dir(), &key(0));
+        let dir = partition_dir(&config(0, 0).logs_dir(), &key(0));
         let old: Vec<_> = files(host)
             .into_iter()
             .map(|file| dir.join(file))
@@ -441,7 +504,7 @@ fn salvage_without_a_checkpoint_takes_the_latest_generation() {
             .collect();
         log.clean(pass()).await.expect("cleans");
         for (bytes, path) in old.iter().take(4) {
-            super::formats::write_file(host, path, bytes).await;
+            write_file(host, path, bytes).await;
         }
         for name in host.list(&config(0, 0).checkpoint_dir()).expect("listed") {
             host.remove_file(&config(0, 0).checkpoint_dir().join(name))
