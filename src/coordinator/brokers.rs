@@ -61,7 +61,7 @@ fn listeners(image: &Image, shared: &Shared) -> Result<Option<MetadataRecord>, C
         return Err(ControllerError::UnsupportedVersion {
             reason: format!(
                 "several listeners need feature level {ACCESS_LEVEL}, and the cluster has {}: upgrade all brokers, \
-                 raise millrace.version, and add the listeners then",
+                 raise millrace.version with `millrace cluster upgrade`, and add the listeners then",
                 image.feature_level
             ),
         });

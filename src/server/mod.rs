@@ -7,6 +7,7 @@
 
 mod error;
 pub mod first_user;
+mod levels;
 mod shards;
 mod signals;
 mod sizes;

@@ -24,7 +24,7 @@ use millrace_engine::{
 };
 use sd_notify::NotifyState;
 
-use super::{error::ServeError, signals::notify_service_manager, sizes::Sizes};
+use super::{error::ServeError, levels, signals::notify_service_manager, sizes::Sizes};
 use crate::{
     config::SecurityProtocol,
     coordinator::{
@@ -283,6 +283,7 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
     for _ in 1..shards {
         ready.recv_async().await.map_err(|_| ServeError::Other)?;
     }
+    levels::announce(&service.context);
     join::coordinate(&service.node, registration, &view);
     let address = bound.iter().map(|b| b.address.as_str()).collect::<Vec<_>>().join(", ");
     listen::accept(&service, bound).await?;

@@ -19,7 +19,7 @@ use millrace_cluster::{
 use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::WaitList};
 use uuid::Uuid;
 
-use super::view::View;
+use super::{cleaner_stats::CleanerStats, view::View};
 use crate::config::{BrokerSettings, StaticSettings, TopicSettings};
 
 /// What all shards of this node share. Only the flags change.
@@ -74,6 +74,8 @@ pub struct Context<H: Host = LinuxHost> {
     pub start: u64,
     /// Woken when the broker is told to stop, and when it stops.
     pub stop: WaitList,
+    /// Kept up to date by this shard's cleaner.
+    pub cleaner_stats: Cell<CleanerStats>,
     /// [`Host::uptime`] when this shard started.
     started: Duration,
     /// When this shard started, ms since the epoch.
@@ -105,6 +107,7 @@ impl<H: Host> Context<H> {
             host,
             start,
             stop: WaitList::default(),
+            cleaner_stats: Cell::default(),
             started,
             started_ms,
             view: RefCell::default(),

@@ -7,9 +7,11 @@
 //! one below, so that functions of a lower layer take it as it is. Where a lower layer needs a
 //! higher one, it defines a trait that the higher one implements.
 
+pub mod cleaner_stats;
 pub mod context;
 pub mod install;
 mod lease;
+pub mod levels;
 mod recovered;
 pub mod settings;
 pub mod topics;

@@ -5,7 +5,10 @@ use std::{collections::BTreeSet, rc::Rc, time::Duration};
 use millrace_cluster::metadata::{ConfigResource, Image, TopicImage};
 use millrace_engine::{PartitionKey, host::Host, log::LogConfig};
 
-use super::{context::Context, topics::InternalTopic};
+use super::{
+    context::Context,
+    topics::{InternalTopic, is_internal},
+};
 use crate::config::{BrokerSettings, CleanupPolicy, TopicSettings};
 
 impl<H: Host> Context<H> {
@@ -35,6 +38,16 @@ impl<H: Host> Context<H> {
             self.topic_settings.borrow_mut().insert(topic.id, Rc::clone(&settings));
         }
         settings
+    }
+
+    /// Whether a topic is for the cleaner, once the feature level allows compaction.
+    #[must_use]
+    pub fn is_compact(&self, topic: &TopicImage) -> bool {
+        !is_internal(&topic.name)
+            && self
+                .topic_settings(topic)
+                .cleanup_policy
+                .contains(&CleanupPolicy::Compact)
     }
 
     /// The value of a broker setting in the metadata: this broker's, or else that of all brokers.

@@ -26,7 +26,7 @@ fn check_level(image: &Image) -> Result<(), ControllerError> {
     Err(ControllerError::UnsupportedVersion {
         reason: format!(
             "users and ACLs need feature level {ACCESS_LEVEL}, and the cluster has {}: upgrade all brokers, then raise \
-             millrace.version",
+             millrace.version with `millrace cluster upgrade`",
             image.feature_level
         ),
     })

@@ -157,12 +157,17 @@ pub fn raise_level(image: &Image, level: u16) -> Result<Vec<MetadataRecord>, Con
             image.feature_level
         ));
     }
-    let cannot = |b: &&crate::metadata::Broker| level > b.registration.levels.1;
-    if let Some(broker) = image.brokers().find(cannot) {
-        return refused(format!(
-            "broker {} runs a build that knows levels up to {}: upgrade it first",
-            broker.registration.node, broker.registration.levels.1
-        ));
+    let older = image.brokers().map(|b| &b.registration).filter(|r| level > r.levels.1);
+    let older: Vec<String> = older
+        .map(|r| {
+            format!(
+                "broker {} runs a build that knows levels up to {}: upgrade it first",
+                r.node, r.levels.1
+            )
+        })
+        .collect();
+    if !older.is_empty() {
+        return refused(older.join("; "));
     }
     Ok(vec![MetadataRecord::FeatureLevel { level }])
 }

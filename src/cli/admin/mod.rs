@@ -5,3 +5,4 @@ pub mod nodes;
 pub mod replicas;
 mod snapshot;
 pub mod status;
+pub mod upgrade;

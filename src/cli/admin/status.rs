@@ -10,6 +10,7 @@ use super::{
     damage::{self, DamagedReplica, UncheckedNode},
     replicas::ids,
     snapshot::{self, Snapshot},
+    upgrade::Step,
 };
 use crate::client::{ClientError, Connection, Target, terminal};
 
@@ -36,6 +37,8 @@ pub struct Status {
     damaged: Vec<DamagedReplica>,
     /// Nodes that are up, and did not say whether they have damaged replicas.
     unchecked: Vec<UncheckedNode>,
+    /// The feature level, and what waits for a higher one. `None` for Apache Kafka.
+    features: Option<Step>,
 }
 
 #[derive(Serialize)]
@@ -116,6 +119,7 @@ impl Status {
         // Who may not see settings sees the rest.
         let draining = snapshot.quorum.draining(&mut client).unwrap_or_default();
         let places = snapshot.places(&mut client)?;
+        let features = Step::of(&mut client, &snapshot, None)?;
         let staying = places.iter().filter(|place| !draining.contains(&place.node.0));
         let racks = Racks::of(&staying.cloned().collect::<Vec<_>>());
         let mut too_few_racks = Vec::new();
@@ -170,6 +174,7 @@ impl Status {
             too_few_racks,
             damaged,
             unchecked,
+            features,
         })
     }
 
@@ -242,7 +247,7 @@ impl fmt::Display for Status {
         for UncheckedNode { node, reason } in &self.unchecked {
             writeln!(f, "node {node} was not checked for damaged replicas: {reason}")?;
         }
-        Ok(())
+        self.features.as_ref().map_or(Ok(()), |step| step.write_waiting(f))
     }
 }
 

@@ -13,10 +13,10 @@ use rustix::event::{self, PollFd, PollFlags, Timespec};
 use super::{At, text::topic_and_partition};
 use crate::{
     cli::{
-        admin::{nodes, replicas, status::Status},
+        admin::{nodes, replicas, status::Status, upgrade::Upgrade},
         output::{Output, show},
     },
-    client::{ClientError, Target, terminal},
+    client::{ClientError, Target, tell, terminal},
     peers::{
         ca::{Ca, NODE_DAYS},
         credentials::{CredentialsError, write_issued},
@@ -25,6 +25,9 @@ use crate::{
 
 /// Exit code of `cluster status` if a node is down, or a partition is offline or damaged.
 const DEGRADED: u8 = 3;
+
+/// Exit code of `cluster upgrade` if the cluster refuses the level.
+const REFUSED: u8 = 1;
 
 /// How often `cluster status --watch` asks the cluster.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
@@ -143,6 +146,23 @@ pub enum Cluster {
         #[command(flatten)]
         at: At,
     },
+    /// Raises the feature level once all nodes are upgraded, which enables what is new in their
+    /// build. It cannot be lowered, and older builds cannot run in the cluster afterwards. From
+    /// level 4 on, `compact` topics lose the records that later ones have replaced.
+    Upgrade {
+        /// The level. The default is the highest that this program knows.
+        #[arg(long, value_name = "LEVEL", value_parser = clap::value_parser!(u16).range(1..=32767))]
+        to: Option<u16>,
+        /// Only print what would change.
+        #[arg(long)]
+        dry_run: bool,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
+        /// The cluster.
+        #[command(flatten)]
+        at: At,
+    },
 }
 
 /// Why a `cluster` command failed.
@@ -172,6 +192,19 @@ impl Cluster {
                 let status = Status::of(&target)?;
                 let code = if status.is_degraded() { DEGRADED } else { 0 };
                 return Ok((show(output, &status, ToString::to_string), code));
+            }
+            Self::Upgrade {
+                to,
+                dry_run,
+                output,
+                at,
+            } => {
+                let upgrade = Upgrade::run(&at.target()?, to, dry_run)?;
+                let refusal = upgrade
+                    .refusal()
+                    .inspect(|reason| tell(format_args!("millrace: {reason}")));
+                let code = if refusal.is_some() { REFUSED } else { 0 };
+                return Ok((show(output, &upgrade, ToString::to_string), code));
             }
             Self::AddNode { node, at } => nodes::add(&at.target()?, node)?,
             Self::Drain { node, undo: true, at } => nodes::undrain(&at.target()?, node)?,
