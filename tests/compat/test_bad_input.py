@@ -110,9 +110,10 @@ def fetch(topic, offset=0, max_wait_ms=100, max_bytes=1 << 20):
 
 
 def fill(broker, topic, megabytes):
+    """Fills the partition that `fetch` reads. The sticky partitioner may give it nothing."""
     producer = Producer({"bootstrap.servers": broker.bootstrap, "batch.size": 50_000})
     for _ in range(megabytes * 100):
-        producer.produce(topic, random.randbytes(10_000))
+        producer.produce(topic, random.randbytes(10_000), partition=0)
         producer.poll(0)
     assert producer.flush(30) == 0
 
