@@ -2,10 +2,10 @@
 //! API.
 //!
 //! Layers, each of which knows only those before it: [`shard`] is what all know of the shard they
-//! run on; [`replication`] appends to partitions, reads them and replicates them; [`peers`]
-//! connects nodes; [`coordinator`] runs the metadata quorum, the controller and consumer groups;
-//! [`kafka`] serves the protocol; [`monitoring`] serves metrics; [`server`] starts and stops all of
-//! it.
+//! run on; [`replication`] appends to partitions, reads them and replicates them; [`compaction`]
+//! cleans their logs; [`peers`] connects nodes; [`coordinator`] runs the metadata quorum, the
+//! controller and consumer groups; [`kafka`] serves the protocol; [`monitoring`] serves metrics;
+//! [`server`] starts and stops all of it.
 //!
 //! Below them, [`router`] carries work between shards, [`config`] is the one registry of settings,
 //! [`host`] looks at the machine and [`data_dir`] at the data folder.
@@ -13,6 +13,7 @@
 //! [`cli`] has the other commands of the program. They reach a running cluster through [`client`].
 
 pub mod cli;
+pub mod compaction;
 pub mod config;
 pub mod coordinator;
 pub mod data_dir;

@@ -26,6 +26,7 @@ use sd_notify::NotifyState;
 
 use super::{error::ServeError, levels, signals::notify_service_manager, sizes::Sizes};
 use crate::{
+    compaction,
     config::SecurityProtocol,
     coordinator::{
         brokers,
@@ -283,6 +284,7 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
     for _ in 1..shards {
         ready.recv_async().await.map_err(|_| ServeError::Other)?;
     }
+    compaction::start(&service.replication);
     levels::announce(&service.context);
     join::coordinate(&service.node, registration, &view);
     let address = bound.iter().map(|b| b.address.as_str()).collect::<Vec<_>>().join(", ");
@@ -328,6 +330,7 @@ pub(super) async fn other_shard(
         .context
         .install(init.view, &Delta::everything(), mine, &service.replication)
         .await;
+    compaction::start(&service.replication);
     ready.send_async(shard).await.map_err(|_| ServeError::Other)?;
     drop(ready);
     wait_and_stop(&service).await

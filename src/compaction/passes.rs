@@ -1,0 +1,144 @@
+//! Runs the engine's passes over the partitions that `schedule.rs` picks, and accounts for them.
+
+use std::sync::Arc;
+
+use millrace_engine::{
+    PartitionKey,
+    compaction::{CleanError, Pass, PassReport},
+    host::Host,
+};
+
+use super::{
+    codecs::TopicCodecs,
+    replicas::Replicas,
+    schedule::{self, Limits, Round},
+};
+use crate::{config::TopicSettings, replication::services::Platform, shard::cleaner_stats::CleanerStats};
+
+/// Partitions that are looked at before other tasks run.
+const LOOKED_AT_ONCE: usize = 128;
+/// Time after a storage error before the partition is tried again.
+const RETRY_MS: i64 = 60_000;
+
+/// Gives each partition that needs it one pass. Returns whether any has made progress.
+pub(super) async fn round<P: Platform>(replicas: &Replicas<P>) -> bool {
+    let context = &replicas.replication.context;
+    let mut round = Round::default();
+    for some in replicas.all().chunks(LOOKED_AT_ONCE) {
+        for (slot, topic) in some.iter().filter_map(|key| replicas.compacted(key)) {
+            let horizon = replicas.horizon(&slot);
+            let mut config = schedule::config(&topic, horizon);
+            if Limits::of(&context.settings(), context.shared.shards).is_none() {
+                // Only metrics are wanted, and a maximum lag would close the active segment.
+                config.max_lag_ms = i64::MAX;
+            }
+            let need = (context.engine).cleaning_need(&slot.partition, &config, horizon.removable_below);
+            let has_failed = replicas.with_notes(slot.key, |notes| {
+                notes.is_held_back = need.is_held_back;
+                notes.retry_at_ms.is_some()
+            });
+            round.add(slot.key, &need, horizon, has_failed);
+        }
+        context.host.yield_now().await;
+    }
+    let (due, backlog) = round.finish();
+    count(replicas, |stats| stats.backlog = backlog);
+    let mut has_progressed = false;
+    for key in due {
+        match clean(replicas, key).await {
+            Some(Ok(has_moved)) => has_progressed |= has_moved,
+            Some(Err(error)) => note_failure(replicas, key, &error),
+            None => {}
+        }
+    }
+    has_progressed
+}
+
+/// One pass, unless it is no longer wanted. Returns whether it has made progress.
+async fn clean<P: Platform>(replicas: &Replicas<P>, key: PartitionKey) -> Option<Result<bool, CleanError>> {
+    let context = &replicas.replication.context;
+    let current_limits = || Limits::of(&context.settings(), context.shared.shards).filter(|_| !context.is_stopping());
+    let limits = current_limits()?;
+    let (slot, topic) = replicas.compacted(&key)?;
+    if replicas.with_notes(key, |notes| notes.retry_at_ms > Some(context.monotonic_ms())) {
+        return None;
+    }
+    let horizon = replicas.horizon(&slot);
+    let is_wanted = || {
+        let is_unchanged = |now: &TopicSettings| schedule::config(now, horizon) == schedule::config(&topic, horizon);
+        current_limits() == Some(limits)
+            && replicas.compacted(&key).is_some_and(|(_, now)| is_unchanged(&now))
+            && replicas.horizon(&slot).removable_below >= horizon.removable_below
+    };
+    let pass = Pass {
+        config: schedule::config(&topic, horizon),
+        removable_below: horizon.removable_below,
+        map_bytes: limits.map_bytes,
+        bytes_per_second: limits.bytes_per_second,
+        codecs: Arc::new(TopicCodecs {
+            topic: TopicSettings::clone(&topic),
+            decompressed_bytes_max: context.settings().decompress_max_bytes.as_usize(),
+        }),
+        is_wanted: &is_wanted,
+    };
+    let (cleaned_to, began_ms) = (slot.partition.cleaned_to(), context.monotonic_ms());
+    let done = context.engine.clean(&slot.partition, pass).await;
+    Some(done.map(|report| {
+        note_pass(replicas, key, &report, context.monotonic_ms() - began_ms);
+        report.cleaned_to > cleaned_to || report.bytes_after < report.bytes_before
+    }))
+}
+
+fn count<P: Platform>(replicas: &Replicas<P>, change: impl FnOnce(&mut CleanerStats)) {
+    let shared = &replicas.replication.context.cleaner_stats;
+    let mut stats = shared.get();
+    change(&mut stats);
+    shared.set(stats);
+}
+
+fn note_pass<P: Platform>(replicas: &Replicas<P>, key: PartitionKey, report: &PassReport, ms: i64) {
+    count(replicas, |stats| {
+        stats.passes += 1;
+        stats.read_bytes += report.read_bytes;
+        stats.written_bytes += report.written_bytes;
+        stats.removed_records += report.removed_records;
+        stats.keyless_records += report.keyless_records;
+    });
+    tracing::info!(
+        partition = %key, cleaned_to = %report.cleaned_to, report.bytes_before, report.bytes_after,
+        report.removed_records, report.is_map_full, ms, "cleaned a log"
+    );
+    replicas.with_notes(key, |notes| {
+        notes.retry_at_ms = None;
+        if report.keyless_records > 0 && !std::mem::replace(&mut notes.has_logged_keyless, true) {
+            tracing::warn!(
+                partition = %key, records = report.keyless_records,
+                "a compacted log has records without a key: they are kept, and only retention removes them"
+            );
+        }
+        if report.unopened_batches > 0 && !std::mem::replace(&mut notes.has_logged_unopened, true) {
+            tracing::warn!(
+                partition = %key, batches = report.unopened_batches,
+                "a compacted log has batches that cannot be decompressed: they are kept, and so are later tombstones. \
+                 If they are too large, raise decompress.max.bytes"
+            );
+        }
+    });
+}
+
+fn note_failure<P: Platform>(replicas: &Replicas<P>, key: PartitionKey, error: &CleanError) {
+    let pause_ms = match error {
+        CleanError::Interrupted => return,
+        // Space may be back at the next round, and the attempt costs little.
+        CleanError::DiskFull => 0,
+        CleanError::Storage(_) => RETRY_MS,
+    };
+    count(replicas, |stats| stats.failed_passes += 1);
+    let retry_at_ms = replicas.replication.context.monotonic_ms() + pause_ms;
+    if replicas
+        .with_notes(key, |notes| notes.retry_at_ms.replace(retry_at_ms))
+        .is_none()
+    {
+        tracing::warn!(partition = %key, %error, "cannot clean a log; it keeps its records, and is tried again later");
+    }
+}

@@ -1,0 +1,132 @@
+"""Compaction as clients see it, on one node and on three."""
+
+import time
+
+import pytest
+from compacted import PROMPT, WHOLE_LOG, latest, read, versions, wait_for, write
+from test_command_line import run as command
+from test_command_line import shown, wait
+
+COMPACT = {"cleanup.policy": "compact", **WHOLE_LOG}
+
+
+@pytest.fixture
+def broker(make_broker):
+    return make_broker(settings=PROMPT)
+
+
+def create(broker, topic, settings):
+    configs = [word for name, value in settings.items() for word in ("--config", f"{name}={value}")]
+    command(broker, "topic", "create", topic, "--partitions", 1, *configs)
+
+
+def cleaned(broker, name):
+    """Returns once the cleaner has looked at all partitions again, by having it clean a new one."""
+    create(broker, name, COMPACT)
+    wait_for(broker, name, latest(write(broker, name, versions(20))))
+
+
+def test_the_latest_record_of_each_key_is_kept_in_every_codec(broker):
+    written = {}
+    for codec in ("none", "gzip", "snappy", "lz4", "zstd"):
+        create(broker, codec, COMPACT)
+        written[codec] = write(broker, codec, [(b"once", b"1"), *versions(503)], **{"compression.type": codec})
+    for codec, records in written.items():
+        wait_for(broker, codec, latest(records))
+
+
+def test_policy_and_settings_change_while_the_broker_runs(make_broker):
+    broker = make_broker(settings={**PROMPT, "cores": 1})
+    create(broker, "t", WHOLE_LOG)
+    written = write(broker, "t", [(None, b"no key"), *versions(300), (b"key-1", None)])
+    cleaned(broker, "first")
+    assert read(broker, "t") == written, "its policy is delete"
+
+    command(broker, "config", "set", "broker", 0, "log.cleaner.enable=false")
+    command(broker, "config", "set", "topic", "t", "cleanup.policy=compact,delete")
+    time.sleep(0.5)
+    assert read(broker, "t") == written, "the cleaner is off"
+
+    command(broker, "config", "set", "broker", 0, "log.cleaner.enable=true", "log.cleaner.min.compaction.lag.ms=3600000")
+    cleaned_later = {entry["name"]: entry for entry in shown(broker, "config", "get", "topic", "t")}["min.compaction.lag.ms"]
+    assert (cleaned_later["value"], cleaned_later["source"]) == ("3600000", "dynamic")
+    time.sleep(0.5)
+    assert read(broker, "t") == written, "the records are too young"
+
+    command(broker, "config", "unset", "broker", 0, "log.cleaner.min.compaction.lag.ms")
+    wait_for(broker, "t", latest(written))
+    wait("a warning", lambda: "records without a key" in broker.log_text())
+
+    command(broker, "config", "set", "topic", "t", "cleanup.policy=delete")
+    later = write(broker, "t", versions(100, first=1000))
+    cleaned(broker, "second")
+    assert read(broker, "t") == latest(written) + later
+
+
+def test_a_tombstone_stays_for_its_retention(broker):
+    written = {}
+    for topic, retention in (("kept", 3_600_000), ("removed", 100)):
+        create(broker, topic, {**COMPACT, "delete.retention.ms": retention})
+        written[topic] = write(broker, topic, [*versions(100), (b"key-1", None), (b"last", b"1")])
+    wait_for(broker, "removed", latest(written["removed"], tombstones=False))
+    wait_for(broker, "kept", latest(written["kept"]))
+
+
+def test_nothing_is_lost_when_the_broker_is_killed_while_it_cleans(make_broker):
+    # At this rate a pass takes longer than the broker lives.
+    broker = make_broker(settings={**PROMPT, "log.cleaner.io.max.bytes.per.second": 500_000})
+    create(broker, "t", COMPACT)
+    written = []
+    for life in range(3):
+        written += write(broker, "t", versions(1000, keys=300, first=life * 1000))
+        time.sleep(0.3 * (life + 1))
+        broker.kill()
+        broker.start()
+        assert set(latest(written)) <= set(read(broker, "t")) <= set(written)
+    command(broker, "config", "set", "broker", 0, "log.cleaner.io.max.bytes.per.second=1e12")
+    wait_for(broker, "t", latest(written))
+
+
+def check_each_replica(cluster, topic, expected):
+    """Makes each node the leader in turn, to see what it holds."""
+    for node in cluster.nodes:
+        others = [other.number for other in cluster.nodes if other is not node]
+        cluster.reassign(topic, {0: [node.number, *others]})
+        cluster.wait_in_sync(topic)
+        cluster.wait(f"node {node.number} leads", lambda n=node.number: cluster.partitions(topic)[0].leader == n)
+        wait_for(cluster, topic, expected)
+
+
+@pytest.fixture
+def cluster(make_cluster):
+    return make_cluster(settings={**PROMPT, "leader.imbalance.check.interval.seconds": 1})
+
+
+def test_a_replica_that_is_away_does_not_bring_a_deleted_key_back(cluster):
+    cluster.create("t", 1, **COMPACT, **{"delete.retention.ms": 100})
+    written = write(cluster, "t", [(b"deleted", b"old"), *versions(100)])
+    away = cluster.node(cluster.partitions("t")[0].leader)
+    away.kill()
+    written += write(cluster, "t", [(b"deleted", None), *versions(100, first=100)])
+    wait_for(cluster, "t", latest(written))
+    # Many times the tombstone's retention, and two reports of the follower.
+    time.sleep(2.5)
+    assert read(cluster, "t") == latest(written), "the tombstone waits for the replica"
+    away.launch().wait_ready()
+    check_each_replica(cluster, "t", latest(written, tombstones=False))
+
+
+def test_a_new_replica_of_a_quiet_partition_does_not_hold_tombstones_back(cluster):
+    cluster.create("t", 1, 2, **COMPACT, **{"delete.retention.ms": 2000})
+    holders = cluster.partitions("t")[0].replicas
+    new = cluster.node(6 - sum(holders))
+    new.kill()
+    # Assigned before anything is cleaned, so that the tombstone waits for it.
+    cluster.reassign("t", {0: [*holders, new.number]})
+    written = write(cluster, "t", [*versions(20), (b"key-1", None), (b"last", b"1")])
+    wait_for(cluster, "t", latest(written))
+    cluster.wait("both have cleaned", lambda: all("cleaned_to=22" in cluster.node(n).log_text() for n in holders))
+    # It gets everything in its active segment, and has no reason of its own to clean that.
+    command(cluster, "config", "unset", "topic", "t", "max.compaction.lag.ms")
+    new.launch().wait_ready()
+    wait_for(cluster, "t", latest(written, tombstones=False))

@@ -1,0 +1,114 @@
+"""A cluster of the previous release is upgraded under load, and its feature level is raised."""
+
+import json
+import os
+import signal
+import subprocess
+
+import pytest
+from cluster import Load
+from compacted import PROMPT, WHOLE_LOG, latest, read, versions, wait_for, write
+from confluent_kafka import KafkaException, Producer
+from conftest import BINARY
+from test_command_line import run as command
+from test_command_line import shown
+
+PREVIOUS = os.environ.get("MILLRACE_TEST_PREVIOUS")
+needs_previous = pytest.mark.skipif(not PREVIOUS, reason="needs the build of tests/compat/upgrade-from")
+
+
+def replace(cluster, node, binary):
+    node.signal(signal.SIGTERM)
+    assert node.process.wait(30) == 0, node.log_text()
+    node.binary = binary
+    node.launch().wait_ready()
+    cluster.wait_in_sync("load")
+
+
+def commit(cluster, topic):
+    """Writes one record in a transaction."""
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "id", "log_level": 0})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce(topic, b"committed", b"key", partition=0)
+    producer.commit_transaction(60)
+
+
+def old_cluster(make_cluster):
+    """Returns it, with the records of its two `compact` topics."""
+    cluster = make_cluster(start=False, settings={**PROMPT, "log.cleaner.threads": "many"})
+    for node in cluster.nodes:
+        node.binary = PREVIOUS
+    cluster.start_all()
+    cluster.create("load")
+    cluster.create("orders", 1)
+    cluster.create("__transaction_state", 2, 1, **{"retention.ms": 1, "min.insync.replicas": 1})
+    written = {}
+    for topic in ("state", "history"):
+        cluster.create(topic, 1, **WHOLE_LOG)
+        written[topic] = write(cluster, topic, [*versions(200), (None, b"no key"), (b"", b"empty key"), *versions(200)])
+        command(cluster, "config", "set", "topic", topic, "cleanup.policy=compact")
+    return cluster, written
+
+
+def check_held_back_by_node_3(cluster):
+    refused = command(cluster, "cluster", "upgrade", code=1)
+    assert "broker 3 runs a build that knows levels up to 2" in refused and refused.endswith("hold it back: 3\n")
+    asked = [BINARY, "cluster", "upgrade", "--dry-run", "--output", "json", "--bootstrap", cluster.bootstrap]
+    done = subprocess.run(asked, capture_output=True, timeout=60)
+    told = json.loads(done.stdout)
+    assert (done.returncode, told["level"], told["held_back_by"], told["is_raised"]) == (1, 2, [3], False)
+
+
+def check_operators_are_told(cluster):
+    for text in (cluster.command("status"), cluster.node(3).log_text()):
+        assert "`millrace cluster upgrade` enables transactions (level 3), compaction (level 4)" in text
+        assert "latest record of each key: history, state. " in text and "cleanup.policy=`" in text
+    assert "Invalid value many for configuration log.cleaner.threads" in cluster.node(3).log_text()
+    assert "would go from 2 to 4" in cluster.command("upgrade", "--dry-run")
+    features = shown(cluster, "cluster", "status")["features"]
+    assert (features["level"], features["compact_topics"]) == (2, ["history", "state"])
+
+
+def check_previous_build_refuses(cluster, node):
+    node.signal(signal.SIGTERM)
+    assert node.process.wait(30) == 0
+    logged = len(node.log_text())
+    node.binary = PREVIOUS
+    assert node.launch().process.wait(30) == 1
+    assert "use the release that wrote it" in node.log_text()[logged:], node.log_text()[logged:]
+    node.binary = BINARY
+    node.launch().wait_ready()
+    cluster.wait_in_sync("state")
+
+
+@needs_previous
+def test_new_capabilities_wait_for_their_levels(make_cluster):
+    cluster, written = old_cluster(make_cluster)
+    load = Load(cluster, "load", pause=0.1)
+    replace(cluster, cluster.node(1), BINARY)
+    replace(cluster, cluster.node(2), BINARY)
+    check_held_back_by_node_3(cluster)
+    replace(cluster, cluster.node(3), BINARY)
+    check_operators_are_told(cluster)
+    with pytest.raises(KafkaException):
+        commit(cluster, "orders")
+    # Nothing new is written yet, so the previous build takes a folder back.
+    replace(cluster, cluster.node(1), PREVIOUS)
+    replace(cluster, cluster.node(1), BINARY)
+
+    assert cluster.command("upgrade", "--to", 3) == "the feature level is now 3: transactions (level 3)\n"
+    cluster.wait_in_sync("__transaction_state")
+    assert {topic: read(cluster, topic) for topic in written} == written, "nothing is cleaned below level 4"
+
+    command(cluster, "config", "set", "topic", "history", "cleanup.policy=")
+    raised = json.loads(cluster.command("upgrade", "--output", "json"))
+    assert (raised["is_raised"], raised["target_level"], raised["compact_topics"]) == (True, 4, ["state"])
+    wait_for(cluster, "state", latest(written["state"]))
+    assert read(cluster, "history") == written["history"]
+    assert "feature level" not in cluster.command("status")
+    assert cluster.command("upgrade") == "the feature level is already 4\n"
+    assert "does not go down" in command(cluster, "cluster", "upgrade", "--to", 3, code=1)
+    assert load.finish() > 500
+    check_previous_build_refuses(cluster, cluster.node(cluster.partitions("state")[0].leader))
+    wait_for(cluster, "state", latest(written["state"]))
