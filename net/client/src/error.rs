@@ -126,6 +126,12 @@ pub enum ClientError {
          and the log of its node says so"
     )]
     NoCoordinator(ByteString),
+    /// An open transaction has offsets of the group.
+    #[error(
+        "an open transaction has offsets of group {0}: `millrace txn list --state Ongoing` shows the transactions that \
+         are open"
+    )]
+    UnstableOffsets(ByteString),
     /// Standard input or standard output failed.
     #[error("{stream} failed: {source}")]
     Stream {
@@ -172,6 +178,7 @@ impl ClientError {
             // A broker that ends has accepted a connection and does not answer.
             Self::NotKafka { .. } | Self::Silent { .. } => true,
             Self::NoBroker(_) | Self::NoLeader { .. } | Self::NoCoordinator(_) => true,
+            Self::UnstableOffsets(_) => true,
             _ => false,
         }
     }

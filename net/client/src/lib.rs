@@ -4,8 +4,8 @@
 //! [`connection`] is one connection, in the versions that both sides know, secured as [`security`]
 //! says; [`cluster`] finds the broker that a request is for. On these stand [`offsets`],
 //! [`committed`], [`producer`], [`consumer`] and [`member`], which joins a consumer group.
-//! [`records`], [`partitioner`] and [`assignors`] do no I/O; [`attempts`] says how often something is
-//! tried; [`terminal`] prints for people.
+//! [`records`], [`isolation`], [`partitioner`] and [`assignors`] do no I/O; [`attempts`] says how often
+//! something is tried; [`terminal`] prints for people.
 //!
 //! Beside them, [`wire`] is for load generators, which own their sockets and pipeline requests.
 
@@ -16,6 +16,7 @@ pub mod committed;
 pub mod connection;
 pub mod consumer;
 pub mod error;
+pub mod isolation;
 pub mod member;
 pub mod offsets;
 pub mod partitioner;

@@ -18,6 +18,7 @@ use super::{
     attempts::Attempts,
     cluster::Cluster,
     error::{ClientError, is_passing},
+    isolation::Isolation,
 };
 
 /// How long partitions without a leader are waited for: several times the election after a
@@ -92,6 +93,16 @@ pub fn list_within(
     time: i64,
     attempts: &mut Attempts,
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
+    list_isolated(cluster, topic, partitions, (time, Isolation::default()), attempts)
+}
+
+fn list_isolated(
+    cluster: &mut Cluster,
+    topic: &ByteString,
+    partitions: &BTreeSet<i32>,
+    (time, isolation): (i64, Isolation),
+    attempts: &mut Attempts,
+) -> Result<BTreeMap<i32, i64>, ClientError> {
     let mut found = BTreeMap::new();
     loop {
         let mut wanted: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
@@ -111,6 +122,7 @@ pub fn list_within(
         for (leader, partitions) in wanted {
             let request = ListOffsetsRequest {
                 replica_id: -1,
+                isolation_level: isolation.level(),
                 topics: vec![ListOffsetsTopic {
                     name: topic.clone(),
                     partitions,
@@ -149,8 +161,34 @@ pub fn resolve(
     partitions: &BTreeSet<i32>,
     place: Place,
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
+    resolve_isolated(cluster, topic, partitions, place, Isolation::default())
+}
+
+/// As [`resolve`]. For `read_committed` the end is the last stable offset. An offset or a time behind
+/// that keeps its meaning, or the records before it would be read, too.
+///
+/// # Errors
+/// As [`resolve`].
+pub fn resolve_isolated(
+    cluster: &mut Cluster,
+    topic: &ByteString,
+    partitions: &BTreeSet<i32>,
+    place: Place,
+    isolation: Isolation,
+) -> Result<BTreeMap<i32, i64>, ClientError> {
+    let isolation = if place == Place::End {
+        isolation
+    } else {
+        Isolation::default()
+    };
     locate(place, |time| {
-        let found = list(cluster, topic, partitions, time)?;
+        let found = list_isolated(
+            cluster,
+            topic,
+            partitions,
+            (time, isolation),
+            &mut Attempts::new(ELECTION),
+        )?;
         match partitions.iter().find(|p| !found.contains_key(p)) {
             None => Ok(found),
             Some(missing) => Err(ClientError::NoLeader {

@@ -9,6 +9,8 @@ use millrace_records::{
 pub use millrace_records::{Record, writer::encode};
 use thiserror::Error;
 
+use super::isolation::Aborted;
+
 /// Maximum size of a batch after decompression, bytes: the default of the broker's
 /// `decompress.max.bytes`.
 const UNPACKED_MAX: usize = 128 << 20;
@@ -29,7 +31,7 @@ pub enum RecordsError {
 pub struct Batch {
     /// The offset after it. Compaction may have removed records before it.
     pub next_offset: i64,
-    /// Its records with their offsets; none if it is a marker of a transaction.
+    /// Its records with their offsets; none if it is a marker of a transaction, or was left out as aborted.
     pub records: Vec<(i64, Record)>,
     /// Bytes of the records after decompression.
     pub unpacked: usize,
@@ -57,7 +59,7 @@ impl Limits {
 /// # Errors
 /// [`RecordsError`].
 pub fn next_batch(bytes: &mut Bytes, limits: Limits) -> Result<Option<Batch>, RecordsError> {
-    read_batch(bytes, limits, |_| {})
+    read_batch(bytes, &mut Aborted::default(), limits, |_| {})
 }
 
 /// As [`next_batch`]; also returns how many headers each record has, those beyond the limit included.
@@ -68,13 +70,56 @@ pub fn next_batch_with_header_counts(
     bytes: &mut Bytes,
     limits: Limits,
 ) -> Result<Option<(Batch, Vec<usize>)>, RecordsError> {
+    read_counted(bytes, &mut Aborted::default(), limits)
+}
+
+/// The batches of one partition in a fetch, and the aborted transactions among them.
+#[derive(Debug)]
+pub struct Fetched {
+    pub(crate) bytes: Bytes,
+    aborted: Aborted,
+}
+
+impl Fetched {
+    /// From the fields of a response.
+    #[must_use]
+    pub fn new(bytes: Bytes, aborted: Aborted) -> Self {
+        Self { bytes, aborted }
+    }
+
+    /// As [`next_batch`]. A batch of an aborted transaction has no records, and is not decompressed.
+    ///
+    /// # Errors
+    /// [`RecordsError`].
+    pub fn next_batch(&mut self, limits: Limits) -> Result<Option<Batch>, RecordsError> {
+        read_batch(&mut self.bytes, &mut self.aborted, limits, |_| {})
+    }
+
+    /// As [`Self::next_batch`], with the numbers of [`next_batch_with_header_counts`].
+    ///
+    /// # Errors
+    /// [`RecordsError`].
+    pub fn next_batch_with_header_counts(
+        &mut self,
+        limits: Limits,
+    ) -> Result<Option<(Batch, Vec<usize>)>, RecordsError> {
+        read_counted(&mut self.bytes, &mut self.aborted, limits)
+    }
+}
+
+fn read_counted(
+    bytes: &mut Bytes,
+    aborted: &mut Aborted,
+    limits: Limits,
+) -> Result<Option<(Batch, Vec<usize>)>, RecordsError> {
     let mut counts = Vec::new();
-    let batch = read_batch(bytes, limits, |count| counts.push(count))?;
+    let batch = read_batch(bytes, aborted, limits, |count| counts.push(count))?;
     Ok(batch.map(|batch| (batch, counts)))
 }
 
 fn read_batch(
     bytes: &mut Bytes,
+    aborted: &mut Aborted,
     limits: Limits,
     mut note_headers: impl FnMut(usize),
 ) -> Result<Option<Batch>, RecordsError> {
@@ -83,7 +128,8 @@ fn read_batch(
     };
     let next_offset = base_offset + i64::from(info.last_offset_delta) + 1;
     let (mut records, mut unpacked) = (Vec::new(), 0);
-    if !info.is_control() {
+    // A batch that compaction has emptied may still name a codec.
+    if !aborted.has_batch(&info, next_offset) && !info.is_control() && info.record_count > 0 {
         let mut plain = match info.compression() {
             0 => batch,
             codec => compression::decompress(codec, &batch, limits.unpacked)?,
@@ -109,7 +155,11 @@ fn read_batch(
 
 #[cfg(test)]
 mod tests {
-    use millrace_records::kafka_batch;
+    use millrace_records::{
+        Marker, Outcome,
+        kafka_batch::{self, BATCH_HEADER_LEN},
+        writer::{NewRecord, build_transactional},
+    };
 
     use super::*;
 
@@ -147,6 +197,63 @@ mod tests {
             assert_eq!(read.records, (0..).zip(records()).collect::<Vec<_>>());
         }
         assert!(next_batch(&mut bytes, Limits::ALL).expect("no error").is_none());
+    }
+
+    /// The header alone, as compaction leaves it, with the codec zstd.
+    fn emptied(batch: &[u8]) -> Bytes {
+        let mut batch = batch[..BATCH_HEADER_LEN].to_vec();
+        batch[8..12].copy_from_slice(&49_i32.to_be_bytes());
+        batch[22] |= 4;
+        batch[57..].fill(0);
+        let Err(BatchError::Crc { actual, .. }) = take_batch(&mut batch.clone().into()) else {
+            panic!("the checksum is that of other bytes");
+        };
+        batch[17..21].copy_from_slice(&actual.to_be_bytes());
+        batch.into()
+    }
+
+    #[test]
+    fn only_records_of_aborted_transactions_are_left_out() {
+        let record = NewRecord {
+            key: None,
+            value: None,
+            timestamp: 1,
+        };
+        let written_by = |producer_id| build_transactional(std::slice::from_ref(&record), (producer_id, 0, 0));
+        let marker = |producer_id, outcome| {
+            let marker = Marker {
+                producer_id,
+                producer_epoch: 0,
+                coordinator_epoch: 0,
+                outcome,
+                bumps_epoch: false,
+            };
+            marker.to_batch(1)
+        };
+        let log = [
+            (10, written_by(7)),
+            (11, written_by(8)),
+            (12, marker(7, Outcome::Commit)),
+            (13, written_by(7)),
+            (14, encode(&records()[..1], (-1, -1), -1)),
+            (15, marker(8, Outcome::Abort)),
+            (16, written_by(8)),
+            (20, emptied(&marker(7, Outcome::Abort))),
+            (21, written_by(7)),
+            (30, emptied(&written_by(7))),
+        ];
+        let at = |(offset, batch): &(i64, Bytes)| [&offset.to_be_bytes()[..], &batch[8..]].concat();
+        let bytes = Bytes::from(log.iter().flat_map(at).collect::<Vec<u8>>());
+        let read = |aborted| {
+            let mut fetched = Fetched::new(bytes.clone(), aborted);
+            let batches: Vec<Batch> = std::iter::from_fn(|| fetched.next_batch(Limits::ALL).expect("sound")).collect();
+            assert_eq!(batches.last().map(|batch| batch.next_offset), Some(31));
+            let records = batches.iter().flat_map(|batch| &batch.records);
+            records.map(|(offset, _)| *offset).collect::<Vec<_>>()
+        };
+        assert_eq!(read(Aborted::default()), [10, 11, 13, 14, 16, 21]);
+        // The transaction of 8 began before the fetch.
+        assert_eq!(read(Aborted::new([(7, 13), (8, 2)])), [10, 14, 16, 21]);
     }
 
     #[test]

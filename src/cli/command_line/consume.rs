@@ -32,9 +32,10 @@ use crate::{
         cluster::PATIENCE,
         committed,
         consumer::Consumer,
+        isolation::Isolation,
         member::Member,
         offsets::{self, Place},
-        records::{self, Record},
+        records::{self, Fetched, Record},
         tell,
     },
 };
@@ -77,6 +78,10 @@ pub struct Consume {
     /// Wait for new records, instead of ending where the partitions ended at the start.
     #[arg(long)]
     follow: bool,
+    /// With read_committed, records of aborted transactions are left out, and a partition ends before
+    /// its oldest open transaction. With read_uncommitted all records are printed.
+    #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted")]
+    isolation: Isolation,
     /// Form of the output. With json each line is an object.
     #[arg(long, value_enum, default_value_t)]
     output: Output,
@@ -111,17 +116,18 @@ impl Consume {
                 .collect(),
         };
         offsets::refuse_time_as_offset(&mut cluster, &topic, &partitions, self.from)?;
-        let mut consumer = Consumer::new(cluster, topic.clone(), self.follow);
+        let mut consumer = Consumer::new(cluster, topic.clone(), self.follow).with_isolation(self.isolation);
         // Before the ends are asked for, so that they are not taken for those of a later topic.
         consumer.find_leaders()?;
         let ends = if self.follow {
             None
         } else {
-            Some(offsets::resolve(
+            Some(offsets::resolve_isolated(
                 &mut consumer.cluster,
                 &topic,
                 &partitions,
                 Place::End,
+                self.isolation,
             )?)
         };
         let printer = Printer {
@@ -140,6 +146,7 @@ impl Consume {
             group: group.unwrap_or_default(),
             topic,
             from: self.from,
+            isolation: self.isolation,
             only: self.partition,
             partitions,
             late: BTreeSet::new(),
@@ -168,6 +175,7 @@ struct Reading {
     /// Id of the topic that all offsets here belong to.
     topic_id: Uuid,
     from: Place,
+    isolation: Isolation,
     /// The partition that was asked for, if not all were.
     only: Option<i32>,
     /// Those to read; with a group, those that members share.
@@ -198,7 +206,7 @@ impl Reading {
             return Ok(());
         }
         while !self.is_done() {
-            let Some(found) = self.consumer.poll(self.printer.stdout.as_fd())? else {
+            let Some(found) = self.consumer.poll_batches(self.printer.stdout.as_fd())? else {
                 return Ok(());
             };
             let printed = if self.note_topic()? {
@@ -282,9 +290,12 @@ impl Reading {
             }
             // Others commit the offsets of the other partitions.
             self.printed.retain(|partition, _| share.contains(partition));
-            self.committed = committed::fetch(cluster, &self.group)?
-                .remove(&self.topic)
-                .unwrap_or_default();
+            self.committed = match self.isolation {
+                Isolation::ReadCommitted => committed::fetch_stable(cluster, &self.group, &self.topic, &share)?,
+                Isolation::ReadUncommitted => committed::fetch(cluster, &self.group)?
+                    .remove(&self.topic)
+                    .unwrap_or_default(),
+            };
             self.committed.retain(|partition, _| share.contains(partition));
             // The last commit may have failed.
             for (partition, committed) in &self.committed {
@@ -298,7 +309,13 @@ impl Reading {
         let (late, others): (BTreeSet<i32>, _) = share.into_iter().partition(|p| self.late.contains(p));
         for (partitions, from) in [(late, Place::Beginning), (others, self.from)] {
             if !partitions.is_empty() {
-                starts.extend(offsets::resolve(cluster, &self.topic, &partitions, from)?);
+                starts.extend(offsets::resolve_isolated(
+                    cluster,
+                    &self.topic,
+                    &partitions,
+                    from,
+                    self.isolation,
+                )?);
             }
         }
         self.printed.clone_from(&starts);
@@ -341,12 +358,12 @@ impl Reading {
 
     /// Prints records. False if this member has to join again: the rest is left out then, and
     /// fetched again by whoever has the partition.
-    fn print(&mut self, found: Vec<(i32, Bytes)>) -> Result<bool, ClientError> {
+    fn print(&mut self, found: Vec<(i32, Fetched)>) -> Result<bool, ClientError> {
         // A partition may have gone on at another offset than the one that it has lost.
         self.printed = self.consumer.positions();
-        'all: for (partition, mut bytes) in found {
+        'all: for (partition, mut fetched) in found {
             loop {
-                let batch = match records::next_batch(&mut bytes, records::Limits::ALL) {
+                let batch = match fetched.next_batch(records::Limits::ALL) {
                     Ok(Some(batch)) => batch,
                     Ok(None) => break,
                     Err(reason) => {
