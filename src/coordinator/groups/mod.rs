@@ -33,7 +33,7 @@ use crate::{
         Replication,
         services::{LinuxQuic, Platform},
     },
-    shard::topics::OFFSETS_TOPIC,
+    shard::topics::{OFFSETS, OFFSETS_TOPIC},
 };
 
 /// Whose share of memory a call takes that names no user. No principal is empty.
@@ -151,21 +151,7 @@ impl<P: Platform> GroupsDriver<P> {
     /// [`BrokerError`].
     pub async fn create_topic(&self, replication: &Rc<Replication<P>>) -> Result<(), BrokerError> {
         let _turn = self.creating.acquire(1).await;
-        let settings = replication.context.settings();
-        let topic = NewTopic {
-            name: OFFSETS_TOPIC.into(),
-            partitions: settings.offsets_topic_num_partitions,
-            replication_factor: settings.offsets_topic_replication_factor,
-            assignments: Vec::new(),
-            configs: vec![
-                (
-                    "segment.bytes".into(),
-                    Some(settings.offsets_topic_segment_bytes.0.to_string()),
-                ),
-                // What the coordinator does by snapshots, as tools know it.
-                ("cleanup.policy".into(), Some("compact".into())),
-            ],
-        };
+        let topic = OFFSETS.new_topic(&replication.context.settings());
         self.metadata().create_internal(topic).await
     }
 
