@@ -82,6 +82,9 @@ pub struct About {
     /// Id of a consumer group, or a beginning of ids as for topics.
     #[arg(long, value_name = "ID")]
     group: Vec<String>,
+    /// A transactional id, or a beginning of ids as for topics. Its producer needs the operation write.
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
     /// The cluster itself.
     #[arg(long)]
     cluster: bool,
@@ -104,6 +107,7 @@ impl About {
         };
         let mut all = named(ResourceType::Topic, &self.topic);
         all.extend(named(ResourceType::Group, &self.group));
+        all.extend(named(ResourceType::TransactionalId, &self.transactional_id));
         all.extend(
             self.cluster
                 .then(|| (ResourceType::Cluster, PatternType::Literal, CLUSTER.to_owned())),
@@ -188,7 +192,7 @@ fn add(about: &About, operations: &[Operation], deny: bool, at: &At) -> Result<S
     };
     if resources.is_empty() {
         return Err(ClientError::Refused(
-            "name what it is about with --topic, --group or --cluster".into(),
+            "name what it is about with --topic, --group, --transactional-id or --cluster".into(),
         ));
     }
     let permission = if deny { Permission::Deny } else { Permission::Allow };
@@ -278,7 +282,7 @@ fn entry_of(resource: (i8, &str, i8), acl: &millrace_net::kafka::messages::descr
 fn delete(about: &About, operations: &[Operation], at: &At) -> Result<String, ClientError> {
     let mut all = filters(about);
     if about.user.is_none() && about.host.is_none() && about.resources().is_empty() {
-        let reason = "this would delete all ACLs: name a user, a topic, a group or the cluster";
+        let reason = "this would delete all ACLs: name a user, a topic, a group, a transactional id or the cluster";
         return Err(ClientError::Refused(reason.into()));
     }
     if !operations.is_empty() {
