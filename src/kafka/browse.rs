@@ -5,7 +5,7 @@ use std::{net::IpAddr, rc::Rc};
 use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_cluster::access::acl::{Operation, ResourceType};
-use millrace_engine::{LeaderEpoch, Offset};
+use millrace_engine::{LeaderEpoch, Offset, log::Aborted};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -25,6 +25,7 @@ use super::{
         sessions::{SessionPartition, Wanted},
     },
 };
+use crate::replication::partition_operations::Isolation;
 
 /// Bytes of batches that are read at most, beyond the first batch.
 const BYTES_MAX: usize = 1 << 20;
@@ -57,7 +58,22 @@ pub struct Found {
     pub high_watermark: i64,
 }
 
-async fn offset_at(service: &Rc<Service>, topic: &str, partition: i32, timestamp: i64) -> Result<i64, Failure> {
+/// What a `read_committed` reader has to know besides the batches.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Decided {
+    /// The last stable offset.
+    pub last_stable_offset: i64,
+    /// The aborted transactions among the batches; none under [`Isolation::Uncommitted`].
+    pub aborted: Vec<Aborted>,
+}
+
+async fn offset_at(
+    service: &Rc<Service>,
+    (topic, partition): (&str, i32),
+    timestamp: i64,
+    isolation: Isolation,
+) -> Result<i64, Failure> {
     let asked = ListOffsetsPartition {
         partition_index: partition,
         current_leader_epoch: -1,
@@ -65,6 +81,7 @@ async fn offset_at(service: &Rc<Service>, topic: &str, partition: i32, timestamp
     };
     let request = ListOffsetsRequest {
         replica_id: -1,
+        isolation_level: i8::from(isolation == Isolation::Committed),
         topics: vec![ListOffsetsTopic {
             name: ByteString::from(topic),
             partitions: vec![asked],
@@ -91,16 +108,32 @@ pub async fn read(
     partition: i32,
     start: Start,
 ) -> Result<Found, Failure> {
+    let read = read_isolated(service, reader, (topic, partition), start, Isolation::Uncommitted).await;
+    read.map(|(found, _)| found)
+}
+
+/// As [`read`], at an isolation level.
+///
+/// # Errors
+/// As [`read`].
+pub async fn read_isolated(
+    service: &Rc<Service>,
+    reader: (Option<&str>, IpAddr),
+    (topic, partition): (&str, i32),
+    start: Start,
+    isolation: Isolation,
+) -> Result<(Found, Decided), Failure> {
     if !access::may(service, reader, Operation::Read, ResourceType::Topic, topic) {
         let reason = "an ACL must allow you to read this topic";
         return Err(Failure::new(ResponseError::TopicAuthorizationFailed, reason));
     }
-    let log_start = offset_at(service, topic, partition, EARLIEST).await?;
-    let end = offset_at(service, topic, partition, LATEST).await?;
+    let offset_at = |timestamp| offset_at(service, (topic, partition), timestamp, isolation);
+    let log_start = offset_at(EARLIEST).await?;
+    let end = offset_at(LATEST).await?;
     let from = match start {
         Start::Offset(offset) => offset,
         Start::Last(count) => end.saturating_sub(count),
-        Start::Time(time) => match offset_at(service, topic, partition, time.max(0)).await? {
+        Start::Time(time) => match offset_at(time.max(0)).await? {
             -1 => end,
             offset => offset,
         },
@@ -124,13 +157,18 @@ pub async fn read(
         followers: false,
         rack: None,
     };
-    let mut reads = Reads::new(service, Rc::new(vec![(partition, wanted)]), asked);
+    let mut reads = Reads::new(service, Rc::new(vec![(partition, wanted)]), asked).at(isolation);
     let (outcomes, _permit) = reads.read_within(BYTES_MAX).await;
     let given = outcomes.into_iter().next().ok_or_else(Failure::unknown_partition)??;
-    Ok(Found {
+    let decided = Decided {
+        last_stable_offset: given.last_stable.0,
+        aborted: given.aborted,
+    };
+    let found = Found {
         batches: given.bytes,
         from,
         log_start,
         high_watermark: given.high_watermark.0,
-    })
+    };
+    Ok((found, decided))
 }

@@ -15,8 +15,12 @@ use super::{
     report::{CoordinatorReport, ShardReport},
 };
 use crate::{
-    client::records::{self, Record},
+    client::{
+        isolation::{self, Aborted},
+        records::{self, Fetched, Record},
+    },
     kafka::browse::{Found, Start},
+    replication::partition_operations::Isolation,
 };
 
 /// Partitions that are shown, those with the most traffic.
@@ -297,11 +301,15 @@ pub(super) struct Wanted {
     pub(super) topic: String,
     pub(super) partition: i32,
     pub(super) start: Start,
+    pub(super) isolation: Isolation,
 }
 
 /// A request for records that cannot be understood.
 #[derive(Debug, Error, PartialEq, Eq)]
-#[error("ask with topic=NAME&partition=N and one of offset=N, time=MS or last=N")]
+#[error(
+    "ask with topic=NAME&partition=N and one of offset=N, time=MS or last=N; add \
+     isolation=read_committed to leave out what is not committed"
+)]
 pub(super) struct NotUnderstood;
 
 /// Reads the query of a URL.
@@ -310,6 +318,7 @@ pub(super) struct NotUnderstood;
 /// [`NotUnderstood`].
 pub(super) fn wanted(query: &str) -> Result<Wanted, NotUnderstood> {
     let (mut topic, mut partition, mut start) = (None, None, None);
+    let mut level = isolation::Isolation::default();
     for (name, value) in query.split('&').filter_map(|pair| pair.split_once('=')) {
         let number = || value.parse::<i64>().map_err(|_| NotUnderstood);
         match name {
@@ -319,6 +328,7 @@ pub(super) fn wanted(query: &str) -> Result<Wanted, NotUnderstood> {
             "offset" => start = Some(Start::Offset(number()?)),
             "time" => start = Some(Start::Time(number()?)),
             "last" => start = Some(Start::Last(number()?.clamp(0, RECORDS_MAX as i64))),
+            "isolation" => level = value.parse().map_err(|_| NotUnderstood)?,
             _ => return Err(NotUnderstood),
         }
     }
@@ -326,6 +336,7 @@ pub(super) fn wanted(query: &str) -> Result<Wanted, NotUnderstood> {
         topic: topic.ok_or(NotUnderstood)?,
         partition: partition.ok_or(NotUnderstood)?,
         start: start.ok_or(NotUnderstood)?,
+        isolation: Isolation::of_level(level.level()),
     })
 }
 
@@ -333,6 +344,7 @@ pub(super) fn wanted(query: &str) -> Result<Wanted, NotUnderstood> {
 struct Shown {
     log_start: i64,
     high_watermark: i64,
+    last_stable_offset: i64,
     records: Vec<ShownRecord>,
     /// Where the next records begin.
     next: i64,
@@ -380,25 +392,26 @@ fn shown(offset: i64, record: &Record, header_count: usize) -> ShownRecord {
     }
 }
 
-/// The records of some batches as JSON.
+/// The records of some batches as JSON, without those of `aborted` transactions.
 ///
 /// # Errors
 /// None that could happen: numbers and text can be written.
-pub(super) fn records(found: Found) -> Result<String, serde_json::Error> {
+pub(super) fn records(found: Found, last_stable_offset: i64, aborted: Aborted) -> Result<String, serde_json::Error> {
     let mut answer = Shown {
         log_start: found.log_start,
         high_watermark: found.high_watermark,
+        last_stable_offset,
         records: Vec::new(),
         next: found.from,
         damage: None,
     };
-    let mut batches = found.batches;
+    let mut batches = Fetched::new(found.batches, aborted);
     let mut limits = records::Limits {
         unpacked: UNPACKED_MAX,
         headers: HEADERS_MAX,
     };
     while answer.records.len() < RECORDS_MAX {
-        let (batch, header_counts) = match records::next_batch_with_header_counts(&mut batches, limits) {
+        let (batch, header_counts) = match batches.next_batch_with_header_counts(limits) {
             Ok(Some(batch)) => batch,
             Ok(None) => break,
             Err(error) => {
@@ -446,6 +459,7 @@ mod tests {
             "topic=t&partition=x&last=1",
             "topic=t&partition=0",
             "other=1",
+            "topic=t&partition=0&last=1&isolation=other",
         ] {
             assert_eq!(read(wrong), Err(NotUnderstood), "{wrong}");
         }
@@ -473,7 +487,8 @@ mod tests {
             log_start: 0,
             high_watermark: 300,
         };
-        let answer: serde_json::Value = serde_json::from_str(&records(found).expect("written")).expect("JSON");
+        let answer: serde_json::Value =
+            serde_json::from_str(&records(found, 300, Aborted::default()).expect("written")).expect("JSON");
         let of = |n: usize| (&answer["records"][n]["offset"], &answer["records"][n]["value"]);
         assert_eq!(of(0), (&40.into(), &"40".into()));
         assert_eq!(of(RECORDS_MAX - 1), (&239.into(), &"239".into()));

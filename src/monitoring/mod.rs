@@ -47,6 +47,7 @@ use self::{
 };
 use crate::{
     address,
+    client::isolation::Aborted,
     config::{BrokerSettings, StaticSettings},
     kafka::{
         auth::security::SecurityError,
@@ -365,16 +366,24 @@ impl Server {
             topic,
             partition,
             start,
+            isolation,
         } = match console::wanted(request.uri().query().unwrap_or_default()) {
             Ok(wanted) => wanted,
             Err(error) => return text(StatusCode::BAD_REQUEST, format!("{error}\n")),
         };
         let read = move |service| async move {
             let (user, host) = reader;
-            browse::read(&service, (user.as_deref(), host), &topic, partition, start).await
+            browse::read_isolated(&service, (user.as_deref(), host), (&topic, partition), start, isolation).await
         };
         match self.monitor.ask(read).await {
-            Ok(Ok(found)) => json(console::records(found)),
+            Ok(Ok((found, decided))) => {
+                let aborted = decided.aborted.iter().map(|t| (t.producer_id, t.first_offset.0));
+                json(console::records(
+                    found,
+                    decided.last_stable_offset,
+                    Aborted::new(aborted),
+                ))
+            }
             Ok(Err(failure)) => text(StatusCode::CONFLICT, format!("{}\n", failure.message)),
             Err(reason) => unavailable(reason),
         }

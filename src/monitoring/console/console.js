@@ -173,6 +173,8 @@ function browse(topic, partition) {
 
 async function records(from, at) {
   const asked = new URLSearchParams({ topic: form.topic.value, partition: form.partition.value, [from]: at })
+  const isCommitted = form.committed.checked
+  if (isCommitted) asked.set('isolation', 'read_committed')
   const answer = await fetch(`console/records?${asked}`).catch(() => null)
   $('next').hidden = true
   if (!answer?.ok) {
@@ -181,9 +183,10 @@ async function records(from, at) {
   }
   const found = await answer.json()
   next = found.next
-  $('next').hidden = next >= found.high_watermark
+  $('next').hidden = next >= (isCommitted ? found.last_stable_offset : found.high_watermark)
+  const open = found.last_stable_offset < found.high_watermark ? ` A transaction is open from offset ${found.last_stable_offset}.` : ''
   $('range').textContent = `${found.high_watermark > found.log_start ? `Offsets ${found.log_start} to ${found.high_watermark - 1}.`
-    : 'No records.'} ${found.damage ?? ''}`
+    : 'No records.'}${open} ${found.damage ?? ''}`
   const data = value => value === null ? element('span', { className: 'hint', textContent: 'null' })
     : element('span', { className: 'data', textContent: value })
   table('record-table', [
