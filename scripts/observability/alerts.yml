@@ -68,6 +68,26 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the metadata quorum has no leader: topics and leaders cannot change"
+      # Coordinators abort a transaction after transaction.max.timeout.ms, 15 minutes by default.
+      # Raise this threshold with that setting.
+      - alert: MillraceHangingTransaction
+        expr: millrace_oldest_open_transaction_age_seconds > 1200
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "a transaction on {{ $labels.instance }} is open for over 20 minutes, and stops read_committed consumers"
+      - alert: MillraceStuckCleaner
+        expr: millrace_log_cleaner_uncleanable_partitions > 0 or millrace_log_cleaner_max_overdue_seconds > 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot compact a partition, or is an hour behind max.compaction.lag.ms"
+      - alert: MillraceHeldBackTombstones
+        expr: millrace_log_cleaner_held_back_partitions > 0
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} replicas of {{ $labels.instance }} keep expired tombstones for another replica"
       - alert: MillraceSlowDisk
         expr: >-
           histogram_quantile(0.99, sum by (instance, le)

@@ -13,12 +13,12 @@ use prometheus_client::registry::Unit;
 use uuid::Uuid;
 
 use super::{
-    group_metrics,
+    cleaner_metrics, group_metrics,
     group_report::Groups,
     page::{Labels, Page},
     process,
     report::{CoordinatorReport, PartitionReport, ShardReport},
-    shard_metrics,
+    shard_metrics, transaction_metrics,
 };
 use crate::{kafka::limits::connection_counts::ConnectionCounts, shard::view::View};
 
@@ -127,6 +127,8 @@ pub(super) fn broker(
     if reports.iter().all(Option::is_some) {
         requests(&mut page, reports);
         peers(&mut page, reports);
+        transaction_metrics::add(&mut page, reports);
+        cleaner_metrics::add(&mut page, reports);
         if let Some(coordinator) = coordinator {
             totals.update(reports, &coordinator.view);
             topics(&mut page, reports, totals, &coordinator.view);
@@ -397,6 +399,12 @@ pub(super) fn partitions_page(reports: &Reports, groups: Option<&Groups>) -> Pag
         of(|p| p.status.high_watermark.0 as f64),
     );
     page.gauges(
+        "millrace_partition_last_stable_offset",
+        "Offset after the last record that read_committed consumers see.",
+        None,
+        of(|p| p.last_stable_offset.0 as f64),
+    );
+    page.gauges(
         "millrace_partition_log_end_offset",
         "Next offset to be assigned.",
         None,
@@ -459,6 +467,7 @@ mod tests {
             journal_writes: latencies.clone(),
             delays: [("journal write", Vec::new()), ("pause", Vec::new())],
             offline: None,
+            cleaner: Default::default(),
             requests: vec![RequestReport {
                 api: ApiKey::Produce,
                 latencies,

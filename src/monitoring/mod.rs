@@ -5,6 +5,7 @@
 //! therefore share no counters, and a shard that hangs is seen by its silence. The lag of
 //! consumer groups takes a second message ([`group_report`], [`group_metrics`]).
 
+mod cleaner_metrics;
 mod console;
 mod group_metrics;
 mod group_report;
@@ -14,6 +15,7 @@ mod process;
 mod protection;
 mod report;
 mod shard_metrics;
+mod transaction_metrics;
 
 use std::{
     convert::Infallible,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 use hdrhistogram::Histogram;
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::{
-    PartitionKey,
+    Offset, PartitionKey,
     delays::Delays,
     disk::linux::DiskCounts,
     host::Host,
@@ -18,7 +18,7 @@ use crate::{
     coordinator::node::Node,
     kafka::service::{Service, api_stats::RequestReport},
     replication::Replication,
-    shard::{topics::METADATA_KEY, view::View},
+    shard::{cleaner_stats::CleanerStats, topics::METADATA_KEY, view::View},
 };
 
 /// Partitions that are looked at before other tasks run: each takes some 100 ns.
@@ -52,6 +52,8 @@ pub(super) struct ShardReport {
     pub delays: [(&'static str, Vec<(Duration, Duration)>); 2],
     /// Why the shard is offline, if it is.
     pub offline: Option<String>,
+    /// What its cleaner has done, and has left to do.
+    pub cleaner: CleanerStats,
     /// Requests by API.
     pub requests: Vec<RequestReport>,
     /// Its partitions.
@@ -67,6 +69,10 @@ pub(super) struct PartitionReport {
     pub key: PartitionKey,
     /// Offsets.
     pub status: PartitionStatus,
+    /// Where `read_committed` consumers stop.
+    pub last_stable_offset: Offset,
+    /// Age of its oldest open transaction, or 0.
+    pub oldest_transaction_ms: i64,
     /// Bytes of its segments.
     pub size_bytes: u64,
     /// Bytes appended and read since it is on this shard.
@@ -157,6 +163,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
             ("pause", ago(&service.pauses)),
         ],
         offline: engine.offline_cause(),
+        cleaner: service.context.cleaner_stats.get(),
         requests: service.stats.report(),
         partitions,
         coordinator: service.node.is_coordinator().then(|| of_coordinator(&service.node)),
@@ -165,9 +172,12 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
 
 fn of_partition(replication: &Replication, partition: &Rc<Partition>) -> PartitionReport {
     let slot = replication.slot(&partition.key);
+    let opened_ms = partition.with_state(|log| log.transactions.open().map(|t| t.first_timestamp).min());
     PartitionReport {
         key: partition.key,
         status: partition.status(),
+        last_stable_offset: partition.last_stable_offset(),
+        oldest_transaction_ms: opened_ms.map_or(0, |since| replication.context.wall_ms().saturating_sub(since).max(0)),
         size_bytes: partition.size_bytes(),
         traffic: partition.traffic(),
         is_offline: partition.check_healthy().is_err(),
