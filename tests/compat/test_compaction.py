@@ -121,6 +121,7 @@ def test_a_new_replica_of_a_quiet_partition_does_not_hold_tombstones_back(cluste
     holders = cluster.partitions("t")[0].replicas
     new = cluster.node(6 - sum(holders))
     new.kill()
+    cluster.wait("it is fenced", lambda: " down " in cluster.command("status"))
     # Assigned before anything is cleaned, so that the tombstone waits for it.
     cluster.reassign("t", {0: [*holders, new.number]})
     written = write(cluster, "t", [*versions(20), (b"key-1", None), (b"last", b"1")])
