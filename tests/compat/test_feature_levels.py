@@ -55,7 +55,7 @@ def check_held_back_by_node_3(cluster):
     refused = command(cluster, "cluster", "upgrade", code=1)
     assert "broker 3 runs a build that knows levels up to 2" in refused and refused.endswith("hold it back: 3\n")
     asked = [BINARY, "cluster", "upgrade", "--dry-run", "--output", "json", "--bootstrap", cluster.bootstrap]
-    done = subprocess.run(asked, capture_output=True, timeout=60)
+    done = subprocess.run(asked, check=False, capture_output=True, timeout=60)
     told = json.loads(done.stdout)
     assert (done.returncode, told["level"], told["held_back_by"], told["is_raised"]) == (1, 2, [3], False)
 
