@@ -4,7 +4,11 @@ use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use millrace_engine::{
-    AppendError, LeaderEpoch, Offset, PartitionKey, host::Host, kafka_batch::BatchInfo, sync::concurrently,
+    AppendError, LeaderEpoch, Offset, PartitionKey,
+    host::Host,
+    kafka_batch::{BatchInfo, Marker},
+    shard,
+    sync::concurrently,
 };
 
 use crate::{
@@ -12,6 +16,9 @@ use crate::{
     replication::{Replication, services::Platform, slot::Slot},
     shard::context::Context,
 };
+
+/// Bytes of a marker's batch: the header, and one record with a key of 4 and a value of 6 bytes.
+const MARKER_BYTES: usize = 78;
 
 /// Batches to append to one partition.
 #[derive(Debug)]
@@ -107,6 +114,17 @@ impl Client for Nobody {
     fn hold_back(&self) -> impl Sized {}
 }
 
+/// Who has numbered the batches of an append.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Origin {
+    /// A client. A producer that the log does not know may begin with any sequence number.
+    Client,
+    /// A client under version 2 of the transaction protocol, which begins at 0 (KIP-890).
+    StrictClient,
+    /// A coordinator, whose batches have no sequence numbers.
+    Coordinator,
+}
+
 /// Appends to a partition of this shard once there is room in its queue, if `check` allows it then.
 ///
 /// # Errors
@@ -116,12 +134,28 @@ pub async fn append_if<P: Platform>(
     append: Append,
     check: impl FnOnce() -> Result<(), BrokerError>,
 ) -> Result<Appended, BrokerError> {
-    append_one(replication, &Nobody, append, check).await
+    append_as(replication, (&Nobody, Origin::Client), append, check).await
 }
 
-async fn append_one<P: Platform>(
+/// As [`append_if`], for a coordinator's batches, which may be part of a producer's transaction.
+///
+/// # Errors
+/// What `check` says, or why this node cannot append.
+pub async fn append_own<P: Platform>(
     replication: &Replication<P>,
-    client: &impl Client,
+    append: Append,
+    check: impl FnOnce() -> Result<(), BrokerError>,
+) -> Result<Appended, BrokerError> {
+    append_as(replication, (&Nobody, Origin::Coordinator), append, check).await
+}
+
+/// As [`append_if`], for any client and origin.
+///
+/// # Errors
+/// What `check` says, or why this node cannot append.
+pub async fn append_as<P: Platform>(
+    replication: &Replication<P>,
+    (client, origin): (&impl Client, Origin),
     append: Append,
     check: impl FnOnce() -> Result<(), BrokerError>,
 ) -> Result<Appended, BrokerError> {
@@ -131,12 +165,47 @@ async fn append_one<P: Platform>(
         batches,
         min_insync,
     } = append;
+    let engine = &replication.context.engine;
     let bytes = batches.iter().map(|(_, b)| b.len()).sum();
-    let permit = replication
-        .context
-        .engine
-        .admit_to(&key, bytes, || client.hold_back())
-        .await;
+    let permit = engine.admit_to(&key, bytes, || client.hold_back()).await;
+    as_leader(replication, (key, epoch), min_insync, check, |slot, now| {
+        if origin == Origin::Coordinator {
+            return Ok(engine.append_own(key, epoch, batches, permit)?);
+        }
+        slot.check_sequence(now, &batches)?;
+        if origin == Origin::StrictClient {
+            slot.check_first_sequence(&batches)?;
+        }
+        Ok(engine.append_for(client.user(), key, epoch, batches, permit)?)
+    })
+}
+
+/// Appends a transaction's marker to a partition of this shard once there is room in its queue.
+///
+/// # Errors
+/// The marker is out of date, or this node cannot append.
+pub async fn append_marker<P: Platform>(
+    replication: &Replication<P>,
+    key: PartitionKey,
+    epoch: LeaderEpoch,
+    marker: Marker,
+    min_insync: usize,
+) -> Result<Appended, BrokerError> {
+    let engine = &replication.context.engine;
+    let permit = engine.admit_to(&key, MARKER_BYTES, || ()).await;
+    let write = |_: &Slot, _| Ok(engine.append_marker(key, epoch, marker, permit)?);
+    as_leader(replication, (key, epoch), min_insync, || Ok(()), write)
+}
+
+/// Calls `write` with the slot and the time, if this node leads with enough replicas in sync and
+/// `check` allows it.
+fn as_leader<P: Platform>(
+    replication: &Replication<P>,
+    (key, epoch): (PartitionKey, LeaderEpoch),
+    min_insync: usize,
+    check: impl FnOnce() -> Result<(), BrokerError>,
+    write: impl FnOnce(&Slot, i64) -> Result<shard::Appended, BrokerError>,
+) -> Result<Appended, BrokerError> {
     let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
     // Otherwise the in-sync replicas confirm that this node still leads.
@@ -146,13 +215,11 @@ async fn append_one<P: Platform>(
     check()?;
     let now = replication.context.monotonic_ms();
     slot.check_in_sync(now, min_insync)?;
-    slot.check_sequence(now, &batches)?;
-    let done = replication
-        .context
-        .engine
-        .append_for(client.user(), key, epoch, batches, permit);
-    let done = done.inspect_err(|error| {
-        if let AppendError::DiskFull { .. } | AppendError::Storage(_) = error {
+    let done = write(&slot, now).inspect_err(|error| {
+        if let BrokerError::Append(
+            AppendError::DiskFull { .. } | AppendError::Storage(_) | AppendError::TooManyTransactions { .. },
+        ) = error
+        {
             slot.refused(now);
         }
     })?;
@@ -187,11 +254,23 @@ pub async fn append_for<P: Platform>(
     wait: Wait,
     appended: impl FnOnce(),
 ) -> Vec<Result<Acked, BrokerError>> {
+    let one = |append| append_as(replication, (client, Origin::Client), append, || Ok(()));
+    append_each(replication, appends, wait, appended, one).await
+}
+
+/// As [`append`], where `one` appends to a partition.
+pub async fn append_each<P: Platform, F: Future<Output = Result<Appended, BrokerError>>>(
+    replication: &Replication<P>,
+    appends: Vec<Append>,
+    wait: Wait,
+    appended: impl FnOnce(),
+    one: impl Fn(Append) -> F,
+) -> Vec<Result<Acked, BrokerError>> {
     let append_one = |mut append: Append| {
         if !matches!(wait, Wait::InSync(_)) {
             append.min_insync = 0;
         }
-        append_one(replication, client, append, || Ok(()))
+        one(append)
     };
     // All take their places in the queue at once: the producer's next request, which may name the
     // partitions in another order, comes behind them.
