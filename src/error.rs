@@ -3,7 +3,7 @@
 
 use millrace_cluster::{
     controller::ControllerError, group::GroupError, metadata::record::DecodeError, raft::QuorumError,
-    replica::ReplicaError,
+    replica::ReplicaError, transaction::TransactionError,
 };
 use millrace_engine::{AppendError, BatchError, ReadError, StorageError};
 use thiserror::Error;
@@ -94,6 +94,9 @@ pub enum BrokerError {
     /// The group coordinator refuses.
     #[error(transparent)]
     Group(#[from] GroupError),
+    /// The transaction coordinator refuses.
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
 }
 
 impl From<ReplicaError> for BrokerError {

@@ -1,10 +1,10 @@
-//! What several nodes (or one, as a quorum of one) agree on: metadata, and consumer groups.
+//! What several nodes (or one, as a quorum of one) agree on: metadata, groups and transactions.
 //!
 //! Everything here is sans-IO: inputs, time and randomness come in, outputs go out. [`metadata`]
 //! holds the facts and their immutable image, [`controller`] turns `(image, request)` into
-//! `(records, response)`, [`group`] is the group coordinator, [`access`] says who clients are
-//! and what they may do, [`cores`] says which core of a node has what, [`lease`] how long a node
-//! may trust its metadata. The drivers are the node's.
+//! `(records, response)`, [`group`] and [`transaction`] are the coordinators, [`access`] says who
+//! clients are and what they may do, [`cores`] says which core of a node has what, [`lease`] how
+//! long a node may trust its metadata. The drivers are the node's.
 
 pub mod access;
 pub mod controller;
@@ -15,3 +15,4 @@ pub mod metadata;
 pub mod peer;
 pub mod raft;
 pub mod replica;
+pub mod transaction;

@@ -1,7 +1,9 @@
 //! The one table that maps our errors to Kafka's codes and messages.
 
 use bytestring::ByteString;
-use millrace_cluster::{controller::ControllerError, group::GroupError, raft::QuorumError};
+use millrace_cluster::{
+    controller::ControllerError, group::GroupError, raft::QuorumError, transaction::TransactionError,
+};
 use millrace_engine::{AppendError, BatchError, ReadError, StorageError};
 use millrace_net::kafka::errors::ResponseError;
 
@@ -118,7 +120,50 @@ fn broker_code(e: &BrokerError) -> ResponseError {
         BrokerError::Controller(e) => controller_code(e),
         BrokerError::Metadata(e) => metadata_code(e),
         BrokerError::Group(e) => group_code(*e),
+        BrokerError::Transaction(e) => transaction_code(*e),
     }
+}
+
+fn transaction_code(e: TransactionError) -> ResponseError {
+    match e {
+        TransactionError::NotCoordinator => ResponseError::NotCoordinator,
+        TransactionError::Loading => ResponseError::CoordinatorLoadInProgress,
+        TransactionError::Concurrent | TransactionError::Overtaken => ResponseError::ConcurrentTransactions,
+        // The only code that all clients treat as final; they would repeat others for ever.
+        TransactionError::NotEnabled => ResponseError::TransactionalIdAuthorizationFailed,
+        TransactionError::EmptyId => ResponseError::InvalidRequest,
+        TransactionError::InvalidTimeout { .. } => ResponseError::InvalidTransactionTimeout,
+        TransactionError::UnknownProducer => ResponseError::InvalidProducerIdMapping,
+        TransactionError::Fenced => ResponseError::ProducerFenced,
+        TransactionError::InvalidState | TransactionError::NotEnlisted => ResponseError::InvalidTxnState,
+        TransactionError::NoRoom | TransactionError::TooManyPartitions => ResponseError::PolicyViolation,
+    }
+}
+
+/// The error of a partition in a Produce response of this version.
+#[must_use]
+pub fn of_produce(error: BrokerError, version: i16) -> Failure {
+    of_write(error, version >= 11, ResponseError::NotEnoughReplicas)
+}
+
+/// The error of a TxnOffsetCommit response of this version.
+#[must_use]
+pub fn of_transactional_offsets(error: BrokerError, version: i16) -> Failure {
+    of_write(error, version >= 4, ResponseError::CoordinatorLoadInProgress)
+}
+
+/// A write's client does not expect the codes of the transaction coordinator. `retry` is one after
+/// which every client sends the same request to the same broker again.
+fn of_write(error: BrokerError, knows_abortable: bool, retry: ResponseError) -> Failure {
+    let code = match error {
+        BrokerError::Transaction(e) if e.is_retriable() => retry,
+        BrokerError::Transaction(TransactionError::Fenced) => ResponseError::InvalidProducerEpoch,
+        BrokerError::Transaction(TransactionError::NotEnlisted) if knows_abortable => {
+            ResponseError::TransactionAbortable
+        }
+        _ => broker_code(&error),
+    };
+    Failure::new(code, error.to_string())
 }
 
 fn storage_code(e: &StorageError) -> ResponseError {
@@ -244,6 +289,36 @@ mod tests {
         let error = error.into();
         let message = error.to_string();
         assert_eq!(Failure::from(error), Failure::new(code, message));
+    }
+
+    #[test]
+    fn refusals_of_the_transaction_coordinator_have_kafkas_codes() {
+        use TransactionError as E;
+        // To a coordinator's request, to Produce 10 and 11, and to TxnOffsetCommit 3 and 4.
+        for (error, codes) in [
+            (E::NotCoordinator, [16, 19, 19, 14, 14]),
+            (E::Loading, [14, 19, 19, 14, 14]),
+            (E::Concurrent, [51, 19, 19, 14, 14]),
+            (E::Overtaken, [51, 19, 19, 14, 14]),
+            (E::NotEnabled, [53; 5]),
+            (E::EmptyId, [42; 5]),
+            (E::InvalidTimeout { max_ms: 1 }, [50; 5]),
+            (E::UnknownProducer, [49; 5]),
+            (E::Fenced, [90, 47, 47, 47, 47]),
+            (E::InvalidState, [48; 5]),
+            (E::NotEnlisted, [48, 48, 120, 48, 120]),
+            (E::NoRoom, [44; 5]),
+            (E::TooManyPartitions, [44; 5]),
+        ] {
+            let failures = [
+                Failure::from(error),
+                of_produce(error.into(), 10),
+                of_produce(error.into(), 11),
+                of_transactional_offsets(error.into(), 3),
+                of_transactional_offsets(error.into(), 4),
+            ];
+            assert_eq!(failures.map(|f| f.code()), codes, "{error}");
+        }
     }
 
     fn storage_errors() -> Vec<(StorageError, ResponseError)> {

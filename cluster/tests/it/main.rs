@@ -6,3 +6,4 @@ mod group_transactions;
 mod images;
 mod quorum;
 mod replica;
+mod transaction;

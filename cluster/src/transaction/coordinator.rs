@@ -1,0 +1,356 @@
+//! The transactional ids of one partition of `__transaction_state`.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound::{Included, Unbounded},
+    rc::Rc,
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use millrace_engine::{ProducerId, kafka_batch::Outcome};
+
+use super::{
+    PARTITIONS_MAX, Partitions, Producer, Request, Totals, Transaction, TransactionConfig, TransactionError,
+    TransactionState::{Complete, Empty, Ongoing, Prepare},
+    records,
+    totals::{Accounts, Charge},
+    transitions::{self, Given, Transition},
+};
+
+/// Memory of an id without its text and partitions, including its deadline, bytes.
+const ENTRY_BYTES: usize = 512;
+/// Alone, a user gets 3/4 of the memory for new ids, and 15/16 for their partitions.
+const NEW_MULTIPLE: usize = 3;
+const GROWTH_MULTIPLE: usize = 15;
+/// Time after which `Complete` is written, ms. The record of a next transaction replaces it, and a
+/// coordinator that loads `Prepare` only writes the markers again, so nothing waits for this one.
+const COMPLETE_DELAY_MS: i64 = 100;
+
+/// What the driver does next for a request.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Responds with the producer that the client goes on as.
+    Respond(Producer),
+    /// Appends a record for the id, and calls [`Coordinator::written`] once it is committed, or else
+    /// [`Coordinator::not_written`].
+    Write {
+        /// The record's value; `None` removes the id.
+        value: Option<Bytes>,
+        /// The response after that. Without one, the request is handled again.
+        then: Option<Producer>,
+    },
+    /// Handles the request again once the id has changed.
+    Wait,
+    /// Handles the request again, with an unused producer id.
+    NeedsProducerId,
+}
+
+#[derive(Default)]
+struct Entry {
+    /// `None` until the id's first record is committed.
+    current: Option<Transaction>,
+    /// The state in the record that is in flight; `Some(None)` for a removal.
+    writing: Option<Option<Box<Transaction>>>,
+    /// Partitions that requests wait to add. They share the next record, and so one flush.
+    wanted: Partitions,
+    /// `current` is `Complete`, and the log has only `Prepare`.
+    is_ahead: bool,
+    user: Option<Arc<str>>,
+}
+
+impl Entry {
+    fn is_idle(&self) -> bool {
+        self.writing.is_none() && !self.current.as_ref().is_some_and(|t| matches!(t.state, Prepare(_)))
+    }
+
+    fn deadline(&self, config: &TransactionConfig) -> Option<i64> {
+        let current = self.current.as_ref().filter(|_| self.writing.is_none())?;
+        match current.state {
+            Prepare(_) => None,
+            Ongoing => Some(current.times_out_ms()),
+            Complete(_) if self.is_ahead => Some(current.updated_ms.saturating_add(COMPLETE_DELAY_MS)),
+            Empty | Complete(_) => Some(current.updated_ms.saturating_add(config.expiration_ms)),
+        }
+    }
+
+    fn charge(&self, id: &str) -> Charge {
+        let partitions = self
+            .current
+            .iter()
+            .chain(self.writing.iter().flatten().map(AsRef::as_ref));
+        let partitions = partitions.map(|t| t.partitions.memory_bytes()).max().unwrap_or(0);
+        Charge {
+            user: self.user.clone(),
+            state: self.current.as_ref().map(|t| t.state),
+            bytes: ENTRY_BYTES + id.len() + partitions,
+        }
+    }
+}
+
+/// Call order: [`load`](Self::load) for each record of the log, then [`handle`](Self::handle) for
+/// requests and [`handle_due`](Self::handle_due) for the ids that are [`due`](Self::due). An id in
+/// `Prepare` waits until the driver has written its markers and called [`marked`](Self::marked).
+/// Times are ms since 1970 by a clock that does not jump.
+///
+/// Invariants: an id has at most one record in flight, and takes a state only once its record is
+/// committed, except for `Complete`. So no client and no partition sees a decision that the next
+/// coordinator could lack.
+pub struct Coordinator {
+    config: TransactionConfig,
+    entries: BTreeMap<Rc<str>, Entry>,
+    deadlines: BTreeSet<(i64, Rc<str>)>,
+    /// Shared with the siblings.
+    accounts: Rc<RefCell<Accounts>>,
+}
+
+impl Coordinator {
+    /// A coordinator without ids.
+    #[must_use]
+    pub fn new(config: TransactionConfig) -> Self {
+        Self {
+            config,
+            entries: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            accounts: Rc::default(),
+        }
+    }
+
+    /// A coordinator without ids that shares the memory and totals of this one.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self {
+            accounts: Rc::clone(&self.accounts),
+            ..Self::new(self.config)
+        }
+    }
+
+    /// Takes in a decoded record of the log.
+    pub fn load(&mut self, id: &str, mut transaction: Option<Transaction>, now: i64) {
+        // The previous coordinator's clock may be ahead, which would put off the deadlines.
+        if let Some(transaction) = &mut transaction {
+            transaction.started_ms = transaction.started_ms.min(now);
+            transaction.updated_ms = transaction.updated_ms.min(now);
+        }
+        self.update(id, |entry| entry.current = transaction);
+    }
+
+    /// Drops all ids, since another coordinator has them now.
+    pub fn unload(&mut self) {
+        self.deadlines.clear();
+        for (id, entry) in std::mem::take(&mut self.entries) {
+            (self.accounts.borrow_mut()).replace(&entry.charge(&id), &Charge::default());
+        }
+    }
+
+    /// The state of an id.
+    #[must_use]
+    pub fn get(&self, id: &str) -> Option<&Transaction> {
+        self.entries.get(id)?.current.as_ref()
+    }
+
+    /// The ids from `first` on, in order, with their states.
+    pub fn starting_at(&self, first: &str) -> impl Iterator<Item = (&str, &Transaction)> {
+        let entries = self.entries.range::<str, _>((Included(first), Unbounded));
+        entries.filter_map(|(id, entry)| Some((&**id, entry.current.as_ref()?)))
+    }
+
+    /// What this coordinator and its siblings hold and have done.
+    #[must_use]
+    pub fn totals(&self) -> Totals {
+        self.accounts.borrow().totals
+    }
+
+    /// Whether a request about the id has nothing to [wait](Step::Wait) for.
+    #[must_use]
+    pub fn is_idle(&self, id: &str) -> bool {
+        self.entries.get(id).is_none_or(Entry::is_idle)
+    }
+
+    /// Decides a request. `unused_id` answers [`Step::NeedsProducerId`], and is good for one step.
+    ///
+    /// # Errors
+    /// The request is refused, and has changed nothing.
+    pub fn handle(
+        &mut self,
+        id: &str,
+        request: &Request,
+        unused_id: Option<ProducerId>,
+        now: i64,
+    ) -> Result<Step, TransactionError> {
+        self.check(id, request)?;
+        let transition = transitions::decide(self.get(id), request, Given { now, unused_id });
+        // A marker that follows from a record in flight reaches the partition, too, which then
+        // knows that this answer is stale.
+        let is_enlisted = matches!(request, Request::Enlist { .. } | Request::Verify { .. })
+            && matches!(transition, Ok(Transition::None(_)));
+        if !is_enlisted && !self.is_idle(id) {
+            self.note_wanted(id, request);
+            return Ok(Step::Wait);
+        }
+        let transition = transition?;
+        if let Transition::To(next) = &transition {
+            self.check_room(id, request, next)?;
+        }
+        let step = self.begin(id, transition);
+        if let (Request::Init { user, .. }, Step::Write { .. }) = (request, &step) {
+            self.update(id, |entry| entry.user = Some(Arc::clone(user)));
+        }
+        Ok(step)
+    }
+
+    /// When the first id is [`due`](Self::due).
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<i64> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    /// The ids whose transaction has timed out, that expire, or whose `Complete` is to be written.
+    pub fn due(&self, now: i64) -> impl Iterator<Item = &str> {
+        let due = self.deadlines.iter().take_while(move |(deadline, _)| *deadline <= now);
+        due.map(|(_, id)| &**id)
+    }
+
+    /// Does what is due for an id, if anything still is.
+    pub fn handle_due(&mut self, id: &str, unused_id: Option<ProducerId>, now: i64) -> Option<Step> {
+        let entry = self.entries.get(id)?;
+        let current = entry.current.as_ref()?;
+        entry.deadline(&self.config).filter(|deadline| *deadline <= now)?;
+        Some(match transitions::timed_out(current, Given { now, unused_id }) {
+            Some(abort) => self.begin(id, abort),
+            None => {
+                let next = entry.is_ahead.then(|| current.clone());
+                self.write(id, next, None)
+            }
+        })
+    }
+
+    /// The record of a [`Step::Write`] is committed.
+    pub fn written(&mut self, id: &str) {
+        let mut ended = None;
+        self.update(id, |entry| {
+            let Some(next) = entry.writing.take() else { return };
+            if let (Some(before), Some(next)) = (&entry.current, &next)
+                && let (Ongoing, Prepare(outcome)) = (before.state, next.state)
+            {
+                ended = Some((outcome, next.updated_ms >= before.times_out_ms()));
+            }
+            (entry.current, entry.is_ahead) = (next.map(|next| *next), false);
+        });
+        let totals = &mut self.accounts.borrow_mut().totals;
+        match ended {
+            Some((Outcome::Commit, _)) => totals.commits += 1,
+            Some((Outcome::Abort, has_timed_out)) => {
+                totals.aborts += 1;
+                totals.timeouts += u64::from(has_timed_out);
+            }
+            None => (),
+        }
+    }
+
+    /// The record of a [`Step::Write`] was not committed in time. It may still be, which is safe:
+    /// nobody has acted on it, and the id's next record replaces it.
+    pub fn not_written(&mut self, id: &str) {
+        self.update(id, |entry| entry.writing = None);
+    }
+
+    /// All markers of the id's transaction are committed.
+    pub fn marked(&mut self, id: &str, now: i64) {
+        self.update(id, |entry| {
+            if let Some(current) = &mut entry.current
+                && let Prepare(outcome) = current.state
+            {
+                *current = transitions::completed(current, outcome, now);
+                entry.is_ahead = true;
+            }
+        });
+    }
+
+    fn check(&self, id: &str, request: &Request) -> Result<(), TransactionError> {
+        let max_ms = self.config.timeout_max_ms;
+        match request {
+            _ if id.is_empty() => Err(TransactionError::EmptyId),
+            Request::Init { timeout_ms, .. } if !(1..=max_ms).contains(timeout_ms) => {
+                Err(TransactionError::InvalidTimeout { max_ms })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_room(&self, id: &str, request: &Request, next: &Transaction) -> Result<(), TransactionError> {
+        let (user, more, multiple) = match (request, self.entries.get(id)) {
+            (Request::Init { user, .. }, None) => (Some(&**user), ENTRY_BYTES + id.len(), NEW_MULTIPLE),
+            (Request::Enlist { .. }, Some(entry)) => {
+                let before = entry.current.as_ref().map_or(0, |t| t.partitions.memory_bytes());
+                let more = next.partitions.memory_bytes() - before;
+                (entry.user.as_deref(), more, GROWTH_MULTIPLE)
+            }
+            _ => return Ok(()),
+        };
+        let has_room = (self.accounts.borrow()).has_room(user, more, multiple, self.config.memory_max_bytes);
+        has_room.then_some(()).ok_or(TransactionError::NoRoom)
+    }
+
+    fn note_wanted(&mut self, id: &str, request: &Request) {
+        if let Request::Enlist {
+            producer, partitions, ..
+        } = request
+            && let Some(entry) = self.entries.get_mut(id)
+            && entry.current.as_ref().map(Transaction::next_producer) == Some(*producer)
+            && entry.wanted.count() < PARTITIONS_MAX
+        {
+            entry.wanted.extend(partitions);
+        }
+    }
+
+    fn begin(&mut self, id: &str, transition: Transition) -> Step {
+        match transition {
+            Transition::None(producer) => Step::Respond(producer),
+            Transition::Wait => Step::Wait,
+            Transition::NeedsProducerId => Step::NeedsProducerId,
+            Transition::Fence(next) => self.write(id, Some(next), None),
+            Transition::To(next) => {
+                let then = Some(next.next_producer());
+                self.write(id, Some(next), then)
+            }
+        }
+    }
+
+    fn write(&mut self, id: &str, mut next: Option<Transaction>, then: Option<Producer>) -> Step {
+        let wanted = (self.entries.get_mut(id)).map_or_else(Partitions::default, |e| std::mem::take(&mut e.wanted));
+        // What is left out here is added, or refused, when its request is handled again.
+        if let Some(next) = next.as_mut().filter(|next| next.state == Ongoing)
+            && next.partitions.count() + wanted.count() <= PARTITIONS_MAX
+            && (self.accounts.borrow()).has_room(None, wanted.memory_bytes(), 1, self.config.memory_max_bytes)
+        {
+            next.partitions.extend(&wanted);
+        }
+        let value = next.as_ref().map(records::value);
+        self.update(id, |entry| entry.writing = Some(next.map(Box::new)));
+        Step::Write { value, then }
+    }
+
+    /// Changes an entry, and keeps its deadline and charge in step. One without a state is removed.
+    fn update(&mut self, id: &str, change: impl FnOnce(&mut Entry)) {
+        let (id, mut entry, before) = match self.entries.remove_entry(id) {
+            Some((id, entry)) => {
+                let charge = entry.charge(&id);
+                (id, entry, charge)
+            }
+            None => (id.into(), Entry::default(), Charge::default()),
+        };
+        if let Some(deadline) = entry.deadline(&self.config) {
+            self.deadlines.remove(&(deadline, Rc::clone(&id)));
+        }
+        change(&mut entry);
+        if entry.current.is_none() && entry.writing.is_none() {
+            return self.accounts.borrow_mut().replace(&before, &Charge::default());
+        }
+        self.accounts.borrow_mut().replace(&before, &entry.charge(&id));
+        if let Some(deadline) = entry.deadline(&self.config) {
+            self.deadlines.insert((deadline, Rc::clone(&id)));
+        }
+        self.entries.insert(id, entry);
+    }
+}

@@ -1,0 +1,25 @@
+//! The transaction coordinator, without I/O: KIP-98, 360, 588, 664 and both protocol versions of
+//! KIP-890.
+//!
+//! `state.rs` has what is known of one transactional id, and `transitions.rs` what each request
+//! does to it. The [`Coordinator`] holds the ids of one partition of `__transaction_state`, whose
+//! format is in [`records`]. `totals.rs` counts ids and their memory, and `filter.rs` selects ids
+//! for a list. [`calls`] has what coordinators and partition leaders ask each other.
+
+pub mod calls;
+mod coordinator;
+mod error;
+mod filter;
+pub mod records;
+mod state;
+mod totals;
+mod transitions;
+
+pub use self::{
+    coordinator::{Coordinator, Step},
+    error::TransactionError,
+    filter::{Filter, IdPattern, PatternError},
+    state::{Partitions, Producer, Transaction, TransactionState},
+    totals::Totals,
+    transitions::{PARTITIONS_MAX, Request, TransactionConfig},
+};

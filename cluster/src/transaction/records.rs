@@ -1,0 +1,168 @@
+//! Records of `__transaction_state`, in the format that Kafka's own tools read.
+//!
+//! The key is TransactionLogKey version 0, and the value TransactionLogValue version 1; a null value
+//! removes the id. Source: Kafka's TransactionLogKey.json and TransactionLogValue.json. Two tagged
+//! fields that Kafka skips hold the producer's previous epoch and the id of each topic.
+
+// A length or count that is stored or sent must not wrap.
+#![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
+
+use bytes::{Buf, BufMut, Bytes};
+use millrace_engine::PartitionKey;
+use uuid::Uuid;
+
+use super::{Partitions, Producer, Transaction, TransactionState};
+
+const KEY_VERSION: i16 = 0;
+const VALUE_VERSION: i16 = 1;
+
+const PREVIOUS_PRODUCER_ID: usize = 0;
+const NEXT_PRODUCER_ID: usize = 1;
+const CLIENT_TRANSACTION_VERSION: usize = 2;
+/// Our tags are far above Kafka's, which count from 0.
+const PREVIOUS_PRODUCER_EPOCH: usize = 10_000;
+const TOPIC_ID: usize = 10_000;
+
+/// The key of a transactional id.
+///
+/// # Panics
+/// If the id is longer than a request can express.
+#[must_use]
+pub fn key(id: &str) -> Bytes {
+    let mut out = Vec::with_capacity(4 + id.len());
+    out.put_i16(KEY_VERSION);
+    out.put_i16(i16::try_from(id.len()).expect("a string of a request has at most 32,767 bytes"));
+    out.put_slice(id.as_bytes());
+    out.into()
+}
+
+/// The value that holds a state.
+#[must_use]
+pub fn value(transaction: &Transaction) -> Bytes {
+    let mut out = Vec::with_capacity(128);
+    out.put_i16(VALUE_VERSION);
+    out.put_i64(transaction.producer.id);
+    out.put_i16(transaction.producer.epoch);
+    out.put_i32(transaction.timeout_ms);
+    out.put_u8(transaction.state.code());
+    put_varint(&mut out, transaction.partitions.topics().len() + 1);
+    for (id, name, indexes) in transaction.partitions.topics() {
+        put_varint(&mut out, name.len() + 1);
+        out.put_slice(name.as_bytes());
+        put_varint(&mut out, indexes.len() + 1);
+        indexes.iter().for_each(|index| out.put_u32(*index));
+        put_tagged(&mut out, &[(TOPIC_ID, Some(id.as_bytes().to_vec()))]);
+    }
+    out.put_i64(transaction.updated_ms);
+    out.put_i64(transaction.started_ms);
+    let previous = transaction.previous;
+    let previous_id = previous.map(|p| p.id).filter(|id| *id != transaction.producer.id);
+    let version = transaction.bumps_epoch.then_some(2_i16);
+    let tagged = [
+        (PREVIOUS_PRODUCER_ID, previous_id.map(|id| id.to_be_bytes().into())),
+        (
+            NEXT_PRODUCER_ID,
+            (transaction.next_producer_id).map(|id| id.to_be_bytes().into()),
+        ),
+        (CLIENT_TRANSACTION_VERSION, version.map(|v| v.to_be_bytes().into())),
+        (PREVIOUS_PRODUCER_EPOCH, previous.map(|p| p.epoch.to_be_bytes().into())),
+    ];
+    put_tagged(&mut out, &tagged);
+    out.into()
+}
+
+/// The transactional id of a record and its state, or no state if the record removes it. `None` if
+/// the bytes are not such a record.
+#[must_use]
+pub fn decode<'a>(mut key: &'a [u8], value: Option<&[u8]>) -> Option<(&'a str, Option<Transaction>)> {
+    let (version, len) = (key.try_get_i16().ok()?, key.try_get_i16().ok()?);
+    if version != KEY_VERSION || usize::try_from(len) != Ok(key.len()) {
+        return None;
+    }
+    let id = str::from_utf8(key).ok()?;
+    match value {
+        Some(value) => Some((id, Some(decode_value(value)?))),
+        None => Some((id, None)),
+    }
+}
+
+fn decode_value(mut from: &[u8]) -> Option<Transaction> {
+    if from.try_get_i16().ok()? != VALUE_VERSION {
+        return None;
+    }
+    let (id, epoch) = (from.try_get_i64().ok()?, from.try_get_i16().ok()?);
+    let mut transaction = Transaction {
+        producer: Producer { id, epoch },
+        previous: None,
+        next_producer_id: None,
+        timeout_ms: from.try_get_i32().ok()?,
+        state: *TransactionState::ALL.get(usize::from(from.try_get_u8().ok()?))?,
+        partitions: decode_partitions(&mut from)?,
+        updated_ms: from.try_get_i64().ok()?,
+        started_ms: from.try_get_i64().ok()?,
+        bumps_epoch: false,
+    };
+    let (mut previous_id, mut previous_epoch) = (id, None);
+    for_each_tagged(&mut from, |tag, mut field| {
+        match tag {
+            PREVIOUS_PRODUCER_ID => previous_id = field.try_get_i64().ok()?,
+            NEXT_PRODUCER_ID => transaction.next_producer_id = Some(field.try_get_i64().ok()?),
+            CLIENT_TRANSACTION_VERSION => transaction.bumps_epoch = field.try_get_i16().ok()? >= 2,
+            PREVIOUS_PRODUCER_EPOCH => previous_epoch = Some(field.try_get_i16().ok()?),
+            _ => (),
+        }
+        Some(())
+    })?;
+    transaction.previous = previous_epoch.map(|epoch| Producer { id: previous_id, epoch });
+    Some(transaction)
+}
+
+fn decode_partitions(from: &mut &[u8]) -> Option<Partitions> {
+    let mut partitions = Partitions::default();
+    for _ in 1..varint(from)? {
+        let name_len = varint(from)?.checked_sub(1)?;
+        let name = str::from_utf8(from.split_off(..name_len)?).ok()?;
+        let indexes_len = varint(from)?.checked_sub(1)?.checked_mul(4)?;
+        let mut indexes = from.split_off(..indexes_len)?;
+        let mut topic = None;
+        for_each_tagged(from, |tag, field| {
+            if tag == TOPIC_ID {
+                topic = Some(Uuid::from_slice(field).ok()?);
+            }
+            Some(())
+        })?;
+        let topic = topic?;
+        while let Ok(partition) = indexes.try_get_u32() {
+            partitions.insert(name, PartitionKey { topic, partition });
+        }
+    }
+    Some(partitions)
+}
+
+/// Kafka's unsigned varints are those of Protocol Buffers.
+fn put_varint(out: &mut Vec<u8>, n: usize) {
+    prost::encode_length_delimiter(n, out).expect("a vector has room");
+}
+
+fn varint(from: &mut &[u8]) -> Option<usize> {
+    prost::decode_length_delimiter(from).ok()
+}
+
+/// Writes the fields that have a value. Their tags must rise.
+fn put_tagged(out: &mut Vec<u8>, fields: &[(usize, Option<Vec<u8>>)]) {
+    let present = fields.iter().filter_map(|(tag, field)| Some((*tag, field.as_ref()?)));
+    put_varint(out, present.clone().count());
+    for (tag, field) in present {
+        put_varint(out, tag);
+        put_varint(out, field.len());
+        out.put_slice(field);
+    }
+}
+
+fn for_each_tagged(from: &mut &[u8], mut visit: impl FnMut(usize, &[u8]) -> Option<()>) -> Option<()> {
+    for _ in 0..varint(from)? {
+        let (tag, len) = (varint(from)?, varint(from)?);
+        visit(tag, from.split_off(..len)?)?;
+    }
+    Some(())
+}

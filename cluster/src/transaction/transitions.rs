@@ -1,0 +1,310 @@
+//! What each request does to the state of one transactional id.
+//!
+//! ```text
+//! Empty ──▶ Ongoing ──▶ Prepare(outcome) ──markers──▶ Complete(outcome) ──▶ Ongoing, Empty
+//! ```
+//! Under version 2 of the protocol an abort also leads from `Empty` and `Complete` to `Prepare`,
+//! since the client cannot know whether one of its batches has opened a transaction.
+
+use std::sync::Arc;
+
+use millrace_engine::{ProducerId, kafka_batch::Outcome};
+
+use super::{
+    Partitions, Producer, Transaction, TransactionError,
+    TransactionState::{Complete, Empty, Ongoing, Prepare},
+};
+
+/// Most partitions of one transaction. Its record is written whole whenever some are added.
+pub const PARTITIONS_MAX: usize = 100_000;
+
+/// The last epoch that a client is given. One more is left for the markers that fence it.
+const EPOCH_MAX: i16 = i16::MAX - 1;
+
+/// Settings of the coordinator.
+#[derive(Clone, Copy, Debug)]
+pub struct TransactionConfig {
+    /// `transaction.max.timeout.ms`.
+    pub timeout_max_ms: i32,
+    /// `transactional.id.expiration.ms`.
+    pub expiration_ms: i64,
+    /// Memory of the ids of a coordinator and its siblings.
+    pub memory_max_bytes: usize,
+}
+
+/// A request about one transactional id.
+#[derive(Clone, Debug)]
+pub enum Request {
+    /// InitProducerId: fences earlier producers, and aborts their transaction.
+    Init {
+        /// `transaction.timeout.ms`.
+        timeout_ms: i32,
+        /// What the client has, if it only wants a new epoch (KIP-360).
+        expected: Option<Producer>,
+        /// Whose share of memory a new id takes.
+        user: Arc<str>,
+    },
+    /// Adds partitions to the transaction, and opens it if need be.
+    Enlist {
+        /// Who asks.
+        producer: Producer,
+        /// What it writes to.
+        partitions: Partitions,
+        /// It speaks version 2 of the protocol.
+        bumps_epoch: bool,
+    },
+    /// Checks that the open transaction has these partitions (KIP-890).
+    Verify {
+        /// Who writes.
+        producer: Producer,
+        /// What it writes to.
+        partitions: Partitions,
+    },
+    /// EndTxn.
+    End {
+        /// Who asks.
+        producer: Producer,
+        /// Commit or abort.
+        outcome: Outcome,
+        /// It speaks version 2 of the protocol.
+        bumps_epoch: bool,
+    },
+}
+
+/// What a request leads to.
+#[derive(Debug)]
+pub(super) enum Transition {
+    /// It has taken effect already, and the client goes on as this producer.
+    None(Producer),
+    /// This state makes it succeed.
+    To(Transaction),
+    /// The open transaction has to be aborted by this state first.
+    Fence(Transaction),
+    /// The markers of the previous transaction have to be written first.
+    Wait,
+    /// It takes an unused producer id.
+    NeedsProducerId,
+}
+
+/// What a transition depends on, beside the state and the request.
+#[derive(Clone, Copy)]
+pub(super) struct Given {
+    pub(super) now: i64,
+    /// A producer id that nobody has used.
+    pub(super) unused_id: Option<ProducerId>,
+}
+
+/// Decides a request. `current` is `None` for an unknown transactional id.
+pub(super) fn decide(
+    current: Option<&Transaction>,
+    request: &Request,
+    given: Given,
+) -> Result<Transition, TransactionError> {
+    let Some(current) = current else {
+        return match request {
+            Request::Init {
+                timeout_ms, expected, ..
+            } => Ok(initialized(given.first_producer(), *expected, *timeout_ms, given)),
+            _ => Err(TransactionError::UnknownProducer),
+        };
+    };
+    if let Prepare(_) = current.state {
+        return Ok(Transition::Wait);
+    }
+    if let Some(abort) = timed_out(current, given) {
+        return Ok(abort);
+    }
+    match request {
+        Request::Init {
+            timeout_ms, expected, ..
+        } => init(current, *timeout_ms, *expected, given),
+        Request::Enlist {
+            producer,
+            partitions,
+            bumps_epoch,
+        } => enlist(current, *producer, partitions, *bumps_epoch, given.now),
+        Request::Verify { producer, partitions } => {
+            check_producer(current, *producer)?;
+            match current.partitions.contains_all(partitions) {
+                true => Ok(Transition::None(*producer)),
+                false => Err(TransactionError::NotEnlisted),
+            }
+        }
+        Request::End {
+            producer,
+            outcome,
+            bumps_epoch,
+        } => end(current, *producer, *outcome, *bumps_epoch, given),
+    }
+}
+
+/// Aborts a transaction that is open for too long. Its producer may take the new epoch (KIP-588).
+pub(super) fn timed_out(current: &Transaction, given: Given) -> Option<Transition> {
+    let is_due = current.state == Ongoing && given.now >= current.times_out_ms();
+    is_due.then(|| fence(current, Some(current.producer), given))
+}
+
+/// The state after the markers of a transaction in `Prepare` are written.
+pub(super) fn completed(current: &Transaction, outcome: Outcome, now: i64) -> Transaction {
+    Transaction {
+        producer: current.next_producer(),
+        next_producer_id: None,
+        state: Complete(outcome),
+        partitions: Partitions::default(),
+        updated_ms: now,
+        ..*current
+    }
+}
+
+impl Given {
+    fn first_producer(self) -> Option<Producer> {
+        self.unused_id.map(|id| Producer { id, epoch: 0 })
+    }
+}
+
+fn check_producer(current: &Transaction, producer: Producer) -> Result<(), TransactionError> {
+    if producer == current.producer {
+        Ok(())
+    } else if producer.id == current.producer.id || current.previous.is_some_and(|p| p.id == producer.id) {
+        Err(TransactionError::Fenced)
+    } else {
+        Err(TransactionError::UnknownProducer)
+    }
+}
+
+fn init(
+    current: &Transaction,
+    timeout_ms: i32,
+    expected: Option<Producer>,
+    given: Given,
+) -> Result<Transition, TransactionError> {
+    let is_retry = expected.is_some() && expected == current.previous;
+    if !is_retry && expected.is_some_and(|expected| expected != current.producer) {
+        return Err(TransactionError::Fenced);
+    }
+    if current.state == Ongoing {
+        return Ok(fence(current, expected, given));
+    }
+    let Producer { id, epoch } = current.producer;
+    let producer = match epoch {
+        _ if is_retry => Some(current.producer),
+        EPOCH_MAX.. => given.first_producer(),
+        _ => Some(Producer { id, epoch: epoch + 1 }),
+    };
+    Ok(initialized(producer, expected, timeout_ms, given))
+}
+
+fn initialized(producer: Option<Producer>, previous: Option<Producer>, timeout_ms: i32, given: Given) -> Transition {
+    producer.map_or(Transition::NeedsProducerId, |producer| {
+        Transition::To(Transaction {
+            producer,
+            previous,
+            next_producer_id: None,
+            timeout_ms,
+            state: Empty,
+            partitions: Partitions::default(),
+            started_ms: -1,
+            updated_ms: given.now,
+            bumps_epoch: false,
+        })
+    })
+}
+
+fn enlist(
+    current: &Transaction,
+    producer: Producer,
+    added: &Partitions,
+    bumps_epoch: bool,
+    now: i64,
+) -> Result<Transition, TransactionError> {
+    check_producer(current, producer)?;
+    let is_open = current.state == Ongoing;
+    if is_open && current.partitions.contains_all(added) {
+        return Ok(Transition::None(producer));
+    }
+    let mut partitions = current.partitions.clone();
+    partitions.extend(added);
+    if partitions.count() > PARTITIONS_MAX {
+        return Err(TransactionError::TooManyPartitions);
+    }
+    Ok(Transition::To(Transaction {
+        // The client has its new epoch, so whoever still uses the old one is a zombie.
+        previous: None,
+        state: Ongoing,
+        partitions,
+        started_ms: if is_open { current.started_ms } else { now },
+        updated_ms: now,
+        bumps_epoch,
+        ..*current
+    }))
+}
+
+fn end(
+    current: &Transaction,
+    producer: Producer,
+    outcome: Outcome,
+    bumps_epoch: bool,
+    given: Given,
+) -> Result<Transition, TransactionError> {
+    // Under version 2 a retry has the previous epoch, and the current one ends the next transaction.
+    let may_be_retry = match bumps_epoch {
+        true => current.previous == Some(producer),
+        false => current.producer == producer,
+    };
+    if may_be_retry && let Complete(ended) = current.state {
+        return match ended == outcome {
+            true => Ok(Transition::None(current.producer)),
+            false => Err(TransactionError::InvalidState),
+        };
+    }
+    check_producer(current, producer)?;
+    if current.state != Ongoing && !(bumps_epoch && outcome == Outcome::Abort) {
+        return Err(TransactionError::InvalidState);
+    }
+    Ok(match bumps_epoch {
+        true => prepared_with_new_epoch(current, outcome, Some(producer), given)
+            .map_or(Transition::NeedsProducerId, Transition::To),
+        false => Transition::To(prepared(current, outcome, given.now)),
+    })
+}
+
+/// Aborts the open transaction under a new epoch, of which only `heir` can learn.
+fn fence(current: &Transaction, heir: Option<Producer>, given: Given) -> Transition {
+    prepared_with_new_epoch(current, Outcome::Abort, heir, given).map_or(Transition::NeedsProducerId, Transition::Fence)
+}
+
+fn prepared(current: &Transaction, outcome: Outcome, now: i64) -> Transaction {
+    Transaction {
+        state: Prepare(outcome),
+        started_ms: if current.state == Ongoing {
+            current.started_ms
+        } else {
+            now
+        },
+        updated_ms: now,
+        bumps_epoch: false,
+        ..current.clone()
+    }
+}
+
+/// `None` if the epochs are used up and no producer id is given.
+fn prepared_with_new_epoch(
+    current: &Transaction,
+    outcome: Outcome,
+    previous: Option<Producer>,
+    given: Given,
+) -> Option<Transaction> {
+    let Producer { id, epoch } = current.producer;
+    let next_producer_id = match epoch {
+        EPOCH_MAX.. => Some(given.unused_id?),
+        _ => None,
+    };
+    let epoch = epoch.saturating_add(1);
+    Some(Transaction {
+        producer: Producer { id, epoch },
+        previous,
+        next_producer_id,
+        bumps_epoch: true,
+        ..prepared(current, outcome, given.now)
+    })
+}
