@@ -1,10 +1,12 @@
 //! Classic consumer groups on the coordinator [`runtime`](super::runtime): finds the instance that
 //! has a group, and turns requests into calls of its state machine, `cluster::group`.
 //!
-//! `machine.rs` adapts the state machine to the runtime, `offsets.rs` commits and removes offsets.
+//! `machine.rs` adapts the state machine to the runtime, `offsets.rs` commits and removes offsets,
+//! and `transactions.rs` has those of transactions.
 
 mod machine;
 mod offsets;
+mod transactions;
 
 use std::{cell::OnceCell, collections::HashSet, rc::Rc, sync::Arc};
 
@@ -23,6 +25,7 @@ use millrace_engine::{host::Host, sync::Budget};
 use uuid::Uuid;
 
 use self::machine::Response;
+pub use self::{offsets::RequestedOffset, transactions::TransactionalCommit};
 use super::runtime::{Instance, Runtime};
 use crate::{
     config::BrokerSettings,

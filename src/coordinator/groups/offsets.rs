@@ -2,18 +2,22 @@
 
 use std::{collections::HashSet, rc::Rc, sync::Arc, time::Duration};
 
-use millrace_cluster::group::{
-    Coordinator, GroupError,
-    coordinator::Caller,
-    offsets::{Committed, TopicIds},
-    records,
+use millrace_cluster::{
+    group::{
+        Coordinator, GroupError,
+        coordinator::Caller,
+        offsets::{Committed, TopicIds},
+        records,
+    },
+    metadata::Image,
 };
-use millrace_engine::{host::Host, kafka_batch::NewRecord, sync::concurrently};
+use millrace_engine::{LeaderEpoch, Offset, host::Host, kafka_batch::NewRecord, sync::concurrently};
 use uuid::Uuid;
 
 use super::{Groups, GroupsDriver, Metadata, NO_USER};
 use crate::{
     coordinator::runtime::Instance,
+    error::BrokerError,
     replication::{Replication, services::Platform},
     shard::{context::Context, topics::OFFSETS_TOPIC, view::View},
 };
@@ -25,6 +29,23 @@ const EXPIRY_PAUSE: Duration = Duration::from_mins(1);
 /// Bytes of a commit's record without names and metadata.
 const RECORD_BYTES: usize = 64;
 
+/// An offset as a request states it.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestedOffset<'a> {
+    /// Name of the topic, unless the request has its id.
+    pub topic: &'a str,
+    /// Id of the topic, in versions that have it.
+    pub topic_id: Option<Uuid>,
+    /// Partition index.
+    pub partition: i32,
+    /// Next offset to be consumed.
+    pub offset: i64,
+    /// Leader epoch of the last consumed record, or -1.
+    pub leader_epoch: i32,
+    /// Text that the client stores with the offset.
+    pub metadata: Option<&'a str>,
+}
+
 /// Largest batch of a commit, bytes: `max.message.bytes` of the offsets topic, as in Kafka.
 ///
 /// # Errors
@@ -33,6 +54,39 @@ fn batch_bytes_max<H: Host>(context: &Context<H>) -> Result<usize, GroupError> {
     let view = context.view();
     let topic = view.image.topic(OFFSETS_TOPIC).ok_or(GroupError::NotCoordinator)?;
     Ok(context.topic_settings(topic).max_message_bytes.as_usize())
+}
+
+/// The records of a commit, unless they are too large for one batch.
+pub(super) fn records_of<H: Host>(
+    context: &Context<H>,
+    group: &str,
+    offsets: &[(String, i32, Committed)],
+) -> Result<Vec<NewRecord>, GroupError> {
+    let of_group = RECORD_BYTES + group.len();
+    let bytes = (offsets.iter())
+        .map(|(topic, _, committed)| of_group + topic.len() + committed.metadata.len())
+        .sum::<usize>();
+    if bytes > batch_bytes_max(context)? {
+        return Err(GroupError::CommitTooLarge);
+    }
+    let records: Vec<NewRecord> = (offsets.iter())
+        .map(|(topic, partition, committed)| NewRecord {
+            key: Some(records::offset_key(group, topic, *partition)),
+            value: Some(records::offset_value(committed)),
+            timestamp: committed.commit_ms,
+        })
+        .collect();
+    Ok(records)
+}
+
+/// Fails if a topic was deleted since its offset was accepted. The client retries, and learns which.
+pub(super) fn check_topics<H: Host>(
+    context: &Context<H>,
+    offsets: &[(String, i32, Committed)],
+) -> Result<(), GroupError> {
+    let view = context.view();
+    let exists = |(topic, _, committed): &(String, i32, Committed)| existing(&view, topic, None) == committed.topic_id;
+    offsets.iter().all(exists).then_some(()).ok_or(GroupError::Loading)
 }
 
 /// Id of the topic that an offset was committed for, if it exists. Without the id in the offset's
@@ -75,6 +129,35 @@ fn is_deleted(before: Option<Uuid>, now: Option<Uuid>, knows_all: bool) -> bool 
 }
 
 impl<P: Platform> GroupsDriver<P> {
+    /// Checks an offset of a request at the time `commit_ms`, and returns it as a commit takes it.
+    ///
+    /// # Errors
+    /// The topic or partition is not in `image`, or [`GroupError::MetadataTooLarge`].
+    pub fn accept(
+        &self,
+        image: &Image,
+        requested: &RequestedOffset<'_>,
+        commit_ms: i64,
+    ) -> Result<(String, i32, Committed), BrokerError> {
+        let topic = match requested.topic_id {
+            Some(id) => image.topic_by_id(&id).ok_or(BrokerError::UnknownTopicId)?,
+            None => image.topic(requested.topic).ok_or(BrokerError::UnknownPartition)?,
+        };
+        if !usize::try_from(requested.partition).is_ok_and(|index| index < topic.partitions.len()) {
+            return Err(BrokerError::UnknownPartition);
+        }
+        let metadata = requested.metadata.unwrap_or_default();
+        self.empty.check_metadata(metadata)?;
+        let committed = Committed {
+            offset: Offset(requested.offset),
+            leader_epoch: LeaderEpoch(requested.leader_epoch),
+            metadata: metadata.to_owned(),
+            commit_ms,
+            topic_id: Some(topic.id),
+        };
+        Ok((topic.name.clone(), requested.partition, committed))
+    }
+
     /// Commits offsets, given with topic and partition, durably, if the member may still do so when
     /// they are appended.
     ///
@@ -108,28 +191,9 @@ impl<P: Platform> GroupsDriver<P> {
         if offsets.is_empty() {
             return Ok(());
         }
-        let of_group = RECORD_BYTES + group.len();
-        let bytes = (offsets.iter())
-            .map(|(topic, _, committed)| of_group + topic.len() + committed.metadata.len())
-            .sum::<usize>();
-        if bytes > batch_bytes_max(context)? {
-            return Err(GroupError::CommitTooLarge);
-        }
-        let records: Vec<NewRecord> = (offsets.iter())
-            .map(|(topic, partition, committed)| NewRecord {
-                key: Some(records::offset_key(group, topic, *partition)),
-                value: Some(records::offset_value(committed)),
-                timestamp: committed.commit_ms,
-            })
-            .collect();
+        let records = records_of(context, group, &offsets)?;
         let check = |state: &mut Coordinator, now| {
-            let view = context.view();
-            let exists =
-                |(topic, _, committed): &(String, i32, Committed)| existing(&view, topic, None) == committed.topic_id;
-            if !offsets.iter().all(exists) {
-                // The client retries, and learns which topic is gone.
-                return Err(GroupError::Loading);
-            }
+            check_topics(context, &offsets)?;
             state.check_commit(group, caller, now)?;
             state.check_room_of(Some(user), group, &offsets)
         };

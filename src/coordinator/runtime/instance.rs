@@ -62,6 +62,10 @@ pub struct Instance<M: StateMachine, P: Platform> {
     /// log takes no more.
     pub(super) stuck_at: Cell<Option<Offset>>,
     pub(super) snapshot_due: Cell<SnapshotDue>,
+    /// Calls of [`commit_transactional`](Self::commit_transactional) in progress.
+    pub(super) transactional_commits: Cell<usize>,
+    /// Woken when the state has taken a marker.
+    pub(super) marked: WaitList,
     pub(super) replies: Replies<M::Response>,
     is_tick_due: Signal,
     are_outputs_due: Signal,
@@ -115,6 +119,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             unwritten: RefCell::default(),
             stuck_at: Cell::new(None),
             snapshot_due: Cell::new(SnapshotDue::AtBytes(SNAPSHOT_BYTES)),
+            transactional_commits: Cell::new(0),
+            marked: WaitList::default(),
             replies: Replies::default(),
             is_tick_due: Signal::default(),
             are_outputs_due: Signal::default(),

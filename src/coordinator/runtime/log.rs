@@ -10,7 +10,7 @@ use millrace_engine::{
     kafka_batch::{self, BATCH_HEADER_LEN, Marker, NewRecord, stored},
 };
 
-use super::{Instance, Record, StateMachine, Unavailable, instance::Phase, snapshot::SnapshotDue};
+use super::{Instance, Producer, Record, StateMachine, Unavailable, instance::Phase, snapshot::SnapshotDue};
 use crate::{
     error::BrokerError,
     replication::{
@@ -41,6 +41,18 @@ fn unavailable(error: &BrokerError) -> Unavailable {
         | BrokerError::NotEnoughReplicasAfterAppend { .. }
         | BrokerError::AcknowledgementTimeout => Unavailable::Loading,
         _ => Unavailable::NotCoordinator,
+    }
+}
+
+impl Unavailable {
+    /// What a client is told of an error, if it is one of the log and not one of its request.
+    #[must_use]
+    pub fn of_log(error: &BrokerError) -> Option<Self> {
+        let has_failed = matches!(
+            error,
+            BrokerError::Storage(_) | BrokerError::Append(AppendError::Storage(_))
+        );
+        (has_failed || is_refusal(error) || error.is_elsewhere()).then(|| unavailable(error))
     }
 }
 
@@ -112,6 +124,20 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         check: impl FnOnce(&mut M, i64) -> Result<(), E>,
         apply: impl FnOnce(&mut M, i64),
     ) -> Result<(), E> {
+        self.commit_batch(None, records, check, apply, |error| unavailable(&error).into())
+            .await
+    }
+
+    /// As [`commit`](Self::commit), in the transaction of a `producer` if there is one. `told` gives
+    /// the result for an error of the log.
+    pub(super) async fn commit_batch<E>(
+        &self,
+        producer: Option<Producer>,
+        records: &[NewRecord],
+        check: impl FnOnce(&mut M, i64) -> Result<(), E>,
+        apply: impl FnOnce(&mut M, i64),
+        told: impl Fn(BrokerError) -> E,
+    ) -> Result<(), E> {
         let turn = self.turn.acquire(1).await;
         // Changes that the state has go to the log first.
         self.carry_out_and_trim().await;
@@ -120,8 +146,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             refusal = self.with(check).err();
             refusal.is_none()
         };
-        let appended = self.append_if(records, is_allowed).await;
-        let in_flight = appended.map_err(|error| refusal.unwrap_or_else(|| unavailable(&error).into()))?;
+        let appended = self.append_if(producer, records, is_allowed).await;
+        let in_flight = appended.map_err(|error| refusal.unwrap_or_else(|| told(error)))?;
         drop(turn);
         let applying = self.applying.acquire(1).await;
         if let Err(error) = self.committed(&in_flight).await {
@@ -129,17 +155,14 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
                 // They stay in the log, and the state lacks them.
                 self.snapshot_due.set(SnapshotDue::Now);
             }
-            return Err(unavailable(&error).into());
+            return Err(told(error));
         }
         // Otherwise the next instance loads them from the log.
         if self.check_active().is_ok() {
             self.with(apply);
         }
         drop(applying);
-        if self.is_snapshot_due() {
-            let _turn = self.turn.acquire(1).await;
-            self.snapshot_if_due().await;
-        }
+        self.trim().await;
         Ok(())
     }
 
@@ -167,8 +190,13 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         ))
     }
 
-    /// Appends records of the state machine. The caller holds `turn`.
-    pub(super) async fn append(&self, records: Vec<Record>) -> Result<InFlight, BrokerError> {
+    /// Appends records of the state machine, in the transaction of a `producer` if there is one. The
+    /// caller holds `turn`.
+    pub(super) async fn append(
+        &self,
+        producer: Option<Producer>,
+        records: Vec<Record>,
+    ) -> Result<InFlight, BrokerError> {
         let timestamp = self.context().monotonic_ms();
         let record = |(key, value)| NewRecord {
             key: Some(key),
@@ -176,22 +204,22 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             timestamp,
         };
         let records: Vec<NewRecord> = records.into_iter().map(record).collect();
-        self.append_if(&records, || true).await
+        self.append_if(producer, &records, || true).await
     }
 
     /// Appends records once there is room in the queue, if that `is_allowed` then. Too few replicas in
     /// sync are an error at once.
     async fn append_if(
         &self,
+        producer: Option<Producer>,
         records: &[NewRecord],
         is_allowed: impl FnOnce() -> bool,
     ) -> Result<InFlight, BrokerError> {
-        assert_eq!(self.turn.free(), 0, "{} is appended to without the turn", self.key);
-        if self.is_stuck() {
-            return Err(BrokerError::AcknowledgementTimeout);
-        }
-        let (_, min_insync) = self.in_sync().ok_or(BrokerError::NotLeader)?;
-        let payload = kafka_batch::build(records, (-1, -1, -1));
+        let min_insync = self.begin_append()?;
+        let payload = match producer {
+            Some((id, epoch)) => kafka_batch::build_transactional(records, (id, epoch, 0)),
+            None => kafka_batch::build(records, (-1, -1, -1)),
+        };
         let (info, _) = kafka_batch::parse(&payload)?;
         let append = Append {
             key: self.key,
@@ -204,10 +232,22 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
                 .then_some(())
                 .ok_or(BrokerError::NotLeader)
         };
-        Ok(InFlight {
-            appended: partition_operations::append_if(&self.replication, append, check).await?,
-            since: self.context().host.uptime(),
-        })
+        Ok(self.in_flight(partition_operations::append_own(&self.replication, append, check).await?))
+    }
+
+    /// How many replicas must be in sync for an append, if one may be tried now.
+    pub(super) fn begin_append(&self) -> Result<usize, BrokerError> {
+        assert_eq!(self.turn.free(), 0, "{} is appended to without the turn", self.key);
+        if self.is_stuck() {
+            return Err(BrokerError::AcknowledgementTimeout);
+        }
+        let (_, min_insync) = self.in_sync().ok_or(BrokerError::NotLeader)?;
+        Ok(min_insync)
+    }
+
+    pub(super) fn in_flight(&self, appended: Appended) -> InFlight {
+        let since = self.context().host.uptime();
+        InFlight { appended, since }
     }
 
     /// Waits until records are durable on the in-sync replicas. There is a limit, since without a

@@ -12,6 +12,7 @@ mod machine;
 mod outputs;
 mod replies;
 mod snapshot;
+mod transactions;
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 

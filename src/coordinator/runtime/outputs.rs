@@ -129,7 +129,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
                 } => Step::Write {
                     entry,
                     is_essential,
-                    appended: self.append(records).await,
+                    appended: self.append(None, records).await,
                 },
             });
         }

@@ -1,5 +1,6 @@
 //! Snapshots bound an instance's log, and repair one that differs from the state: the whole state is
-//! appended, and the log start moves to it.
+//! appended, and the log start moves to it. Records of open transactions are written again in these
+//! transactions, so that their markers still end them.
 
 use std::rc::Rc;
 
@@ -44,7 +45,15 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         }
     }
 
-    pub(super) fn is_snapshot_due(&self) -> bool {
+    /// Replaces the log if that is due. The caller does not hold `turn`.
+    pub(super) async fn trim(&self) {
+        if self.is_snapshot_due() {
+            let _turn = self.turn.acquire(1).await;
+            self.snapshot_if_due().await;
+        }
+    }
+
+    fn is_snapshot_due(&self) -> bool {
         match self.snapshot_due.get() {
             SnapshotDue::Now => true,
             SnapshotDue::AtBytes(due) => {
@@ -85,10 +94,18 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         check_whole()?;
         let (mut first, mut last) = (None, None);
         for entries in self.look(M::entries).chunks(ENTRIES_AT_ONCE) {
-            for batch in batches(self.look(|state| state.snapshot(entries))) {
-                let in_flight = self.append(batch).await?;
-                first.get_or_insert(in_flight.appended.base_offset);
-                last = Some(in_flight);
+            let (plain, open) = self.look(|state| (state.snapshot(entries), state.snapshot_transactions(entries)));
+            // The log refuses an epoch below that of the producer's latest batch, which the state may lack.
+            let open = open.into_iter().map(|((id, epoch), records)| {
+                let epoch = log.producer_epoch(id).map_or(epoch, |latest| latest.max(epoch));
+                (Some((id, epoch)), records)
+            });
+            for (producer, records) in [(None, plain)].into_iter().chain(open) {
+                for batch in batches(records) {
+                    let in_flight = self.append(producer, batch).await?;
+                    first.get_or_insert(in_flight.appended.base_offset);
+                    last = Some(in_flight);
+                }
             }
             self.context().host.yield_now().await;
         }

@@ -3,8 +3,7 @@
 
 use std::{rc::Rc, sync::Arc};
 
-use millrace_cluster::group::{coordinator::Caller, offsets::Committed};
-use millrace_engine::{LeaderEpoch, Offset};
+use millrace_cluster::group::coordinator::Caller;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -13,7 +12,10 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{auth::authorizer::ANONYMOUS, common::topics::view_for, errors::Failure, service::Service};
+use crate::{
+    coordinator::groups::RequestedOffset,
+    kafka::{auth::authorizer::ANONYMOUS, common::topics::view_for, errors::Failure, service::Service},
+};
 
 /// Handles a request of a client that has not logged in.
 pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse {
@@ -83,47 +85,31 @@ async fn commit(
     let coordinator = service.node.coordinator();
     let now = service.context.wall_ms();
     let view = view_for(service, request.topics.iter().map(|t| (t.name.as_str(), t.topic_id))).await;
-    let (codes, accepted) = coordinator
-        .groups
-        .with(&service.replication, &request.group_id, |groups, now_groups| {
-            groups.check_commit(&request.group_id, caller, now_groups)?;
-            let mut codes = Vec::new();
-            let mut accepted = Vec::new();
-            for topic in &request.topics {
-                let (image, unknown) = if version >= 10 {
-                    (view.image.topic_by_id(&topic.topic_id), ResponseError::UnknownTopicId)
-                } else {
-                    (view.image.topic(&topic.name), ResponseError::UnknownTopicOrPartition)
-                };
-                for p in &topic.partitions {
-                    let metadata = p.committed_metadata.as_ref().map_or("", |m| m.as_str());
-                    let known = image.filter(|t| (p.partition_index as usize) < t.partitions.len());
-                    codes.push(if image.is_none() {
-                        unknown.code()
-                    } else if known.is_none() {
-                        ResponseError::UnknownTopicOrPartition.code()
-                    } else if let Err(error) = groups.check_metadata(metadata) {
-                        Failure::from(error).code()
-                    } else {
-                        accepted.push((
-                            image.map(|t| t.name.clone()).unwrap_or_default(),
-                            p.partition_index,
-                            Committed {
-                                offset: Offset(p.committed_offset),
-                                leader_epoch: LeaderEpoch(p.committed_leader_epoch),
-                                metadata: metadata.to_owned(),
-                                commit_ms: now,
-                                topic_id: image.map(|t| t.id),
-                            },
-                        ));
-                        0
-                    });
-                }
-            }
-            Ok((codes, accepted))
-        })
-        .await?;
     let groups = &coordinator.groups;
+    let may_commit = groups.with(&service.replication, &request.group_id, |state, now| {
+        state.check_commit(&request.group_id, caller, now)
+    });
+    may_commit.await?;
+    let (mut codes, mut accepted) = (Vec::new(), Vec::new());
+    for topic in &request.topics {
+        for p in &topic.partitions {
+            let requested = RequestedOffset {
+                topic: &topic.name,
+                topic_id: (version >= 10).then_some(topic.topic_id),
+                partition: p.partition_index,
+                offset: p.committed_offset,
+                leader_epoch: p.committed_leader_epoch,
+                metadata: p.committed_metadata.as_deref(),
+            };
+            match groups.accept(&view.image, &requested, now) {
+                Ok(offset) => {
+                    accepted.push(offset);
+                    codes.push(0);
+                }
+                Err(error) => codes.push(Failure::from(error).code()),
+            }
+        }
+    }
     groups
         .commit_as(&service.replication, user, &request.group_id, caller, accepted)
         .await?;

@@ -1,10 +1,14 @@
 //! OffsetFetch, versions 1 to 10; several groups from version 8 (KIP-709). Null topics mean all.
 //! From version 10 topics are named by id.
+//!
+//! With `require_stable` (version 7, KIP-447) a partition that has an offset in an open transaction
+//! gets UNSTABLE_OFFSET_COMMIT. The request first waits a moment for that transaction's marker.
 
-use std::rc::Rc;
+use std::{rc::Rc, time::Duration};
 
 use bytestring::ByteString;
-use millrace_cluster::group::offsets::Committed;
+use millrace_cluster::group::{classic::Group, offsets::Committed};
+use millrace_engine::host::Host;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -22,13 +26,47 @@ use crate::{
     shard::context::Context,
 };
 
+/// Longest wait of a request for markers. They follow EndTxn within milliseconds, while a client that
+/// is refused backs off for 100 ms or more. Heartbeats on the same connection wait, too.
+const MARKER_WAIT: Duration = Duration::from_millis(250);
+
 /// Topics and partitions; `None` for all.
 type Wanted = Option<Vec<(String, Vec<i32>)>>;
 /// For each topic: partitions and their committed offsets.
-type Found = Vec<(String, Vec<(i32, Option<Committed>)>)>;
+type Found = Vec<(String, Vec<(i32, Stored)>)>;
+
+/// What a group has for a partition.
+enum Stored {
+    Nothing,
+    Committed(Committed),
+    Unstable,
+}
+
+impl Stored {
+    fn of(group: Option<&Group>, topic: &str, partition: i32, requires_stable: bool) -> Self {
+        if requires_stable && group.is_some_and(|g| g.pending_offsets.contains(topic, partition)) {
+            return Self::Unstable;
+        }
+        let committed = group.and_then(|g| g.offsets.get(topic, partition));
+        committed.cloned().map_or(Self::Nothing, Self::Committed)
+    }
+
+    /// Offset, leader epoch, metadata and error code of a response.
+    fn into_fields(self) -> (i64, i32, Option<ByteString>, i16) {
+        let without = |code| (-1, -1, Some(ByteString::new()), code);
+        match self {
+            Self::Nothing => without(0),
+            Self::Committed(c) => (c.offset.0, c.leader_epoch.0, Some(c.metadata.into()), 0),
+            Self::Unstable => without(ResponseError::UnstableOffsetCommit.code()),
+        }
+    }
+}
 
 /// Handles a request.
 pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    let host = &service.context.host;
+    let stable_by = request.require_stable.then(|| host.uptime() + MARKER_WAIT);
+    let marker_wait = || stable_by.map(|until| until.saturating_sub(host.uptime()));
     if version >= 8 {
         let by_id = version >= 10;
         if by_id {
@@ -38,7 +76,7 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetFetchReq
         let mut groups = Vec::with_capacity(request.groups.len());
         for asked in request.groups {
             let (wanted, unknown) = wanted(&service.context, asked.topics, by_id);
-            let found = fetch(service, asked.group_id.to_string(), wanted).await;
+            let found = fetch(service, asked.group_id.to_string(), wanted, marker_wait()).await;
             let mut group = answer_group(asked.group_id, found);
             if by_id {
                 add_ids(&service.context, &mut group.topics);
@@ -60,7 +98,7 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetFetchReq
             .collect()
     });
     let asked = wanted.clone().unwrap_or_default();
-    match fetch(service, request.group_id.to_string(), wanted).await {
+    match fetch(service, request.group_id.to_string(), wanted, marker_wait()).await {
         Ok(found) => OffsetFetchResponse {
             topics: old_topics(found, 0),
             ..Default::default()
@@ -69,7 +107,7 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetFetchReq
         Err(failure) => {
             let none = asked
                 .into_iter()
-                .map(|(t, ps)| (t, ps.into_iter().map(|p| (p, None)).collect()))
+                .map(|(t, ps)| (t, ps.into_iter().map(|p| (p, Stored::Nothing)).collect()))
                 .collect();
             let response = OffsetFetchResponse {
                 topics: old_topics(none, failure.code()),
@@ -131,42 +169,56 @@ fn add_ids(context: &Context, topics: &mut Vec<OffsetFetchResponseTopics>) {
     });
 }
 
-async fn fetch(service: &Rc<Service>, group: String, wanted: Wanted) -> Result<Found, Failure> {
+/// `marker_wait` is `None` unless stable offsets are required.
+async fn fetch(
+    service: &Rc<Service>,
+    id: String,
+    wanted: Wanted,
+    marker_wait: Option<Duration>,
+) -> Result<Found, Failure> {
     service
         .router
         .call(service, 0, move |service| async move {
-            service
-                .node
-                .coordinator()
-                .groups
-                .read(&service.replication, &group, |group| match wanted {
-                    Some(topics) => topics
-                        .into_iter()
-                        .map(|(topic, partitions)| {
-                            let found = partitions
-                                .into_iter()
-                                .map(|p| (p, group.and_then(|g| g.offsets.get(&topic, p)).cloned()))
-                                .collect();
-                            (topic, found)
-                        })
-                        .collect(),
-                    None => {
-                        let mut all: Found = Vec::new();
-                        for (topic, p, committed) in group.iter().flat_map(|g| g.offsets.iter()) {
-                            match all.last_mut() {
-                                Some((last, list)) if last == topic => list.push((p, Some(committed.clone()))),
-                                _ => all.push((topic.to_owned(), vec![(p, Some(committed.clone()))])),
-                            }
-                        }
-                        all
-                    }
-                })
-                .await
+            let (groups, replication) = (&service.node.coordinator().groups, &service.replication);
+            let look = |group: Option<&Group>| find(group, &wanted, marker_wait.is_some());
+            match marker_wait {
+                Some(wait) => {
+                    groups
+                        .read_stable(replication, &id, wait, |group| is_stable(group, &wanted), look)
+                        .await
+                }
+                None => groups.read(replication, &id, look).await,
+            }
         })
         .await
         // Java's consumers know this code, and not that the coordinator is not available.
         .map_err(|Stopping| Failure::from(ResponseError::NotCoordinator))?
         .map_err(Failure::from)
+}
+
+fn is_stable(group: &Group, wanted: &Wanted) -> bool {
+    let pending = &group.pending_offsets;
+    let are_stable = |(topic, partitions): &(String, Vec<i32>)| !partitions.iter().any(|p| pending.contains(topic, *p));
+    pending.is_empty() || wanted.as_ref().is_some_and(|topics| topics.iter().all(are_stable))
+}
+
+/// As in Kafka, "all" are the partitions that have a committed offset.
+fn find(group: Option<&Group>, wanted: &Wanted, requires_stable: bool) -> Found {
+    let stored = |topic: &str, partition| (partition, Stored::of(group, topic, partition, requires_stable));
+    if let Some(topics) = wanted {
+        let of_topic = |(topic, partitions): &(String, Vec<i32>)| {
+            (topic.clone(), partitions.iter().map(|p| stored(topic, *p)).collect())
+        };
+        return topics.iter().map(of_topic).collect();
+    }
+    let mut all: Found = Vec::new();
+    for (topic, partition, _) in group.iter().flat_map(|g| g.offsets.iter()) {
+        match all.last_mut() {
+            Some((last, list)) if last == topic => list.push(stored(topic, partition)),
+            _ => all.push((topic.to_owned(), vec![stored(topic, partition)])),
+        }
+    }
+    all
 }
 
 fn old_topics(found: Found, code: i16) -> Vec<OffsetFetchResponseTopic> {
@@ -176,12 +228,15 @@ fn old_topics(found: Found, code: i16) -> Vec<OffsetFetchResponseTopic> {
             name: ByteString::from(topic),
             partitions: partitions
                 .into_iter()
-                .map(|(index, committed)| OffsetFetchResponsePartition {
-                    partition_index: index,
-                    committed_offset: committed.as_ref().map_or(-1, |c| c.offset.0),
-                    committed_leader_epoch: committed.as_ref().map_or(-1, |c| c.leader_epoch.0),
-                    metadata: Some(ByteString::from(committed.map_or_else(String::new, |c| c.metadata))),
-                    error_code: code,
+                .map(|(partition_index, stored)| {
+                    let (committed_offset, committed_leader_epoch, metadata, error_code) = stored.into_fields();
+                    OffsetFetchResponsePartition {
+                        partition_index,
+                        committed_offset,
+                        committed_leader_epoch,
+                        metadata,
+                        error_code: if code == 0 { error_code } else { code },
+                    }
                 })
                 .collect(),
         })
@@ -209,12 +264,15 @@ fn answer_group(id: ByteString, found: Result<Found, Failure>) -> OffsetFetchRes
                 name: ByteString::from(topic),
                 partitions: partitions
                     .into_iter()
-                    .map(|(index, committed)| OffsetFetchResponsePartitions {
-                        partition_index: index,
-                        committed_offset: committed.as_ref().map_or(-1, |c| c.offset.0),
-                        committed_leader_epoch: committed.as_ref().map_or(-1, |c| c.leader_epoch.0),
-                        metadata: Some(ByteString::from(committed.map_or_else(String::new, |c| c.metadata))),
-                        ..Default::default()
+                    .map(|(partition_index, stored)| {
+                        let (committed_offset, committed_leader_epoch, metadata, error_code) = stored.into_fields();
+                        OffsetFetchResponsePartitions {
+                            partition_index,
+                            committed_offset,
+                            committed_leader_epoch,
+                            metadata,
+                            error_code,
+                        }
                     })
                     .collect(),
                 ..Default::default()
