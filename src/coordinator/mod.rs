@@ -3,9 +3,9 @@
 //! [`quorum`] is the node's member of the metadata quorum, and [`controller`] makes changes through
 //! it. [`brokers`] registers and fences brokers, [`lease`] bounds how long this node trusts its
 //! metadata, and [`liveness`] and [`suspicion`] notice dead processes. [`runtime`] runs coordinators
-//! on internal topics, such as that of [`groups`]. [`join`] and [`admission`] bring nodes into a
-//! cluster, [`core_transfer`] and [`balance`] move partitions between cores, and [`producer_ids`]
-//! hands out ids for idempotent producers.
+//! on internal topics: that of [`groups`], and on every shard that of [`transactions`]. [`join`] and
+//! [`admission`] bring nodes into a cluster, [`core_transfer`] and [`balance`] move partitions
+//! between cores, and [`producer_ids`] hands out ids for producers.
 //!
 //! [`node`] has the state of this layer and [`member`] starts its tasks. What is generic over
 //! [`services`] also runs in `tests/simulation`.
@@ -27,6 +27,7 @@ pub mod quorum;
 pub mod runtime;
 pub mod services;
 pub mod suspicion;
+pub mod transactions;
 
 /// Another path of [`quorum::QuorumLink`].
 pub mod quorum_link {

@@ -12,7 +12,7 @@ use millrace_cluster::{
     controller::{brokers::IsrChange, topics::NewTopic},
     metadata::NodeId,
 };
-use millrace_engine::{PartitionKey, ShardId};
+use millrace_engine::{PartitionKey, ProducerId, ShardId, kafka_batch::Marker};
 use uuid::Uuid;
 
 use super::{
@@ -22,6 +22,7 @@ use super::{
     groups::{GroupsDriver, Metadata},
     producer_ids::ProducerIds,
     services::{NodePlatform, Surroundings},
+    transactions::{FirstShard, Transactions},
 };
 use crate::{
     error::BrokerError,
@@ -44,6 +45,8 @@ pub struct Node<P: NodePlatform = LinuxQuic> {
     pub replication: Rc<Replication<P>>,
     /// Connections to other nodes.
     pub peers: Rc<P::Peers>,
+    /// Transactions on this shard.
+    pub transactions: Rc<Transactions<P>>,
     /// Runs work on other shards.
     pub router: Router<Self>,
     /// On the first shard, once it is a member of the metadata quorum.
@@ -80,6 +83,7 @@ impl<P: NodePlatform> Node<P> {
         let node = Rc::new(Self {
             context: Rc::clone(&peers.replication().context),
             replication: Rc::clone(peers.replication()),
+            transactions: Transactions::new(peers.replication()),
             peers,
             router,
             coordinator: RefCell::default(),
@@ -87,6 +91,7 @@ impl<P: NodePlatform> Node<P> {
         });
         node.replication.controlled_by(Handle(Rc::downgrade(&node)));
         calls::start(&node.replication, Handle(Rc::downgrade(&node)));
+        node.transactions.served_by(Handle(Rc::downgrade(&node)));
         let suspecting = Rc::downgrade(&node);
         node.context.on_new_view(move |before, view| {
             // Its port for liveness may not be reachable any more.
@@ -102,6 +107,12 @@ impl<P: NodePlatform> Node<P> {
     pub(super) fn coordinate(self: &Rc<Self>, coordinator: Coordinator<P>) {
         coordinator.groups.controlled_by(Handle(Rc::downgrade(self)));
         self.coordinator.replace(Some(Rc::new(coordinator)));
+    }
+
+    /// A producer id that nobody has used; `None` if the controller cannot assign one now.
+    pub async fn unused_producer_id(self: &Rc<Self>) -> Option<ProducerId> {
+        let next = |n: Rc<Self>| async move { n.coordinator().producer_ids.next(&n).await };
+        self.router.call(self, 0, next).await.ok()?.ok()
     }
 
     /// Whether this shard runs the coordinator.
@@ -186,5 +197,29 @@ impl<P: NodePlatform> Metadata for Handle<P> {
     fn create_internal(&self, topic: NewTopic) -> BoxedLocal<Result<(), BrokerError>> {
         let node = self.node();
         Box::pin(async move { controller::create_internal(&node, topic).await })
+    }
+}
+
+impl<P: NodePlatform> FirstShard for Handle<P> {
+    fn unused_producer_id(&self) -> BoxedLocal<Option<ProducerId>> {
+        let node = self.node();
+        Box::pin(async move { node.unused_producer_id().await })
+    }
+
+    fn catch_up(&self) -> BoxedLocal<bool> {
+        Metadata::catch_up(self)
+    }
+
+    fn write_offsets_marker(&self, partition: u32, marker: Marker) -> BoxedLocal<Result<(), BrokerError>> {
+        let node = self.node();
+        Box::pin(async move {
+            // `__consumer_offsets` is led on the first shard only.
+            if !node.is_coordinator() {
+                return Err(BrokerError::NotLeader);
+            }
+            (node.coordinator().groups)
+                .write_marker(&node.replication, partition, marker)
+                .await
+        })
     }
 }

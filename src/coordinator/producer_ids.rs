@@ -4,7 +4,7 @@ use std::{cell::Cell, rc::Rc};
 
 use millrace_cluster::metadata::MetadataRecord;
 
-use super::node::Node;
+use super::{node::Node, services::NodePlatform};
 use crate::{error::BrokerError, random};
 
 /// The rest of this node's current block.
@@ -32,7 +32,7 @@ impl ProducerIds {
     ///
     /// # Errors
     /// [`BrokerError`]: the controller cannot assign a block.
-    pub async fn next(&self, node: &Rc<Node>) -> Result<i64, BrokerError> {
+    pub async fn next<P: NodePlatform>(&self, node: &Rc<Node<P>>) -> Result<i64, BrokerError> {
         let (next, end) = self.free.get();
         if next < end {
             self.free.set((next + 1, end));

@@ -54,6 +54,12 @@ fn written_again<Q: Request>(version: i16, body: &[u8]) -> Bytes {
 fn response_written_again(api: ApiKey, version: i16, body: &[u8]) -> Bytes {
     match api {
         ApiKey::Produce => written_again::<ProduceRequest>(version, body),
+        ApiKey::AddPartitionsToTxn => written_again::<AddPartitionsToTxnRequest>(version, body),
+        ApiKey::AddOffsetsToTxn => written_again::<AddOffsetsToTxnRequest>(version, body),
+        ApiKey::EndTxn => written_again::<EndTxnRequest>(version, body),
+        ApiKey::WriteTxnMarkers => written_again::<WriteTxnMarkersRequest>(version, body),
+        ApiKey::DescribeTransactions => written_again::<DescribeTransactionsRequest>(version, body),
+        ApiKey::ListTransactions => written_again::<ListTransactionsRequest>(version, body),
         ApiKey::Fetch => written_again::<FetchRequest>(version, body),
         ApiKey::ListOffsets => written_again::<ListOffsetsRequest>(version, body),
         ApiKey::Metadata => written_again::<MetadataRequest>(version, body),

@@ -20,7 +20,9 @@ use millrace_net::kafka::messages::{
 };
 use uuid::Uuid;
 
-use super::{Ask, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, take_denied, take_refused, topics::narrow};
+use super::{
+    Ask, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, take_denied, take_refused, topics::narrow,
+};
 use crate::kafka::common::operations::OF_GROUPS;
 
 impl Guarded for JoinGroupRequest {
@@ -182,27 +184,28 @@ fn hide(ask: &Ask, topic: &mut OffsetFetchResponseTopics) {
 
 impl Guarded for FindCoordinatorRequest {
     fn guard(&mut self, version: i16, ask: &Ask) -> Guard<FindCoordinatorResponse> {
-        if self.key_type != 0 {
+        let (resource, error) = match self.key_type {
+            0 => (ResourceType::Group, GROUP_DENIED),
+            1 => (ResourceType::TransactionalId, TRANSACTION_DENIED),
             // The handler refuses these.
-            return Guard::Open;
-        }
+            _ => return Guard::Open,
+        };
+        let may = |key: &ByteString| ask.may(Operation::Describe, resource, key);
         if version < 4 {
-            return Guard::whole(ask.group(Operation::Describe, &self.key), || FindCoordinatorResponse {
+            return Guard::whole(may(&self.key), || FindCoordinatorResponse {
                 node_id: -1,
                 port: -1,
-                error_code: GROUP_DENIED.code(),
+                error_code: error.code(),
                 ..Default::default()
             });
         }
-        let denied = take_denied(&mut self.coordinator_keys, |group| {
-            ask.group(Operation::Describe, group)
-        });
-        Guard::without(denied, |response: &mut FindCoordinatorResponse, key| {
+        let denied = take_denied(&mut self.coordinator_keys, may);
+        Guard::without(denied, move |response: &mut FindCoordinatorResponse, key| {
             response.coordinators.push(Coordinator {
                 key,
                 node_id: -1,
                 port: -1,
-                error_code: GROUP_DENIED.code(),
+                error_code: error.code(),
                 ..Default::default()
             });
         })

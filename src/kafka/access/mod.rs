@@ -1,13 +1,13 @@
 //! What a client may do. [`guard`] takes out of a request what its client has no right to, before
 //! the handler sees it, and adds the errors for that to the response.
 //!
-//! Every API has an implementation of [`Guarded`]: [`topics`], [`groups`] and [`cluster`] have
-//! those that are about topics, consumer groups, and the cluster. The rights are those that Kafka
-//! asks for.
+//! Every API has an implementation of [`Guarded`]: [`topics`], [`groups`], `transactions` and
+//! [`cluster`] have those of their subjects. The rights are those that Kafka asks for.
 
 pub mod cluster;
 pub mod groups;
 pub mod topics;
+mod transactions;
 
 use std::{net::IpAddr, rc::Rc};
 
@@ -116,6 +116,12 @@ impl Ask {
         self.may(wanted, ResourceType::Group, id)
     }
 
+    /// Whether it may do this with a transactional id.
+    #[must_use]
+    pub fn transaction(&self, wanted: Operation, id: &str) -> bool {
+        self.may(wanted, ResourceType::TransactionalId, id)
+    }
+
     /// Whether it may do this to the cluster.
     #[must_use]
     pub fn cluster(&self, wanted: Operation) -> bool {
@@ -219,6 +225,7 @@ fn is_administrative(api: ApiKey) -> bool {
             | ApiKey::UnregisterBroker
             | ApiKey::AddRaftVoter
             | ApiKey::RemoveRaftVoter
+            | ApiKey::WriteTxnMarkers
     )
 }
 
@@ -296,6 +303,7 @@ fn take_refused<T>(
 
 const TOPIC_DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
 const GROUP_DENIED: ResponseError = ResponseError::GroupAuthorizationFailed;
+const TRANSACTION_DENIED: ResponseError = ResponseError::TransactionalIdAuthorizationFailed;
 const CLUSTER_DENIED: ResponseError = ResponseError::ClusterAuthorizationFailed;
 
 /// The message for an error of these.
@@ -303,6 +311,7 @@ fn message(error: ResponseError) -> Option<ByteString> {
     let what = match error {
         ResponseError::UnknownTopicId => return Failure::from(BrokerError::UnknownTopicId).text(),
         GROUP_DENIED => "Group",
+        TRANSACTION_DENIED => "Transactional id",
         CLUSTER_DENIED => "Cluster",
         _ => "Topic",
     };

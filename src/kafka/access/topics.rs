@@ -9,9 +9,9 @@ use millrace_net::kafka::{
         CreateTopicsRequest, CreateTopicsResponse, DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest,
         DeleteTopicsResponse, DescribeConfigsRequest, DescribeConfigsResponse, DescribeProducersRequest,
         DescribeProducersResponse, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, FetchRequest,
-        FetchResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, InitProducerIdRequest,
-        InitProducerIdResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest, MetadataResponse,
-        OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProduceRequest, ProduceResponse, alter_configs,
+        FetchResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListOffsetsRequest,
+        ListOffsetsResponse, MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest,
+        OffsetForLeaderEpochResponse, ProduceRequest, ProduceResponse, alter_configs,
         create_partitions::CreatePartitionsTopicResult,
         create_topics::CreatableTopicResult,
         delete_records::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult},
@@ -29,7 +29,9 @@ use millrace_net::kafka::{
 };
 use uuid::Uuid;
 
-use super::{Ask, CLUSTER_DENIED, Guard, Guarded, TOPIC_DENIED, message, take_denied, take_refused};
+use super::{
+    Ask, CLUSTER_DENIED, Guard, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, message, take_denied, take_refused,
+};
 use crate::kafka::common::{
     configs::{BROKER, BROKER_LOGGER, TOPIC},
     operations::{OF_CLUSTERS, OF_TOPICS},
@@ -42,7 +44,12 @@ impl Guarded for ProduceRequest {
 
     fn guard(&mut self, _: i16, ask: &Ask) -> Guard<ProduceResponse> {
         let topics = &mut self.topic_data;
-        let refused = take_refused(ask, Operation::Write, topics, |t| (t.name.as_str(), t.topic_id));
+        let refused = match &self.transactional_id {
+            Some(id) if !ask.transaction(Operation::Write, id) => {
+                topics.drain(..).map(|topic| (topic, TRANSACTION_DENIED)).collect()
+            }
+            _ => take_refused(ask, Operation::Write, topics, |t| (t.name.as_str(), t.topic_id)),
+        };
         Guard::without(refused, |response: &mut ProduceResponse, (topic, error)| {
             let partitions = topic.partition_data.iter().map(|p| PartitionProduceResponse {
                 index: p.index,
@@ -242,16 +249,6 @@ impl Guarded for DescribeProducersRequest {
                 partitions: partitions.collect(),
                 name: topic.name,
             });
-        })
-    }
-}
-
-impl Guarded for InitProducerIdRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<InitProducerIdResponse> {
-        Guard::whole(ask.produces(), || InitProducerIdResponse {
-            error_code: CLUSTER_DENIED.code(),
-            producer_epoch: -1,
-            ..Default::default()
         })
     }
 }

@@ -155,11 +155,10 @@ fn check_header(info: &BatchInfo, batch: &Bytes, topic: &TopicSettings) -> Resul
             reason: "the base offset of a produced batch must be 0",
         }));
     }
-    if info.is_transactional() {
-        return Err(Failure::new(
-            ResponseError::InvalidRequest,
-            "transactional batches are not supported by Millrace yet",
-        ));
+    if info.is_transactional() && info.producer_id < 0 {
+        return Err(Failure::from(BatchError::Invalid {
+            reason: "a transactional batch must have a producer id",
+        }));
     }
     if info.is_control() {
         return Err(Failure::from(BatchError::Invalid {

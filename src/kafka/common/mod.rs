@@ -11,3 +11,4 @@ pub mod quota_entities;
 pub mod raft_voters;
 pub mod repeats;
 pub mod topics;
+pub mod transactions;

@@ -1,5 +1,5 @@
-//! FindCoordinator, versions 0 to 6. The leader of a group's partition of the offsets topic
-//! coordinates the group. Coordinators of transactions and share groups (types 1 and 2) are refused
+//! FindCoordinator, versions 0 to 6. A group or a transactional id belongs to one partition of an
+//! internal topic, whose leader coordinates it. Coordinators of share groups (type 2) are refused
 //! with a message.
 
 use std::rc::Rc;
@@ -9,25 +9,28 @@ use millrace_net::kafka::{
     errors::ResponseError,
     messages::{FindCoordinatorRequest, FindCoordinatorResponse, find_coordinator::Coordinator},
 };
+use uuid::Uuid;
 
 use crate::{
-    coordinator::groups::partition_of,
+    coordinator::{groups::partition_of, transactions::check_enabled},
     kafka::{
-        common::repeats,
+        common::{create, repeats, topics::view_for},
         errors::Failure,
         service::{Peer, Service, endpoints::Endpoint},
     },
-    shard::topics::OFFSETS_TOPIC,
+    shard::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC},
 };
 
-fn check(key_type: i8) -> Result<(), Failure> {
+/// The topic of a type of coordinator.
+async fn topic_of(service: &Rc<Service>, key_type: i8) -> Result<&'static str, Failure> {
     match key_type {
-        0 => Ok(()),
-        // The only code that all clients treat as final; they would repeat others for ever.
-        1 => Err(Failure::new(
-            ResponseError::TransactionalIdAuthorizationFailed,
-            "transactions are not supported by Millrace yet: use a producer without transactional.id",
-        )),
+        0 => Ok(OFFSETS_TOPIC),
+        1 => {
+            // Another node may have just raised the feature level.
+            let view = view_for(service, [(TRANSACTIONS_TOPIC, Uuid::nil())].into_iter()).await;
+            check_enabled(&view.image)?;
+            Ok(TRANSACTIONS_TOPIC)
+        }
         _ => Err(Failure::new(
             ResponseError::InvalidRequest,
             format!("coordinators of type {key_type} are not supported by Millrace yet"),
@@ -35,27 +38,18 @@ fn check(key_type: i8) -> Result<(), Failure> {
     }
 }
 
-/// The coordinator of a group. Creates the offsets topic if it does not exist.
-async fn coordinator(service: &Rc<Service>, peer: &Peer, key_type: i8, group: &str) -> Result<Endpoint, Failure> {
-    check(key_type)?;
-    if service.context.view().image.topic(OFFSETS_TOPIC).is_none() {
-        service
-            .router
-            .call(service, 0, |service| async move {
-                service
-                    .node
-                    .coordinator()
-                    .groups
-                    .create_topic(&service.replication)
-                    .await
-            })
-            .await
-            .map_err(Failure::coordinator_stopping)?
-            .map_err(|_| Failure::coordinator_not_available())?;
-    }
+/// The coordinator of a group or transactional id. Creates its topic if that does not exist.
+async fn coordinator(
+    service: &Rc<Service>,
+    peer: &Peer,
+    topic: Result<&str, Failure>,
+    key: &str,
+) -> Result<Endpoint, Failure> {
+    let topic = topic?;
+    (create::internal_topic(service, topic).await).map_err(|_| Failure::coordinator_not_available())?;
     let view = service.context.view();
-    let found = view.image.topic(OFFSETS_TOPIC).and_then(|topic| {
-        let partition = partition_of(group, topic.partitions.len());
+    let found = view.image.topic(topic).and_then(|topic| {
+        let partition = partition_of(key, topic.partitions.len());
         let leader = topic.partitions[partition as usize].leader?;
         if service.node.suspects.borrow().contains(&leader) {
             return None;
@@ -72,11 +66,12 @@ pub async fn handle(
     peer: &Peer,
     mut request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
+    let topic = topic_of(service, request.key_type).await;
     if version >= 4 {
         repeats::leave_out(&mut request.coordinator_keys, Clone::clone);
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
-            let found = coordinator(service, peer, request.key_type, &key).await;
+            let found = coordinator(service, peer, topic.clone(), &key).await;
             let answer = Coordinator {
                 key,
                 ..Default::default()
@@ -102,7 +97,7 @@ pub async fn handle(
             ..Default::default()
         };
     }
-    match coordinator(service, peer, request.key_type, &request.key).await {
+    match coordinator(service, peer, topic, &request.key).await {
         Ok(at) => FindCoordinatorResponse {
             node_id: at.id,
             host: ByteString::from(at.host),

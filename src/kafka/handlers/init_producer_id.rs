@@ -1,39 +1,61 @@
-//! InitProducerId, versions 0 to 5: ids for idempotent producers. Each request gets a new one, also
-//! if it sends an id, which may be of another cluster. Transactional ids are refused: there are no
-//! transactions yet.
+//! InitProducerId, versions 0 to 5. An idempotent producer gets a new id with each request, also if
+//! it sends one, which may be of another cluster. A transactional producer gets the next epoch of
+//! its id (KIP-98, KIP-360), once the transaction of its predecessor is aborted.
 
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
+use millrace_cluster::transaction::{Producer, Request};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{InitProducerIdRequest, InitProducerIdResponse},
 };
 
-use crate::kafka::service::Service;
+use crate::kafka::{auth::authorizer::ANONYMOUS, common::transactions, service::Service};
 
-/// Handles a request.
+/// Handles a request of the first version, from a client that has not logged in.
 pub async fn handle(service: &Rc<Service>, request: InitProducerIdRequest) -> InitProducerIdResponse {
-    let refuse = |code: i16| InitProducerIdResponse {
-        error_code: code,
-        producer_id: (-1).into(),
-        producer_epoch: -1,
-        ..Default::default()
+    handle_as(service, 0, ANONYMOUS.into(), request).await
+}
+
+/// Handles a request. A new transactional id takes memory from the share of `user`.
+pub async fn handle_as(
+    service: &Rc<Service>,
+    version: i16,
+    user: Arc<str>,
+    request: InitProducerIdRequest,
+) -> InitProducerIdResponse {
+    let (error_code, producer_id, producer_epoch) = match producer(service, version, user, request).await {
+        Ok(Producer { id, epoch }) => (0, id, epoch),
+        Err(error) => (error.code(), -1, -1),
     };
-    if request.transactional_id.is_some() {
-        return refuse(ResponseError::TransactionalIdAuthorizationFailed.code());
+    InitProducerIdResponse {
+        error_code,
+        producer_id,
+        producer_epoch,
+        ..Default::default()
     }
-    let id = service
-        .router
-        .call(service, 0, |service| async move {
-            service.node.coordinator().producer_ids.next(&service.node).await
-        })
-        .await;
-    match id {
-        Ok(Ok(id)) => InitProducerIdResponse {
-            producer_id: id,
-            ..Default::default()
-        },
+}
+
+async fn producer(
+    service: &Rc<Service>,
+    version: i16,
+    user: Arc<str>,
+    request: InitProducerIdRequest,
+) -> Result<Producer, ResponseError> {
+    let Some(transactional_id) = request.transactional_id else {
         // Whatever the reason: with most other codes older producers fail for good (KAFKA-14417).
-        _ => refuse(ResponseError::CoordinatorLoadInProgress.code()),
-    }
+        let id = (service.node.unused_producer_id().await).ok_or(ResponseError::CoordinatorLoadInProgress)?;
+        return Ok(Producer { id, epoch: 0 });
+    };
+    let expected = match (request.producer_id, request.producer_epoch) {
+        (-1, -1) => None,
+        (id @ 0.., epoch @ 0..) => Some(Producer { id, epoch }),
+        _ => return Err(ResponseError::InvalidRequest),
+    };
+    let init = Request::Init {
+        timeout_ms: request.transaction_timeout_ms,
+        expected,
+        user,
+    };
+    transactions::handle(service, transactional_id, init, version >= 4).await
 }

@@ -1,5 +1,6 @@
 //! Produce, versions 3 to 13: idempotent producers (KIP-98), errors of single records (KIP-467),
-//! topic ids (KIP-516). Transactional batches are refused: there are no transactions yet.
+//! topic ids (KIP-516). The coordinator verifies a transactional batch, and from version 12 on adds
+//! its partition to the transaction (KIP-890).
 //!
 //! Batches are checked ([`check`]) on the shard that has the connection, and appended on the shards
 //! that own the partitions, with one message for each shard.
@@ -31,13 +32,13 @@ use crate::{
             repeats,
             topics::{find, view_for},
         },
-        errors::{Failure, of_partition},
+        errors::{Failure, of_partition, of_produce},
         limits::request_memory::RequestPermit,
         service::{Peer, Service, Unappended, idle},
     },
     replication::partition_operations::{
         Append, Wait,
-        append::{Client, append_for},
+        append::{Client, append_each, append_for},
     },
     shard::{topics::is_internal, view::View},
 };
@@ -57,10 +58,12 @@ pub enum Outcome {
 struct Asked {
     now: i64,
     frame_len: usize,
+    has_transactional_id: bool,
 }
 
 /// A request whose batches were checked.
 pub struct Prepared {
+    version: i16,
     acks: i16,
     wait: Wait,
     appends: Vec<(usize, Append)>,
@@ -94,17 +97,12 @@ pub async fn prepare(
     let view = view_for(service, named).await;
     let now = service.context.wall_ms();
     let acks = request.acks;
-    let asked = Asked { now, frame_len };
-    let refused = if !(-1..=1).contains(&acks) {
-        Some(Failure::from(ResponseError::InvalidRequiredAcks))
-    } else if request.transactional_id.is_some() {
-        Some(Failure::new(
-            ResponseError::TransactionalIdAuthorizationFailed,
-            "transactions are not supported by Millrace yet: produce without transactional.id",
-        ))
-    } else {
-        None
+    let asked = Asked {
+        now,
+        frame_len,
+        has_transactional_id: request.transactional_id.is_some(),
     };
+    let refused = (!(-1..=1).contains(&acks)).then(|| Failure::from(ResponseError::InvalidRequiredAcks));
     let mut is_replicated = false;
     let mut appends = Vec::new();
     let mut responses = Vec::with_capacity(request.topic_data.len());
@@ -181,12 +179,15 @@ pub async fn prepare(
     };
     let progress = Progress {
         user: peer.access.principal(),
+        // A copy: a part of the request's frame would keep all of it.
+        transactional_id: request.transactional_id.as_deref().map(Box::from),
         held_back: Arc::clone(&peer.held_back),
         unappended: Unappended::default(),
     };
     progress.unappended.add(appends.len());
     Prepared {
         progress: Arc::new(progress),
+        version,
         acks,
         wait,
         appends,
@@ -200,6 +201,7 @@ pub async fn prepare(
 /// What the shards that append the batches of a request share with its connection.
 struct Progress {
     user: Arc<str>,
+    transactional_id: Option<Box<str>>,
     /// Of the whole connection.
     held_back: Arc<Unappended>,
     unappended: Unappended,
@@ -232,6 +234,7 @@ const FEW_PARTITIONS: usize = 128;
 /// of the request, `held`, from the requests of others.
 pub async fn append(service: &Rc<Service>, prepared: Prepared, held: RequestPermit) -> Outcome {
     let Prepared {
+        version,
         acks,
         wait,
         appends,
@@ -245,10 +248,14 @@ pub async fn append(service: &Rc<Service>, prepared: Prepared, held: RequestPerm
     let appending = service.router.scatter(service, appends, move |service, list| {
         let (progress, count) = (Arc::clone(&shared), list.len());
         async move {
-            append_for(&service.replication, &*progress, list, wait, || {
-                progress.unappended.note_appended(count)
-            })
-            .await
+            let (replication, client) = (&service.replication, &*progress);
+            let appended = || progress.unappended.note_appended(count);
+            let Some(id) = &progress.transactional_id else {
+                return append_for(replication, client, list, wait, appended).await;
+            };
+            let one = |append| (service.node.transactions).append(client, (id, version >= 12), append);
+            // In a box, so that the task of a plain request stays small.
+            Box::pin(append_each(replication, list, wait, appended, one)).await
         }
     });
     let partitions: usize = responses.iter().map(|topic| topic.partition_responses.len()).sum();
@@ -264,7 +271,7 @@ pub async fn append(service: &Rc<Service>, prepared: Prepared, held: RequestPerm
     let mut failed = false;
     for ((topic, partition), result) in places.into_iter().zip(results) {
         let response = &mut responses[topic].partition_responses[partition];
-        match of_partition(result) {
+        match of_partition(result.map(|result| result.map_err(|error| of_produce(error, version)))) {
             Ok(acked) => {
                 response.base_offset = acked.base_offset.0;
                 response.log_start_offset = acked.log_start.0;
@@ -320,6 +327,12 @@ async fn prepare_one(
             reason: "a produce request must hold exactly one record batch for each partition",
         }));
     };
+    if info.is_transactional() && !asked.has_transactional_id {
+        return Err(Refused::from(Failure::new(
+            ResponseError::TransactionalIdAuthorizationFailed,
+            "a request with a transactional batch must name its transactional id",
+        )));
+    }
     let image = &topic.partitions[resolved.key.partition as usize];
     let (info, mut batch) = check::batch(service, info, batch, settings, asked.now).await?;
     // The engine copies small batches. A larger one keeps the memory of the whole request, which

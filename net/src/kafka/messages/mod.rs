@@ -6,6 +6,8 @@
     reason = "Kafka's protocol guide explains fields; docs name their versions"
 )]
 
+pub mod add_offsets_to_txn;
+pub mod add_partitions_to_txn;
 pub mod add_raft_voter;
 pub mod alter_client_quotas;
 pub mod alter_configs;
@@ -29,8 +31,10 @@ pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_topic_partitions;
+pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
+pub mod end_txn;
 pub mod fetch;
 pub mod find_coordinator;
 pub mod heartbeat;
@@ -42,6 +46,7 @@ pub mod list_config_resources;
 pub mod list_groups;
 pub mod list_offsets;
 pub mod list_partition_reassignments;
+pub mod list_transactions;
 pub mod metadata;
 pub mod offset_commit;
 pub mod offset_delete;
@@ -54,7 +59,10 @@ pub mod sasl_handshake;
 pub mod sync_group;
 pub mod unregister_broker;
 pub mod update_features;
+pub mod write_txn_markers;
 
+pub use add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+pub use add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 pub use add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 pub use alter_client_quotas::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 pub use alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
@@ -78,8 +86,10 @@ pub use describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 pub use describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
 pub use describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
 pub use describe_topic_partitions::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
+pub use describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 pub use describe_user_scram_credentials::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 pub use elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
+pub use end_txn::{EndTxnRequest, EndTxnResponse};
 pub use fetch::{FetchRequest, FetchResponse};
 pub use find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 pub use heartbeat::{HeartbeatRequest, HeartbeatResponse};
@@ -91,6 +101,7 @@ pub use list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesR
 pub use list_groups::{ListGroupsRequest, ListGroupsResponse};
 pub use list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
 pub use list_partition_reassignments::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+pub use list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 pub use metadata::{MetadataRequest, MetadataResponse};
 pub use offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 pub use offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
@@ -103,6 +114,7 @@ pub use sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 pub use sync_group::{SyncGroupRequest, SyncGroupResponse};
 pub use unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 pub use update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+pub use write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 use super::{
     versions::ApiKey,
@@ -140,6 +152,10 @@ pub enum RequestBody {
     DeleteRecords(DeleteRecordsRequest),
     InitProducerId(InitProducerIdRequest),
     OffsetForLeaderEpoch(OffsetForLeaderEpochRequest),
+    AddPartitionsToTxn(AddPartitionsToTxnRequest),
+    AddOffsetsToTxn(AddOffsetsToTxnRequest),
+    EndTxn(EndTxnRequest),
+    WriteTxnMarkers(WriteTxnMarkersRequest),
     DescribeAcls(DescribeAclsRequest),
     CreateAcls(CreateAclsRequest),
     DeleteAcls(DeleteAclsRequest),
@@ -164,6 +180,8 @@ pub enum RequestBody {
     DescribeCluster(DescribeClusterRequest),
     DescribeProducers(DescribeProducersRequest),
     UnregisterBroker(UnregisterBrokerRequest),
+    DescribeTransactions(DescribeTransactionsRequest),
+    ListTransactions(ListTransactionsRequest),
     ListConfigResources(ListConfigResourcesRequest),
     DescribeTopicPartitions(DescribeTopicPartitionsRequest),
     AddRaftVoter(AddRaftVoterRequest),
@@ -193,6 +211,10 @@ impl RequestBody {
             ApiKey::DeleteRecords => Self::DeleteRecords(r.read()?),
             ApiKey::InitProducerId => Self::InitProducerId(r.read()?),
             ApiKey::OffsetForLeaderEpoch => Self::OffsetForLeaderEpoch(r.read()?),
+            ApiKey::AddPartitionsToTxn => Self::AddPartitionsToTxn(r.read()?),
+            ApiKey::AddOffsetsToTxn => Self::AddOffsetsToTxn(r.read()?),
+            ApiKey::EndTxn => Self::EndTxn(r.read()?),
+            ApiKey::WriteTxnMarkers => Self::WriteTxnMarkers(r.read()?),
             ApiKey::DescribeAcls => Self::DescribeAcls(r.read()?),
             ApiKey::CreateAcls => Self::CreateAcls(r.read()?),
             ApiKey::DeleteAcls => Self::DeleteAcls(r.read()?),
@@ -217,6 +239,8 @@ impl RequestBody {
             ApiKey::DescribeCluster => Self::DescribeCluster(r.read()?),
             ApiKey::DescribeProducers => Self::DescribeProducers(r.read()?),
             ApiKey::UnregisterBroker => Self::UnregisterBroker(r.read()?),
+            ApiKey::DescribeTransactions => Self::DescribeTransactions(r.read()?),
+            ApiKey::ListTransactions => Self::ListTransactions(r.read()?),
             ApiKey::ListConfigResources => Self::ListConfigResources(r.read()?),
             ApiKey::DescribeTopicPartitions => Self::DescribeTopicPartitions(r.read()?),
             ApiKey::AddRaftVoter => Self::AddRaftVoter(r.read()?),
@@ -247,6 +271,10 @@ impl RequestBody {
             Self::DeleteRecords(r) => r,
             Self::InitProducerId(r) => r,
             Self::OffsetForLeaderEpoch(r) => r,
+            Self::AddPartitionsToTxn(r) => r,
+            Self::AddOffsetsToTxn(r) => r,
+            Self::EndTxn(r) => r,
+            Self::WriteTxnMarkers(r) => r,
             Self::DescribeAcls(r) => r,
             Self::CreateAcls(r) => r,
             Self::DeleteAcls(r) => r,
@@ -271,6 +299,8 @@ impl RequestBody {
             Self::DescribeCluster(r) => r,
             Self::DescribeProducers(r) => r,
             Self::UnregisterBroker(r) => r,
+            Self::DescribeTransactions(r) => r,
+            Self::ListTransactions(r) => r,
             Self::ListConfigResources(r) => r,
             Self::DescribeTopicPartitions(r) => r,
             Self::AddRaftVoter(r) => r,

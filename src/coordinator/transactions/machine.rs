@@ -1,0 +1,108 @@
+//! The ids of one partition of `__transaction_state` as the runtime's state machine, and the tasks
+//! that wait for them.
+
+use std::{collections::BTreeMap, convert::Infallible, rc::Rc};
+
+use millrace_cluster::transaction::{Coordinator, TransactionError, records};
+use millrace_engine::sync::WaitList;
+
+use crate::{
+    coordinator::runtime::{Output, Record, StateMachine, Unavailable},
+    shard::topics::TRANSACTIONS_TOPIC,
+};
+
+/// Every change is a [commit](crate::coordinator::runtime::Instance::commit), so the machine has
+/// no outputs, and `changes.rs` keeps its clock.
+pub(super) struct Machine {
+    pub(super) state: Coordinator,
+    /// Requests that wait until an id is idle. A list for each id keeps producers from waking each
+    /// other.
+    waiting: BTreeMap<String, Rc<WaitList>>,
+    /// Woken at every change.
+    pub(super) changed: Rc<WaitList>,
+}
+
+impl Machine {
+    pub(super) fn new(state: Coordinator) -> Self {
+        Self {
+            state,
+            waiting: BTreeMap::new(),
+            changed: Rc::default(),
+        }
+    }
+
+    /// The list that is woken at the next change of an id, which must not be idle.
+    pub(super) fn next_change(&mut self, id: &str) -> Rc<WaitList> {
+        Rc::clone(self.waiting.entry(id.to_owned()).or_default())
+    }
+
+    /// Changes an id, and wakes those who wait for it.
+    pub(super) fn change(&mut self, id: &str, change: impl FnOnce(&mut Coordinator)) {
+        change(&mut self.state);
+        if let Some(waiting) = self.waiting.get(id) {
+            waiting.wake_all();
+        }
+        // A request that was dropped has left its list behind.
+        self.stop_waiting(id);
+        self.changed.wake_all();
+    }
+
+    /// Forgets the list of an id unless a request still has it.
+    pub(super) fn stop_waiting(&mut self, id: &str) {
+        if self.waiting.get(id).is_some_and(|list| Rc::strong_count(list) == 1) {
+            self.waiting.remove(id);
+        }
+    }
+}
+
+impl From<Unavailable> for TransactionError {
+    fn from(unavailable: Unavailable) -> Self {
+        match unavailable {
+            Unavailable::NotCoordinator => Self::NotCoordinator,
+            Unavailable::Loading => Self::Loading,
+        }
+    }
+}
+
+impl StateMachine for Machine {
+    const TOPIC: &'static str = TRANSACTIONS_TOPIC;
+    type Response = Infallible;
+
+    fn load(&mut self, key: &[u8], value: Option<&[u8]>, now: i64) {
+        match records::decode(key, value) {
+            Some((id, transaction)) => self.state.load(id, transaction, now),
+            None => tracing::error!(topic = Self::TOPIC, "skipped a record that cannot be decoded"),
+        }
+    }
+
+    fn loaded(&mut self, _: i64) {}
+
+    fn unload(&mut self) {
+        self.state.unload();
+        std::mem::take(&mut self.waiting).values().for_each(|w| w.wake_all());
+        self.changed.wake_all();
+    }
+
+    fn poll_output(&mut self) -> Option<Output<Infallible>> {
+        None
+    }
+
+    fn revoke(_: &mut Infallible) {}
+
+    fn refused(&mut self, _: &str) {}
+
+    fn tick(&mut self, _: i64) {}
+
+    fn next_deadline(&self) -> Option<i64> {
+        None
+    }
+
+    fn entries(&self) -> Vec<String> {
+        self.state.starting_at("").map(|(id, _)| id.to_owned()).collect()
+    }
+
+    fn snapshot(&self, entries: &[String]) -> Vec<Record> {
+        let record = |id: &String| Some((records::key(id), Some(records::value(self.state.get(id)?))));
+        entries.iter().filter_map(record).collect()
+    }
+}

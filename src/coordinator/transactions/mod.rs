@@ -1,0 +1,235 @@
+//! Transactions on one shard: the coordinator of the partitions of `__transaction_state` that the
+//! shard leads, and the checks of transactional writes to the other partitions that it leads.
+//!
+//! `machine.rs` adapts `cluster::transaction` to the [`runtime`](super::runtime), and `changes.rs`
+//! carries out its steps for requests and deadlines. `markers.rs` has both ends of the call that
+//! writes a marker, and `admission.rs` both ends of the call that enlists a partition.
+
+mod admission;
+mod changes;
+mod machine;
+mod markers;
+
+use std::{cell::OnceCell, rc::Rc, time::Duration};
+
+use futures_lite::future::BoxedLocal;
+use millrace_cluster::{
+    metadata::{Image, TRANSACTIONS_LEVEL},
+    transaction::{Coordinator, Filter, Producer, Request, Totals, Transaction, TransactionConfig, TransactionError},
+};
+use millrace_engine::{PartitionKey, ProducerId, host::Host, kafka_batch::Marker};
+
+pub use self::admission::{Admission, Writer};
+use self::{admission::Gates, machine::Machine};
+use super::{
+    groups::partition_of,
+    runtime::{Instance, Runtime, Unavailable},
+};
+use crate::{
+    error::BrokerError,
+    log_rate_limiter::LogRateLimiter,
+    replication::{
+        Replication,
+        calls::CallKind,
+        services::{LinuxQuic, Platform},
+    },
+    shard::topics::TRANSACTIONS_TOPIC,
+};
+
+/// Transactional ids may take this part of a shard's memory.
+const MEMORY_DIVISOR: usize = 8;
+/// Ids that are listed before other tasks run.
+const LISTED_AT_ONCE: usize = 1024;
+/// Pause between two looks whether a partition that the view gives this shard has taken its role.
+const ROLE_POLL: Duration = Duration::from_millis(2);
+
+/// The transactional ids of one partition.
+type Ids<P> = Rc<Instance<Machine, P>>;
+
+/// What transactions need of the node's first shard.
+pub trait FirstShard {
+    /// A producer id that nobody has used; `None` if the controller cannot assign one now.
+    fn unused_producer_id(&self) -> BoxedLocal<Option<ProducerId>>;
+
+    /// Waits until this node has all metadata that was committed before the call. False if the
+    /// quorum does not answer in time.
+    fn catch_up(&self) -> BoxedLocal<bool>;
+
+    /// Has the group coordinator end a transaction on a partition of `__consumer_offsets`.
+    fn write_offsets_marker(&self, partition: u32, marker: Marker) -> BoxedLocal<Result<(), BrokerError>>;
+}
+
+/// Transactions on one shard.
+pub struct Transactions<P: Platform = LinuxQuic> {
+    replication: Rc<Replication<P>>,
+    runtime: Runtime<Machine, P>,
+    /// Has no ids. The states of all partitions are its siblings, and share its memory.
+    empty: Coordinator,
+    first_shard: OnceCell<Box<dyn FirstShard>>,
+    gates: Rc<Gates>,
+    no_room: LogRateLimiter,
+    late_markers: LogRateLimiter,
+}
+
+/// Fails below the feature level of transactions.
+///
+/// # Errors
+/// [`TransactionError::NotEnabled`].
+pub fn check_enabled(image: &Image) -> Result<(), TransactionError> {
+    (image.feature_level >= TRANSACTIONS_LEVEL)
+        .then_some(())
+        .ok_or(TransactionError::NotEnabled)
+}
+
+/// The partition whose leader coordinates a transactional id.
+///
+/// # Errors
+/// Transactions are not enabled, or their topic is not in this metadata.
+pub fn coordinating(image: &Image, id: &str) -> Result<PartitionKey, TransactionError> {
+    check_enabled(image)?;
+    let topic = (image.topic(TRANSACTIONS_TOPIC)).ok_or(TransactionError::NotCoordinator)?;
+    Ok(topic.key(partition_of(id, topic.partitions.len())))
+}
+
+impl<P: Platform> Transactions<P> {
+    /// Follows the shard's view and serves its calls from now on.
+    #[must_use]
+    pub fn new(replication: &Rc<Replication<P>>) -> Rc<Self> {
+        let (context, settings) = (&replication.context, replication.context.settings());
+        let config = TransactionConfig {
+            timeout_max_ms: i32::try_from(settings.transaction_max_timeout.as_millis()).unwrap_or(i32::MAX),
+            expiration_ms: i64::try_from(settings.transactional_id_expiration.as_millis()).unwrap_or(i64::MAX),
+            memory_max_bytes: settings.memory.as_usize() / context.shared.shards / MEMORY_DIVISOR,
+        };
+        let transactions = Rc::new(Self {
+            replication: Rc::clone(replication),
+            runtime: Runtime::default(),
+            empty: Coordinator::new(config),
+            first_shard: OnceCell::new(),
+            gates: Rc::default(),
+            no_room: LogRateLimiter::default(),
+            late_markers: LogRateLimiter::default(),
+        });
+        let weak = Rc::downgrade(&transactions);
+        context.on_new_view(move |_, view| {
+            if let (Some(transactions), Ok(())) = (weak.upgrade(), check_enabled(&view.image)) {
+                transactions.follow();
+            }
+        });
+        let weak = Rc::downgrade(&transactions);
+        (replication.calls).serve(CallKind::Enlist, move |_, call| admission::serve(weak.upgrade(), call));
+        let weak = Rc::downgrade(&transactions);
+        (replication.calls).serve(CallKind::Marker, move |key, call| {
+            markers::serve(weak.upgrade(), key, call)
+        });
+        transactions
+    }
+
+    /// Sets how the first shard is reached. Call it once, before anything else.
+    pub fn served_by(&self, first_shard: impl FirstShard + 'static) {
+        let first = self.first_shard.set(Box::new(first_shard));
+        assert!(first.is_ok(), "there is one first shard");
+    }
+
+    fn first_shard(&self) -> &dyn FirstShard {
+        &**self.first_shard.get().expect("set before the first request")
+    }
+
+    /// Loads the partitions that the shard has begun to lead, and drops those of others.
+    fn follow(self: &Rc<Self>) {
+        let empty = || Machine::new(self.empty.sibling());
+        for ids in self.runtime.follow(&self.replication, empty) {
+            let this = Rc::clone(self);
+            self.replication.context.host.spawn(async move {
+                // Partitions take their roles after the view has changed.
+                let leads = || (this.replication.slot(&ids.key())).is_some_and(|s| s.check_leads(ids.epoch()).is_ok());
+                while !leads() {
+                    if this.is_over(&ids) {
+                        return;
+                    }
+                    this.replication.context.sleep(ROLE_POLL).await;
+                }
+                let resume = async |_: &_| |machine: &mut Machine| this.resume(&ids, machine);
+                ids.run(resume).await;
+            });
+        }
+    }
+
+    /// Whether an instance has nothing more to do.
+    fn is_over(&self, ids: &Ids<P>) -> bool {
+        ids.check_active() == Err(Unavailable::NotCoordinator) || self.replication.context.is_stopping()
+    }
+
+    /// The instance that has an id.
+    async fn find(&self, id: &str) -> Result<Ids<P>, TransactionError> {
+        let key = coordinating(&self.replication.context.view().image, id)?;
+        Ok(self.runtime.get(&self.replication, key.partition).await?)
+    }
+
+    /// Handles a request about an id that this shard coordinates, and returns the producer that its
+    /// client goes on as. A request that meets the previous transaction waits for its markers.
+    ///
+    /// # Errors
+    /// [`TransactionError`].
+    pub async fn handle(self: &Rc<Self>, id: &str, request: &Request) -> Result<Producer, TransactionError> {
+        let handled = self.carry_out(id, request).await;
+        if let Err(error @ (TransactionError::NoRoom | TransactionError::TooManyPartitions)) = handled
+            && let Some(before) = self.no_room.note()
+        {
+            tracing::warn!(transactional_id = ?id, before, "refused a transactional producer: {error}");
+        }
+        handled
+    }
+
+    /// Reads the state of an id that this shard coordinates.
+    ///
+    /// # Errors
+    /// [`TransactionError::NotCoordinator`] or [`TransactionError::Loading`].
+    pub async fn describe(&self, id: &str) -> Result<Option<Transaction>, TransactionError> {
+        Ok(self.find(id).await?.look(|machine| machine.state.get(id).cloned()))
+    }
+
+    /// Describes the ids of this shard whose state matches the filter.
+    ///
+    /// # Errors
+    /// [`TransactionError::Loading`]. ListTransactions has no other error for a coordinator that may
+    /// have been deposed.
+    pub async fn list<T>(
+        &self,
+        filter: &Filter,
+        describe: impl Fn(&str, &Transaction) -> T,
+    ) -> Result<Vec<T>, TransactionError> {
+        let mut listed = Vec::new();
+        if check_enabled(&self.replication.context.view().image).is_err() {
+            return Ok(listed);
+        }
+        let all = self.runtime.get_all(&self.replication).await;
+        for ids in all.map_err(|_| TransactionError::Loading)? {
+            let mut next = Some(String::new());
+            while let Some(first) = next {
+                ids.check_active().map_err(|_| TransactionError::Loading)?;
+                next = ids.look(|machine| {
+                    let mut rest = machine.state.starting_at(&first);
+                    let some = rest.by_ref().take(LISTED_AT_ONCE).filter(|(_, t)| filter.matches(t));
+                    listed.extend(some.map(|(id, transaction)| describe(id, transaction)));
+                    rest.next().map(|(id, _)| id.to_owned())
+                });
+                self.replication.context.host.yield_now().await;
+            }
+        }
+        Ok(listed)
+    }
+
+    /// What the coordinators of this shard hold and have done, for metrics.
+    #[must_use]
+    pub fn totals(&self) -> Totals {
+        self.empty.totals()
+    }
+
+    /// Replaces the logs of all partitions that this shard leads by snapshots.
+    pub async fn snapshot(&self) {
+        for ids in self.runtime.instances() {
+            ids.snapshot().await;
+        }
+    }
+}
