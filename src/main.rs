@@ -18,7 +18,8 @@ use millrace::{
     cli::{
         command_line::{
             acl::Acl, cert::Cert, cluster::Cluster, config::Config, consume::Consume, core::Core, group::Group,
-            name_and_value, produce::Produce, quota::Quota, support_bundle::SupportBundle, topic::Topic, user::User,
+            name_and_value, produce::Produce, quota::Quota, support_bundle::SupportBundle, topic::Topic, txn::Txn,
+            user::User,
         },
         exposure,
         offline::{Log, Stored},
@@ -84,6 +85,9 @@ enum Command {
     /// Manages consumer groups and their committed offsets.
     #[command(subcommand)]
     Group(Group),
+    /// Shows transactions, finds those that hang, and aborts them.
+    #[command(subcommand)]
+    Txn(Txn),
     /// Manages users: who may log in.
     #[command(subcommand)]
     User(User),
@@ -264,6 +268,7 @@ fn main() -> ExitCode {
         Command::Produce(produce) => finish(produce.run().map(|()| String::new())),
         Command::Consume(consume) => finish(consume.run().map(|()| String::new())),
         Command::Group(group) => finish(group.run()),
+        Command::Txn(txn) => finish(txn.run()),
         Command::User(user) => finish(user.run()),
         Command::Acl(acl) => finish(acl.run()),
         Command::Cert(cert) => match cert.run() {

@@ -20,6 +20,10 @@ use super::{attempts::Attempts, connection::Connection, error::ClientError, secu
 /// election, and than `broker.session.timeout.ms`, after which a node that is cut off is replaced.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
+/// Key types of FindCoordinator.
+const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
+
 /// A cluster, through any of its brokers.
 pub struct Cluster {
     target: Target,
@@ -160,29 +164,43 @@ impl Cluster {
         self.connections.remove(&broker);
     }
 
+    /// Asks a broker once. Its connection is closed if that fails.
+    pub(crate) fn call<Q: Request>(
+        &mut self,
+        broker: i32,
+        highest: i16,
+        request: &Q,
+    ) -> Result<Q::Response, ClientError> {
+        let answer = self.broker(broker).and_then(|c| c.call(highest, request));
+        answer.inspect_err(|_| self.disconnect(broker))
+    }
+
     /// The broker that coordinates a group.
     ///
     /// # Errors
     /// [`ClientError::NoCoordinator`], and other [`ClientError`]s.
     pub fn find_coordinator(&mut self, group: &ByteString) -> Result<i32, ClientError> {
+        let found = self.find(GROUP_KEY, group, &format!("group {group}"))?;
+        found.ok_or_else(|| ClientError::NoCoordinator(group.clone()))
+    }
+
+    /// The coordinator of a key, which errors are `about`; `None` if there is none now.
+    fn find(&mut self, key_type: i8, key: &ByteString, about: &str) -> Result<Option<i32>, ClientError> {
         let request = FindCoordinatorRequest {
-            key: group.clone(),
+            key: key.clone(),
+            key_type,
             ..Default::default()
         };
         self.metadata(Some(&[]))?;
         let found = self.any.call(3, &request)?;
         if is_coordinator_elsewhere(found.error_code) {
-            return Err(ClientError::NoCoordinator(group.clone()));
+            return Ok(None);
         }
-        ClientError::check_about(
-            &format!("group {group}"),
-            found.error_code,
-            found.error_message.as_ref(),
-        )?;
+        ClientError::check_about(about, found.error_code, found.error_message.as_ref())?;
         // Metadata leaves out a broker that is about to be found dead.
         (self.addresses.entry(found.node_id))
             .or_insert_with(|| address::join(&found.host, u16::try_from(found.port).unwrap_or_default()));
-        Ok(found.node_id)
+        Ok(Some(found.node_id))
     }
 
     /// Asks the coordinator of a group once. `code` is the error code of a response.
@@ -201,11 +219,7 @@ impl Cluster {
             Some((known, broker)) if known == *group => broker,
             _ => self.find_coordinator(group)?,
         };
-        let answer = self.broker(broker).and_then(|c| c.call(highest, request));
-        if answer.is_err() {
-            self.disconnect(broker);
-        }
-        let answer = answer?;
+        let answer = self.call(broker, highest, request)?;
         if is_coordinator_elsewhere(code(&answer)) {
             return Err(ClientError::NoCoordinator(group.clone()));
         }
@@ -228,6 +242,31 @@ impl Cluster {
         loop {
             match self.try_coordinator(group, highest, request, &code) {
                 Err(error) if error.passes() && attempts.wait_next() => {}
+                answer => return answer,
+            }
+        }
+    }
+
+    /// As [`Self::ask_coordinator`], for a transactional id.
+    pub(crate) fn ask_transaction_coordinator<Q: Request>(
+        &mut self,
+        id: &ByteString,
+        highest: i16,
+        request: &Q,
+        code: impl Fn(&Q::Response) -> i16,
+    ) -> Result<Q::Response, ClientError> {
+        let mut ask = || {
+            let broker = self.find(TRANSACTION_KEY, id, &format!("transactional id {id}"))?;
+            let answer = self.call(broker.ok_or(ClientError::NoTransactionCoordinator)?, highest, request)?;
+            match is_coordinator_elsewhere(code(&answer)) {
+                true => Err(ClientError::NoTransactionCoordinator),
+                false => Ok(answer),
+            }
+        };
+        let mut attempts = Attempts::new(PATIENCE);
+        loop {
+            match ask() {
+                Err(error) if error.passes() && attempts.wait_next_after(&error) => {}
                 answer => return answer,
             }
         }

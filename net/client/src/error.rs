@@ -126,6 +126,9 @@ pub enum ClientError {
          and the log of its node says so"
     )]
     NoCoordinator(ByteString),
+    /// A partition of `__transaction_state` has no leader, or its leader is not ready.
+    #[error("some transactions have no coordinator: `millrace cluster status` shows which nodes are down")]
+    NoTransactionCoordinator,
     /// An open transaction has offsets of the group.
     #[error(
         "an open transaction has offsets of group {0}: `millrace txn list --state Ongoing` shows the transactions that \
@@ -178,7 +181,7 @@ impl ClientError {
             // A broker that ends has accepted a connection and does not answer.
             Self::NotKafka { .. } | Self::Silent { .. } => true,
             Self::NoBroker(_) | Self::NoLeader { .. } | Self::NoCoordinator(_) => true,
-            Self::UnstableOffsets(_) => true,
+            Self::NoTransactionCoordinator | Self::UnstableOffsets(_) => true,
             _ => false,
         }
     }
@@ -238,7 +241,13 @@ pub fn explain(code: i16, text: Option<&ByteString>) -> String {
         E::KafkaStorageError => "the disk of the partition's leader is full or damaged: its log says more",
         E::NonEmptyGroup => "the group has members: stop its consumers first",
         E::GroupIdNotFound => "there is no such group: `millrace group list` shows all",
-        E::TopicAuthorizationFailed | E::GroupAuthorizationFailed | E::ClusterAuthorizationFailed => {
+        E::ConcurrentTransactions => {
+            "its transaction cannot be ended yet: `millrace txn describe` shows the partitions that it waits for"
+        }
+        E::TransactionalIdAuthorizationFailed
+        | E::TopicAuthorizationFailed
+        | E::GroupAuthorizationFailed
+        | E::ClusterAuthorizationFailed => {
             "the user may not do this: an ACL must allow it, see `millrace acl add --help`"
         }
         other => return format!("the broker answers {other}"),

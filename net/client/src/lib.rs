@@ -3,7 +3,7 @@
 //!
 //! [`connection`] is one connection, in the versions that both sides know, secured as [`security`]
 //! says; [`cluster`] finds the broker that a request is for. On these stand [`offsets`],
-//! [`committed`], [`producer`], [`consumer`] and [`member`], which joins a consumer group.
+//! [`committed`], [`transactions`], [`producer`], [`consumer`] and [`member`], which joins a group.
 //! [`records`], [`isolation`], [`partitioner`] and [`assignors`] do no I/O; [`attempts`] says how often
 //! something is tried; [`terminal`] prints for people.
 //!
@@ -24,6 +24,7 @@ pub mod producer;
 pub mod records;
 pub mod security;
 pub mod terminal;
+pub mod transactions;
 pub mod wire;
 
 pub use cluster::Cluster;

@@ -25,6 +25,7 @@ mod signals;
 pub mod support_bundle;
 pub mod text;
 pub mod topic;
+pub mod txn;
 pub mod user;
 
 /// The broker that is asked if none is named.
