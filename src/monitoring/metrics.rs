@@ -467,6 +467,7 @@ mod tests {
             journal_writes: latencies.clone(),
             delays: [("journal write", Vec::new()), ("pause", Vec::new())],
             offline: None,
+            transactions: Default::default(),
             cleaner: Default::default(),
             requests: vec![RequestReport {
                 api: ApiKey::Produce,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use hdrhistogram::Histogram;
-use millrace_cluster::metadata::NodeId;
+use millrace_cluster::{metadata::NodeId, transaction::Totals};
 use millrace_engine::{
     Offset, PartitionKey,
     delays::Delays,
@@ -52,6 +52,8 @@ pub(super) struct ShardReport {
     pub delays: [(&'static str, Vec<(Duration, Duration)>); 2],
     /// Why the shard is offline, if it is.
     pub offline: Option<String>,
+    /// What its transaction coordinators hold and have done.
+    pub transactions: Totals,
     /// What its cleaner has done, and has left to do.
     pub cleaner: CleanerStats,
     /// Requests by API.
@@ -163,6 +165,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
             ("pause", ago(&service.pauses)),
         ],
         offline: engine.offline_cause(),
+        transactions: service.node.transactions.totals(),
         cleaner: service.context.cleaner_stats.get(),
         requests: service.stats.report(),
         partitions,
