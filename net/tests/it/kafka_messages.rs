@@ -58,6 +58,7 @@ fn response_written_again(api: ApiKey, version: i16, body: &[u8]) -> Bytes {
         ApiKey::AddOffsetsToTxn => written_again::<AddOffsetsToTxnRequest>(version, body),
         ApiKey::EndTxn => written_again::<EndTxnRequest>(version, body),
         ApiKey::WriteTxnMarkers => written_again::<WriteTxnMarkersRequest>(version, body),
+        ApiKey::TxnOffsetCommit => written_again::<TxnOffsetCommitRequest>(version, body),
         ApiKey::DescribeTransactions => written_again::<DescribeTransactionsRequest>(version, body),
         ApiKey::ListTransactions => written_again::<ListTransactionsRequest>(version, body),
         ApiKey::Fetch => written_again::<FetchRequest>(version, body),

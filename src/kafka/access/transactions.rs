@@ -9,11 +9,16 @@ use millrace_net::kafka::{
         AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
         DescribeTransactionsRequest, DescribeTransactionsResponse, EndTxnRequest, EndTxnResponse,
         InitProducerIdRequest, InitProducerIdResponse, ListTransactionsRequest, ListTransactionsResponse,
-        WriteTxnMarkersRequest, WriteTxnMarkersResponse, describe_transactions::TransactionState,
+        TxnOffsetCommitRequest, TxnOffsetCommitResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+        describe_transactions::TransactionState,
+        txn_offset_commit::{TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic},
     },
 };
+use uuid::Uuid;
 
-use super::{Ask, CLUSTER_DENIED, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, take_denied};
+use super::{
+    Ask, CLUSTER_DENIED, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, take_denied, take_refused,
+};
 use crate::kafka::common::transactions::{added, marked};
 
 impl Guarded for InitProducerIdRequest {
@@ -57,6 +62,46 @@ impl Guarded for AddOffsetsToTxnRequest {
             error_code: error.code(),
             ..Default::default()
         })
+    }
+}
+
+impl Guarded for TxnOffsetCommitRequest {
+    fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
+        self.topics.iter().map(|t| t.topic_id)
+    }
+
+    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<TxnOffsetCommitResponse> {
+        let denial = match ask.transaction(Operation::Write, &self.transactional_id) {
+            true => (!ask.group(Operation::Read, &self.group_id)).then_some(GROUP_DENIED),
+            false => Some(TRANSACTION_DENIED),
+        };
+        let refused = match denial {
+            Some(error) => self.topics.drain(..).map(|topic| (topic, error)).collect(),
+            None => take_refused(ask, Operation::Read, &mut self.topics, |t| {
+                (t.name.as_str(), t.topic_id)
+            }),
+        };
+        let refused = refused.into_iter().map(|(topic, error)| {
+            let partitions = topic.partitions.iter().map(|p| TxnOffsetCommitResponsePartition {
+                partition_index: p.partition_index,
+                error_code: error.code(),
+            });
+            TxnOffsetCommitResponseTopic {
+                partitions: partitions.collect(),
+                name: topic.name,
+                topic_id: topic.topic_id,
+            }
+        });
+        let topics: Vec<_> = refused.collect();
+        match denial {
+            Some(_) => Guard::Closed(TxnOffsetCommitResponse {
+                topics,
+                ..Default::default()
+            }),
+            None => Guard::without(topics, |response: &mut TxnOffsetCommitResponse, topic| {
+                response.topics.push(topic)
+            }),
+        }
     }
 }
 

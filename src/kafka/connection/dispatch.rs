@@ -110,11 +110,20 @@ async fn respond(service: &Rc<Service>, request: ClientRequest, held: RequestPer
         RequestBody::CreateTopics(mut r) => answer!(r, h::create_topics::handle(service, version, peer, r).await),
         RequestBody::DeleteTopics(mut r) => answer!(r, h::delete_topics::handle(service, version, peer, r).await),
         RequestBody::DeleteRecords(mut r) => answer!(r, h::delete_records::handle(service, r).await),
-        RequestBody::InitProducerId(mut r) => answer!(r, h::init_producer_id::handle_as(service, version, peer.access.principal(), r).await),
-        RequestBody::AddPartitionsToTxn(mut r) => answer!(r, h::add_partitions_to_txn::handle(service, version, r).await),
+        RequestBody::InitProducerId(mut r) => answer!(
+            r,
+            h::init_producer_id::handle_as(service, version, peer.access.principal(), r).await
+        ),
+        RequestBody::AddPartitionsToTxn(mut r) => {
+            answer!(r, h::add_partitions_to_txn::handle(service, version, r).await)
+        }
         RequestBody::AddOffsetsToTxn(mut r) => answer!(r, h::add_offsets_to_txn::handle(service, version, r).await),
         RequestBody::EndTxn(mut r) => answer!(r, h::end_txn::handle(service, version, r).await),
         RequestBody::WriteTxnMarkers(mut r) => answer!(r, h::write_txn_markers::handle(service, r).await),
+        RequestBody::TxnOffsetCommit(mut r) => answer!(
+            r,
+            h::txn_offset_commit::handle(service, version, peer.access.principal(), r).await
+        ),
         RequestBody::DescribeTransactions(mut r) => answer!(r, h::describe_transactions::handle(service, r).await),
         RequestBody::ListTransactions(mut r) => answer!(r, h::list_transactions::handle(service, peer, r).await),
         RequestBody::OffsetForLeaderEpoch(mut r) => answer!(r, h::offset_for_leader_epoch::handle(service, r).await),

@@ -57,6 +57,7 @@ pub mod remove_raft_voter;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
 pub mod sync_group;
+pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod update_features;
 pub mod write_txn_markers;
@@ -112,6 +113,7 @@ pub use remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 pub use sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 pub use sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 pub use sync_group::{SyncGroupRequest, SyncGroupResponse};
+pub use txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 pub use unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 pub use update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 pub use write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
@@ -156,6 +158,7 @@ pub enum RequestBody {
     AddOffsetsToTxn(AddOffsetsToTxnRequest),
     EndTxn(EndTxnRequest),
     WriteTxnMarkers(WriteTxnMarkersRequest),
+    TxnOffsetCommit(TxnOffsetCommitRequest),
     DescribeAcls(DescribeAclsRequest),
     CreateAcls(CreateAclsRequest),
     DeleteAcls(DeleteAclsRequest),
@@ -215,6 +218,7 @@ impl RequestBody {
             ApiKey::AddOffsetsToTxn => Self::AddOffsetsToTxn(r.read()?),
             ApiKey::EndTxn => Self::EndTxn(r.read()?),
             ApiKey::WriteTxnMarkers => Self::WriteTxnMarkers(r.read()?),
+            ApiKey::TxnOffsetCommit => Self::TxnOffsetCommit(r.read()?),
             ApiKey::DescribeAcls => Self::DescribeAcls(r.read()?),
             ApiKey::CreateAcls => Self::CreateAcls(r.read()?),
             ApiKey::DeleteAcls => Self::DeleteAcls(r.read()?),
@@ -275,6 +279,7 @@ impl RequestBody {
             Self::AddOffsetsToTxn(r) => r,
             Self::EndTxn(r) => r,
             Self::WriteTxnMarkers(r) => r,
+            Self::TxnOffsetCommit(r) => r,
             Self::DescribeAcls(r) => r,
             Self::CreateAcls(r) => r,
             Self::DeleteAcls(r) => r,
