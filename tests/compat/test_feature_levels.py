@@ -91,7 +91,7 @@ def test_new_capabilities_wait_for_their_levels(make_cluster):
     check_held_back_by_node_3(cluster)
     replace(cluster, cluster.node(3), BINARY)
     check_operators_are_told(cluster)
-    with pytest.raises(KafkaException):
+    with pytest.raises(KafkaException, match="millrace cluster upgrade"):
         commit(cluster, "orders")
     # Nothing new is written yet, so the previous build takes a folder back.
     replace(cluster, cluster.node(1), PREVIOUS)
@@ -99,6 +99,8 @@ def test_new_capabilities_wait_for_their_levels(make_cluster):
 
     assert cluster.command("upgrade", "--to", 3) == "the feature level is now 3: transactions (level 3)\n"
     cluster.wait_in_sync("__transaction_state")
+    commit(cluster, "orders")
+    assert read(cluster, "orders") == [(0, b"key", b"committed")]
     assert {topic: read(cluster, topic) for topic in written} == written, "nothing is cleaned below level 4"
 
     command(cluster, "config", "set", "topic", "history", "cleanup.policy=")
