@@ -8,8 +8,10 @@
 pub mod calls;
 pub mod following;
 pub mod high_watermark_checkpoints;
+mod incoming_calls;
 pub mod leading;
 mod link;
+mod outgoing_calls;
 pub mod partition_operations;
 pub mod services;
 pub mod slot;

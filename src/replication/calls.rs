@@ -1,12 +1,9 @@
 //! Calls: requests with a response, from any shard to the shard that leads a partition. That is this
-//! shard, another one of this node, or one of another node: `outbound` sends to those, and `inbound`
-//! runs the handlers.
+//! shard, another one of this node, or one of another node: `outgoing_calls.rs` sends to those, and
+//! `incoming_calls.rs` runs the handlers.
 //!
 //! [`call`] makes one attempt. After an error the handler may have run, or may run later, so
 //! handlers must be safe to repeat. Calls are not ordered.
-
-mod inbound;
-mod outbound;
 
 use std::{
     cell::{OnceCell, RefCell},
@@ -26,15 +23,18 @@ use millrace_engine::{
 };
 use thiserror::Error;
 
-pub use self::inbound::{handle, serve_stream};
-use self::outbound::Streams;
-use super::{Replication, services::Platform};
+pub use super::incoming_calls::{handle, serve_stream};
+use super::{
+    Replication, incoming_calls,
+    outgoing_calls::{self, Streams},
+    services::Platform,
+};
 
 /// Longest wait for a response.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes of the calls of one kind that a shard handles at once, or sends on one stream. Each kind
 /// has its own, because handlers of one kind wait for calls of another.
-const KIND_BYTES: u64 = 16 << 20;
+pub(super) const KIND_BYTES: u64 = 16 << 20;
 /// What a call counts at least, for its task and its frames: [`KIND_BYTES`] hold 16,384.
 const CALL_BYTES_MIN: u64 = 1 << 10;
 /// Shards of a node that one call tries: the one known, the one that it names, and one more for a
@@ -78,11 +78,11 @@ pub enum CallError {
 /// A call, as it reaches a shard.
 #[derive(Clone, Debug)]
 pub struct Request {
-    kind: CallKind,
-    partition: PartitionKey,
+    pub(super) kind: CallKind,
+    pub(super) partition: PartitionKey,
     /// The leader epoch that the caller knows.
-    epoch: LeaderEpoch,
-    payload: Bytes,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) payload: Bytes,
 }
 
 /// The other shards of this node.
@@ -91,22 +91,22 @@ pub trait Shards {
     fn deliver(&self, shard: ShardId, request: Request) -> BoxedLocal<Result<Bytes, Refusal>>;
 }
 
-struct Handler {
-    run: Box<dyn Fn(PartitionKey, Bytes) -> BoxedLocal<Bytes>>,
+pub(super) struct Handler {
+    pub(super) run: Box<dyn Fn(PartitionKey, Bytes) -> BoxedLocal<Bytes>>,
     /// For calls from their arrival until their response is sent.
-    room: Rc<Budget>,
+    pub(super) room: Rc<Budget>,
 }
 
 /// The calls that a shard makes and serves.
 #[derive(Default)]
 pub struct Calls {
-    handlers: RefCell<BTreeMap<CallKind, Rc<Handler>>>,
+    pub(super) handlers: RefCell<BTreeMap<CallKind, Rc<Handler>>>,
     shards: OnceCell<Box<dyn Shards>>,
-    streams: Rc<Streams>,
+    pub(super) streams: Rc<Streams>,
     /// Where other nodes have redirected calls. Others go to a node's first shard.
     redirects: RefCell<HashMap<PartitionKey, (NodeId, ShardId)>>,
     /// Woken at every new view.
-    views: WaitList,
+    pub(super) views: WaitList,
 }
 
 impl Calls {
@@ -147,11 +147,11 @@ pub fn start<P: Platform>(replication: &Rc<Replication<P>>, shards: impl Shards 
     let first = replication.calls.shards.set(Box::new(shards));
     assert!(first.is_ok(), "calls are started once");
     let streams = Rc::clone(&replication.calls.streams);
-    (replication.context.host).spawn(outbound::open_streams(Rc::downgrade(replication), streams));
+    (replication.context.host).spawn(outgoing_calls::open_streams(Rc::downgrade(replication), streams));
 }
 
 /// What a call with this payload takes of [`KIND_BYTES`].
-fn charge(payload: &Bytes) -> u64 {
+pub(super) fn charge(payload: &Bytes) -> u64 {
     CALL_BYTES_MIN.max(payload.len() as u64)
 }
 
@@ -216,7 +216,7 @@ async fn reach<P: Platform>(
                 // The node may have come back with fewer shards.
                 sent.inspect_err(|_| _ = calls.redirects.borrow_mut().remove(&request.partition))?
             }
-            true if shard.index() == context.shard => inbound::handle_apart(replication, request.clone()).await,
+            true if shard.index() == context.shard => incoming_calls::handle_apart(replication, request.clone()).await,
             true => {
                 let shards = calls.shards.get().ok_or(CallError::NotServed)?;
                 shards.deliver(shard, request.clone()).await

@@ -11,9 +11,9 @@ use millrace_engine::{
 };
 use millrace_net::quic::LinkError;
 
-use super::{Handler, Request, TIMEOUT, charge};
-use crate::replication::{
+use super::{
     Replication, after,
+    calls::{Handler, Request, TIMEOUT, charge},
     services::{Platform, ReceiveFrames, SendFrames},
 };
 

@@ -21,9 +21,9 @@ use millrace_engine::{
 };
 use millrace_net::quic::LinkError;
 
-use super::{CallError, KIND_BYTES, Request, charge};
-use crate::replication::{
+use super::{
     Replication,
+    calls::{CallError, KIND_BYTES, Request, charge},
     services::{Platform, ReceiveFrames, SendFrames},
 };
 
