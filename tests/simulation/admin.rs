@@ -11,13 +11,10 @@ use millrace_cluster::{
     },
     metadata::{Image, MetadataRecord, NodeId},
 };
-use millrace_engine::host::Host;
+use millrace_engine::{PartitionKey, host::Host};
 use uuid::Uuid;
 
-use super::{
-    cluster::{Cluster, Member, NODES},
-    node::TOPIC,
-};
+use super::cluster::{Cluster, Member, NODES};
 
 /// The topic that is deleted and created again.
 pub(crate) const SCRATCH: &str = "scratch";
@@ -93,24 +90,24 @@ impl Admin {
 
     /// Removes the followers of a partition whose bit is set, if the others are enough, and takes them
     /// on again at once.
-    pub(crate) fn replace_followers(&self, member: &Member, partition: u32, bits: u64) {
-        let all = all_replicas(partition);
+    pub(crate) fn replace_followers(&self, member: &Member, key: PartitionKey, bits: u64) {
+        let all = all_replicas(key.partition);
         self.spawn(member, |member| async move {
             let fewer = |image: &Image| {
-                let leader = image.partition(&TOPIC, partition).and_then(|p| p.leader);
+                let leader = image.partition(&key.topic, key.partition).and_then(|p| p.leader);
                 let stays = |node: &NodeId| leader == Some(*node) || bits & (1 << node.0) == 0;
-                assign(image, partition, all.iter().copied().filter(stays).collect())
+                assign(image, key, all.iter().copied().filter(stays).collect())
             };
             change(&member, fewer).await;
-            change(&member, |image| assign(image, partition, all.clone())).await;
+            change(&member, |image| assign(image, key, all.clone())).await;
         });
     }
 
     /// Gives a partition all its replicas back, in case [`replace_followers`](Self::replace_followers)
     /// was interrupted.
-    pub(crate) fn restore_followers(&self, member: &Member, partition: u32) {
+    pub(crate) fn restore_followers(&self, member: &Member, key: PartitionKey) {
         self.spawn(member, |member| async move {
-            change(&member, |image| assign(image, partition, all_replicas(partition))).await;
+            change(&member, |image| assign(image, key, all_replicas(key.partition))).await;
         });
     }
 
@@ -128,7 +125,7 @@ impl Admin {
     }
 }
 
-/// The replicas of a partition of [`TOPIC`]; each partition prefers another leader.
+/// The replicas of the partition with this index; each index prefers another leader.
 pub(crate) fn all_replicas(partition: u32) -> Vec<NodeId> {
     (0..NODES)
         .map(|n| NodeId(((n + partition as usize) % NODES) as i32))
@@ -136,10 +133,10 @@ pub(crate) fn all_replicas(partition: u32) -> Vec<NodeId> {
 }
 
 /// Nothing, if a node has yet to register for the first time.
-fn assign(image: &Image, partition: u32, replicas: Vec<NodeId>) -> Vec<MetadataRecord> {
+fn assign(image: &Image, key: PartitionKey, replicas: Vec<NodeId>) -> Vec<MetadataRecord> {
     let wish = Reassignment {
-        topic: TOPIC,
-        partition,
+        topic: key.topic,
+        partition: key.partition,
         replicas: Some(replicas),
     };
     let record = reassign::alter(image, &wish).ok().flatten();

@@ -7,10 +7,13 @@ use std::{
 };
 
 use millrace::coordinator::node::Node;
-use millrace_cluster::metadata::{Image, NodeId};
+use millrace_cluster::metadata::{Image, MetadataRecord, NodeId};
 use millrace_engine::{LeaderEpoch, PartitionKey};
 
-use super::network::{Network, Simulated};
+use super::{
+    call_faults::CallFaults,
+    network::{Network, Simulated},
+};
 
 /// Brokers of the cluster.
 pub(crate) const NODES: usize = 3;
@@ -36,6 +39,9 @@ pub(crate) enum Life {
 
 pub(crate) struct Cluster {
     pub(crate) network: Network,
+    pub(crate) call_faults: Rc<CallFaults>,
+    /// What the cluster is founded with, beside the topic that every history has.
+    pub(crate) founding: Vec<MetadataRecord>,
     lives: RefCell<Vec<Life>>,
     image: RefCell<Image>,
     elections: Cell<usize>,
@@ -44,9 +50,11 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(seed: u64) -> Rc<Self> {
+    pub(crate) fn new(seed: u64, founding: Vec<MetadataRecord>) -> Rc<Self> {
         Rc::new(Self {
             network: Network::new(seed),
+            call_faults: CallFaults::new(seed ^ 0xca),
+            founding,
             lives: RefCell::new(vec![Life::Off; NODES]),
             image: RefCell::default(),
             elections: Cell::new(0),

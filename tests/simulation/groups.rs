@@ -30,7 +30,7 @@ use super::{
 pub(crate) const GROUPS: usize = 4;
 
 /// A client without a group, which may commit while the group has no members.
-const NO_MEMBER: Caller<'static> = Caller {
+pub(crate) const NO_MEMBER: Caller<'static> = Caller {
     member_id: "",
     instance_id: None,
     generation: -1,

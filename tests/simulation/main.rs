@@ -18,58 +18,58 @@
 //! And in the end: all replicas are in sync and hold the same records, every acknowledged one that
 //! was not deleted among them. No offset of a deleted topic is left, and no healthy broker is fenced.
 //!
+//! `exactly_once` has histories with transactions and compaction on the same cluster.
+//!
 //! `cluster/sim` has the same histories of the state machines alone: hundreds of times as many in
 //! the same time, with consumer groups, idempotent producers and planted bugs.
 //!
-//! `MILLRACE_SEED=7 cargo test --test simulation -- --nocapture` repeats one history, with the
-//! brokers' logs.
+//! `MILLRACE_SEED=7 cargo test --test simulation -- --nocapture` repeats one history of each kind,
+//! with the brokers' logs.
 
 mod admin;
+mod call_faults;
 mod calls;
 mod clients;
 mod cluster;
+mod exactly_once;
 mod groups;
 mod network;
 mod node;
 mod peers;
 mod world;
 
-use std::thread;
+use std::{fmt::Debug, thread};
 
 use self::world::{Mistake, Outcome, World};
 
 /// Seeds of a run without `MILLRACE_SEED`.
 const SEEDS: u64 = 60;
+/// The same for histories with transactions.
+const EXACTLY_ONCE_SEEDS: u64 = 24;
 
-fn history(seed: u64) -> Outcome {
-    match World::run(seed, Mistake::None) {
-        Ok(outcome) => outcome,
-        Err(violation) => panic!(
-            "seed {seed}: {violation}\nrepeat it: MILLRACE_SEED={seed} cargo test --test simulation -- --nocapture"
-        ),
-    }
+fn history<T>(seed: u64, run: fn(u64) -> Result<T, String>) -> T {
+    run(seed).unwrap_or_else(|violation| {
+        panic!("seed {seed}: {violation}\nrepeat it: MILLRACE_SEED={seed} cargo test --test simulation -- --nocapture")
+    })
 }
 
-#[test]
-fn nothing_acknowledged_is_lost_by_brokers() {
+/// Runs the histories of so many seeds on all cores. `None` if `MILLRACE_SEED` has chosen one.
+fn histories<T: Debug + Send>(seeds: u64, run: fn(u64) -> Result<T, String>) -> Option<Vec<T>> {
     if let Ok(seed) = std::env::var("MILLRACE_SEED") {
         let level = std::env::var("MILLRACE_LOGGING_LEVEL").unwrap_or_else(|_| "info".into());
         let level: tracing::Level = level.parse().expect("MILLRACE_LOGGING_LEVEL is a level");
-        tracing_subscriber::fmt()
-            .with_ansi(false)
-            .with_max_level(level)
-            .without_time()
-            .init();
-        println!("{:?}", history(seed.parse().expect("MILLRACE_SEED is a number")));
-        return;
+        let logging = tracing_subscriber::fmt().with_ansi(false).with_max_level(level);
+        let _logs = tracing::subscriber::set_default(logging.without_time().finish());
+        println!("{:?}", history(seed.parse().expect("MILLRACE_SEED is a number"), run));
+        return None;
     }
     let from: u64 = std::env::var("MILLRACE_SEEDS_FROM").map_or(1, |seed| seed.parse().expect("a seed is a number"));
     let threads = thread::available_parallelism().map_or(1, |cores| cores.get()) as u64;
-    let outcomes: Vec<Outcome> = thread::scope(|scope| {
+    Some(thread::scope(|scope| {
         let run_from = |first: u64| {
-            (first..from + SEEDS)
+            (first..from + seeds)
                 .step_by(threads as usize)
-                .map(history)
+                .map(|seed| history(seed, run))
                 .collect::<Vec<_>>()
         };
         let running: Vec<_> = (from..from + threads)
@@ -79,7 +79,18 @@ fn nothing_acknowledged_is_lost_by_brokers() {
             .into_iter()
             .flat_map(|thread| thread.join().expect("no violation"))
             .collect()
-    });
+    }))
+}
+
+fn plain(seed: u64) -> Result<Outcome, String> {
+    World::run(seed, Mistake::None)
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_by_brokers() {
+    let Some(outcomes) = histories(SEEDS, plain) else {
+        return;
+    };
     let sum = |part: fn(&Outcome) -> usize| outcomes.iter().map(part).sum::<usize>();
     let (acknowledged, elections, crashes) = (sum(|o| o.acknowledged), sum(|o| o.elections), sum(|o| o.crashes));
     let (commits, reads) = (sum(|o| o.commits), sum(|o| o.reads));
@@ -90,6 +101,22 @@ fn nothing_acknowledged_is_lost_by_brokers() {
         acknowledged > 10_000 && elections > 500 && crashes > 100,
         "{acknowledged} {elections} {crashes}"
     );
+}
+
+#[test]
+fn transactions_are_atomic_and_compaction_keeps_last_values() {
+    let Some(outcomes) = histories(EXACTLY_ONCE_SEEDS, exactly_once::run) else {
+        return;
+    };
+    let sum = |part: fn(&exactly_once::Outcome) -> usize| outcomes.iter().map(part).sum::<usize>();
+    let (committed, aborted, excused) = (sum(|o| o.committed), sum(|o| o.aborted), sum(|o| o.excused));
+    let (repeated, ambushes, purged) = (sum(|o| o.repeated), sum(|o| o.ambushes), sum(|o| o.purged));
+    println!(
+        "{committed} committed, {aborted} aborted, {excused} excused, {repeated} messages repeated, {ambushes} \
+         crashes at a marker, {purged} keys purged"
+    );
+    assert!(committed > 600 && aborted > 400 && excused < committed / 4);
+    assert!(repeated > 1_000 && ambushes > 6 && purged > 100);
 }
 
 #[test]
@@ -108,5 +135,6 @@ fn brokers_without_disk_space_do_not_hand_leaderships_round() {
 
 #[test]
 fn a_seed_gives_one_history() {
-    assert_eq!(history(1), history(1));
+    assert_eq!(history(1, plain), history(1, plain));
+    assert_eq!(history(1, exactly_once::run), history(1, exactly_once::run));
 }

@@ -72,11 +72,30 @@ impl Link {
     }
 }
 
+/// Sees each frame that passes one end of a stream.
+type Tap<T> = Option<Box<dyn Fn(&Bytes) -> T>>;
+
 /// Sends frames. The other side learns of its end.
-pub(crate) struct Sender(Rc<Pipe>);
+pub(crate) struct Sender(Rc<Pipe>, Tap<i64>);
 
 /// Receives frames. The other side learns of its end.
-pub(crate) struct Receiver(Rc<Pipe>);
+pub(crate) struct Receiver(Rc<Pipe>, Tap<()>);
+
+impl Sender {
+    /// Shows each frame to `tap`, which returns by how many ms it is delayed.
+    pub(crate) fn tapped(mut self, tap: impl Fn(&Bytes) -> i64 + 'static) -> Self {
+        self.1 = Some(Box::new(tap));
+        self
+    }
+}
+
+impl Receiver {
+    /// Shows each frame to `tap`.
+    pub(crate) fn tapped(mut self, tap: impl Fn(&Bytes) + 'static) -> Self {
+        self.1 = Some(Box::new(tap));
+        self
+    }
+}
 
 impl SendFrames for Sender {
     async fn send(&mut self, frames: Vec<Vec<Bytes>>) -> Result<(), LinkError> {
@@ -87,9 +106,11 @@ impl SendFrames for Sender {
         }
         for parts in frames {
             let mut queue = self.0.frames.borrow_mut();
-            let arrives = network.0.now.get() + 1 + network.below(4) as i64;
+            let frame = Bytes::from(parts.concat());
+            let delay = self.1.as_ref().map_or(0, |tap| tap(&frame));
+            let arrives = network.0.now.get() + 1 + network.below(4) as i64 + delay;
             let last = queue.back().map_or(0, |(at, _)| *at);
-            queue.push_back((arrives.max(last), parts.concat().into()));
+            queue.push_back((arrives.max(last), frame));
         }
         Ok(())
     }
@@ -104,7 +125,11 @@ impl ReceiveFrames for Receiver {
                 .front()
                 .is_some_and(|(at, _)| *at <= pipe.link.network.0.now.get())
             {
-                return Poll::Ready(Ok(frames.pop_front().map(|(_, frame)| frame)));
+                let frame = frames.pop_front().map(|(_, frame)| frame);
+                if let (Some(tap), Some(frame)) = (&self.1, &frame) {
+                    tap(frame);
+                }
+                return Poll::Ready(Ok(frame));
             }
             if frames.is_empty() {
                 pipe.link.check()?;
@@ -193,8 +218,8 @@ impl Network {
             pipe
         };
         let (there, back) = (pipe(), pipe());
-        let here = (Sender(Rc::clone(&there)), Receiver(Rc::clone(&back)));
-        Ok((link, here, (Sender(back), Receiver(there))))
+        let here = (Sender(Rc::clone(&there), None), Receiver(Rc::clone(&back), None));
+        Ok((link, here, (Sender(back, None), Receiver(there, None))))
     }
 
     /// Breaks the connections of two nodes. What is on its way is lost, or read later.

@@ -14,6 +14,7 @@ use std::{
 };
 
 use millrace::{
+    compaction,
     config::{Sources, StaticSettings},
     coordinator::{
         brokers::{self, Cause},
@@ -53,6 +54,8 @@ use super::{
 /// The topic whose records are checked.
 pub(crate) const TOPIC: Uuid = Uuid::from_u128(7);
 pub(crate) const TOPIC_NAME: &str = "records";
+/// The compacted topic, in the histories that have one.
+pub(crate) const TABLE_NAME: &str = "table";
 pub(crate) const PARTITIONS: u32 = 3;
 /// `min.insync.replicas`.
 pub(crate) const MIN_INSYNC: usize = 2;
@@ -79,6 +82,7 @@ fn settings() -> StaticSettings {
         ("controller.quorum.election.timeout.ms", 100),
         ("group.initial.rebalance.delay.ms", 0),
         ("group.min.session.timeout.ms", 100),
+        ("log.cleaner.backoff.ms", 50),
         ("min.insync.replicas", MIN_INSYNC as i64),
         ("offsets.topic.num.partitions", 2),
         ("offsets.topic.segment.bytes", 40_960),
@@ -130,9 +134,27 @@ pub(crate) fn shared(node: usize) -> Arc<Shared> {
     })
 }
 
-/// The first record of every node's metadata log: three voters, and a topic whose partitions are led
-/// by different brokers.
-fn founding() -> Vec<u8> {
+/// The records of a topic whose partitions are led by different brokers.
+pub(crate) fn topic(id: Uuid, name: &str, partitions: u32, configs: &[(&str, &str)]) -> Vec<MetadataRecord> {
+    let mut records = vec![MetadataRecord::Topic {
+        id: id.into_bytes(),
+        name: name.into(),
+    }];
+    records.extend(configs.iter().map(|&(setting, value)| MetadataRecord::Config {
+        resource: ConfigResource::Topic(name.into()),
+        name: setting.into(),
+        value: Some(value.into()),
+    }));
+    records.extend((0..partitions).map(|partition| MetadataRecord::Partition {
+        topic: id.into_bytes(),
+        partition,
+        state: PartitionImage::new(all_replicas(partition)),
+    }));
+    records
+}
+
+/// The first record of every node's metadata log: three voters, a topic, and `more`.
+fn founding(more: &[MetadataRecord]) -> Vec<u8> {
     let member = |node: usize| Member {
         node: NodeId(node as i32),
         directory: Uuid::from_u128(node as u128).into_bytes(),
@@ -140,22 +162,8 @@ fn founding() -> Vec<u8> {
         address: Peers::address(node),
         voter: true,
     };
-    let mut records = vec![
-        MetadataRecord::Topic {
-            id: TOPIC.into_bytes(),
-            name: TOPIC_NAME.into(),
-        },
-        MetadataRecord::Config {
-            resource: ConfigResource::Topic(TOPIC_NAME.into()),
-            name: "segment.bytes".into(),
-            value: Some("40960".into()),
-        },
-    ];
-    records.extend((0..PARTITIONS).map(|partition| MetadataRecord::Partition {
-        topic: TOPIC.into_bytes(),
-        partition,
-        state: PartitionImage::new(all_replicas(partition)),
-    }));
+    let mut records = topic(TOPIC, TOPIC_NAME, PARTITIONS, &[("segment.bytes", "40960")]);
+    records.extend_from_slice(more);
     raft::found("simulated", (0..NODES).map(member).collect(), FEATURE_LEVELS.1, records)
 }
 
@@ -195,7 +203,7 @@ async fn start(
     let metadata = logs.remove(&METADATA_KEY);
     let mut stored = quorum::open_log(&context.engine, metadata.clone()).await?;
     if stored.is_empty() {
-        stored = quorum::begin_log(&context.engine, founding()).await?;
+        stored = quorum::begin_log(&context.engine, founding(&cluster.founding)).await?;
     }
     let groups_memory = GroupMemory {
         members: 1 << 20,
@@ -229,6 +237,7 @@ async fn start(
         .install(Arc::clone(&view), &Delta::everything(), logs, &broker)
         .await;
     member::coordinate(&node, registration, &view);
+    compaction::start(&broker);
     cluster.set_life(number, Life::Serving(node));
     Ok(())
 }

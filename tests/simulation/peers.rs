@@ -93,11 +93,16 @@ impl Connector<Simulated> for Dialer {
     }
 
     fn open_calls(&self, node: NodeId, _shard: ShardId) -> BoxedLocal<Result<Stream<Simulated>, LinkError>> {
-        let dialer = self.clone();
-        let serve = |peer: Member, _, (tx, rx): Ends| async move {
-            calls::serve_stream(&peer.replication, tx, rx).await;
-        };
-        Box::pin(async move { dialer.open(node, serve).await })
+        let (dialer, faults) = (self.clone(), Rc::clone(&self.cluster().call_faults));
+        Box::pin(async move {
+            let serve = |peer: Member, _, ends| {
+                let (tx, rx) = faults.watch_callee(node.0 as usize, ends);
+                async move { drop(calls::serve_stream(&peer.replication, tx, rx).await) }
+            };
+            let stream = dialer.open(node, serve).await?;
+            let (tx, rx) = faults.watch_caller(node.0 as usize, (stream.tx, stream.rx));
+            Ok(Stream { tx, rx, ..stream })
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
-use millrace_cluster::controller::reassign;
+use millrace_cluster::{controller::reassign, metadata::MetadataRecord};
 use millrace_engine::{
     Offset, PartitionKey, ReadError,
     disk::sim::{Fault, Process, SimHost, SimRng},
@@ -14,7 +14,7 @@ use super::{
     clients::{self, Clients, records},
     cluster::{Cluster, Life, Member, NODES},
     groups::{GROUPS, Groups},
-    node::{self, Broker, FREE_BYTES_MIN, PARTITIONS, SESSION_MS, TOPIC, key},
+    node::{self, Broker, FREE_BYTES_MIN, PARTITIONS, SESSION_MS, TABLE_NAME, TOPIC_NAME, key},
 };
 
 /// Most times that woken tasks are polled in 1 ms. A disk operation takes 1 to 17 turns, so on slow
@@ -26,7 +26,7 @@ const RESTART_MS: i64 = 500;
 const FAULTS_MS: i64 = 5_000;
 /// Longest time that anything may take after that, ms. A broker whose journal is full because a
 /// segment cannot be written takes 10 s to give up.
-const RECOVERY_MS: i64 = 40_000;
+pub(crate) const RECOVERY_MS: i64 = 40_000;
 /// Longest time until everything is committed after connections between healthy brokers broke, ms.
 /// It is below `replica.lag.time.max.ms`, so that no follower has to leave the ISR for it.
 const RECONNECTION_MS: i64 = 2_000;
@@ -70,21 +70,21 @@ struct Machine {
 
 pub(crate) struct World {
     rng: SimRng,
-    now: i64,
+    pub(crate) now: i64,
     mistake: Mistake,
-    cluster: Rc<Cluster>,
+    pub(crate) cluster: Rc<Cluster>,
     machines: Vec<Machine>,
     clients: Rc<Clients>,
     groups: Rc<Groups>,
-    admin: Admin,
+    pub(crate) admin: Admin,
     has_clients: bool,
     crashes: usize,
 }
 
 impl World {
     /// Three brokers that start.
-    fn new(seed: u64, mistake: Mistake) -> Self {
-        let cluster = Cluster::new(seed ^ 0xae);
+    fn new(seed: u64, mistake: Mistake, founding: Vec<MetadataRecord>) -> Self {
+        let cluster = Cluster::new(seed ^ 0xae, founding);
         let mut world = Self {
             rng: SimRng::new(seed),
             now: 0,
@@ -109,12 +109,20 @@ impl World {
         world
     }
 
+    /// Three brokers that start with this metadata, for a history with clients of its own.
+    pub(crate) fn without_clients(seed: u64, founding: Vec<MetadataRecord>) -> Self {
+        Self {
+            has_clients: false,
+            ..Self::new(seed, Mistake::None, founding)
+        }
+    }
+
     /// Runs the history of a seed.
     ///
     /// # Errors
     /// The check that failed.
     pub(crate) fn run(seed: u64, mistake: Mistake) -> Result<Outcome, String> {
-        let mut world = Self::new(seed, mistake);
+        let mut world = Self::new(seed, mistake, Vec::new());
         while world.now < FAULTS_MS {
             world.inject_fault();
             world.step()?;
@@ -145,7 +153,7 @@ impl World {
     /// # Errors
     /// The check that failed.
     pub(crate) fn run_out_of_space(seed: u64) -> Result<(), String> {
-        let mut world = Self::new(seed, Mistake::None);
+        let mut world = Self::new(seed, Mistake::None, Vec::new());
         world.heal();
         world.recover()?;
         for Machine { host, .. } in &world.machines {
@@ -176,22 +184,24 @@ impl World {
         world.recover()
     }
 
+    /// Whether every partition has all its replicas, in sync. Asks for those that are missing.
+    pub(crate) fn is_restored(&self) -> bool {
+        let image = self.cluster.image();
+        let short: Vec<PartitionKey> = (image.partitions())
+            .filter(|(topic, _, p)| {
+                [TOPIC_NAME, TABLE_NAME].contains(&&*topic.name) && reassign::target(p).len() < NODES
+            })
+            .map(|(topic, index, _)| topic.key(index))
+            .collect();
+        if let (Some(member), 0) = (self.cluster.serving(0), self.now % RESTART_MS) {
+            short.iter().for_each(|key| self.admin.restore_followers(&member, *key));
+        }
+        short.is_empty() && self.cluster.is_healthy()
+    }
+
     /// Waits until everything is well again.
     fn recover(&mut self) -> Result<(), String> {
-        let what = "all replicas are in sync";
-        self.step_until(what, RECOVERY_MS, |world| {
-            let image = world.cluster.image();
-            let lacks_followers = |p: &u32| {
-                image
-                    .partition(&TOPIC, *p)
-                    .is_some_and(|p| reassign::target(p).len() < NODES)
-            };
-            let short: Vec<u32> = (0..PARTITIONS).filter(lacks_followers).collect();
-            if let (Some(member), 0) = (world.cluster.serving(0), world.now % RESTART_MS) {
-                short.iter().for_each(|p| world.admin.restore_followers(&member, *p));
-            }
-            short.is_empty() && world.cluster.is_healthy()
-        })?;
+        self.step_until("all replicas are in sync", RECOVERY_MS, Self::is_restored)?;
         let progress = |world: &Self| {
             [
                 world.clients.acknowledged(),
@@ -250,7 +260,7 @@ impl World {
     }
 
     /// A millisecond.
-    fn step(&mut self) -> Result<(), String> {
+    pub(crate) fn step(&mut self) -> Result<(), String> {
         self.now += 1;
         self.cluster.network.advance(self.now);
         self.cluster.observe();
@@ -325,7 +335,7 @@ impl World {
     }
 
     /// The process of a broker ends: it is killed, or its machine loses power.
-    fn crash(&mut self, node: usize) {
+    pub(crate) fn crash(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         let Some(process) = machine.process.take() else { return };
         // Its writes are still in flight.
@@ -347,7 +357,12 @@ impl World {
         tracing::info!(node, at = self.now, "crashed");
     }
 
-    fn inject_fault(&mut self) {
+    /// A machine stands still for so long.
+    pub(crate) fn pause(&mut self, node: usize, ms: i64) {
+        self.machines[node].paused_until = self.now + ms;
+    }
+
+    pub(crate) fn inject_fault(&mut self) {
         let node = self.rng.below(NODES as u64) as usize;
         match self.rng.below(1_500) {
             0 => self.crash(node),
@@ -383,7 +398,7 @@ impl World {
         match operation {
             31..=33 => {
                 let (partition, followers) = (self.rng.below(u64::from(PARTITIONS)) as u32, self.rng.below(1 << NODES));
-                self.admin.replace_followers(member, partition, followers);
+                self.admin.replace_followers(member, key(partition), followers);
             }
             34..=37 => self.admin.recreate_topic(member),
             38..=41 => self.admin.elect_preferred(member),
@@ -392,7 +407,7 @@ impl World {
         }
     }
 
-    fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.cluster.network.heal();
         for node in 0..NODES {
             self.machines[node].paused_until = 0;
@@ -502,7 +517,7 @@ impl World {
         }
     }
 
-    fn state(&self) -> String {
+    pub(crate) fn state(&self) -> String {
         let image = self.cluster.image();
         let partitions: Vec<String> = (image.partitions())
             .map(|(topic, index, p)| {

@@ -1,8 +1,19 @@
-//! Calls between nodes.
+//! Calls between nodes: their frames, and the payloads of each kind.
 
 use bytes::Bytes;
-use millrace_cluster::replica::call::{Call, CallKind, Refusal, Reply};
-use millrace_engine::{LeaderEpoch, PartitionKey, ShardId};
+use millrace::compaction::horizon::{Horizon, Report, Standing};
+use millrace_cluster::{
+    metadata::{
+        NodeId,
+        record::{decode, encode},
+    },
+    replica::call::{Call, CallKind, Refusal, Reply},
+    transaction::{
+        Producer, TransactionError,
+        calls::{Enlist, Enlisted, Mark, Marked},
+    },
+};
+use millrace_engine::{LeaderEpoch, PartitionKey, ShardId, kafka_batch::Marker};
 use uuid::Uuid;
 
 pub(crate) fn run(data: &[u8]) {
@@ -15,6 +26,12 @@ pub(crate) fn run(data: &[u8]) {
         let again = Reply::decode(&reply.encode(response.clone()).concat().into());
         assert_eq!(again.expect("what was read can be written"), (reply, response));
     }
+    let _ = decode::<Enlist>(data).map(|enlist| enlist.request());
+    let _ = decode::<Enlisted>(data);
+    let _ = decode::<Mark>(data).map(|mark| Marker::from(mark).to_batch(0));
+    let _ = decode::<Marked>(data);
+    let _ = decode::<Report>(data);
+    let _ = decode::<Option<Horizon>>(data);
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
@@ -30,7 +47,29 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     };
     let reply = |refusal| Reply { id: 7, refusal };
     let elsewhere = Refusal::Elsewhere { shard: ShardId(1) };
+    let enlist = Enlist {
+        transactional_id: "longer than what is stored inline".into(),
+        producer: Producer { id: 9, epoch: 2 },
+        topic: "topic".into(),
+        topic_id: key.topic.into_bytes(),
+        partition: key.partition,
+        adds: true,
+    };
+    let report = Report {
+        node: NodeId(1),
+        incarnation: [7; 16],
+        leader_epoch: LeaderEpoch(4),
+        partition_epoch: 6,
+        standing: Standing::default(),
+    };
+    let reason = "this broker does not lead the partition".into();
     vec![
+        encode(&enlist),
+        encode(&Enlisted::Err(TransactionError::InvalidTimeout { max_ms: 1 })),
+        encode(&Mark::from(super::stored::MARKER)),
+        encode(&Marked::Failed(reason)),
+        encode(&report),
+        encode(&Some(Horizon::default())),
         call.encode(Bytes::from_static(b"request")).concat(),
         reply(None).encode(Bytes::from_static(b"response")).concat(),
         reply(Some(elsewhere)).encode(Bytes::new()).concat(),

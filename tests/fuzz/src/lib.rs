@@ -8,6 +8,8 @@
 
 pub mod answers;
 mod calls;
+mod stored;
+mod transaction_record;
 
 use std::{
     path::{Path, PathBuf},
@@ -31,7 +33,7 @@ use millrace_engine::{
     disk::sim::SimHost,
     format::{
         batch::{Batch, BatchHeader, HEADER_LEN},
-        layout::{BLOCK, FileHeader, FileKind},
+        layout::{BLOCK, Features, FileHeader, FileKind, Format},
     },
     host::{Host, HostFile, OpenMode},
     journal::{Position, format::GroupHeader, slot_path},
@@ -134,6 +136,16 @@ pub const TARGETS: &[Target] = &[
         seeds: group_record_seeds,
     },
     Target {
+        name: "transaction_record",
+        run: transaction_record::run,
+        seeds: transaction_record::seeds,
+    },
+    Target {
+        name: "stored",
+        run: stored::run,
+        seeds: stored::seeds,
+    },
+    Target {
         name: "scram",
         run: scram,
         seeds: scram_seeds,
@@ -210,15 +222,20 @@ fn records(data: &[u8]) {
         }
     };
     unpack(data);
-    if data.len() > BATCH_HEADER_LEN {
-        let mut sound = data.to_vec();
-        let length = (sound.len() - 12) as u32;
-        sound[8..12].copy_from_slice(&length.to_be_bytes());
-        sound[16] = 2;
-        let crc = crc32c::crc32c(&sound[21..]);
-        sound[17..21].copy_from_slice(&crc.to_be_bytes());
+    if let Some(sound) = sound_batch(data) {
         unpack(&sound);
     }
+}
+
+/// Puts length, version and checksum of a batch right.
+fn sound_batch(data: &[u8]) -> Option<Vec<u8>> {
+    let mut sound = (data.len() >= BATCH_HEADER_LEN).then(|| data.to_vec())?;
+    let length = (sound.len() - 12) as u32;
+    sound[8..12].copy_from_slice(&length.to_be_bytes());
+    sound[16] = 2;
+    let crc = crc32c::crc32c(&sound[21..]);
+    sound[17..21].copy_from_slice(&crc.to_be_bytes());
+    Some(sound)
 }
 
 /// The records in pieces, as they come out of a decompressor.
@@ -321,6 +338,12 @@ fn journal(data: &[u8]) {
 
 /// Puts length and checksum of an archive right.
 fn sound_archive(kind: FileKind, archive: &[u8]) -> Vec<u8> {
+    sound_archive_of(kind, 1, archive)
+}
+
+/// The same, for a version of the file's format.
+fn sound_archive_of(kind: FileKind, version: u16, archive: &[u8]) -> Vec<u8> {
+    let features = Features::default();
     let mut file = vec![0; BLOCK as usize];
     FileHeader {
         kind,
@@ -328,7 +351,7 @@ fn sound_archive(kind: FileKind, archive: &[u8]) -> Vec<u8> {
         number: 0,
         base: 1,
     }
-    .encode(&mut file);
+    .encode_as(Format { version, features }, &mut file);
     file.extend_from_slice(&(archive.len() as u64).to_le_bytes());
     file.extend_from_slice(&crc32c::crc32c(archive).to_le_bytes());
     file.extend_from_slice(&[0; 4]);
@@ -337,7 +360,8 @@ fn sound_archive(kind: FileKind, archive: &[u8]) -> Vec<u8> {
 }
 
 fn checkpoint_file(data: &[u8]) {
-    for file in [data.to_vec(), sound_archive(FileKind::Checkpoint, data)] {
+    let sound = |version| sound_archive_of(FileKind::Checkpoint, version, data);
+    for file in [data.to_vec(), sound(1), sound(2)] {
         let host = SimHost::new();
         let config = shard_config();
         put(
@@ -660,7 +684,12 @@ fn checkpoint_seeds() -> Vec<Vec<u8>> {
     host.run(checkpoint::store(&host, &dir, name, Position::START, 1, vec![one]))
         .expect("nothing cuts the run")
         .expect("a simulated disk without faults");
-    archive_and_file(host.contents(&config.checkpoint_dir().join("0000000001-base.checkpoint")))
+    let files = [
+        host.contents(&config.checkpoint_dir().join("0000000001-base.checkpoint")),
+        include_bytes!("../../../engine/tests/golden/checkpoint-2").to_vec(),
+        include_bytes!("../../../engine/tests/golden/checkpoint-cleaned-2").to_vec(),
+    ];
+    files.into_iter().flat_map(archive_and_file).collect()
 }
 
 fn index_seeds() -> Vec<Vec<u8>> {

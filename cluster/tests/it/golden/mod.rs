@@ -8,6 +8,7 @@ mod frames;
 mod groups;
 mod metadata;
 mod quorum;
+mod transactions;
 
 use std::{fmt::Debug, fs, path::Path};
 

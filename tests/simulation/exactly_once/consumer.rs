@@ -1,0 +1,115 @@
+//! `read_committed` consumers of records and of offsets.
+
+use std::{collections::BTreeSet, rc::Rc};
+
+use millrace::replication::partition_operations::Given;
+use millrace_engine::{
+    Offset, PartitionKey,
+    kafka_batch::{self, BATCH_HEADER_LEN, stored},
+};
+
+use super::{
+    CLIENTS, Shared, group_partition, identity,
+    ledger::Found,
+    requests,
+    wire::{PATIENCE_MS, To},
+};
+
+/// Bits of a batch's attributes.
+const TRANSACTIONAL: i16 = 0x10;
+const CONTROL: i16 = 0x20;
+/// The key of an abort marker: version 0, type 0.
+const ABORT: &[u8] = &[0, 0, 0, 0];
+
+fn number(bytes: &[u8]) -> u64 {
+    u64::from_le_bytes(*bytes.first_chunk().expect("it begins with its number"))
+}
+
+/// The records of a response from an offset on, and the next offset. A producer's batches are skipped
+/// from the first offset of its aborted transaction up to its abort marker, as Kafka's clients do.
+fn unpack(given: &Given, from: Offset) -> (Vec<Found>, Offset) {
+    let (mut found, mut next, mut batches) = (Vec::new(), from, &given.bytes[..]);
+    let (mut listed, mut aborting) = (given.aborted.iter().peekable(), BTreeSet::new());
+    while !batches.is_empty() {
+        let base = kafka_batch::base_offset(batches).expect("whole batches");
+        let (info, len) = stored::parse(batches).expect("valid batches");
+        next = base + i64::from(info.last_offset_delta) + 1;
+        while let Some(aborted) = listed.next_if(|aborted| aborted.first_offset < next) {
+            aborting.insert(aborted.producer_id);
+        }
+        for record in stored::records(&batches[BATCH_HEADER_LEN..len], &info) {
+            let record = record.expect("valid records");
+            let offset = base + i64::from(record.offset_delta);
+            if info.attributes & CONTROL != 0 {
+                if record.key == Some(ABORT) {
+                    aborting.remove(&info.producer_id);
+                }
+            } else if offset >= from {
+                found.push(Found {
+                    offset,
+                    key: number(record.key.expect("all have one")),
+                    value: record.value.map(|value| number(value) as usize),
+                    is_aborted: info.attributes & TRANSACTIONAL != 0 && aborting.contains(&info.producer_id),
+                });
+            }
+        }
+        batches = &batches[len..];
+    }
+    (found, next)
+}
+
+/// Fetches once from a node, checks the records, and moves the position past them.
+async fn poll(shared: &Shared, node: usize, key: PartitionKey, position: &mut Offset) -> Vec<Found> {
+    let (from, max_bytes) = (*position, 1 + shared.wire.below(20_000) as usize);
+    let fetch = move |member| requests::fetch(member, key, from, max_bytes);
+    let Some(Some(given)) = shared.wire.ask(To::Node(node), PATIENCE_MS, fetch).await else {
+        return Vec::new();
+    };
+    let found;
+    (found, *position) = unpack(&given, from);
+    for record in &found {
+        shared.check(|ledger| ledger.read(node, key, *record));
+    }
+    found
+}
+
+/// Follows a partition on any replica, and now and then goes back.
+pub(super) async fn follow(shared: Rc<Shared>, key: PartitionKey) {
+    let (wire, mut position) = (&shared.wire, Offset(0));
+    while !wire.is_closing.get() {
+        poll(&shared, wire.any_node(), key, &mut position).await;
+        if wire.one_in(10) {
+            let mut earlier = Offset(wire.below(position.0 as u64 + 1) as i64);
+            poll(&shared, wire.any_node(), key, &mut earlier).await;
+        }
+        wire.sleep(wire.below(10)).await;
+    }
+}
+
+/// All records of a replica below `end`.
+pub(super) async fn scan(shared: &Shared, node: usize, key: PartitionKey, end: Offset) -> Vec<Found> {
+    let (mut all, mut position) = (Vec::new(), Offset(0));
+    while position < end {
+        all.extend(poll(shared, node, key, &mut position).await);
+    }
+    all
+}
+
+/// Reads the stable offset of a client's group and checks it. False if there is no response.
+pub(super) async fn check_offset(shared: &Shared, client: usize) -> bool {
+    let (group, floor) = (identity(client).id, shared.ledger.borrow().committed_offset(client));
+    let to = To::Leader(group_partition(&group));
+    let fetch = move |member| requests::fetch_offset(member, Rc::clone(&group));
+    let Some(Some(read)) = shared.wire.ask(to, PATIENCE_MS, fetch).await else {
+        return false;
+    };
+    shared.check(|ledger| ledger.read_offset(client, floor, read));
+    true
+}
+
+pub(super) async fn follow_offsets(shared: Rc<Shared>) {
+    while !shared.wire.is_closing.get() {
+        check_offset(&shared, shared.wire.below(CLIENTS as u64) as usize).await;
+        shared.wire.sleep(shared.wire.below(10)).await;
+    }
+}
