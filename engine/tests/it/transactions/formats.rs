@@ -137,3 +137,20 @@ fn older_builds_refuse_the_folder_before_a_transactional_byte_is_in_it() {
         }
     }
 }
+
+#[test]
+fn a_write_to_a_segment_that_overtakes_the_journal_sets_the_bit_itself() {
+    let host = SimHost::new();
+    let ended = host.run(async {
+        recovery::recover(&host, &config(0, 0), 1).await.expect("a new folder");
+        // Nothing runs this shard's commits, so its journal gets no record.
+        let shard = Shard::open(host.clone(), config(0, 1)).await.expect("opens");
+        shard.add_partition(LogState::new(key(0)), LOG);
+        let (batches, permit) = (transactional((1, 0, 0), 20_000), shard.admit(20_000).await);
+        shard.append(key(0), EPOCH, batches, permit).expect("appended");
+        host.sleep(std::time::Duration::from_secs(1)).await;
+        shard.counters().direct_batches.get()
+    });
+    assert_eq!(ended, Some(1));
+    assert_eq!(refused_files(&host), ["/data/journal/0000-0000.journal"]);
+}
