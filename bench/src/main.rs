@@ -2,11 +2,12 @@
 //!
 //! `compare` runs Millrace, Apache Kafka and the floor in turn and writes a report. `run` drives
 //! one running broker, `report` writes the report of existing results again, and `floor` measures
-//! disk and network without a broker.
+//! disk and network without a broker. `transactions` and `compaction` measure these two features.
 
 mod catch_up;
 mod compare;
 mod entrants;
+mod features;
 mod floor;
 mod floor_ring;
 mod floor_server;
@@ -43,6 +44,11 @@ enum Command {
     Compare(compare::Options),
     /// Runs one workload against a running broker.
     Run(Run),
+    /// Measures transactions on Millrace and Apache Kafka in turn. With three nodes or more, it ends
+    /// by killing the coordinator's node.
+    Transactions(features::transactions::Options),
+    /// Measures the log cleaners of Millrace and Apache Kafka in turn.
+    Compaction(features::compaction::Options),
     /// Tries settings of a broker on this machine with one workload, and proposes the best.
     Tune(tune::Options),
     /// Writes the report of existing results again.
@@ -131,6 +137,8 @@ fn main() -> ExitCode {
     let result = match Cli::parse().command {
         Command::Compare(options) => compare::run(&options),
         Command::Run(options) => run(&options),
+        Command::Transactions(options) => features::transactions::run(&options),
+        Command::Compaction(options) => features::compaction::run(&options),
         Command::Tune(options) => tune::run(&options),
         Command::Report { dir, before } => report::write(&dir, before.as_deref()),
         Command::FloorServer { dir, event_loop } => floor_server::run(&dir, event_loop),

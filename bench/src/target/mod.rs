@@ -104,6 +104,12 @@ impl Running {
         }
     }
 
+    /// Kills one node with SIGKILL; ids begin at 1.
+    pub(crate) fn kill(&mut self, id: i32) -> Outcome<()> {
+        let node = usize::try_from(id - 1).ok().and_then(|n| self.nodes.get_mut(n));
+        Ok(node.ok_or_else(|| format!("node {id} was not started here"))?.kill()?)
+    }
+
     /// Stops it with SIGTERM.
     pub(crate) fn stop(mut self) {
         self.end();

@@ -1,0 +1,204 @@
+//! `millrace-bench compaction`: one partition is filled with ten versions of each key, 1 KB each, and
+//! then switched to `cleanup.policy=compact`. The pass is watched from outside, by fetches.
+
+use std::{
+    net::TcpStream,
+    process::Command,
+    thread,
+    time::{Duration, Instant},
+};
+
+use millrace_client::wire;
+use millrace_net::kafka::messages::{
+    IncrementalAlterConfigsRequest,
+    incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
+};
+use millrace_records::fetched;
+
+use super::{
+    Common, Subject,
+    client::{PATIENCE, Partition, Producer, RECORD},
+};
+use crate::{Outcome, load, process, workload::Workload};
+
+/// Records of each key.
+const VERSIONS: u32 = 10;
+/// Records of a batch.
+const BATCH: u32 = 128;
+/// Kafka's numbers for kinds of resources.
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+
+/// Options of `compaction`.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    common: Common,
+    /// Keys; the partition takes 10 KB for each. A tenth as many are cleaned, too.
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(10..=100_000_000))]
+    keys: u32,
+}
+
+pub(crate) fn run(options: &Options) -> Outcome<()> {
+    super::run(&options.common, "compaction", |subject| {
+        set(&subject.broker.address, BROKER, "", "log.cleaner.backoff.ms", "20")?;
+        // Also waits for the end of the cleaner's present pause.
+        clean(subject, options.keys / 2)?;
+        for _ in 0..options.common.rounds {
+            let (few, many) = (clean(subject, options.keys / 10)?, clean(subject, options.keys)?);
+            let megabytes = f64::from(options.keys * VERSIONS) * RECORD as f64 / 1e6;
+            subject.note("one pass, s", many.time.as_secs_f64());
+            subject.note("time for ten times the keys", many.time.div_duration_f64(few.time));
+            if !subject.broker.pids.is_empty() {
+                subject.note("MB cleaned per CPU second", megabytes / many.cpu_s);
+                subject.note("growth of resident memory, MiB", many.grown as f64 / f64::from(1 << 20));
+            }
+            let (alone, beside) = subject.with_partition(|partition| {
+                let filled = Filled::new(partition, options.keys)?;
+                let alone = produce_p99(subject, options, || Ok(()))?;
+                let beside = produce_p99(subject, options, || filled.start_cleaner())?;
+                filled.wait_cleaned(|| ())?;
+                Ok((alone, beside))
+            })?;
+            subject.note("producers' p99 at 5,000/s, ms", alone);
+            subject.note("producers' p99 from the start of a pass, ms", beside);
+            subject.note("producers' p99 with / without a pass", beside / alone);
+        }
+        Ok(())
+    })
+}
+
+fn set(address: &str, resource_type: i8, resource: &str, name: &str, value: &str) -> Outcome<()> {
+    let config = AlterableConfig {
+        name: name.into(),
+        value: Some(value.into()),
+        ..Default::default()
+    };
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![AlterConfigsResource {
+            resource_type,
+            resource_name: resource.into(),
+            configs: vec![config],
+        }],
+        validate_only: false,
+    };
+    let response = wire::call(&mut wire::connect(address)?, 1, &request)?;
+    match response.responses.iter().find(|r| r.error_code != 0) {
+        Some(refused) => Err(format!("{name}={value} was refused with error {}", refused.error_code).into()),
+        None => Ok(()),
+    }
+}
+
+/// A partition whose records are all in closed segments, but for one.
+struct Filled<'a> {
+    partition: &'a Partition,
+    keys: u32,
+}
+
+impl<'a> Filled<'a> {
+    fn new(partition: &'a Partition, keys: u32) -> Outcome<Self> {
+        let mut producer = Producer::new(partition, None)?;
+        for first in (0..VERSIONS).flat_map(|_| (0..keys).step_by(BATCH as usize)) {
+            producer.send(first..keys.min(first + BATCH))?;
+        }
+        // The first of these two is the last record that the pass removes.
+        producer.send(keys..keys + 1)?;
+        producer.send(keys..keys + 1)?;
+        producer.flush()?;
+        set(&partition.leader, TOPIC, &partition.topic, "segment.ms", "100")?;
+        // What a target has left to be written back is not the cleaner's work.
+        Command::new("sync").status()?;
+        thread::sleep(Duration::from_millis(500));
+        producer.send(keys + 1..keys + 2)?;
+        producer.flush()?;
+        Ok(Self { partition, keys })
+    }
+
+    fn start_cleaner(&self) -> Outcome<()> {
+        let Partition { leader, topic, .. } = self.partition;
+        set(leader, TOPIC, topic, "cleanup.policy", "compact")
+    }
+
+    /// Whether no record is left from `from` to `until`, where batches begin.
+    fn is_empty(&self, stream: &mut TcpStream, mut from: i64, until: i64) -> Outcome<bool> {
+        while from < until {
+            let mut bytes = match self.partition.fetch(stream, from, 1, false) {
+                // Kafka closes the connection if the cleaner deletes a segment that it is sending.
+                Err(error) if matches!(error.downcast_ref(), Some(wire::WireError::Io(_))) => {
+                    *stream = wire::connect(&self.partition.leader)?;
+                    return Ok(false);
+                }
+                data => data?.records.unwrap_or_default(),
+            };
+            match fetched::take_batch(&mut bytes)? {
+                Some((base, info, _)) if base >= until || info.record_count == 0 => {
+                    from = base + i64::from(info.last_offset_delta) + 1;
+                }
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Waits until only the last version of each key is left, and calls `look` every 20 ms.
+    fn wait_cleaned(&self, mut look: impl FnMut()) -> Outcome<()> {
+        let (mut stream, began) = (wire::connect(&self.partition.leader)?, Instant::now());
+        let end = i64::from(self.keys * VERSIONS);
+        let last_versions = end - i64::from(self.keys);
+        while !(self.is_empty(&mut stream, end, end + 1)? && self.is_empty(&mut stream, 0, last_versions)?) {
+            // A slow disk gets a second more for each 10 MB.
+            if began.elapsed() > PATIENCE + Duration::from_millis(self.keys.into()) {
+                return Err(format!("the partition was not cleaned within {} s", began.elapsed().as_secs()).into());
+            }
+            look();
+            thread::sleep(Duration::from_millis(20));
+        }
+        Ok(())
+    }
+}
+
+/// What a pass took, on all nodes together.
+struct Pass {
+    time: Duration,
+    cpu_s: f64,
+    /// Most resident bytes, less those before the pass.
+    grown: u64,
+}
+
+fn clean(subject: &Subject, keys: u32) -> Outcome<Pass> {
+    subject.with_partition(|partition| {
+        let filled = Filled::new(partition, keys)?;
+        let usage = || process::usage_of_all(&subject.broker.pids);
+        let (before, began) = (usage(), Instant::now());
+        let mut resident = before.resident;
+        filled.start_cleaner()?;
+        filled.wait_cleaned(|| resident = resident.max(usage().resident))?;
+        Ok(Pass {
+            time: began.elapsed(),
+            cpu_s: usage().since(&before).cpu_s,
+            grown: resident - before.resident,
+        })
+    })
+}
+
+/// The p99 of producers on another topic, in ms. `begin` is called when the measured time begins.
+fn produce_p99(subject: &Subject, options: &Options, begin: impl FnOnce() -> Outcome<()>) -> Outcome<f64> {
+    let workload = Workload {
+        warm_up: 1,
+        seconds: options.common.seconds,
+        ..Workload::default()
+    };
+    let topic = subject.create_topic(workload.partitions)?;
+    let (mut begin, mut begun) = (Some(begin), Ok(()));
+    let measured = load::run(&subject.broker, &topic, &workload, || {
+        if let Some(begin) = begin.take() {
+            begun = begin();
+        }
+    })?;
+    begun?;
+    if let Some(reason) = measured.invalid {
+        eprintln!("  the next producers' p99 is not reliable: {reason}");
+    }
+    wire::delete_topic(&subject.broker.address, &topic)?;
+    Ok(measured.produce.value_at_quantile(0.99) as f64 / 1e6)
+}

@@ -1,0 +1,173 @@
+//! The commands that measure one feature on Millrace and Kafka in turn, each with its defaults:
+//! [`transactions`] and [`compaction`]. They print one table, and store it as JSON.
+
+mod client;
+pub(crate) mod compaction;
+pub(crate) mod transactions;
+
+use std::{
+    fs,
+    path::PathBuf,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use bytestring::ByteString;
+use millrace_client::wire;
+
+use crate::{
+    Outcome, compare, entrants,
+    protocol::Protocol,
+    target::{Broker, Running, Target},
+};
+
+/// Options of both commands.
+#[derive(clap::Args)]
+pub(crate) struct Common {
+    /// The targets.
+    #[command(flatten)]
+    choice: entrants::Choice,
+    /// Folder for the results and the brokers' data.
+    #[arg(long, default_value = "target/bench")]
+    dir: PathBuf,
+    /// Rounds. The table has the median of each figure.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Seconds measured for each rate and latency.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
+    seconds: u64,
+}
+
+impl Common {
+    fn time(&self) -> Duration {
+        Duration::from_secs(self.seconds)
+    }
+}
+
+/// A running target, and what has been measured on it.
+struct Subject {
+    running: Running,
+    broker: Broker,
+    replicas: i16,
+    /// Settings of its topics.
+    configs: Vec<(String, String)>,
+    /// Each figure's name, and its value in each round.
+    figures: Vec<(&'static str, Vec<f64>)>,
+}
+
+impl Subject {
+    fn create_topic(&self, partitions: i32) -> Outcome<ByteString> {
+        let name = unique_name();
+        wire::create_topic(&self.broker.address, &name, partitions, self.replicas, &self.configs)?;
+        Ok(name)
+    }
+
+    /// Runs `work` on a new topic of one partition, and deletes the topic.
+    fn with_partition<T>(&self, work: impl FnOnce(&client::Partition) -> Outcome<T>) -> Outcome<T> {
+        let topic = self.create_topic(1)?;
+        let partition = client::Partition::all(&self.broker.address, &topic)?.pop();
+        let result = work(&partition.ok_or("a new topic has no partition")?)?;
+        wire::delete_topic(&self.broker.address, &topic)?;
+        Ok(result)
+    }
+
+    fn note(&mut self, name: &'static str, value: f64) {
+        eprintln!("  {name}: {value:.2}");
+        match self.figures.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, values)) => values.push(value),
+            None => self.figures.push((name, vec![value])),
+        }
+    }
+}
+
+/// A name for a topic or transactional id that is new, also on a broker that outlives this process.
+fn unique_name() -> ByteString {
+    static NAMES: AtomicU64 = AtomicU64::new(0);
+    let number = NAMES.fetch_add(1, Ordering::Relaxed);
+    format!("bench-{}-{number}", std::process::id()).into()
+}
+
+/// A target's name and figures.
+type Column = (String, Vec<(&'static str, Vec<f64>)>);
+
+/// Starts each target on an empty folder, measures it and stops it. If one fails, the others are
+/// still measured and the table is printed before the error is returned.
+fn run(common: &Common, feature: &str, measure: impl Fn(&mut Subject) -> Outcome<()>) -> Outcome<()> {
+    let (mut columns, mut outcome): (Vec<Column>, _) = (Vec::new(), Ok(()));
+    for mut entrant in entrants::all(&common.choice)? {
+        let has_defaults = match &entrant.target {
+            Target::Millrace { settings, .. } => settings.is_empty(),
+            Target::Kafka { .. } | Target::External { .. } => true,
+            Target::Floor | Target::Nats { .. } | Target::Redis { .. } => false,
+        };
+        if !has_defaults {
+            continue;
+        }
+        eprintln!("{}", entrant.target.describe());
+        let (variant, folder) = (
+            entrant.variants.remove(0),
+            common.dir.join("broker").join(&entrant.name),
+        );
+        let running = entrant.target.start(&folder)?;
+        let mut subject = Subject {
+            broker: running.broker(Protocol::Kafka),
+            running,
+            replicas: common.choice.replicas().unwrap_or(1),
+            configs: variant.configs,
+            figures: Vec::new(),
+        };
+        let measured = measure(&mut subject);
+        subject.running.stop();
+        match measured {
+            Ok(()) => compare::settle(&folder)?,
+            Err(error) => outcome = Err(format!("{}: {error}; see {}", variant.name, folder.display()).into()),
+        }
+        columns.push((variant.name, subject.figures));
+    }
+    print!("{}", table(&columns));
+    fs::write(
+        common.dir.join(format!("{feature}.json")),
+        serde_json::to_vec_pretty(&columns)?,
+    )?;
+    outcome
+}
+
+/// A Markdown table of the medians, with the ratio of the first two targets.
+fn table(columns: &[Column]) -> String {
+    let row = |cells: Vec<String>| format!("| {} |\n", cells.join(" | "));
+    let mut head = vec![String::new()];
+    head.extend(columns.iter().map(|(name, _)| name.clone()));
+    if let [(first, _), (second, _), ..] = columns {
+        head.push(format!("{first} / {second}"));
+    }
+    let mut text = row(head.clone()) + &row(vec!["---".into(); head.len()]);
+    let longest = columns.iter().map(|(_, figures)| figures).max_by_key(|f| f.len());
+    for (name, _) in longest.into_iter().flatten() {
+        let median = |(_, figures): &Column| {
+            let mut values = figures.iter().find(|(n, _)| n == name)?.1.clone();
+            values.sort_by(f64::total_cmp);
+            Some(f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]))
+        };
+        let mut values: Vec<_> = columns.iter().map(median).collect();
+        if let [first, second, ..] = values[..] {
+            values.push(first.zip(second).map(|(a, b)| a / b));
+        }
+        let cells = values.iter().map(|v| v.map_or("-".into(), |v| format!("{v:.2}")));
+        text += &row([(*name).to_owned()].into_iter().chain(cells).collect());
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_has_medians_and_their_ratio() {
+        let ours = vec![("rate", vec![9.0, 1.0, 6.0]), ("stall", vec![4.0])];
+        let text = table(&[("A".into(), ours), ("B".into(), vec![("rate", vec![1.0, 3.0])])]);
+        let rows: Vec<_> = text.lines().collect();
+        assert_eq!(rows[0], "|  | A | B | A / B |");
+        assert_eq!(rows[2..], ["| rate | 6.00 | 2.00 | 3.00 |", "| stall | 4.00 | - | - |"]);
+    }
+}
