@@ -52,8 +52,8 @@ impl Drop for Count {
 
 /// Whether an operation changes more than data.
 fn is_change(operation: Operation) -> bool {
-    use Operation::{Alter, AlterConfigs, Create, Delete};
-    matches!(operation, Alter | AlterConfigs | Create | Delete)
+    use Operation::{Alter, AlterConfigs, ClusterAction, Create, Delete};
+    matches!(operation, Alter | AlterConfigs | ClusterAction | Create | Delete)
 }
 
 /// The rules by which all clients are judged.
