@@ -32,20 +32,28 @@ DISK = os.environ.get("MILLRACE_TEST_DISK", tempfile.gettempdir())
 # Tests that are about the disk, or measure it.
 NEED_DISK = {"test_bench", "test_cluster_surroundings", "test_containers", "test_full_disk", "test_main_job", "test_surroundings"}
 
+# scripts/soak.sh sets this to its number of rounds. Tests with the marker `soak` then have larger
+# inputs, and run on both sizes of cluster.
+SOAK = int(os.environ.get("MILLRACE_TEST_SOAK", "0"))
+
 CLONE_NEWNET = 0x40000000
 
 
 def pytest_addoption(parser):
     parser.addoption("--part", choices=["alone", "together"], help="only tests with the marker `alone`, or only the others")
+    parser.addoption("--apache-kafka", action="store_true", help="test Apache Kafka instead, where a file says so")
 
 
 def pytest_collection_modifyitems(config, items):
+    if not SOAK:
+        items[:] = [item for item in items if not any(mark.kwargs.get("only") for mark in item.iter_markers("soak"))]
     if part := config.getoption("part"):
         items[:] = [item for item in items if bool(item.get_closest_marker("alone")) == (part == "alone")]
 
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "alone: its subject is a time limit, so no other test may run beside it")
+    config.addinivalue_line("markers", "soak(only=False): scripts/soak.sh runs a longer form of it, or the only one")
     enter_own_network()
 
 

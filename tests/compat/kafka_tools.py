@@ -2,18 +2,25 @@
 
 import atexit
 import base64
+import contextlib
 import os
 import pathlib
+import socket
 import subprocess
 import threading
+import time
+import uuid
 
 import pytest
+from conftest import free_port
+from timing import limit
 
 LIB = pathlib.Path(os.environ.get("MILLRACE_TEST_JAVA_LIB", "no-java"))
 needs_java = pytest.mark.skipif(not LIB.is_dir(), reason="scripts/test.sh fetches the jars and names their folder")
 
 TOOLS = "org.apache.kafka.tools."
-JAVA = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable", "-cp", f"{LIB}/*:{LIB}"]
+JAVA_OPTIONS = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable"]
+JAVA = [*JAVA_OPTIONS, "-cp", f"{LIB}/*:{LIB}"]
 # Seconds for one tool.
 TIMEOUT = 90
 
@@ -57,3 +64,36 @@ def run_alone(*args):
     done = subprocess.run([*JAVA, *args], capture_output=True, text=True, timeout=TIMEOUT)
     assert done.returncode == 0, f"{args}\n{done.stdout}\n{done.stderr}"
     return done.stdout + done.stderr
+
+
+@contextlib.contextmanager
+def apache_kafka(folder, more_settings=None):
+    """Runs an Apache Kafka of one node, and gives its address."""
+    port, controller = free_port(), free_port()
+    settings = folder / "kafka.properties"
+    settings.write_text(f"""process.roles=broker,controller
+node.id=1
+controller.quorum.voters=1@127.0.0.1:{controller}
+listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}
+controller.listener.names=CONTROLLER
+log.dirs={folder}/kafka
+offsets.topic.replication.factor=1
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+transaction.state.log.num.partitions=1
+""" + "".join(f"{name}={value}\n" for name, value in (more_settings or {}).items()))
+    form = ["kafka.tools.StorageTool", "format", "-t", uuid.uuid4().hex[:22], "-c", settings]
+    subprocess.run([*JAVA, *form], check=True, capture_output=True, timeout=90)
+    with open(folder / "kafka.log", "w") as log:
+        process = subprocess.Popen([*JAVA, "kafka.Kafka", settings], stdout=log, stderr=log)
+    try:
+        deadline = time.monotonic() + limit(60)
+        while time.monotonic() < deadline:
+            with socket.socket() as client:
+                if client.connect_ex(("127.0.0.1", port)) == 0:
+                    break
+            time.sleep(0.1)
+        yield f"127.0.0.1:{port}"
+    finally:
+        process.kill()
+        process.wait(30)

@@ -15,11 +15,6 @@ MODULES = str(pathlib.Path(JS) / "node_modules")
 RUST = os.environ.get("MILLRACE_TEST_RUST", "")
 SUITE = os.environ.get("MILLRACE_TEST_KAFKA_PYTHON", "")
 
-# Tests of features that do not exist yet. Remove them from this list when they do.
-LEFT_OUT = [
-    "test_transactional_producer",  # transactions
-]
-
 
 def run(*command, timeout=90, **environment):
     done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, env={**os.environ, **environment})
@@ -82,8 +77,7 @@ def test_kafka_pythons_own_suite(make_broker):
         "    def open(self):\n        pass\n    def close(self):\n        pass\n\n\nclass SpawnedService:\n    pass\n"
     )
     files = [f"test/integration/test_{part}_integration.py" for part in ("admin", "consumer", "producer")]
-    command = [sys.executable, "-m", "pytest", "-q", "-W", "ignore", "--tb=native", *files,
-               "-k", " and ".join(f"not {name}" for name in LEFT_OUT)]
+    command = [sys.executable, "-m", "pytest", "-q", "-W", "ignore", "--tb=native", *files]
     environment = {**os.environ, "PYTHONPATH": str(suite), "KAFKA_ROOT": str(suite), "KAFKA_VERSION": "4.3.0",
                    "KAFKA_URI": f"kafka://{broker.bootstrap}"}
     done = subprocess.run(command, cwd=suite, capture_output=True, text=True, timeout=300, env=environment)

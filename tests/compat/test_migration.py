@@ -2,17 +2,16 @@
 
 import os
 import re
-import socket
 import subprocess
 import time
 import uuid
 from datetime import UTC, datetime
 
 import pytest
-from conftest import BINARY, ROOT, clean_environment, free_port
+from conftest import BINARY, ROOT, clean_environment
 from confluent_kafka import TIMESTAMP_CREATE_TIME, Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from kafka_tools import JAVA, needs_java
+from kafka_tools import JAVA, apache_kafka, needs_java
 from timing import limit
 
 pytestmark = needs_java
@@ -26,32 +25,8 @@ START = int(time.time() * 1000) - 3_600_000
 @pytest.fixture
 def kafka(tmp_path):
     """The address of an Apache Kafka of one node."""
-    port, controller = free_port(), free_port()
-    settings = tmp_path / "kafka.properties"
-    settings.write_text(f"""process.roles=broker,controller
-node.id=1
-controller.quorum.voters=1@127.0.0.1:{controller}
-listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}
-controller.listener.names=CONTROLLER
-log.dirs={tmp_path}/kafka
-offsets.topic.replication.factor=1
-transaction.state.log.replication.factor=1
-transaction.state.log.min.isr=1
-transaction.state.log.num.partitions=1
-""")
-    form = ["kafka.tools.StorageTool", "format", "-t", uuid.uuid4().hex[:22], "-c", settings]
-    subprocess.run([*JAVA, *form], check=True, capture_output=True, timeout=90)
-    with open(tmp_path / "kafka.log", "w") as log:
-        process = subprocess.Popen([*JAVA, "kafka.Kafka", settings], stdout=log, stderr=log)
-    deadline = time.monotonic() + limit(60)
-    while time.monotonic() < deadline:
-        with socket.socket() as client:
-            if client.connect_ex(("127.0.0.1", port)) == 0:
-                break
-        time.sleep(0.1)
-    yield f"127.0.0.1:{port}"
-    process.kill()
-    process.wait(30)
+    with apache_kafka(tmp_path) as address:
+        yield address
 
 
 def produce(bootstrap, first, last):

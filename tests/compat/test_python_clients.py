@@ -258,12 +258,6 @@ def test_static_members_keep_their_partitions_over_a_restart(broker, admin, stra
     consumer.close()
 
 
-def test_transactions_are_refused_in_words(broker):
-    producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": "t"})
-    with pytest.raises(KafkaException, match="TRANSACTIONAL_ID_AUTHORIZATION_FAILED"):
-        producer.init_transactions(10)
-
-
 def test_offsets_and_groups_survive_kill_and_restart(make_broker):
     broker = make_broker()
     # `none`: otherwise librdkafka 2.16 returns to the bootstrap address while the broker is down

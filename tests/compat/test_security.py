@@ -478,8 +478,8 @@ def test_tokens_without_headers_as_old_clients_send_them(make_broker):
     wait("the log says why", lambda: "SASL authentication failed" in broker.log_text())
 
 
-# DescribeCluster shows the brokers, and ListGroups those groups that the user may see.
-OPEN_TO_ALL = {"DescribeCluster", "ListGroups"}
+# DescribeCluster shows the brokers, and the two lists what the user may see.
+OPEN_TO_ALL = {"DescribeCluster", "ListGroups", "ListTransactions"}
 BEFORE_LOG_IN = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
 
 
@@ -491,9 +491,9 @@ def test_every_api_asks_for_a_right(make_broker, tmp_path):
     by_admin = command_config(tmp_path, client(broker, **ADMIN))
     for user in ["nobody", "alice"]:
         run(broker, "user", "add", user, *by_admin, input=f"{user[0]}\n")
-    for resource in [("--topic", "*"), ("--group", "*"), ("--cluster",)]:
+    for resource in [("--topic", "*"), ("--group", "*"), ("--transactional-id", "*"), ("--cluster",)]:
         run(broker, "acl", "add", "--user", "alice", *resource, "--operation", "all", *by_admin)
-    codes = [struct.pack(">h", code) for code in (29, 30, 31)]
+    codes = [struct.pack(">h", code) for code in (29, 30, 31, 53)]
     for api in served_apis().values():
         if api.name in BEFORE_LOG_IN:
             continue
