@@ -1,11 +1,32 @@
 #!/usr/bin/env bash
-# Looks for seeds that fail: crash tests of the engine, and the simulations.
+# Tests that are too long for CI. `--help` says which there are.
 set -euo pipefail
+usage() {
+  cat <<'HELP'
+usage: scripts/soak.sh [MINUTES]
+       scripts/soak.sh programs [ROUNDS [PYTEST ARGUMENTS…]]
+
+The first form looks for seeds that fail in the engine's crash tests and in the simulations, for 60
+minutes unless stated. A failure names its seed.
+
+The second runs real programs that need transactions and compaction against one node and three,
+while brokers and programs are killed and partitions move. ROUNDS, 5 unless stated, is the number of
+times each fault comes, and scales the input.
+HELP
+}
+cd "$(dirname "$0")/.."
+if [[ ${1:-} =~ ^(help|-h|--help)$ ]]; then
+  usage
+  exit
+fi
+if [ "${1:-}" = programs ] && [[ ${2:-5} =~ ^[1-9][0-9]*$ ]]; then
+  export MILLRACE_TEST_SOAK=${2:-5}
+  exec scripts/test.sh clients -m soak --timeout $((600 * MILLRACE_TEST_SOAK)) "${@:3}"
+fi
 if [ $# -gt 1 ] || [[ ! "${1:-60}" =~ ^[0-9]+$ ]]; then
-  echo "usage: scripts/soak.sh [MINUTES]    60 unless stated; a failure names its seed" >&2
+  usage >&2
   exit 2
 fi
-cd "$(dirname "$0")/.."
 until=$((SECONDS + ${1:-60} * 60))
 # Other seeds in each run.
 from=$(date +%s)

@@ -52,19 +52,29 @@ python_clients() {
   cp tests/compat/requirements.txt "$WORK/"
 }
 
-java_clients() {
-  if ! cmp -s tests/compat/java/pom.xml "$WORK/pom.xml"; then
-    rm -rf "$WORK/java"
-    mvn -q -B -f tests/compat/java/pom.xml dependency:copy-dependencies -DoutputDirectory="$WORK/java" \
-      -DincludeScope=runtime
-    cp tests/compat/java/pom.xml "$WORK/"
+# Fetches the jars of a folder's pom.xml, and compiles programs with them.
+java_programs() { # FOLDER IN tests/compat, SOURCES…
+  local pom="tests/compat/$1/pom.xml" lib="$WORK/$1"
+  if ! cmp -s "$pom" "$lib/pom.xml"; then
+    rm -f "$lib"/*.jar
+    mvn -q -B -f "$pom" dependency:copy-dependencies -DoutputDirectory="$lib" -DincludeScope=runtime
+    cp "$pom" "$lib/"
   fi
-  javac -cp "$WORK/java/*" -d "$WORK/java" tests/compat/java/Tools.java
+  javac -cp "$lib/*" -d "$lib" "${@:2}"
+}
+
+java_clients() {
+  java_programs java tests/compat/java/{Tools,Zombie}.java
+  java_programs java/streams tests/compat/java/streams/SmokeDriver.java
+  if [ -n "${MILLRACE_TEST_SOAK:-}" ]; then
+    java_programs java/flink tests/compat/java/flink/FlinkCopy.java
+  fi
 }
 
 go_clients() {
   mkdir -p "$WORK/go"
-  go build -C tests/compat/go -o "$WORK/go/" ./franz ./sarama
+  go build -C tests/compat/go -o "$WORK/go/" ./franz ./sarama ./franz-transactions ./sarama-transactions
+  go test -C tests/compat/go -c -vet=off -o "$WORK/go/franz-tests" github.com/twmb/franz-go/pkg/kgo
   go build -C tests/compat/go-old-sarama -o "$WORK/go/old-sarama" .
 }
 

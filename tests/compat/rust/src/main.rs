@@ -1,5 +1,7 @@
 //! The Rust clients against a broker: rdkafka (librdkafka) and rskafka (its own protocol code).
 
+mod transactions;
+
 use std::{
     collections::{BTreeMap, HashSet},
     time::{Duration, Instant},
@@ -109,6 +111,9 @@ async fn with_rskafka(broker: &str) {
 
 fn main() {
     let broker = std::env::args().nth(1).expect("HOST:PORT");
+    if let Some(transactional_id) = std::env::args().nth(2) {
+        return transactions::run(&broker, &transactional_id);
+    }
     with_rdkafka(&broker);
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
