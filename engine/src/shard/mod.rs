@@ -19,6 +19,7 @@
 
 mod append;
 mod cleaner;
+mod cleaner_turn;
 mod commit;
 mod core_transfer;
 mod disk_space;
@@ -56,7 +57,7 @@ pub use self::{
     time_lookup::{FoundTime, RecordTimes},
 };
 use self::{
-    cleaner::Cleaner, disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer,
+    cleaner_turn::CleanerTurn, disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer,
     producer_shares::ProducerShares, read_memory::ReadMemory, recent_memory::RecentMemory,
     replica_removal::ReplicaRemoval, small_segments::SmallSegments, write_back_schedule::WriteBack,
 };
@@ -124,7 +125,7 @@ struct Inner<H: Host> {
     clock_stepped: Cell<bool>,
     files: FileCache<H>,
     reaper: FileReaper<H>,
-    cleaner: Cleaner,
+    cleaner: CleanerTurn,
     replica_removal: ReplicaRemoval,
     read_cache: ReadCache,
     read_memory: ReadMemory,
@@ -203,7 +204,7 @@ impl<H: Host> Shard<H> {
             clock_stepped: Cell::new(false),
             files: FileCache::new(host.clone(), config.logs_dir(), config.open_files),
             reaper,
-            cleaner: Cleaner::default(),
+            cleaner: CleanerTurn::default(),
             replica_removal: ReplicaRemoval::default(),
             read_cache: ReadCache::new(config.read_cache_bytes - index_bytes),
             read_memory: ReadMemory::new(config.read_cache_bytes),

@@ -32,35 +32,11 @@ use crate::{
     host::Host,
     log::cleaning::Progress,
     shard::{Shard, partition::Partition},
-    sync::Budget,
     types::Offset,
 };
 
 /// The longest sleep of a throttled pass before it checks whether it must end.
 const THROTTLE_STEP: Duration = Duration::from_millis(100);
-
-/// What the passes of a shard share.
-pub(super) struct Cleaner {
-    /// Held by a pass, so that there is one key map at a time.
-    turn: Rc<Budget>,
-    is_stopped: Cell<bool>,
-}
-
-impl Default for Cleaner {
-    fn default() -> Self {
-        Self {
-            turn: Budget::new(1),
-            is_stopped: Cell::new(false),
-        }
-    }
-}
-
-impl Cleaner {
-    /// Ends the pass that is running at its next step, and all later ones at once.
-    pub(super) fn stop(&self) {
-        self.is_stopped.set(true);
-    }
-}
 
 impl Partition {
     /// The offset below which compaction has removed every replaced record, durably; at least the log

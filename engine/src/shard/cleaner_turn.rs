@@ -1,0 +1,28 @@
+//! Lets one pass of the cleaner run at a time, until the shard stops.
+
+use std::{cell::Cell, rc::Rc};
+
+use crate::sync::Budget;
+
+/// What the passes of a shard share.
+pub(super) struct CleanerTurn {
+    /// Held by a pass, so that there is one key map at a time.
+    pub(super) turn: Rc<Budget>,
+    pub(super) is_stopped: Cell<bool>,
+}
+
+impl Default for CleanerTurn {
+    fn default() -> Self {
+        Self {
+            turn: Budget::new(1),
+            is_stopped: Cell::new(false),
+        }
+    }
+}
+
+impl CleanerTurn {
+    /// Ends the pass that is running at its next step, and all later ones at once.
+    pub(super) fn stop(&self) {
+        self.is_stopped.set(true);
+    }
+}
