@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, rc::Rc, sync::Arc};
 
-use millrace_cluster::metadata::{Delta, Image, PartitionImage};
+use millrace_cluster::metadata::{COMPACTION_LEVEL, Delta, Image, PartitionImage, TopicImage};
 use millrace_engine::{
     PartitionKey,
     host::Host,
@@ -79,9 +79,32 @@ impl<H: Host> Context<H> {
                     _ => self.log_config(topic),
                 };
                 last = Some((topic.id, config));
+                if self.may_lack_removals(key, (topic, image), &old, &view) {
+                    recovered.remove(key);
+                    self.forget(key, &view.image, roles);
+                }
                 self.install_partition(*key, image, config, recovered.remove(key), roles);
             }
         }
+    }
+
+    /// Whether a log that this node still has of a compacted partition must be copied again: the node
+    /// is being added, and may have been removed without its knowledge. Tombstones and markers did not
+    /// wait for it then. Without a leader the log stays, since it may be the last copy.
+    fn may_lack_removals(
+        &self,
+        key: &PartitionKey,
+        (topic, image): (&TopicImage, &PartitionImage),
+        old: &View,
+        view: &View,
+    ) -> bool {
+        let is_added = |partition: &PartitionImage| partition.adding.contains(&view.me);
+        is_added(image)
+            && !old.image.partition(&key.topic, key.partition).is_some_and(is_added)
+            && !(image.isr.contains(&view.me) || image.elr.contains(&view.me))
+            && image.leader.is_some()
+            && view.image.feature_level >= COMPACTION_LEVEL
+            && self.is_compact(topic)
     }
 
     fn install_partition(

@@ -131,3 +131,20 @@ def test_a_new_replica_of_a_quiet_partition_does_not_hold_tombstones_back(cluste
     command(cluster, "config", "unset", "topic", "t", "max.compaction.lag.ms")
     new.launch().wait_ready()
     wait_for(cluster, "t", latest(written, tombstones=False))
+
+
+def test_a_replica_that_was_removed_and_added_while_it_was_away_is_copied_again(cluster):
+    cluster.create("t", 1, **COMPACT, **{"delete.retention.ms": 100})
+    written = write(cluster, "t", [(b"deleted", b"old"), *versions(100)])
+    away, others = cluster.node(3), [1, 2]
+    away.kill()
+    cluster.wait("it is fenced", lambda: " down " in cluster.command("status"))
+    cluster.reassign("t", {0: others})
+    written += write(cluster, "t", [(b"deleted", None), *versions(100, first=100)])
+    expected = latest(written, tombstones=False)
+    wait_for(cluster, "t", expected)
+    cluster.reassign("t", {0: [3, *others]})
+    away.launch().wait_ready()
+    cluster.wait_in_sync("t")
+    cluster.wait("it leads", lambda: cluster.partitions("t")[0].leader == 3)
+    assert read(cluster, "t") == expected
