@@ -58,7 +58,7 @@ pub(super) async fn round<P: Platform>(replicas: &Replicas<P>) -> bool {
 async fn clean<P: Platform>(replicas: &Replicas<P>, key: PartitionKey) -> Option<Result<bool, CleanError>> {
     let context = &replicas.replication.context;
     let current_limits = || Limits::of(&context.settings(), context.shared.shards).filter(|_| !context.is_stopping());
-    let limits = current_limits()?;
+    let limits = current_limits().filter(|_| !context.shared.static_settings.stops_cleaner())?;
     let (slot, topic) = replicas.compacted(&key)?;
     if replicas.with_notes(key, |notes| notes.retry_at_ms > Some(context.monotonic_ms())) {
         return None;

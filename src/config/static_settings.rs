@@ -89,6 +89,12 @@ impl StaticSettings {
         &self.invalid
     }
 
+    /// Whether a `log.cleaner.*` value is invalid. Its default might remove what was meant to stay.
+    #[must_use]
+    pub fn stops_cleaner(&self) -> bool {
+        self.invalid().iter().any(|reason| reason.contains("log.cleaner."))
+    }
+
     /// The settings that were given, with their values, or `[hidden]` for passwords and keys.
     pub fn given(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.set.keys().map(|name| (*name, self.get(name)))

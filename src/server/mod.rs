@@ -64,6 +64,9 @@ pub fn serve(mut static_settings: StaticSettings) -> Result<(), ServeError> {
     for reason in static_settings.invalid() {
         tracing::warn!("{reason}. This value is ignored");
     }
+    if static_settings.stops_cleaner() {
+        tracing::warn!("no log is compacted until the log.cleaner.* settings are valid");
+    }
     if !static_settings.ignored().is_empty() {
         tracing::info!(
             settings = static_settings.ignored().join(", "),

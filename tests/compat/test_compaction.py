@@ -63,6 +63,17 @@ def test_policy_and_settings_change_while_the_broker_runs(make_broker):
     assert read(broker, "t") == latest(written) + later
 
 
+def test_nothing_is_cleaned_while_a_setting_of_the_cleaner_is_mistyped(make_broker, tmp_path):
+    (tmp_path / "server.properties").write_text("log.cleaner.min.compaction.lag.ms=a week\n")
+    broker = make_broker(args=["--config", str(tmp_path / "server.properties")], settings=PROMPT)
+    create(broker, "t", COMPACT)
+    written = write(broker, "t", versions(300))
+    # Many rounds of the cleaner.
+    time.sleep(1.5)
+    assert read(broker, "t") == written
+    assert "no log is compacted" in broker.log_text()
+
+
 def test_a_tombstone_stays_for_its_retention(broker):
     written = {}
     for topic, retention in (("kept", 3_600_000), ("removed", 100)):
