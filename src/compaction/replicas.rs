@@ -83,7 +83,7 @@ impl<P: Platform> Replicas<P> {
 
     pub(super) fn standing(&self, slot: &Slot) -> Standing {
         Standing {
-            cleaned_to: slot.partition.cleaned_to(),
+            cleaned_to: slot.partition.wholly_cleaned_to(),
             is_held_back: self.with_notes(slot.key, |notes| notes.is_held_back),
         }
     }

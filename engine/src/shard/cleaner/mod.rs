@@ -45,6 +45,16 @@ impl Partition {
     pub fn cleaned_to(&self) -> Offset {
         self.with_state(plan::cleaned_to)
     }
+
+    /// As [`cleaned_to`](Self::cleaned_to), but not past a batch that could not be opened, which may
+    /// hold records that later tombstones delete.
+    #[must_use]
+    pub fn wholly_cleaned_to(&self) -> Offset {
+        self.with_state(|state| {
+            let unopened = (state.cleaning.progress.unopened_from).filter(|from| *from >= state.log_start());
+            plan::cleaned_to(state).min(unopened.unwrap_or(Offset::MAX))
+        })
+    }
 }
 
 impl<H: Host> Shard<H> {

@@ -192,6 +192,7 @@ fn a_batch_that_cannot_be_opened_keeps_later_tombstones_until_its_values_are_gon
         assert_eq!(log.left_after(pass()).await, [1, 2, 3]);
         let need = log.need(CONFIG, Offset::MAX);
         assert!(need.has_unopened && !need.is_due);
+        assert_eq!(log.partition.wholly_cleaned_to(), Offset(1));
 
         let opening = || Pass {
             codecs: Arc::new(Reversing { opens_all: true }),
@@ -199,6 +200,7 @@ fn a_batch_that_cannot_be_opened_keeps_later_tombstones_until_its_values_are_gon
         };
         assert_eq!(log.left_after(opening()).await, [1, 2, 3]);
         assert_eq!(log.left_after(opening()).await, [2, 3]);
+        assert_eq!(log.partition.wholly_cleaned_to(), Offset(4));
         expire(host);
         assert_eq!(log.left_after(opening()).await, [3]);
     });
