@@ -60,6 +60,9 @@ struct Gate {
     place: (PartitionKey, ProducerId),
     /// Keeps batches in order while the first of them waits for the coordinator.
     turn: Rc<Budget>,
+    /// How often the coordinator has not admitted a batch. Those that waited behind it fail at once,
+    /// or each would hold its request's memory for another timeout.
+    refusals: Cell<u64>,
     /// Markers of version 1 that have arrived. Each may have ended any transaction.
     markers: Cell<u64>,
     /// The highest epoch of the markers of version 2 that have arrived. Each has ended a
@@ -84,6 +87,7 @@ impl Gates {
                 gates: Rc::clone(self),
                 place,
                 turn: Budget::new(1),
+                refusals: Cell::new(0),
                 markers: Cell::new(0),
                 ended_below: Cell::new(0),
             });
@@ -204,6 +208,7 @@ impl<P: Platform> Transactions<P> {
         };
         let key = append.key;
         let gate = self.gates.enter((key, batch.producer_id));
+        let refusals = gate.refusals.get();
         let _turn = gate.turn.acquire(1).await;
         let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
         let is_open = || {
@@ -219,7 +224,8 @@ impl<P: Platform> Transactions<P> {
         let appended = async {
             let admission = match is_open() {
                 true => None,
-                false => Some(self.admit(&writer, key).await?),
+                false if gate.refusals.get() != refusals => return Err(TransactionError::Concurrent.into()),
+                false => Some((self.admit(&writer, key).await).inspect_err(|_| gate.refusals.update(|n| n + 1))?),
             };
             let check = || match &admission {
                 Some(admission) => admission.check(),
