@@ -33,6 +33,7 @@ pub async fn handle(service: &Rc<Service>, peer: &Peer, request: ListTransaction
     if peer.to_core && !service.node.is_coordinator() {
         return response;
     }
+    let _turn = service.listing.acquire(1).await;
     match list(service, request).await {
         Ok(listed) => response.transaction_states = service.long_responses.build(listed.len(), listed, |t| t).await,
         Err(failure) => response.error_code = failure.code(),

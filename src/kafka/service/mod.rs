@@ -127,6 +127,8 @@ pub struct Service {
     pub unpacking: UnpackingMemory,
     /// Held by whoever recompresses a large batch: another helper thread is left for others.
     pub repacking: Rc<Budget>,
+    /// Held by whoever lists transactional ids, so that the shard holds one copy of them.
+    pub listing: Rc<Budget>,
     /// The last times that this shard's thread did not run its tasks.
     pub pauses: Delays,
     /// Recently fenced brokers that clients still see.
@@ -172,6 +174,7 @@ impl Service {
             stats: ApiStats::default(),
             unpacking: UnpackingMemory::default(),
             repacking: Budget::new(1),
+            listing: Budget::new(1),
             pauses: Delays::default(),
             departures,
             refusals: LogRateLimiter::default(),
