@@ -84,7 +84,7 @@ impl Entry {
         Charge {
             user: self.user.clone(),
             state: self.current.as_ref().map(|t| t.state),
-            bytes: ENTRY_BYTES + id.len() + partitions,
+            bytes: ENTRY_BYTES + id.len() + partitions + self.wanted.memory_bytes(),
         }
     }
 }
@@ -288,19 +288,25 @@ impl Coordinator {
             }
             _ => return Ok(()),
         };
-        let has_room = (self.accounts.borrow()).has_room(user, more, multiple, self.config.memory_max_bytes);
-        has_room.then_some(()).ok_or(TransactionError::NoRoom)
+        self.has_room(user, more, multiple)
+            .then_some(())
+            .ok_or(TransactionError::NoRoom)
+    }
+
+    fn has_room(&self, user: Option<&str>, more: usize, multiple: usize) -> bool {
+        (self.accounts.borrow()).has_room(user, more, multiple, self.config.memory_max_bytes)
     }
 
     fn note_wanted(&mut self, id: &str, request: &Request) {
         if let Request::Enlist {
             producer, partitions, ..
         } = request
-            && let Some(entry) = self.entries.get_mut(id)
+            && let Some(entry) = self.entries.get(id)
             && entry.current.as_ref().map(Transaction::next_producer) == Some(*producer)
             && entry.wanted.count() < PARTITIONS_MAX
+            && self.has_room(entry.user.as_deref(), partitions.memory_bytes(), GROWTH_MULTIPLE)
         {
-            entry.wanted.extend(partitions);
+            self.update(id, |entry| entry.wanted.extend(partitions));
         }
     }
 
@@ -318,11 +324,11 @@ impl Coordinator {
     }
 
     fn write(&mut self, id: &str, mut next: Option<Transaction>, then: Option<Producer>) -> Step {
-        let wanted = (self.entries.get_mut(id)).map_or_else(Partitions::default, |e| std::mem::take(&mut e.wanted));
+        let mut wanted = Partitions::default();
+        self.update(id, |entry| wanted = std::mem::take(&mut entry.wanted));
         // What is left out here is added, or refused, when its request is handled again.
         if let Some(next) = next.as_mut().filter(|next| next.state == Ongoing)
             && next.partitions.count() + wanted.count() <= PARTITIONS_MAX
-            && (self.accounts.borrow()).has_room(None, wanted.memory_bytes(), 1, self.config.memory_max_bytes)
         {
             next.partitions.extend(&wanted);
         }

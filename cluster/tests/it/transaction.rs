@@ -307,10 +307,11 @@ fn partitions_that_wait_share_one_record() {
     let Ok(Step::Write { value, .. }) = broker.state.handle(ID, &enlist(p, [0]), None, broker.now) else {
         panic!("the first partition is written");
     };
-    let zombie = bumped(p, 5);
+    let (zombie, bytes) = (bumped(p, 5), broker.state.totals().bytes);
     for request in [enlist(p, [1]), enlist(p, [2]), enlist(zombie, [3]), verify(p, 0)] {
         assert_eq!(broker.state.handle(ID, &request, None, broker.now), Ok(Step::Wait));
     }
+    assert!(broker.state.totals().bytes > bytes, "they take memory while they wait");
     broker.write(ID, value);
     let before = broker.log.len();
     broker.send(&enlist(p, [1])).expect("it succeeds");
