@@ -222,7 +222,12 @@ fn as_leader<P: Platform>(
         {
             slot.refused(now);
         }
-    })?;
+    });
+    // A leader that was deposed may just lack the marker, and this error is final for producers.
+    if let Err(BrokerError::Append(AppendError::TransactionOpen { .. })) = done {
+        slot.check_not_deposed(replication)?;
+    }
+    let done = done?;
     Ok(Appended {
         has_followers: slot.has_followers(),
         slot,
