@@ -4,6 +4,7 @@ import time
 
 import pytest
 from compacted import PROMPT, WHOLE_LOG, latest, read, versions, wait_for, write
+from confluent_kafka.admin import AdminClient
 from test_command_line import run as command
 from test_command_line import shown, wait
 
@@ -108,6 +109,17 @@ def check_each_replica(cluster, topic, expected):
         wait_for(cluster, topic, expected)
 
 
+def take_down(cluster, node):
+    """Kills a node, and waits until no other lists it: kafka-python's admin client may pick any listed broker."""
+
+    def lists_it(other):
+        admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{other.port}", "log_level": 0})
+        return node.number in admin.list_topics(timeout=20).brokers
+
+    node.kill()
+    cluster.wait("it is not listed", lambda: not any(lists_it(other) for other in cluster.nodes if other is not node), 60)
+
+
 @pytest.fixture
 def cluster(make_cluster):
     return make_cluster(settings={**PROMPT, "leader.imbalance.check.interval.seconds": 1})
@@ -131,8 +143,7 @@ def test_a_new_replica_of_a_quiet_partition_does_not_hold_tombstones_back(cluste
     cluster.create("t", 1, 2, **COMPACT, **{"delete.retention.ms": 2000})
     holders = cluster.partitions("t")[0].replicas
     new = cluster.node(6 - sum(holders))
-    new.kill()
-    cluster.wait("it is fenced", lambda: " down " in cluster.command("status"))
+    take_down(cluster, new)
     # Assigned before anything is cleaned, so that the tombstone waits for it.
     cluster.reassign("t", {0: [*holders, new.number]})
     written = write(cluster, "t", [*versions(20), (b"key-1", None), (b"last", b"1")])
@@ -148,8 +159,7 @@ def test_a_replica_that_was_removed_and_added_while_it_was_away_is_copied_again(
     cluster.create("t", 1, **COMPACT, **{"delete.retention.ms": 100})
     written = write(cluster, "t", [(b"deleted", b"old"), *versions(100)])
     away, others = cluster.node(3), [1, 2]
-    away.kill()
-    cluster.wait("it is fenced", lambda: " down " in cluster.command("status"))
+    take_down(cluster, away)
     cluster.reassign("t", {0: others})
     written += write(cluster, "t", [(b"deleted", None), *versions(100, first=100)])
     expected = latest(written, tombstones=False)

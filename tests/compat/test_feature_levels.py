@@ -36,7 +36,7 @@ def commit(cluster, topic):
 
 def old_cluster(make_cluster):
     """Returns it, with the records of its two `compact` topics."""
-    cluster = make_cluster(start=False, settings={**PROMPT, "log.cleaner.threads": "many"})
+    cluster = make_cluster(start=False, settings={**PROMPT, "transaction.max.timeout.ms": "long"})
     for node in cluster.nodes:
         node.binary = PREVIOUS
     cluster.start_all()
@@ -64,7 +64,7 @@ def check_operators_are_told(cluster):
     for text in (cluster.command("status"), cluster.node(3).log_text()):
         assert "`millrace cluster upgrade` enables transactions (level 3), compaction (level 4)" in text
         assert "latest record of each key: history, state. " in text and "cleanup.policy=`" in text
-    assert "Invalid value many for configuration log.cleaner.threads" in cluster.node(3).log_text()
+    assert "Invalid value long for configuration transaction.max.timeout.ms" in cluster.node(3).log_text()
     assert "would go from 2 to 4" in cluster.command("upgrade", "--dry-run")
     features = shown(cluster, "cluster", "status")["features"]
     assert (features["level"], features["compact_topics"]) == (2, ["history", "state"])

@@ -79,15 +79,20 @@ def kill_during_segment_write(broker, disk):
 @pytest.mark.parametrize("kill, file", [(kill_during_journal_write, ".journal"), (kill_during_segment_write, ".segment")])
 def test_a_start_waits_for_the_writes_of_a_killed_broker(slow, kill, file, killed):
     broker, disk = slow
-    create(broker.start(), "t")
+    builds = [BINARY]
     if killed == "the previous release":
         if not PREVIOUS:
             pytest.skip("needs the build of tests/compat/upgrade-from")
-        # After a rollback: what this build has noted in the folder is out of date.
+        # After a rollback: what this build has noted in the folder is out of date. The previous release founds
+        # the cluster, at a feature level that it knows.
+        builds = [PREVIOUS, BINARY, PREVIOUS]
+    broker.process_options = {"executable": builds[0]}
+    create(broker.start(), "t")
+    for build in builds[1:]:
         assert broker.stop() == 0
-        broker.process_options = {"executable": PREVIOUS}
+        broker.process_options = {"executable": build}
         broker.start()
-        broker.process_options = {}
+    broker.process_options = {}
     values = kill(broker, disk)
     with ThreadPoolExecutor() as pool:
         started = pool.submit(broker.start)
