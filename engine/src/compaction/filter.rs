@@ -99,7 +99,7 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
-    /// Allocates the map, for at most `dirty_records` keys. `secret` is random.
+    /// The map has at most `dirty_records` keys. `secret` is random.
     pub(crate) fn new(
         rules: Rules,
         codecs: Arc<dyn Codecs>,

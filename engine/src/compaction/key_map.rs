@@ -3,7 +3,7 @@
 //! Keys are known by their 128-bit SipHash. Its secret is new for each pass, so no producer can make
 //! two keys collide and have another's record removed.
 
-use rustc_hash::{FxBuildHasher, FxHashMap};
+use rustc_hash::FxHashMap;
 use siphasher::sip128::SipHasher13;
 
 use crate::types::Offset;
@@ -21,28 +21,33 @@ pub(super) struct KeyMap {
     hasher: SipHasher13,
     /// Offsets are stored less this one, the first that was inserted.
     base: Option<Offset>,
+    /// They grow with the keys: a log has far fewer keys than records, and a dense table stays in the
+    /// CPU's cache.
     tables: Vec<FxHashMap<Hash, u32>>,
+    /// Keys at which a table is full.
+    table_keys_max: usize,
 }
 
 impl KeyMap {
-    /// A map of at most `bytes`, and no larger than `keys_max` keys need. It has room for a few keys
-    /// at least.
+    /// A map of at most `bytes`, and a sixteenth more while a table grows. It has room for a few keys
+    /// at least, and for `keys_max` if they fit.
     pub(super) fn new(secret: [u8; 16], bytes: usize, keys_max: u64) -> Self {
         let slots = (bytes / SLOT_BYTES).max(SLOTS_MIN);
         let needed = usize::try_from(keys_max.saturating_mul(8).div_ceil(7)).ok();
         let (count, each) = match needed.and_then(usize::checked_next_power_of_two) {
-            Some(needed) if needed <= slots => (1, needed.max(SLOTS_MIN)),
+            // A table that doubles holds its old slots meanwhile.
+            Some(needed) if needed <= slots / 3 * 2 => (1, needed.max(SLOTS_MIN)),
             _ => {
                 let each = 1 << (slots / TABLES_MIN).max(SLOTS_MIN).ilog2();
                 (slots / each, each)
             }
         };
-        // The standard library fills seven eighths of a table's slots.
-        let table = |_| FxHashMap::with_capacity_and_hasher(each / 8 * 7, FxBuildHasher);
         Self {
             hasher: SipHasher13::new_with_key(&secret),
             base: None,
-            tables: (0..count).map(table).collect(),
+            tables: vec![FxHashMap::default(); count],
+            // The standard library fills seven eighths of a table's slots.
+            table_keys_max: each / 8 * 7,
         }
     }
 
@@ -60,7 +65,7 @@ impl KeyMap {
         };
         let (table, hash) = self.locate(key);
         let table = &mut self.tables[table];
-        if table.len() < table.capacity() {
+        if table.len() < self.table_keys_max {
             table.insert(hash, distance);
             return true;
         }
@@ -108,6 +113,13 @@ mod tests {
             let mut map = KeyMap::new([3; 16], 1 << 20, keys as u64);
             assert!((0..keys).all(|n| map.insert(&n.to_le_bytes(), Offset(n))), "{keys}");
         }
+    }
+
+    #[test]
+    fn a_map_takes_memory_for_its_keys_and_not_for_their_records() {
+        let mut map = KeyMap::new([3; 16], 1 << 30, 100_000);
+        assert!((0..100_000_i64).all(|n| map.insert(&(n % 100).to_le_bytes(), Offset(n))));
+        assert_eq!(map.tables.iter().map(FxHashMap::capacity).sum::<usize>(), 112);
     }
 
     #[test]
