@@ -9,7 +9,7 @@ from copy import copy
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from faults import INTERNAL, ROUNDS, Faults, Program, start_cluster
+from faults import INTERNAL, INTERNAL_PARTITIONS, ROUNDS, Faults, Program, start_cluster
 from kafka_tools import JAVA, TOOLS, needs_java
 from transaction_requests import ABORT, COMMIT, OK, Writer, unique
 
@@ -45,6 +45,23 @@ def reassign(faults):
     faults.reassign("t", *INTERNAL)
 
 
+def wait_until_commits_are_stored(cluster, names):
+    """Until the log has CompleteCommit for these ids, a new coordinator writes their markers again."""
+    state_at, complete_commit = 16, 4
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "states", "enable.auto.commit": False,
+                         "fetch.wait.max.ms": 10, "log_level": 0})
+    try:
+        consumer.assign([TopicPartition(TRANSACTIONS_TOPIC, p, -2) for p in range(INTERNAL_PARTITIONS)])
+        missing = {name.encode() for name in names}
+        while missing:
+            record = consumer.poll(60)
+            assert record is not None and not record.error(), missing
+            if record.value()[state_at] == complete_commit:
+                missing.discard(record.key()[4:])
+    finally:
+        consumer.close()
+
+
 @pytest.mark.parametrize(("nodes", "fault"), [
     (1, kill_all), (1, stop_and_start), (1, transfer), (3, kill_each), (3, kill_all), (3, transfer), (3, reassign),
 ])
@@ -71,6 +88,7 @@ def test_open_aborted_and_fenced_transactions_stay_so(make_cluster, nodes, fault
         write(writer, "kept" if outcome else "aborted")
         assert writer.write_offset(writer.name, "t", 7) == OK
         to_end.append((writer, outcome))
+    wait_until_commits_are_stored(faults.cluster, [writer.name for writer in ended])
 
     fault(faults)
 

@@ -154,7 +154,7 @@ def test_too_many_transactional_ids_are_refused_and_the_others_go_on(make_broker
     errors = (Writer(client, 2, f"{number:030000}").init() for number in range(2_000))
     accepted, error = next((number, error) for number, error in enumerate(errors) if error != OK)
     assert error == "POLICY_VIOLATION" and accepted > 500
-    assert "too many transactional ids" in broker.log_text()
+    wait("the refusal is logged", lambda: "too many transactional ids" in broker.log_text())
     assert [writer.write("t", 1, "b"), writer.end(COMMIT), writer.init()] == [OK] * 3
     broker.kill()
     broker.start()
