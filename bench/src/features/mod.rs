@@ -24,7 +24,7 @@ use crate::{
 /// Options of both commands.
 #[derive(clap::Args)]
 pub(crate) struct Common {
-    /// The targets.
+    /// Which brokers are measured, and with how many nodes.
     #[command(flatten)]
     choice: entrants::Choice,
     /// Folder for the results and the brokers' data.

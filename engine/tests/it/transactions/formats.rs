@@ -113,7 +113,7 @@ fn older_builds_refuse_the_folder_before_a_transactional_byte_is_in_it() {
                 host.inject(Fault::CutAfter(cut));
                 log.append(transactional((1, 0, 0), len)).await.expect("appended");
                 log.shard.flush_all().await.ok()?;
-                // Journal files of another size are made anew, without the bit.
+                // Journal files of another size are created again, without the bit.
                 let resized = ShardConfig {
                     journal_slot_bytes: 128 << 10,
                     ..config(0, 0)
