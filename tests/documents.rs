@@ -14,6 +14,8 @@ const PRODUCT: &[&str] = &[
     "engine/src",
     "engine/runtime/src",
     "net/src",
+    "net/wire/src",
+    "net/certificates/src",
     "net/client/src",
     "net/records/src",
     "net/scram/src",

@@ -10,18 +10,23 @@
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 
-pub mod address;
-#[cfg(feature = "runtime")]
-pub mod certificates;
-pub mod kafka;
 #[cfg(feature = "runtime")]
 pub mod listener;
 #[cfg(feature = "runtime")]
 pub mod quic;
 pub mod reloaded;
-pub mod settings;
-pub mod text;
 #[cfg(feature = "runtime")]
 pub mod tls;
 #[cfg(feature = "runtime")]
 pub mod traffic;
+
+#[cfg(feature = "runtime")]
+pub use millrace_certificates as certificates;
+pub use millrace_wire::{address, kafka, text};
+
+/// What the settings of Kafka's brokers and clients have in common.
+pub mod settings {
+    #[cfg(feature = "runtime")]
+    pub use millrace_certificates::settings as stores;
+    pub use millrace_wire::settings::{jaas, properties, restrictions};
+}

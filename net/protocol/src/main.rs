@@ -50,7 +50,7 @@ fn make(root: &Path) -> Result<BTreeMap<PathBuf, String>, Box<dyn std::error::Er
             served.push((api, versions));
         }
     }
-    let source = Path::new("net/src/kafka");
+    let source = Path::new("net/wire/src/kafka");
     let mut files = BTreeMap::new();
     for (api, versions) in &served {
         let path = source.join(format!("messages/{}.rs", rust::snake(&api.name)));
@@ -78,7 +78,7 @@ fn outdated(root: &Path, made: &BTreeMap<PathBuf, String>) -> io::Result<BTreeSe
             out.insert(path.clone());
         }
     }
-    let messages = Path::new("net/src/kafka/messages");
+    let messages = Path::new("net/wire/src/kafka/messages");
     for entry in fs::read_dir(root.join(messages))? {
         let path = messages.join(entry?.file_name());
         if !made.contains_key(&path) {

@@ -1,5 +1,11 @@
 //! Unpacking and packing record batches, bounded. The codecs are libraries; what is ours is the
-//! bound on what comes out, however small what went in.
+//! bound on what comes out, however small what went in. Each codec is a feature of this crate.
+
+// The code that the codecs share is partly unused without some of them.
+#![cfg_attr(
+    not(all(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd")),
+    allow(unused, clippy::never_loop)
+)]
 
 use std::{
     cell::RefCell,
@@ -9,6 +15,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use thiserror::Error;
+#[cfg(feature = "zstd")]
 use zstd::stream::raw::{DParameter, InBuffer, Operation, OutBuffer};
 
 /// Why records were not unpacked or packed.
@@ -36,6 +43,20 @@ impl CompressionError {
             codec,
             reason: reason.to_string(),
         }
+    }
+
+    fn missing(codec: i16) -> Self {
+        let feature = match codec {
+            1 => "gzip",
+            2 => "snappy",
+            3 => "lz4",
+            4 => "zstd",
+            _ => return Self::codec(codec, "no such codec"),
+        };
+        Self::codec(
+            codec,
+            format_args!("this program was built without it: enable the feature `{feature}`"),
+        )
     }
 }
 
@@ -79,6 +100,7 @@ fn zstd_window(packed: &[u8]) -> Option<u64> {
 #[must_use]
 pub fn memory(codec: i16, packed: &[u8], limit: usize) -> u64 {
     let stated = match codec {
+        #[cfg(feature = "snappy")]
         2 => {
             let framed = packed.strip_prefix(SNAPPY_JAVA).and_then(|rest| rest.get(8..));
             let (mut rest, framed) = (framed.unwrap_or(packed), framed.is_some());
@@ -104,7 +126,9 @@ pub fn memory(codec: i16, packed: &[u8], limit: usize) -> u64 {
 #[derive(Default)]
 pub struct Unpacker {
     out: Vec<u8>,
+    #[cfg(feature = "zstd")]
     zstd: Option<zstd::stream::raw::Decoder<'static>>,
+    #[cfg(feature = "snappy")]
     snappy: snap::raw::Decoder,
 }
 
@@ -118,9 +142,12 @@ pub struct Unpacking<'a> {
 }
 
 enum Source<'a> {
+    #[cfg(feature = "gzip")]
     Gzip(Box<flate2::bufread::MultiGzDecoder<&'a [u8]>>),
     /// `None` after the end of the frame.
+    #[cfg(feature = "lz4")]
     Lz4(Option<lz4::Decoder<&'a [u8]>>),
+    #[cfg(feature = "zstd")]
     Zstd {
         decoder: &'a mut zstd::stream::raw::Decoder<'static>,
         packed: &'a [u8],
@@ -129,11 +156,26 @@ enum Source<'a> {
     },
     /// In the framing of snappy-java (`\x82SNAPPY\0`, two versions, then pieces of `length u32 |
     /// raw`), or one raw piece.
+    #[cfg(feature = "snappy")]
     Snappy {
         decoder: &'a mut snap::raw::Decoder,
         packed: &'a [u8],
         framed: bool,
     },
+    /// Gives the lifetime a use in a build without codecs.
+    #[cfg(not(any(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd")))]
+    None(&'a std::convert::Infallible),
+}
+
+impl Source<'_> {
+    /// Whether it fills a buffer of any size. Snappy's pieces come out whole.
+    fn is_streaming(&self) -> bool {
+        #[cfg(feature = "snappy")]
+        if matches!(self, Self::Snappy { .. }) {
+            return false;
+        }
+        true
+    }
 }
 
 impl Unpacker {
@@ -150,7 +192,9 @@ impl Unpacker {
     ) -> Result<Unpacking<'a>, CompressionError> {
         let failed = |e: io::Error| CompressionError::codec(codec, e);
         let source = match codec {
+            #[cfg(feature = "gzip")]
             1 => Source::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(packed))),
+            #[cfg(feature = "snappy")]
             2 => {
                 let rest = packed.strip_prefix(SNAPPY_JAVA).and_then(|r| r.get(8..));
                 Source::Snappy {
@@ -159,7 +203,9 @@ impl Unpacker {
                     framed: rest.is_some(),
                 }
             }
+            #[cfg(feature = "lz4")]
             3 => Source::Lz4(Some(lz4::Decoder::new(packed).map_err(failed)?)),
+            #[cfg(feature = "zstd")]
             4 => {
                 let decoder = match &mut self.zstd {
                     Some(used) => {
@@ -180,7 +226,7 @@ impl Unpacker {
                     whole: false,
                 }
             }
-            _ => return Err(CompressionError::codec(codec, "no such codec")),
+            _ => return Err(CompressionError::missing(codec)),
         };
         Ok(Unpacking {
             codec,
@@ -200,17 +246,22 @@ impl Unpacking<'_> {
     pub fn next_piece(&mut self) -> Result<Option<&[u8]>, CompressionError> {
         let failed = |e: io::Error| CompressionError::codec(self.codec, e);
         let too_large = CompressionError::TooLarge { limit: self.limit };
-        if !matches!(self.source, Source::Snappy { .. }) {
+        if self.source.is_streaming() {
             self.out.resize(PIECE, 0);
         }
-        let unpacked = loop {
+        let unpacked: usize = loop {
             break match &mut self.source {
+                #[cfg(feature = "gzip")]
                 Source::Gzip(reader) => read_some(reader, self.out).map_err(failed)?,
+                #[cfg(feature = "lz4")]
                 Source::Lz4(reader) => unpack_lz4(reader, self.out).map_err(failed)?,
+                #[cfg(feature = "zstd")]
                 Source::Zstd { decoder, packed, whole } => {
                     unpack_zstd(decoder, packed, whole, self.out).map_err(failed)?
                 }
+                #[cfg(feature = "snappy")]
                 Source::Snappy { packed: [], .. } => 0,
+                #[cfg(feature = "snappy")]
                 Source::Snappy {
                     decoder,
                     packed,
@@ -234,6 +285,8 @@ impl Unpacking<'_> {
                     }
                     unpacked
                 }
+                #[cfg(not(any(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd")))]
+                Source::None(never) => match **never {},
             };
         };
         self.left = self.left.checked_sub(unpacked).ok_or(too_large)?;
@@ -250,6 +303,7 @@ fn read_some(reader: &mut impl Read, out: &mut [u8]) -> io::Result<usize> {
     }
 }
 
+#[cfg(feature = "lz4")]
 fn unpack_lz4(reader: &mut Option<lz4::Decoder<&[u8]>>, out: &mut [u8]) -> io::Result<usize> {
     let Some(decoder) = reader else { return Ok(0) };
     let unpacked = read_some(decoder, out)?;
@@ -263,6 +317,7 @@ fn unpack_lz4(reader: &mut Option<lz4::Decoder<&[u8]>>, out: &mut [u8]) -> io::R
 }
 
 /// Fills `out`, or comes to the end of what is packed.
+#[cfg(feature = "zstd")]
 fn unpack_zstd(
     decoder: &mut zstd::stream::raw::Decoder<'static>,
     packed: &mut &[u8],
@@ -315,6 +370,7 @@ impl Unpackers {
 
     /// Keeps a decompressor for reuse, less what it took of `memory` for a long window.
     pub fn give_back(&self, mut unpacker: Unpacker, memory: u64) {
+        #[cfg(feature = "zstd")]
         if memory > USUAL_MEMORY {
             unpacker.zstd = None;
         }
@@ -362,6 +418,7 @@ impl Level {
     /// For codecs without levels.
     pub const DEFAULT: Self = Self(0);
 
+    #[cfg(feature = "gzip")]
     fn of_gzip(self) -> flate2::Compression {
         u32::try_from(self.0).map_or_else(|_| flate2::Compression::default(), flate2::Compression::new)
     }
@@ -393,12 +450,15 @@ pub fn compress(codec: i16, level: Level, plain: &[u8]) -> Result<Bytes, Compres
     let fail = |e: io::Error| CompressionError::codec(codec, e);
     match codec {
         0 => Ok(Bytes::copy_from_slice(plain)),
+        #[cfg(feature = "gzip")]
         1 => {
             let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level.of_gzip());
             encoder.write_all(plain).map_err(fail)?;
             encoder.finish().map(Bytes::from).map_err(fail)
         }
+        #[cfg(feature = "snappy")]
         2 => compress_snappy(plain).map_err(|e| CompressionError::codec(codec, e)),
+        #[cfg(feature = "lz4")]
         3 => {
             let mut encoder = lz4::EncoderBuilder::new()
                 .level(level.of_lz4())
@@ -411,14 +471,16 @@ pub fn compress(codec: i16, level: Level, plain: &[u8]) -> Result<Bytes, Compres
             finished.map_err(fail)?;
             Ok(out.into())
         }
+        #[cfg(feature = "zstd")]
         4 => zstd::bulk::compress(plain, level.of_zstd(plain.len()))
             .map(Bytes::from)
             .map_err(fail),
-        _ => Err(CompressionError::codec(codec, "no such codec")),
+        _ => Err(CompressionError::missing(codec)),
     }
 }
 
 /// In the framing of snappy-java, which Kafka's clients read.
+#[cfg(feature = "snappy")]
 fn compress_snappy(plain: &[u8]) -> Result<Bytes, snap::Error> {
     let mut out = SNAPPY_JAVA.to_vec();
     // Its version, and the lowest version that can read it.
@@ -433,7 +495,7 @@ fn compress_snappy(plain: &[u8]) -> Result<Bytes, snap::Error> {
     Ok(out.into())
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd"))]
 mod tests {
     use super::*;
 

@@ -4,6 +4,7 @@ use jks::{
     common::{MAGIC, PRIVATE_KEY_TAG, TRUSTED_CERT_TAG, WHITENER_MESSAGE},
     decoder::Decoder,
 };
+use millrace_wire::text::{self, Secret};
 use p12_keystore::{Pkcs12Archive, error::Error as Pkcs12Error};
 use pem::Pem;
 use pkcs8::{
@@ -14,7 +15,6 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKey
 use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
 
 use super::problems::{KEY_PASSWORD, KEYSTORE_PASSWORD, Problem};
-use crate::text::{self, Secret};
 
 const JCEKS_MAGIC: [u8; 4] = [0xCE; 4];
 /// The SHA-1 at the end of a JKS file.

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use millrace_wire::text::{self, Secret};
 use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer},
     sign::CertifiedKey,
@@ -14,7 +15,6 @@ use super::{
     problems::{KEY_PASSWORD, KEYSTORE_PASSWORD, Problem, TRUSTSTORE_PASSWORD, TlsFileError},
     trust::Trust,
 };
-use crate::text::{self, Secret};
 
 /// Where keys or certificates are.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,7 +64,7 @@ impl Source {
     }
 
     /// Takes something from a source that has no password.
-    pub(crate) fn take<T>(&self, part: impl FnOnce(&Contents) -> Result<T, Problem>) -> Result<T, TlsFileError> {
+    pub fn take<T>(&self, part: impl FnOnce(&Contents) -> Result<T, Problem>) -> Result<T, TlsFileError> {
         let (setting, value) = (KEYSTORE_PASSWORD, None);
         part(&self.read(Password { setting, value })?).map_err(|problem| self.error(problem))
     }
@@ -154,7 +154,7 @@ impl TrustStore {
 
 /// A key with its own certificate, followed by the issuers that are among `certificates`. A CA that
 /// two others have signed is there twice.
-pub(crate) fn identity(
+pub fn identity(
     certificates: &[CertificateDer<'static>],
     key: PrivateKeyDer<'static>,
 ) -> Result<CertifiedKey, Problem> {

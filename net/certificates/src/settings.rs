@@ -2,12 +2,10 @@
 
 use std::path::PathBuf;
 
+use millrace_wire::text::Secret;
 use thiserror::Error;
 
-use crate::{
-    certificates::{KeyStore, Source},
-    text::Secret,
-};
+use crate::{KeyStore, Source};
 
 /// Settings that name no one key store or trust store.
 #[derive(Debug, Error)]

@@ -3,18 +3,19 @@
 //! `formats.rs` reads PEM, DER, PKCS#12 and JKS, whatever a file is called. `stores.rs` says where
 //! they come from and finds the chain of a key. `trust.rs` decides whose certificates are accepted.
 //! `policy.rs` chooses versions and cipher suites, and `curves.rs` adds the signatures that ring
-//! lacks. `problems.rs` has the words for what is refused. Libraries do all cryptography.
+//! lacks. `problems.rs` has the words for what is refused. [`settings`] finds the stores in Kafka's
+//! settings. Libraries do all cryptography.
 
 mod curves;
 mod formats;
 mod policy;
 mod problems;
+pub mod settings;
 mod stores;
 mod trust;
 
 pub use formats::{Contents, revocation_lists};
 pub use policy::{Policy, PolicyError};
 pub use problems::{Problem, TlsFileError, explain};
-pub(crate) use stores::identity;
-pub use stores::{KeyStore, Source, TrustStore};
+pub use stores::{KeyStore, Source, TrustStore, identity};
 pub use trust::Trust;
