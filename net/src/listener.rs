@@ -1,12 +1,13 @@
-//! TCP connections: frames in, responses out, one task per connection and one per shard for
-//! accepting.
+//! Connections of clients: frames in, responses out, one task per connection and one per shard for
+//! accepting. The bytes go over TCP, or on one host over a Unix socket or a ring.
 
 use std::{
     collections::VecDeque,
+    future::poll_fn,
     io::{self, IoSlice},
     net::SocketAddr,
     ops::Range,
-    os::fd::AsRawFd,
+    os::fd::{AsFd, AsRawFd},
     pin::Pin,
     rc::Rc,
     task::{Context, Poll},
@@ -24,6 +25,7 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use crate::{
     kafka::frame,
+    local::{RingHalf, SharedRing},
     tls::{self, Decrypting, Encrypting, TlsSession},
     traffic::Traffic,
 };
@@ -275,24 +277,40 @@ impl<R: futures_lite::AsyncRead + Unpin> FrameReader<R> {
 }
 
 /// What comes from a client, decrypted.
-pub struct Incoming {
-    half: ReadHalf<TcpStream>,
-    tls: Option<Decrypting>,
+pub struct Incoming(Source);
+
+enum Source {
+    Socket(ReadHalf<TcpStream>, Option<Decrypting>),
+    Ring(Box<RingHalf>),
 }
 
 impl AsyncRead for Incoming {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        match &mut this.tls {
-            None => Pin::new(&mut this.half).poll_read(context, out),
-            Some(tls) => tls.poll_read(&mut this.half, context, out),
+        match &mut self.get_mut().0 {
+            Source::Socket(half, None) => Pin::new(half).poll_read(context, out),
+            Source::Socket(half, Some(tls)) => tls.poll_read(half, context, out),
+            Source::Ring(half) => half.poll_read(context, out),
+        }
+    }
+}
+
+enum Sink {
+    Socket(WriteHalf<TcpStream>),
+    Ring(Box<RingHalf>),
+}
+
+impl Sink {
+    async fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Socket(half) => half.write(bytes).await,
+            Self::Ring(half) => poll_fn(|cx| half.poll_write(cx, &[IoSlice::new(bytes)])).await,
         }
     }
 }
 
 /// Where responses go.
 pub struct Writer {
-    half: WriteHalf<TcpStream>,
+    half: Sink,
     tls: Option<Encrypting>,
     traffic: Rc<Traffic>,
 }
@@ -380,11 +398,14 @@ impl Writer {
         Ok(())
     }
 
-    fn send_some(&self, pieces: &VecDeque<Bytes>) -> io::Result<usize> {
+    fn send_some(&mut self, pieces: &VecDeque<Bytes>) -> io::Result<usize> {
         let mut slices = [IoSlice::new(&[]); PIECES_AT_ONCE];
         let count = pieces.len().min(PIECES_AT_ONCE);
         for (slice, piece) in slices.iter_mut().zip(pieces) {
             *slice = IoSlice::new(piece);
+        }
+        if let Sink::Ring(half) = &mut self.half {
+            return half.try_write(&slices[..count]);
         }
         let socket = self.traffic.socket().ok_or(io::ErrorKind::NotConnected)?;
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
@@ -402,7 +423,10 @@ impl Writer {
             tls.end();
             let _ = self.send_ciphertext().await;
         }
-        let _ = self.half.close().await;
+        match &mut self.half {
+            Sink::Socket(half) => _ = half.close().await,
+            Sink::Ring(half) => half.close(),
+        }
     }
 }
 
@@ -420,18 +444,33 @@ fn advance(pieces: &mut VecDeque<Bytes>, mut sent: usize) {
 
 /// Splits a connection, with its TLS session if it has one.
 pub fn split(stream: TcpStream, tls: Option<TlsSession>, limit: usize) -> (FrameReader<Incoming>, Writer) {
-    let traffic = Rc::new(Traffic::of(stream.as_raw_fd()));
-    let (read, half) = futures_lite::io::split(stream);
+    let traffic = Traffic::of(stream.as_raw_fd());
+    let (read, write) = futures_lite::io::split(stream);
     let (decrypting, encrypting) = tls.map(tls::halves).unzip();
-    let incoming = Incoming {
-        half: read,
-        tls: decrypting,
-    };
-    let mut reader = FrameReader::new(incoming, limit);
+    let (reader, mut writer) = halves(Source::Socket(read, decrypting), Sink::Socket(write), traffic, limit);
+    writer.tls = encrypting;
+    (reader, writer)
+}
+
+/// Splits a connection through shared memory.
+pub fn split_ring(ring: &Rc<SharedRing>, limit: usize) -> (FrameReader<Incoming>, Writer) {
+    let traffic = Traffic::of(ring.as_fd().as_raw_fd());
+    let (read, write) = RingHalf::both(ring);
+    halves(
+        Source::Ring(Box::new(read)),
+        Sink::Ring(Box::new(write)),
+        traffic,
+        limit,
+    )
+}
+
+fn halves(source: Source, half: Sink, traffic: Traffic, limit: usize) -> (FrameReader<Incoming>, Writer) {
+    let traffic = Rc::new(traffic);
+    let mut reader = FrameReader::new(Incoming(source), limit);
     reader.traffic = Rc::clone(&traffic);
     let writer = Writer {
         half,
-        tls: encrypting,
+        tls: None,
         traffic,
     };
     (reader, writer)

@@ -13,6 +13,7 @@ use std::{
 };
 
 use async_task::Runnable;
+use millrace_ring::Spinner;
 use rustix::thread::{CpuSet, sched_setaffinity};
 
 use crate::{
@@ -21,6 +22,7 @@ use crate::{
     on_glommio,
     remote::Remote,
     timers::Timers,
+    watch::Watches,
 };
 
 /// A task of this thread. It is cancelled when this is dropped, unless it was detached.
@@ -66,6 +68,7 @@ impl Queue {
 pub(crate) struct Executor {
     pub(crate) driver: Rc<Driver>,
     pub(crate) timers: Timers,
+    pub(crate) watches: Watches,
     pub(crate) remote: Arc<Remote>,
     normal: Queue,
     background: Queue,
@@ -78,7 +81,7 @@ pub(crate) struct Executor {
     /// For what waits for the disk.
     disk_helpers: Helpers,
     busy: Cell<Duration>,
-    /// When the thread last woke.
+    /// When the thread last woke, or stopped spinning.
     woke: Cell<Instant>,
 }
 
@@ -222,6 +225,7 @@ impl Executor {
         Ok(Self {
             driver: Rc::new(Driver::new(settings.reactor, remote.signal(), &settings.helper_cores)?),
             timers: Timers::default(),
+            watches: Watches::default(),
             remote,
             normal: Queue::new(1000),
             background: Queue::new(200),
@@ -251,6 +255,8 @@ impl Executor {
 
     /// The loop on the executor's own ring.
     fn run<T>(&self, spin: Duration, result: &Cell<Option<T>>) -> T {
+        let mut spinner = Spinner::default();
+        self.watches.set_spin(spin);
         loop {
             self.run_tasks();
             if let Some(result) = result.take() {
@@ -258,27 +264,41 @@ impl Executor {
             }
             if self.has_tasks() {
                 self.driver.turn();
-            } else {
-                if !spin.is_zero() {
-                    self.spin(Instant::now() + spin);
-                }
+                self.watches.check(Instant::now);
+            } else if !self.watches.spins() {
                 self.begin_sleep();
                 if !self.has_tasks() {
                     self.driver.sleep(self.timers.next());
                 }
                 self.end_sleep();
+                self.watches.set_spin(spin);
+            } else if !self.spin(spin, &mut spinner) {
+                // Tasks with a watch run once more before the sleep, to ask for a wake-up.
+                self.watches.set_spin(Duration::ZERO);
             }
             self.timers.fire();
         }
     }
 
-    /// Looks for work until then, or until there is some.
-    fn spin(&self, until: Instant) {
+    /// Looks for work for so long, and says whether there is some. Completions, tasks from other
+    /// threads and watches all show in memory, so looking takes no system call.
+    fn spin(&self, time: Duration, spinner: &mut Spinner) -> bool {
         self.driver.turn();
-        let until = self.timers.next().map_or(until, |timer| timer.min(until));
-        while !self.has_tasks() && !self.driver.has_news() && Instant::now() < until {
-            std::hint::spin_loop();
-        }
+        let (began, timer) = (Instant::now(), self.timers.next());
+        let mut now = began;
+        let has_work = loop {
+            self.watches.check(|| now);
+            if self.has_tasks() || self.driver.has_news() || timer.is_some_and(|due| now >= due) {
+                break true;
+            }
+            if now - began >= time || !spinner.pause(now) {
+                break false;
+            }
+            now = Instant::now();
+        };
+        self.busy.set(self.busy.get() + (began - self.woke.replace(now)));
+        self.driver.turn();
+        has_work
     }
 
     /// Whether a task can run.
@@ -352,6 +372,7 @@ impl Executor {
             drop(self.remote.end());
             drop([&self.normal, &self.background].map(|queue| queue.ready.take()));
             self.timers.clear();
+            self.watches.clear();
             self.driver.clear();
             if self.normal.is_empty() && self.background.is_empty() {
                 return;
@@ -412,7 +433,7 @@ pub async fn yield_now() {
     .await;
 }
 
-/// Time that this thread did not sleep since its executor started.
+/// Time that this thread neither slept nor spun since its executor started.
 #[must_use]
 pub fn busy() -> Duration {
     with_current(|executor| executor.busy.get() + executor.woke.get().elapsed())

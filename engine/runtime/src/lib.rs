@@ -13,6 +13,7 @@ pub mod net;
 mod on_glommio;
 mod remote;
 mod timers;
+mod watch;
 pub mod writers;
 
 pub use buffer::AlignedBuffer;
@@ -20,3 +21,4 @@ pub use executor::{
     Builder, Reactor, Task, block_on, busy, set_of, spawn, spawn_background, spawn_blocking, spawn_disk_call, yield_now,
 };
 pub use timers::{Sleep, sleep};
+pub use watch::Watch;

@@ -12,7 +12,7 @@ use std::{
 
 use futures_lite::{AsyncRead, AsyncWrite};
 use io_uring::{opcode, types};
-use rustix::net::{RecvFlags, SendFlags, recv, send, sockopt};
+use rustix::net::{RecvFlags, SendFlags, SocketFlags, accept_with, recv, send, sockopt};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
 use crate::{
@@ -246,13 +246,25 @@ impl TcpListener {
     /// # Errors
     /// The system's, for example that no more files can be opened.
     pub async fn accept(&self) -> io::Result<TcpStream> {
-        let mut reading = Readiness::default();
-        loop {
-            match self.0.accept() {
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-                accepted => return accepted.map(|(stream, _)| TcpStream::new(stream.into())),
-            }
-            poll_fn(|cx| reading.poll_readable(self.0.as_fd(), cx)).await?;
+        accept(self.0.as_fd()).await
+    }
+}
+
+/// A connection over a Unix socket. It is read and written like one over TCP, but has neither
+/// [`peer_addr`](TcpStream::peer_addr) nor [`set_nodelay`](TcpStream::set_nodelay).
+pub type UnixStream = TcpStream;
+
+/// The next connection of a listening socket, TCP or Unix, which must be non-blocking.
+///
+/// # Errors
+/// The system's, for example that no more files can be opened.
+pub async fn accept(listener: BorrowedFd<'_>) -> io::Result<TcpStream> {
+    let mut reading = Readiness::default();
+    loop {
+        match accept_with(listener, SocketFlags::CLOEXEC) {
+            Err(rustix::io::Errno::WOULDBLOCK | rustix::io::Errno::INTR) => {}
+            accepted => return Ok(TcpStream::new(accepted?)),
         }
+        poll_fn(|cx| reading.poll_readable(listener, cx)).await?;
     }
 }

@@ -10,12 +10,15 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
+    task::Poll,
     time::{Duration, Instant},
 };
 
 use bytes::BytesMut;
 use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
-use millrace_runtime::{AlignedBuffer, Builder, Reactor, fs::File, net, sleep, spawn, spawn_background, yield_now};
+use millrace_runtime::{
+    AlignedBuffer, Builder, Reactor, Watch, fs::File, net, sleep, spawn, spawn_background, yield_now,
+};
 use proptest::prelude::*;
 
 const BLOCK: usize = 4096;
@@ -47,6 +50,50 @@ fn open_files(dir: &PathBuf) -> usize {
             .is_ok_and(|fd| std::fs::read_link(fd.path()).is_ok_and(|to| to.starts_with(dir)))
     })
     .count()
+}
+
+#[test]
+fn a_watch_wakes_its_task_for_its_condition_and_before_the_executor_sleeps() {
+    /// Whether the executor took the watch, and the looks at its condition until the task was woken.
+    fn watch(reactor: Reactor, spin: Duration, holds_at_look: usize, is_busy: bool) -> (bool, usize) {
+        let settings = Builder {
+            reactor,
+            spin,
+            ..Builder::default()
+        };
+        let main = async move {
+            let _busy = is_busy.then(|| {
+                spawn(async {
+                    loop {
+                        yield_now().await;
+                    }
+                })
+            });
+            let looks = Rc::new(Cell::new(0));
+            let counted = Rc::clone(&looks);
+            let mut watch = Watch::new(move || counted.replace(counted.get() + 1) + 1 >= holds_at_look);
+            let is_taken = future::poll_fn(|cx| Poll::Ready(watch.register(cx))).await;
+            let mut waits = is_taken;
+            future::poll_fn(|_| {
+                if std::mem::take(&mut waits) {
+                    Poll::Pending
+                } else {
+                    Poll::Ready(())
+                }
+            })
+            .await;
+            (is_taken, looks.get())
+        };
+        settings.run(main).expect("an io_uring")
+    }
+    let (long, short) = (Duration::from_secs(600), Duration::from_micros(100));
+    for is_busy in [false, true] {
+        assert_eq!(watch(Reactor::Ring, long, 2, is_busy), (true, 2));
+        // The condition never holds: the task is woken to find another way.
+        assert!(watch(Reactor::Ring, short, usize::MAX, is_busy).0);
+    }
+    assert_eq!(watch(Reactor::Ring, Duration::ZERO, 1, false), (false, 0));
+    assert_eq!(watch(Reactor::Glommio, long, 1, false), (false, 0));
 }
 
 #[test]

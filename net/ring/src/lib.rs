@@ -1,0 +1,47 @@
+//! What a broker and a client on the same host share. It knows neither Kafka nor a runtime.
+//!
+//! A local connection begins on a Unix socket with a [`greeting`]. Kafka's frames then go over that
+//! socket, or through a [`Ring`] in shared memory. A side that polls instead of sleeping paces itself
+//! with a [`Spinner`].
+
+// A length or index from the other process must not wrap.
+#![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
+
+pub mod greeting;
+mod memory;
+mod ring;
+mod spinner;
+
+pub use memory::{MEMORY_BYTES, RING_BYTES};
+pub use ring::Ring;
+pub use spinner::Spinner;
+
+/// What the other side of a local connection did wrong. It is the source of an
+/// [`InvalidData`](std::io::ErrorKind::InvalidData) error, after which the connection is useless.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LocalError {
+    /// The first bytes are not a greeting.
+    #[error("a local socket takes only millrace-client, which finds it by itself: connect to the TCP listener")]
+    NoGreeting,
+    /// The answer to a greeting lacks the proof that was announced over TCP.
+    #[error("the process behind the socket is not the broker that was reached over TCP")]
+    WrongProof,
+    /// The file that came with the answer cannot hold a ring safely.
+    #[error("the broker's shared memory is missing, not sealed, or of another size than {MEMORY_BYTES} bytes")]
+    UnfitMemory,
+    /// The indexes of a ring contradict each other.
+    #[error("the other side wrote an impossible index into the shared ring: {written} bytes written, {read} read")]
+    Index {
+        /// Bytes written since the start.
+        written: u64,
+        /// Bytes read since the start.
+        read: u64,
+    },
+}
+
+impl From<LocalError> for std::io::Error {
+    fn from(error: LocalError) -> Self {
+        Self::new(std::io::ErrorKind::InvalidData, error)
+    }
+}
