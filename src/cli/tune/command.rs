@@ -13,6 +13,7 @@ use super::{
     checks, cores,
     facts::{Broker, Facts},
     finding::{Change, Finding, State},
+    spinning,
     tree::Tree,
 };
 use crate::cli::output::{Output, show};
@@ -52,7 +53,7 @@ pub enum Tune {
         writes: Writes,
     },
     /// Measures wake-ups and durable writes on each core, for a few seconds, and proposes how many
-    /// shards to run.
+    /// shards to run, and a set-up in which shards and local clients spin.
     Cores {
         /// The host.
         #[command(flatten)]
@@ -166,8 +167,10 @@ impl Tune {
             }
             Self::Cores { host } => {
                 let tree = Tree::new(&host.root);
-                let shards = cores::propose(host.facts(&tree, 0).cores.usable);
-                let proposal = cores::measure(&tree, &host.facts(&tree, shards))?;
+                let usable = host.facts(&tree, 0).cores.usable;
+                let facts = |cores| host.facts(&tree, cores::propose(cores));
+                let beside_clients = facts(usable - spinning::cores_for_clients(usable));
+                let proposal = cores::measure(&tree, &facts(usable), &beside_clients.cores.shards)?;
                 Ok((show(host.output, &proposal, ToString::to_string), ExitCode::SUCCESS))
             }
         }

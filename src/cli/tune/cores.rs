@@ -8,6 +8,7 @@ use super::{
     TuneError, checks,
     facts::{Facts, Interrupt},
     measure::{self, Cost},
+    spinning::{Candidate, Spinning},
     tree::Tree,
 };
 use crate::{
@@ -41,6 +42,8 @@ pub(super) struct Proposal {
     /// Threads that wanted to run in the minute before, from `/proc/loadavg`.
     load_average: Option<f64>,
     cores: Vec<Core>,
+    /// Another set-up, for clients on this host; none if spinning would not help here.
+    spinning: Option<Spinning>,
 }
 
 /// Number of shards for this many cores: as many as leave enough to the kernel.
@@ -50,19 +53,24 @@ pub(super) fn propose(usable: usize) -> usize {
     fitting.unwrap_or(1)
 }
 
-/// Measures all cores that this process may use, one after the other.
-pub(super) fn measure(tree: &Tree, facts: &Facts) -> Result<Proposal, TuneError> {
+/// Measures all cores that this process may use, one after the other. `spinning_shards` are the
+/// shards' cores if clients spin beside them.
+pub(super) fn measure(tree: &Tree, facts: &Facts, spinning_shards: &[usize]) -> Result<Proposal, TuneError> {
     let folder = tree.place(&facts.folder.there);
     let load = tree.text("/proc/loadavg");
     let cores = (facts.cores.allowed.iter()).map(|core| measure_core(tree, facts, *core, &folder));
-    let cores = cores.collect::<io::Result<_>>().map_err(|source| TuneError::Measure {
-        folder: folder.clone(),
-        source,
-    })?;
+    let cores = cores
+        .collect::<io::Result<Vec<_>>>()
+        .map_err(|source| TuneError::Measure {
+            folder: folder.clone(),
+            source,
+        })?;
+    let candidates: Vec<Candidate> = cores.iter().map(Core::candidate).collect();
     Ok(Proposal {
         set: vec![format!("cores={}", facts.cores.shards.len())],
         load_average: load.split(' ').next().and_then(|load| load.parse().ok()),
         cores,
+        spinning: Spinning::propose(&candidates, facts.cores.usable, spinning_shards),
     })
 }
 
@@ -111,6 +119,14 @@ const HEAD: [&str; 11] = [
 ];
 
 impl Core {
+    fn candidate(&self) -> Candidate {
+        Candidate {
+            core: self.core,
+            siblings: cpus::parse_list(&self.siblings),
+            takes_interrupts: self.takes_disk_interrupts || self.takes_network_interrupts,
+        }
+    }
+
     fn row(&self) -> [String; 11] {
         let interrupts = match (self.takes_disk_interrupts, self.takes_network_interrupts) {
             (true, true) => "disk, network",
@@ -155,6 +171,13 @@ impl fmt::Display for Proposal {
             "The kernel's cores are for disk and network work (kernel-notes.md#a-core-for-the-kernel).\n\
              `millrace-bench tune` tries other settings with a load like yours."
         )?;
+        match &self.spinning {
+            Some(spinning) => write!(f, "\n{spinning}")?,
+            None => writeln!(
+                f,
+                "\nLeave spin.us at 0: spinning needs two whole cores, without a CPU quota."
+            )?,
+        }
         match self.load_average {
             Some(load) if load >= 0.5 => writeln!(
                 f,

@@ -2,8 +2,8 @@
 //! it runs, and undoes that; measures cores, and proposes how many shards to run.
 //!
 //! [`facts`] reads the host, [`checks`] decides, [`apply`] writes, [`command`] is the command line.
-//! [`measure`] measures for [`cores`], which proposes. All files are reached through [`tree`], below a
-//! root folder that tests choose.
+//! [`measure`] measures for [`cores`], which proposes, as does [`spinning`]. All files are reached
+//! through [`tree`], below a root folder that tests choose.
 
 mod apply;
 mod checks;
@@ -12,6 +12,7 @@ mod cores;
 mod facts;
 mod finding;
 mod measure;
+mod spinning;
 mod tree;
 
 pub use apply::TuneError;
