@@ -457,6 +457,7 @@ mod tests {
         ShardReport {
             busy: Duration::ZERO,
             produces_in_flight: 0,
+            subscriptions: Default::default(),
             journal_bytes: (0, 0),
             memory: [("appends", Usage { used: 0, limit: 0 }); 6],
             disk: DiskCounts::default(),

@@ -16,7 +16,7 @@ use millrace_net::quic::PathStats;
 
 use crate::{
     coordinator::node::Node,
-    kafka::service::{Service, api_stats::RequestReport},
+    kafka::service::{Service, api_stats::RequestReport, subscriptions::SubscriptionCounts},
     replication::Replication,
     shard::{cleaner_stats::CleanerStats, topics::METADATA_KEY, view::View},
 };
@@ -31,6 +31,8 @@ pub(super) struct ShardReport {
     pub busy: Duration,
     /// Produce requests in progress.
     pub produces_in_flight: usize,
+    /// Subscriptions of its connections.
+    pub subscriptions: SubscriptionCounts,
     /// Bytes of the journal that are in use, and its size.
     pub journal_bytes: (u64, u64),
     /// Parts of its memory, by name.
@@ -145,6 +147,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
     ShardReport {
         busy: millrace_runtime::busy(),
         produces_in_flight: service.in_flight.get(),
+        subscriptions: service.subscriptions.counts(),
         journal_bytes: engine.journal_usage(),
         memory: [
             ("appends", appends),

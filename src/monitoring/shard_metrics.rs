@@ -52,6 +52,24 @@ pub(super) fn add(page: &mut Page, reports: &Reports) {
         None,
         of(|r| r.produces_in_flight as f64),
     );
+    page.gauges(
+        "millrace_subscriptions",
+        "Connections to which records are pushed.",
+        None,
+        of(|r| r.subscriptions.open as f64),
+    );
+    page.counters(
+        "millrace_pushes",
+        "Responses pushed to subscriptions.",
+        None,
+        of(|r| r.subscriptions.pushes as f64),
+    );
+    page.counters(
+        "millrace_pushed",
+        "Bytes of records pushed to subscriptions.",
+        Some(Unit::Bytes),
+        of(|r| r.subscriptions.pushed_bytes as f64),
+    );
     page.counters(
         "millrace_batches_appended",
         "Batches appended.",

@@ -16,6 +16,7 @@ use std::{
 use table::{Api, Versions};
 
 const MESSAGES: &str = include_str!("../messages.txt");
+const EXTENSIONS: &str = include_str!("../extensions.txt");
 const ERRORS: &str = include_str!("../errors.txt");
 
 /// Where COMPAT.md's table begins and ends.
@@ -40,9 +41,10 @@ fn root() -> PathBuf {
 
 /// All files by their paths in the repository.
 fn make(root: &Path) -> Result<BTreeMap<PathBuf, String>, Box<dyn std::error::Error>> {
-    let apis = table::parse(MESSAGES)?;
+    let apis = table::parse(MESSAGES).map_err(|e| format!("messages.txt, {e}"))?;
+    let extensions = table::parse(EXTENSIONS).map_err(|e| format!("extensions.txt, {e}"))?;
     let mut served = Vec::new();
-    for api in &apis {
+    for api in apis.iter().chain(&extensions) {
         if let Some(versions) = api.served {
             if !api.versions.covers(versions) {
                 return Err(format!("{}: Kafka does not have all versions served", api.name).into());
@@ -52,12 +54,18 @@ fn make(root: &Path) -> Result<BTreeMap<PathBuf, String>, Box<dyn std::error::Er
     }
     let source = Path::new("net/wire/src/kafka");
     let mut files = BTreeMap::new();
-    for (api, versions) in &served {
+    let of_kafka = apis.iter().filter(|api| api.served.is_some()).count();
+    for (place, (api, versions)) in served.iter().enumerate() {
+        let table = if place < of_kafka {
+            "messages.txt"
+        } else {
+            "extensions.txt"
+        };
         let path = source.join(format!("messages/{}.rs", rust::snake(&api.name)));
-        files.insert(path, format(&rust::module(api, *versions)?)?);
+        files.insert(path, format(&rust::module(api, *versions, table)?)?);
     }
     files.insert(source.join("messages/mod.rs"), format(&messages(&served)?)?);
-    files.insert(source.join("versions.rs"), format(&versions(&served)?)?);
+    files.insert(source.join("versions.rs"), format(&versions(&served, of_kafka)?)?);
     files.insert(source.join("errors.rs"), format(&errors()?)?);
 
     let compat = fs::read_to_string(root.join("COMPAT.md"))?;
@@ -65,7 +73,12 @@ fn make(root: &Path) -> Result<BTreeMap<PathBuf, String>, Box<dyn std::error::Er
         .split_once(TABLE[0])
         .ok_or("COMPAT.md has no place for the table")?;
     let (_, after) = rest.split_once(TABLE[1]).ok_or("COMPAT.md's table has no end")?;
-    let table = format!("{before}{}{}{}{after}", TABLE[0], markdown(&apis)?, TABLE[1]);
+    let table = format!(
+        "{before}{}{}{}{after}",
+        TABLE[0],
+        markdown(&apis, &extensions)?,
+        TABLE[1]
+    );
     files.insert("COMPAT.md".into(), table);
     Ok(files)
 }
@@ -147,7 +160,8 @@ fn messages(served: &[(&Api, Versions)]) -> Result<String, std::fmt::Error> {
     Ok(out)
 }
 
-fn versions(served: &[(&Api, Versions)]) -> Result<String, std::fmt::Error> {
+/// The first `of_kafka` of `served` are Kafka's APIs, and the others are extensions.
+fn versions(served: &[(&Api, Versions)], of_kafka: usize) -> Result<String, std::fmt::Error> {
     let mut out = String::from(
         "// @generated\n//! Which APIs are served, in which versions. Made from `net/protocol/messages.txt`.\n\n\
          /// An API that is served, with its number.\n\
@@ -167,8 +181,26 @@ fn versions(served: &[(&Api, Versions)]) -> Result<String, std::fmt::Error> {
          /// Lowest version served.\npub min: i16,\n\
          /// Highest version served.\npub max: i16,\n\
          /// First version with compact lengths and tagged fields.\npub flexible_from: i16,\n}}\n\n\
-         /// All served APIs, in the order of their keys.\n#[rustfmt::skip]\npub const SERVED: &[Served] = &["
+         /// Kafka's APIs that are served, in the order of their keys.\n#[rustfmt::skip]\npub const SERVED: &[Served] = &["
     )?;
+    let (kafka, extensions) = served.split_at(of_kafka);
+    rows(&mut out, kafka)?;
+    writeln!(
+        out,
+        "];\n\n/// Millrace's own APIs, which ApiVersions names only to clients that ask for them.\n\
+         #[rustfmt::skip]\npub const EXTENSIONS: &[Served] = &["
+    )?;
+    rows(&mut out, extensions)?;
+    writeln!(
+        out,
+        "];\n\n/// What is served of an API, if anything.\n#[must_use]\n\
+         pub fn find(key: i16) -> Option<&'static Served> {{\n\
+         SERVED.iter().chain(EXTENSIONS).find(|s| s.api as i16 == key)\n}}"
+    )?;
+    Ok(out)
+}
+
+fn rows(out: &mut String, served: &[(&Api, Versions)]) -> std::fmt::Result {
     for (api, Versions { first, last }) in served {
         let flexible = match api.flexible_from {
             i16::MAX => "i16::MAX".to_owned(),
@@ -181,12 +213,7 @@ fn versions(served: &[(&Api, Versions)]) -> Result<String, std::fmt::Error> {
             api.offered.map_or(*first, |o| o.first),
         )?;
     }
-    writeln!(
-        out,
-        "];\n\n/// What is served of an API, if anything.\n#[must_use]\n\
-         pub fn find(key: i16) -> Option<&'static Served> {{\nSERVED.iter().find(|s| s.api as i16 == key)\n}}"
-    )?;
-    Ok(out)
+    Ok(())
 }
 
 fn errors() -> Result<String, Box<dyn std::error::Error>> {
@@ -213,7 +240,7 @@ fn errors() -> Result<String, Box<dyn std::error::Error>> {
     ))
 }
 
-fn markdown(apis: &[Api]) -> Result<String, std::fmt::Error> {
+fn markdown(apis: &[Api], extensions: &[Api]) -> Result<String, std::fmt::Error> {
     let mut out = String::from("| API | versions | of Kafka 4.4 | deviations from Kafka |\n|---|---|---|---|\n");
     for api in apis {
         if let Some(versions) = api.served {
@@ -229,6 +256,13 @@ fn markdown(apis: &[Api]) -> Result<String, std::fmt::Error> {
             };
             writeln!(out, "| {} | {offered} | {kafka} | {note}|", api.name)?;
         }
+    }
+    writeln!(
+        out,
+        "\n| Millrace's own API | key | versions | what it does |\n|---|---|---|---|"
+    )?;
+    for api in extensions {
+        writeln!(out, "| {} | {} | {} | {} |", api.name, api.key, api.versions, api.note)?;
     }
     Ok(out)
 }

@@ -1,7 +1,7 @@
 //! Writes the Rust of one API: its structures, and how they are read and written in each version.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt::{self, Write},
 };
 
@@ -38,16 +38,21 @@ struct Structures<'a> {
     by_name: BTreeMap<&'a str, Structure<'a>>,
     /// In the order of the table.
     order: Vec<&'a str>,
+    /// Paths of the structures that other APIs define.
+    borrowed: BTreeSet<String>,
 }
 
 impl<'a> Structures<'a> {
-    fn of(request: (&'a str, &'a [Field]), response: (&'a str, &'a [Field]), served: Versions) -> Result<Self, String> {
+    fn of(api: &'a Api, request: &'a str, response: &'a str, served: Versions) -> Result<Self, String> {
         let mut all = Self {
             by_name: BTreeMap::new(),
             order: Vec::new(),
+            borrowed: BTreeSet::new(),
         };
-        all.add(request.0, request.1, served)?;
-        all.add(response.0, response.1, served)?;
+        all.add(request, &api.request, served)?;
+        if api.response_of.is_none() {
+            all.add(response, &api.response, served)?;
+        }
         Ok(all)
     }
 
@@ -62,7 +67,9 @@ impl<'a> Structures<'a> {
         known.versions.first = known.versions.first.min(versions.first);
         known.versions.last = known.versions.last.max(versions.last);
         for (field, versions) in fields_in(known.fields, versions) {
-            if field.is_structure() {
+            if let Some(api) = &field.element_of {
+                self.borrowed.insert(format!("{}::{}", snake(api), field.element));
+            } else if field.is_structure() {
                 self.add(&field.element, &field.fields, versions)?;
             }
         }
@@ -243,11 +250,15 @@ impl<'a> Emitted<'a> {
     }
 }
 
-/// The module of an API, not formatted yet.
-pub(crate) fn module(api: &Api, served: Versions) -> Result<String, String> {
+/// The module of an API that the file `table` defines, not formatted yet.
+pub(crate) fn module(api: &Api, served: Versions, table: &str) -> Result<String, String> {
     let (request, response) = (format!("{}Request", api.name), format!("{}Response", api.name));
-    let structures = Structures::of((&request, &api.request), (&response, &api.response), served)?;
-    let mut body = String::new();
+    let structures = Structures::of(api, &request, &response, served)?;
+    let mut body = match &api.response_of {
+        Some(other) => format!("\npub type {response} = super::{other}Response;\n"),
+        None => String::new(),
+    };
+    let borrowed: String = structures.borrowed.iter().map(|path| format!(", {path}")).collect();
     for name in &structures.order {
         structure(&mut body, name, &structures.by_name[name]).map_err(|e| e.to_string())?;
     }
@@ -265,8 +276,8 @@ pub(crate) fn module(api: &Api, served: Versions) -> Result<String, String> {
         }
     };
     Ok(format!(
-        "// @generated\n//! {name}, versions {served}. Made from `net/protocol/messages.txt`.\n\n{}{}{}\n\
-         use super::Request;\n\
+        "// @generated\n//! {name}, versions {served}. Made from `net/protocol/{table}`.\n\n{}{}{}\n\
+         use super::{{Request{borrowed}}};\n\
          use crate::kafka::{{versions::ApiKey, wire::{{ReadError, Reader, Wire, WriteError, Writer, {}}}}};\n\n\
          impl Request for {request} {{ const API: ApiKey = ApiKey::{name}; type Response = {response}; }}\n{body}",
         import("bytes", "Bytes"),

@@ -60,6 +60,8 @@ pub(crate) struct Api {
     pub(crate) note: String,
     pub(crate) request: Vec<Field>,
     pub(crate) response: Vec<Field>,
+    /// The API whose response this one has, in place of its own.
+    pub(crate) response_of: Option<String>,
 }
 
 /// One field of a message or structure.
@@ -69,6 +71,8 @@ pub(crate) struct Field {
     pub(crate) name: String,
     /// Without `[]`.
     pub(crate) element: String,
+    /// The API that defines `element`, if it is another one.
+    pub(crate) element_of: Option<String>,
     pub(crate) is_array: bool,
     /// `None` if it is in every version of what it belongs to.
     pub(crate) versions: Option<Versions>,
@@ -95,7 +99,7 @@ struct Line<'a> {
 
 impl Line<'_> {
     fn error(&self, what: &str) -> String {
-        format!("messages.txt:{}: {what}: {}", self.number, self.text)
+        format!("line {}: {what}: {}", self.number, self.text)
     }
 }
 
@@ -134,6 +138,7 @@ fn parse_api(head: &Line<'_>, body: &[Line<'_>]) -> Result<Api, String> {
         note: String::new(),
         request: Vec::new(),
         response: Vec::new(),
+        response_of: None,
     };
     while let Some(word) = words.next() {
         let value = words.next().ok_or_else(|| head.error("a word without a value"))?;
@@ -154,6 +159,7 @@ fn parse_api(head: &Line<'_>, body: &[Line<'_>]) -> Result<Api, String> {
             ("note", text) => text.clone_into(&mut api.note),
             ("request", "") => api.request = parse_fields(&after[..end])?,
             ("response", "") => api.response = parse_fields(&after[..end])?,
+            ("response", other) => api.response_of = Some(other.to_owned()),
             _ => return Err(line.error("neither note, request nor response")),
         }
         rest = &after[end..];
@@ -178,11 +184,15 @@ fn parse_field(line: &Line<'_>) -> Result<Field, String> {
     let mut words = line.text.split_whitespace().peekable();
     let name = words.next().unwrap_or_default().to_owned();
     let kind = words.next().ok_or_else(|| line.error("a field without a type"))?;
-    let element = kind.trim_start_matches("[]").to_owned();
+    let path = kind.trim_start_matches("[]");
+    let (element_of, element) = path
+        .split_once('.')
+        .map_or((None, path), |(api, name)| (Some(api), name));
     let mut field = Field {
         name,
-        is_array: element.len() < kind.len(),
-        element,
+        is_array: path.len() < kind.len(),
+        element: element.to_owned(),
+        element_of: element_of.map(str::to_owned),
         versions: None,
         nullable: None,
         tag: None,

@@ -108,6 +108,7 @@ fn response_written_again(api: ApiKey, version: i16, body: &[u8]) -> Bytes {
         ApiKey::DescribeUserScramCredentials => written_again::<DescribeUserScramCredentialsRequest>(version, body),
         ApiKey::AlterUserScramCredentials => written_again::<AlterUserScramCredentialsRequest>(version, body),
         ApiKey::RemoveRaftVoter => written_again::<RemoveRaftVoterRequest>(version, body),
+        ApiKey::Subscribe | ApiKey::GrantCredit => panic!("Kafka has no {api:?}"),
     }
 }
 

@@ -35,6 +35,13 @@ pub struct Ask {
 }
 
 impl Ask {
+    pub(super) fn new(service: &Rc<Service>, peer: &Peer) -> Self {
+        Self {
+            service: Rc::clone(service),
+            access: Rc::clone(&peer.access),
+        }
+    }
+
     fn may(&self, wanted: Operation, resource: ResourceType, name: &str) -> bool {
         let view = self.service.context.view();
         let rules = &self.service.clients.authorizer;
@@ -262,11 +269,7 @@ pub async fn guard<Q: Guarded>(
         let ids = request.topic_ids().filter(|id| !id.is_nil());
         view_for(service, ids.map(|id| ("", id))).await;
     }
-    let ask = Ask {
-        service: Rc::clone(service),
-        access: Rc::clone(&peer.access),
-    };
-    request.guard(version, &ask)
+    request.guard(version, &Ask::new(service, peer))
 }
 
 /// Removes and returns the items for which `may` is false.

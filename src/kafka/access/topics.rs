@@ -11,7 +11,7 @@ use millrace_net::kafka::{
         DescribeProducersResponse, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, FetchRequest,
         FetchResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListOffsetsRequest,
         ListOffsetsResponse, MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest,
-        OffsetForLeaderEpochResponse, ProduceRequest, ProduceResponse, alter_configs,
+        OffsetForLeaderEpochResponse, ProduceRequest, ProduceResponse, SubscribeRequest, alter_configs,
         create_partitions::CreatePartitionsTopicResult,
         create_topics::CreatableTopicResult,
         delete_records::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult},
@@ -19,7 +19,7 @@ use millrace_net::kafka::{
         describe_configs::DescribeConfigsResult,
         describe_producers::{PartitionResponse, TopicResponse},
         describe_topic_partitions::{DescribeTopicPartitionsResponseTopic, TopicRequest},
-        fetch::{FetchableTopicResponse, PartitionData},
+        fetch::{FetchTopic, FetchableTopicResponse, PartitionData},
         incremental_alter_configs,
         list_offsets::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse},
         metadata::MetadataResponseTopic,
@@ -73,23 +73,36 @@ impl Guarded for FetchRequest {
     }
 
     fn guard(&mut self, _: i16, ask: &Ask) -> Guard<FetchResponse> {
-        let topics = &mut self.topics;
-        let refused = take_refused(ask, Operation::Read, topics, |t| (t.topic.as_str(), t.topic_id));
-        Guard::without(refused, |response: &mut FetchResponse, (topic, error)| {
-            let partitions = topic.partitions.iter().map(|p| PartitionData {
-                partition_index: p.partition,
-                error_code: error.code(),
-                high_watermark: -1,
-                records: Some(bytes::Bytes::new()),
-                ..Default::default()
-            });
-            response.responses.push(FetchableTopicResponse {
-                partitions: partitions.collect(),
-                topic: topic.topic,
-                topic_id: topic.topic_id,
-            });
-        })
+        guard_reads(&mut self.topics, ask)
     }
+}
+
+impl Guarded for SubscribeRequest {
+    fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
+        self.topics.iter().map(|t| t.topic_id)
+    }
+
+    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<FetchResponse> {
+        guard_reads(&mut self.topics, ask)
+    }
+}
+
+fn guard_reads(topics: &mut Vec<FetchTopic>, ask: &Ask) -> Guard<FetchResponse> {
+    let refused = take_refused(ask, Operation::Read, topics, |t| (t.topic.as_str(), t.topic_id));
+    Guard::without(refused, |response: &mut FetchResponse, (topic, error)| {
+        let partitions = topic.partitions.iter().map(|p| PartitionData {
+            partition_index: p.partition,
+            error_code: error.code(),
+            high_watermark: -1,
+            records: Some(bytes::Bytes::new()),
+            ..Default::default()
+        });
+        response.responses.push(FetchableTopicResponse {
+            partitions: partitions.collect(),
+            topic: topic.topic,
+            topic_id: topic.topic_id,
+        });
+    })
 }
 
 impl Guarded for ListOffsetsRequest {

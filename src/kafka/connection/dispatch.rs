@@ -141,6 +141,7 @@ async fn respond(service: &Rc<Service>, request: ClientRequest, held: RequestPer
         RequestBody::SaslHandshake(_) | RequestBody::SaslAuthenticate(_) => {
             unreachable!("the connection's log-in handles these")
         }
+        RequestBody::Subscribe(_) | RequestBody::GrantCredit(_) => unreachable!("the connection's pushes handle these"),
         RequestBody::DescribeConfigs(mut r) => answer!(r, h::describe_configs::handle(service, version, &r).await),
         RequestBody::AlterConfigs(mut r) => answer!(r, h::alter_configs::handle(service, r).await),
         RequestBody::IncrementalAlterConfigs(mut r) => {

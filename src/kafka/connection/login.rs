@@ -121,6 +121,11 @@ impl Login {
         self.user.is_none() && !self.offered.is_empty()
     }
 
+    /// When the client must have logged in again, if ever.
+    pub(super) fn expires(&self) -> Option<Instant> {
+        self.expires
+    }
+
     /// Fails if a request is longer than those that come before the log-in.
     ///
     /// # Errors

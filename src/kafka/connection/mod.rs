@@ -4,16 +4,18 @@
 //! for the disk together. Any other request waits until those before it are answered, as in a Kafka
 //! broker.
 //!
-//! [`login`] handles SASL, [`dispatch`] calls the handler of every other request, and
-//! [`slow_requests`] logs where their time went.
+//! [`login`] handles SASL, `pushes` the connection's subscription, [`dispatch`] calls the handler of
+//! every other request, and [`slow_requests`] logs where their time went.
 
 pub mod dispatch;
 pub mod login;
+mod pushes;
 pub mod slow_requests;
 
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
+    future::poll_fn,
     io,
     net::SocketAddr,
     pin::pin,
@@ -30,13 +32,14 @@ use millrace_net::{
         messages::RequestBody,
         versions::ApiKey,
     },
-    listener::{self, Writer},
+    listener::{self, FrameReader, Incoming, Writer},
     tls::{self, TlsSession},
 };
 use millrace_runtime::net::TcpStream;
 
 use self::{
     login::{Login, Step},
+    pushes::Pushes,
     slow_requests::Stages,
 };
 pub use super::service::Peer;
@@ -84,6 +87,7 @@ struct Answers {
     unread: ConnectionUnread,
     /// The connection ends: no further responses come, or none can be sent.
     closed: Cell<bool>,
+    pushes: Pushes,
 }
 
 impl Answers {
@@ -95,6 +99,7 @@ impl Answers {
             unsent: Cell::new(0),
             unread,
             closed: Cell::new(false),
+            pushes: Pushes::default(),
         }
     }
 
@@ -117,14 +122,15 @@ impl Answers {
     }
 
     fn has_room(&self) -> bool {
-        self.unsent.get() < WRITE_BYTES
+        self.unsent.get() < WRITE_BYTES + self.pushes.queued_bytes()
     }
 
     fn sent(&self, Sent { bytes, unread }: Sent) {
         let had_room = self.has_room();
         self.unsent.set(self.unsent.get() - bytes);
         self.unread.remove(unread);
-        if !had_room && self.has_room() {
+        let may_push = self.unsent.get() == 0 && self.pushes.note_all_sent();
+        if !had_room && self.has_room() || may_push {
             self.changed.wake_all();
         }
     }
@@ -208,21 +214,26 @@ pub async fn serve(service: Rc<Service>, stream: TcpStream, at: Entrance) {
     let Ok(address) = stream.peer_addr() else {
         return; // The client has gone.
     };
+    admit(&service, address, async || run(&service, stream, address, at).await).await;
+}
+
+/// Runs `serving` if the limits on connections allow another one from `address`.
+async fn admit(service: &Rc<Service>, address: SocketAddr, serving: impl AsyncFnOnce() -> io::Result<()>) {
     match service.clients.connections.admit(address.ip()) {
         Ok(admitted) => {
-            let excess = admitted.excess(service.context.view().image.quotas(), quotas::now(&service));
+            let excess = admitted.excess(service.context.view().image.quotas(), quotas::now(service));
             if let Some(held) = excess {
                 refuse(
-                    &service,
+                    service,
                     &format!("too many from {} a second, by its quota", address.ip()),
                 );
                 // Whoever is closed at once tries again at once.
                 service.context.sleep(held).await;
-            } else if let Err(error) = run(&service, stream, address, at).await {
-                log_end(&service, address, &error);
+            } else if let Err(error) = serving().await {
+                log_end(service, address, &error);
             }
         }
-        Err(reason) => refuse(&service, &reason.to_string()),
+        Err(reason) => refuse(service, &reason.to_string()),
     }
 }
 
@@ -284,7 +295,19 @@ async fn run(service: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, 
             service.clients.connections.note_refused(RefusalReason::Tls);
         }
     })?;
-    let (mut reader, writer) = listener::split(stream, session, frame_limit);
+    let (reader, writer) = listener::split(stream, session, frame_limit);
+    converse(service, reader, writer, access, address, at).await
+}
+
+/// Reads requests and sends responses until either side closes the connection.
+async fn converse(
+    service: &Rc<Service>,
+    mut reader: FrameReader<Incoming>,
+    writer: Writer,
+    access: Access,
+    address: SocketAddr,
+    at: Entrance,
+) -> io::Result<()> {
     service.connections.add(address, reader.traffic());
     let watch = reader
         .traffic()
@@ -304,6 +327,7 @@ async fn run(service: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, 
     let answers = Rc::new(Answers::new(unread));
     let sender = millrace_runtime::spawn(send_answers(Rc::clone(&answers), writer));
     let result = read_requests(service, &mut reader, &answers, &mut peer).await;
+    answers.pushes.end();
     answers.closed.set(true);
     answers.changed.wake_all();
     let sent = sender.await;
@@ -312,7 +336,7 @@ async fn run(service: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, 
 
 async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
     service: &Rc<Service>,
-    reader: &mut listener::FrameReader<R>,
+    reader: &mut FrameReader<R>,
     answers: &Rc<Answers>,
     peer: &mut Peer,
 ) -> io::Result<()> {
@@ -358,6 +382,7 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
                 Ok(answer) => answers.fill(&answers.reserve(), Reply::Bytes(answer)),
                 Err(reason) => return refuse(peer, reason),
             }
+            answers.pushes.allow_until(login.expires());
             continue;
         }
         let checked = match codec::check(frame) {
@@ -387,10 +412,15 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
             .wait(|| (answers.in_flight.get() < below || answers.closed.get()).then_some(()))
             .await;
         let api = request.api;
+        if api == ApiKey::Subscribe {
+            // No push of the old subscription may follow the response.
+            answers.pushes.end();
+        }
         let slot = answers.reserve();
         match login.step(service, &request, &peer.access).await {
             Step::PassOn => {}
             Step::Answer(reply) => {
+                answers.pushes.allow_until(login.expires());
                 answers.fill(&slot, reply);
                 continue;
             }
@@ -430,7 +460,10 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
             }
             other => {
                 peer.is_first_contact = first_metadata.is_none_or(|first| first.elapsed() < FIRST_CONTACT);
-                let handling = dispatch::handle(service, other, held, peer);
+                let handling = match api {
+                    ApiKey::Subscribe | ApiKey::GrantCredit => pushes::handle(service, answers, other, held, peer),
+                    _ => dispatch::handle(service, other, held, peer),
+                };
                 let reply = peer.quotas.timed(service, handling).await;
                 stages.end(service, api, peer.address);
                 answers.fill(&slot, reply);
@@ -443,7 +476,18 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
     Ok(())
 }
 
+/// The connection's sending task. It runs the subscription, too, and does so first: a push is
+/// written in the poll that reads its records.
 async fn send_answers(answers: Rc<Answers>, mut writer: Writer) -> io::Result<()> {
+    let mut sending = pin!(send_in_order(&answers, &mut writer));
+    poll_fn(|cx| {
+        answers.pushes.poll(cx);
+        sending.as_mut().poll(cx)
+    })
+    .await
+}
+
+async fn send_in_order(answers: &Answers, writer: &mut Writer) -> io::Result<()> {
     loop {
         let next = answers
             .changed
@@ -460,10 +504,11 @@ async fn send_answers(answers: Rc<Answers>, mut writer: Writer) -> io::Result<()
             bytes: gathered.len(),
             unread: gathered.unread,
         };
-        let result = gathered.send(&mut writer).await;
+        let result = gathered.send(writer).await;
         // Their memory is free in any case, though a request may keep the connection for longer.
         answers.sent(sent);
         if let Err(error) = result {
+            answers.pushes.end();
             answers.closed.set(true);
             answers.changed.wake_all();
             return Err(error);

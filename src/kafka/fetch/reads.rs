@@ -6,6 +6,7 @@ use std::{future::poll_fn, pin::Pin, rc::Rc, sync::Arc, task::Poll, time::Durati
 use millrace_engine::sync::{Permit, concurrently};
 
 use crate::{
+    config::ReplicaSelector,
     error::BrokerError,
     hangups::Hangup,
     kafka::{
@@ -18,9 +19,9 @@ use crate::{
 };
 
 /// Pause before a partition that this node leads, but that its shard did not have, is read again.
-const MOVING_PAUSE: Duration = Duration::from_millis(3);
+pub(super) const MOVING_PAUSE: Duration = Duration::from_millis(3);
 /// Number of such attempts.
-const MOVING_LOOKS: usize = 10;
+pub(super) const MOVING_LOOKS: usize = 10;
 
 /// Properties of a fetch that concern all its partitions.
 pub struct Asked {
@@ -30,6 +31,14 @@ pub struct Asked {
     pub followers: bool,
     /// Rack of the client, if replicas are selected by rack.
     pub rack: Option<Arc<str>>,
+}
+
+impl Asked {
+    /// The rack that a client has named, if it counts.
+    pub(crate) fn rack(service: &Service, rack_id: &str) -> Option<Arc<str>> {
+        let by_rack = service.context.settings().replica_selector_class == ReplicaSelector::Rack;
+        (by_rack && !rack_id.is_empty()).then(|| Arc::from(rack_id))
+    }
 }
 
 /// Results in the order of the request.

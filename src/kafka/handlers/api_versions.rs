@@ -1,6 +1,7 @@
 //! ApiVersions, versions 0 to 5. Later versions get error 35 in version 0, from which clients learn
 //! the supported ones (KIP-511). In version 5 a client may name the broker that it expects, and is
-//! sent back to its bootstrap servers if it has reached another one (KIP-1242).
+//! sent back to its bootstrap servers if it has reached another one (KIP-1242). Millrace's own APIs
+//! are in a tagged field, which only clients that ask for it get.
 
 use std::rc::Rc;
 
@@ -12,7 +13,7 @@ use millrace_net::kafka::{
         ApiVersionsRequest, ApiVersionsResponse,
         api_versions::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey},
     },
-    versions::SERVED,
+    versions::{EXTENSIONS, SERVED, Served},
 };
 
 use crate::kafka::{
@@ -20,9 +21,8 @@ use crate::kafka::{
     service::{Service, endpoints},
 };
 
-fn ranges() -> Vec<ApiVersion> {
-    SERVED
-        .iter()
+fn ranges(apis: &[Served]) -> Vec<ApiVersion> {
+    apis.iter()
         .map(|s| ApiVersion {
             api_key: s.api as i16,
             min_version: s.offered_from,
@@ -60,7 +60,7 @@ pub fn handle(service: &Rc<Service>, version: i16, request: &ApiVersionsRequest)
         };
     }
     let response = ApiVersionsResponse {
-        api_keys: ranges(),
+        api_keys: ranges(SERVED),
         ..Default::default()
     };
     if version < 3 {
@@ -87,6 +87,7 @@ pub fn handle(service: &Rc<Service>, version: i16, request: &ApiVersionsRequest)
         supported_features: supported.collect(),
         finalized_features_epoch: view.image.version as i64,
         finalized_features: finalized.collect(),
+        extension_apis: ranges(if request.wants_extensions { EXTENSIONS } else { &[] }),
         ..response
     }
 }
@@ -96,7 +97,7 @@ pub fn handle(service: &Rc<Service>, version: i16, request: &ApiVersionsRequest)
 pub fn unsupported() -> ApiVersionsResponse {
     ApiVersionsResponse {
         error_code: ResponseError::UnsupportedVersion.code(),
-        api_keys: ranges(),
+        api_keys: ranges(SERVED),
         ..Default::default()
     }
 }

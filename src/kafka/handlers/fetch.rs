@@ -7,32 +7,29 @@
 use std::{
     collections::{HashMap, HashSet},
     rc::Rc,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_engine::{LeaderEpoch, Offset, sync::Permit};
 use millrace_net::kafka::{
     codec,
     errors::ResponseError,
-    messages::{
-        FetchRequest, FetchResponse,
-        fetch::{AbortedTransaction, EpochEndOffset, FetchableTopicResponse, PartitionData},
-    },
+    messages::{FetchRequest, FetchResponse, fetch::FetchableTopicResponse},
     versions::ApiKey,
 };
 use uuid::Uuid;
 
 use crate::{
-    config::ReplicaSelector,
     error::BrokerError,
     kafka::{
         access,
         common::topics::view_for,
         errors::Failure,
-        fetch::reads::{Asked, Outcomes, Reads},
+        fetch::{
+            reads::{Asked, Outcomes, Reads},
+            response,
+        },
         limits::request_memory::RequestPermit,
         service::{
             Owner, Peer, Reply, Service, idle,
@@ -60,11 +57,10 @@ pub async fn handle(
     };
     let by_id = version >= 13;
     let settings = service.context.settings();
-    let by_rack = settings.replica_selector_class == ReplicaSelector::Rack;
     let asked = Asked {
         by_id,
         followers: version >= 11,
-        rack: (by_rack && !request.rack_id.is_empty()).then(|| Arc::from(request.rack_id.as_str())),
+        rack: Asked::rack(service, &request.rack_id),
     };
     let isolation = Isolation::of_level(request.isolation_level);
     let (session_id, epoch) = (request.session_id, request.session_epoch);
@@ -223,15 +219,7 @@ fn respond(
     let mut places: HashMap<(&str, Uuid), usize> = HashMap::new();
     let mut all_told = Vec::with_capacity(partitions.len());
     for ((partition, wanted), outcome) in partitions.iter().zip(outcomes) {
-        let mut data = PartitionData {
-            partition_index: partition.partition,
-            high_watermark: -1,
-            last_stable_offset: -1,
-            log_start_offset: -1,
-            preferred_read_replica: -1,
-            ..Default::default()
-        };
-        match outcome {
+        let data = match outcome {
             Ok(given) => {
                 let gave = !given.bytes.is_empty();
                 all_told.push(Told {
@@ -250,35 +238,17 @@ fn respond(
                 {
                     continue;
                 }
-                if let Some(closer) = given.preferred {
-                    data.preferred_read_replica = closer.0;
-                }
-                data.high_watermark = given.high_watermark.0;
-                data.last_stable_offset = given.last_stable.0;
-                let aborted = given.aborted.iter().map(|a| AbortedTransaction {
-                    producer_id: a.producer_id,
-                    first_offset: a.first_offset.0,
-                });
-                data.aborted_transactions = Some(aborted.collect());
-                data.log_start_offset = given.log_start.0;
-                data.records = Some(given.bytes);
-                if let Some((epoch, end)) = given.diverging {
-                    data.diverging_epoch = EpochEndOffset {
-                        epoch: epoch.0,
-                        end_offset: end.0,
-                    };
-                }
+                response::of_read(partition.partition, given)
             }
             Err(failure) => {
-                data.error_code = Failure::from(failure).code();
-                data.records = Some(Bytes::new());
                 all_told.push(Told {
                     high_watermark: Offset(-1),
                     log_start: Offset(-1),
                     gave: false,
                 });
+                response::of_error(partition.partition, Failure::from(failure).code())
             }
-        }
+        };
         let place = *places
             .entry((&*partition.topic, partition.topic_id))
             .or_insert_with(|| {

@@ -12,6 +12,7 @@ mod peer;
 pub mod quotas;
 mod reply;
 pub mod sessions;
+pub(crate) mod subscriptions;
 mod unappended;
 
 use std::{
@@ -29,6 +30,7 @@ use self::{
     endpoints::{Departures, Endpoints},
     idle::Connections,
     sessions::Sessions,
+    subscriptions::Subscriptions,
 };
 pub use self::{owner::Owner, peer::Peer, reply::Reply, unappended::Unappended};
 use super::{
@@ -109,6 +111,8 @@ pub struct Service {
     pub buckets: Buckets,
     /// Fetch sessions of this shard's connections.
     pub sessions: RefCell<Sessions>,
+    /// Subscriptions of this shard's connections.
+    pub(crate) subscriptions: Rc<Subscriptions>,
     /// Memory for requests.
     pub requests: RequestMemory,
     /// Memory for responses to fetches.
@@ -165,6 +169,7 @@ impl Service {
             handshakes: Budget::new(HANDSHAKES_MAX),
             buckets: Buckets::default(),
             sessions: RefCell::new(sessions),
+            subscriptions: Rc::default(),
             requests: RequestMemory::new(buffers.requests),
             answers: Budget::new(buffers.answers),
             unread: Rc::clone(&unread),

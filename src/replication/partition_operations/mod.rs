@@ -10,5 +10,5 @@ pub use self::{
     append::{Acked, Append, Appended, Wait, append, append_if, append_marker, append_own},
     lookup::{Looked, Lookup, lookup, lookup_isolated},
     read::{Given, Isolation, More, Read, read, read_isolated},
-    wait::{Together, Waiting, wait_for_bytes},
+    wait::{Together, Waiting, wait_for_bytes, wait_for_news},
 };

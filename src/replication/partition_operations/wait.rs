@@ -1,4 +1,4 @@
-//! The wait of a fetch for records that are not there yet (long polling).
+//! The wait of a fetch or a subscription for records that are not there yet.
 
 use std::{
     future::poll_fn,
@@ -15,7 +15,7 @@ use atomic_waker::AtomicWaker;
 use millrace_engine::host::Host;
 
 use super::read::{Isolation, Read};
-use crate::replication::{Replication, services::Platform};
+use crate::replication::{Replication, services::Platform, slot::Slot};
 
 /// State that the waits of one fetch share between shards.
 #[derive(Debug)]
@@ -147,4 +147,37 @@ pub async fn wait_for_bytes<P: Platform>(
         Poll::Pending
     });
     futures_lite::future::or(enough, replication.context.host.sleep(time)).await;
+}
+
+/// Waits until some partitions have records at or after the given offsets, or can no longer be read
+/// there. Returns their positions in `reads`, ascending.
+pub async fn wait_for_news<P: Platform>(
+    replication: &Replication<P>,
+    reads: &[Read],
+    isolation: Isolation,
+) -> Vec<usize> {
+    let slots: Vec<_> = reads.iter().map(|read| replication.slot(&read.key)).collect();
+    let registrations: Vec<_> = (slots.iter().flatten())
+        .map(|slot| slot.partition.waits.readable_bytes.registration())
+        .collect();
+    let has_news = |slot: &Slot, read: &Read| {
+        let partition = &slot.partition;
+        partition.with_state(|log| read.offset < isolation.limit(log) || read.offset < log.log_start())
+            || partition.is_removed()
+            || slot.check_readable(read.epoch, read.followers).is_err()
+    };
+    poll_fn(|cx| {
+        let news: Vec<usize> = (0..reads.len())
+            .filter(|place| slots[*place].as_ref().is_none_or(|slot| has_news(slot, &reads[*place])))
+            .collect();
+        if !news.is_empty() {
+            return Poll::Ready(news);
+        }
+        for registration in &registrations {
+            // Every move of the high watermark reaches this threshold.
+            registration.register(0, cx);
+        }
+        Poll::Pending
+    })
+    .await
 }

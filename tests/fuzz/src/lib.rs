@@ -48,8 +48,8 @@ use millrace_net::{
     kafka::{
         codec, compression,
         messages::{
-            FetchRequest, JoinGroupRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, ProduceRequest,
-            Request,
+            ApiVersionsRequest, FetchRequest, GrantCreditRequest, JoinGroupRequest, ListOffsetsRequest,
+            MetadataRequest, OffsetCommitRequest, ProduceRequest, Request, SubscribeRequest,
             fetch::{FetchPartition, FetchTopic},
             produce::{PartitionProduceData, TopicProduceData},
         },
@@ -547,7 +547,19 @@ fn request_seeds() -> Vec<Vec<u8>> {
         }],
         ..Default::default()
     };
+    let subscribe = SubscribeRequest {
+        topics: fetch.topics.clone(),
+        ..Default::default()
+    };
+    let versions = ApiVersionsRequest {
+        wants_extensions: true,
+        local_boot_id: Uuid::from_u128(1),
+        ..Default::default()
+    };
     vec![
+        framed(18, &subscribe),
+        framed(0, &GrantCreditRequest { credit_bytes: 1 }),
+        framed(4, &versions),
         framed(7, &produce),
         framed(9, &produce),
         framed(4, &fetch),

@@ -60,6 +60,8 @@ pub enum ApiKey {
     DescribeTopicPartitions = 75,
     AddRaftVoter = 80,
     RemoveRaftVoter = 81,
+    Subscribe = 10000,
+    GrantCredit = 10001,
 }
 
 /// Versions of a served API.
@@ -78,7 +80,7 @@ pub struct Served {
     pub flexible_from: i16,
 }
 
-/// All served APIs, in the order of their keys.
+/// Kafka's APIs that are served, in the order of their keys.
 #[rustfmt::skip]
 pub const SERVED: &[Served] = &[
     Served { api: ApiKey::Produce, offered_from: 0, min: 3, max: 13, flexible_from: 9 },
@@ -138,8 +140,15 @@ pub const SERVED: &[Served] = &[
     Served { api: ApiKey::RemoveRaftVoter, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
 ];
 
+/// Millrace's own APIs, which ApiVersions names only to clients that ask for them.
+#[rustfmt::skip]
+pub const EXTENSIONS: &[Served] = &[
+    Served { api: ApiKey::Subscribe, offered_from: 18, min: 18, max: 18, flexible_from: 0 },
+    Served { api: ApiKey::GrantCredit, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
+];
+
 /// What is served of an API, if anything.
 #[must_use]
 pub fn find(key: i16) -> Option<&'static Served> {
-    SERVED.iter().find(|s| s.api as i16 == key)
+    SERVED.iter().chain(EXTENSIONS).find(|s| s.api as i16 == key)
 }

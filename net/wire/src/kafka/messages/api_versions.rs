@@ -1,7 +1,9 @@
 // @generated
 //! ApiVersions, versions 0–5. Made from `net/protocol/messages.txt`.
 
+use bytes::Bytes;
 use bytestring::ByteString;
+use uuid::Uuid;
 
 use super::Request;
 use crate::kafka::{
@@ -24,6 +26,10 @@ pub struct ApiVersionsRequest {
     pub cluster_id: Option<ByteString>,
     /// From version 5.
     pub node_id: i32,
+    /// From version 3.
+    pub wants_extensions: bool,
+    /// From version 3.
+    pub local_boot_id: Uuid,
 }
 
 impl Default for ApiVersionsRequest {
@@ -33,6 +39,8 @@ impl Default for ApiVersionsRequest {
             client_software_version: Default::default(),
             cluster_id: Default::default(),
             node_id: -1,
+            wants_extensions: Default::default(),
+            local_boot_id: Default::default(),
         }
     }
 }
@@ -40,13 +48,22 @@ impl Default for ApiVersionsRequest {
 impl Wire for ApiVersionsRequest {
     fn read(r: &mut Reader<'_>) -> Result<Self, ReadError> {
         let version = r.version();
-        let it = Self {
+        let mut it = Self {
             client_software_name: if version >= 3 { r.read()? } else { Default::default() },
             client_software_version: if version >= 3 { r.read()? } else { Default::default() },
             cluster_id: if version >= 5 { r.read()? } else { Default::default() },
             node_id: if version >= 5 { r.read()? } else { -1 },
+            wants_extensions: Default::default(),
+            local_boot_id: Default::default(),
         };
-        r.skip_tags()?;
+        r.tags(|r, tag| {
+            match tag {
+                10000 if version >= 3 => it.wants_extensions = r.read()?,
+                10100 if version >= 3 => it.local_boot_id = r.read()?,
+                _ => {}
+            }
+            Ok(())
+        })?;
         Ok(it)
     }
 
@@ -64,7 +81,10 @@ impl Wire for ApiVersionsRequest {
         if version >= 5 {
             self.node_id.write(w)?;
         }
-        w.tags(&[])
+        w.tags(&[
+            (10000, version >= 3 && self.wants_extensions, &self.wants_extensions),
+            (10100, version >= 3 && !self.local_boot_id.is_nil(), &self.local_boot_id),
+        ])
     }
 }
 
@@ -82,6 +102,14 @@ pub struct ApiVersionsResponse {
     pub finalized_features: Vec<FinalizedFeatureKey>,
     /// From version 3.
     pub zk_migration_ready: bool,
+    /// From version 3.
+    pub extension_apis: Vec<ApiVersion>,
+    /// From version 3.
+    pub local_sockets: Vec<ByteString>,
+    /// From version 3.
+    pub local_ticket: Bytes,
+    /// From version 3.
+    pub local_proof: Bytes,
 }
 
 impl Default for ApiVersionsResponse {
@@ -94,6 +122,10 @@ impl Default for ApiVersionsResponse {
             finalized_features_epoch: -1,
             finalized_features: Default::default(),
             zk_migration_ready: Default::default(),
+            extension_apis: Default::default(),
+            local_sockets: Default::default(),
+            local_ticket: Default::default(),
+            local_proof: Default::default(),
         }
     }
 }
@@ -109,6 +141,10 @@ impl Wire for ApiVersionsResponse {
             finalized_features_epoch: -1,
             finalized_features: Default::default(),
             zk_migration_ready: Default::default(),
+            extension_apis: Default::default(),
+            local_sockets: Default::default(),
+            local_ticket: Default::default(),
+            local_proof: Default::default(),
         };
         r.tags(|r, tag| {
             match tag {
@@ -116,6 +152,10 @@ impl Wire for ApiVersionsResponse {
                 1 if version >= 3 => it.finalized_features_epoch = r.read()?,
                 2 if version >= 3 => it.finalized_features = r.read()?,
                 3 if version >= 3 => it.zk_migration_ready = r.read()?,
+                10000 if version >= 3 => it.extension_apis = r.read()?,
+                10100 if version >= 3 => it.local_sockets = r.read()?,
+                10101 if version >= 3 => it.local_ticket = r.read()?,
+                10102 if version >= 3 => it.local_proof = r.read()?,
                 _ => {}
             }
             Ok(())
@@ -147,6 +187,18 @@ impl Wire for ApiVersionsResponse {
                 &self.finalized_features,
             ),
             (3, version >= 3 && self.zk_migration_ready, &self.zk_migration_ready),
+            (
+                10000,
+                version >= 3 && !self.extension_apis.is_empty(),
+                &self.extension_apis,
+            ),
+            (
+                10100,
+                version >= 3 && !self.local_sockets.is_empty(),
+                &self.local_sockets,
+            ),
+            (10101, version >= 3 && !self.local_ticket.is_empty(), &self.local_ticket),
+            (10102, version >= 3 && !self.local_proof.is_empty(), &self.local_proof),
         ])
     }
 }

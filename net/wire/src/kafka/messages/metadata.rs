@@ -309,6 +309,8 @@ pub struct MetadataResponsePartition {
     pub isr_nodes: Vec<i32>,
     /// From version 5.
     pub offline_replicas: Vec<i32>,
+    /// From version 9.
+    pub leader_core: i32,
 }
 
 impl Default for MetadataResponsePartition {
@@ -321,6 +323,7 @@ impl Default for MetadataResponsePartition {
             replica_nodes: Default::default(),
             isr_nodes: Default::default(),
             offline_replicas: Default::default(),
+            leader_core: -1,
         }
     }
 }
@@ -328,7 +331,7 @@ impl Default for MetadataResponsePartition {
 impl Wire for MetadataResponsePartition {
     fn read(r: &mut Reader<'_>) -> Result<Self, ReadError> {
         let version = r.version();
-        let it = Self {
+        let mut it = Self {
             error_code: r.read()?,
             partition_index: r.read()?,
             leader_id: r.read()?,
@@ -336,8 +339,15 @@ impl Wire for MetadataResponsePartition {
             replica_nodes: r.read()?,
             isr_nodes: r.read()?,
             offline_replicas: if version >= 5 { r.read()? } else { Default::default() },
+            leader_core: -1,
         };
-        r.skip_tags()?;
+        r.tags(|r, tag| {
+            match tag {
+                10100 if version >= 9 => it.leader_core = r.read()?,
+                _ => {}
+            }
+            Ok(())
+        })?;
         Ok(it)
     }
 
@@ -354,6 +364,6 @@ impl Wire for MetadataResponsePartition {
         if version >= 5 {
             self.offline_replicas.write(w)?;
         }
-        w.tags(&[])
+        w.tags(&[(10100, version >= 9 && self.leader_core != -1, &self.leader_core)])
     }
 }

@@ -37,6 +37,7 @@ pub mod elect_leaders;
 pub mod end_txn;
 pub mod fetch;
 pub mod find_coordinator;
+pub mod grant_credit;
 pub mod heartbeat;
 pub mod incremental_alter_configs;
 pub mod init_producer_id;
@@ -56,6 +57,7 @@ pub mod produce;
 pub mod remove_raft_voter;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
+pub mod subscribe;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
@@ -93,6 +95,7 @@ pub use elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
 pub use end_txn::{EndTxnRequest, EndTxnResponse};
 pub use fetch::{FetchRequest, FetchResponse};
 pub use find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
+pub use grant_credit::{GrantCreditRequest, GrantCreditResponse};
 pub use heartbeat::{HeartbeatRequest, HeartbeatResponse};
 pub use incremental_alter_configs::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 pub use init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
@@ -112,6 +115,7 @@ pub use produce::{ProduceRequest, ProduceResponse};
 pub use remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 pub use sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 pub use sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
+pub use subscribe::{SubscribeRequest, SubscribeResponse};
 pub use sync_group::{SyncGroupRequest, SyncGroupResponse};
 pub use txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 pub use unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
@@ -189,6 +193,8 @@ pub enum RequestBody {
     DescribeTopicPartitions(DescribeTopicPartitionsRequest),
     AddRaftVoter(AddRaftVoterRequest),
     RemoveRaftVoter(RemoveRaftVoterRequest),
+    Subscribe(SubscribeRequest),
+    GrantCredit(GrantCreditRequest),
 }
 
 impl RequestBody {
@@ -249,6 +255,8 @@ impl RequestBody {
             ApiKey::DescribeTopicPartitions => Self::DescribeTopicPartitions(r.read()?),
             ApiKey::AddRaftVoter => Self::AddRaftVoter(r.read()?),
             ApiKey::RemoveRaftVoter => Self::RemoveRaftVoter(r.read()?),
+            ApiKey::Subscribe => Self::Subscribe(r.read()?),
+            ApiKey::GrantCredit => Self::GrantCredit(r.read()?),
         })
     }
 
@@ -310,6 +318,8 @@ impl RequestBody {
             Self::DescribeTopicPartitions(r) => r,
             Self::AddRaftVoter(r) => r,
             Self::RemoveRaftVoter(r) => r,
+            Self::Subscribe(r) => r,
+            Self::GrantCredit(r) => r,
         }
     }
 }

@@ -1,0 +1,250 @@
+//! The subscription of a connection: Subscribe starts it, GrantCredit lets it go on.
+//!
+//! It is a future that the connection's sending task polls, so records of this shard go from the
+//! move of the high watermark to the socket with one wake-up. A push is read only when all earlier
+//! responses are written. So a subscription holds one push at most, whatever its credit, and records
+//! that arrive meanwhile leave together.
+
+use std::{
+    cell::{Cell, RefCell},
+    pin::{Pin, pin},
+    rc::Rc,
+    task::Context,
+    time::Instant,
+};
+
+use bytestring::ByteString;
+use futures_lite::future;
+use millrace_cluster::access::acl::Operation;
+use millrace_engine::sync::{Budget, concurrently};
+use millrace_net::kafka::{
+    codec::{self, ClientRequest},
+    errors::ResponseError,
+    messages::{FetchResponse, GrantCreditRequest, GrantCreditResponse, RequestBody, SubscribeRequest},
+    versions::ApiKey,
+};
+
+use super::Answers;
+use crate::kafka::{
+    access::Ask,
+    fetch::feed::{Due, Feed},
+    handlers::subscribe,
+    limits::{request_memory::RequestPermit, response_memory},
+    service::{Peer, Reply, Service},
+};
+
+/// What a connection may push, and the subscription that does it.
+#[derive(Default)]
+pub(super) struct Pushes {
+    /// It refers to the connection, so [`end`](Self::end) must be called before that can be freed.
+    running: RefCell<Option<Pin<Box<dyn Future<Output = ()>>>>>,
+    /// Bytes of records that may be pushed. The first batch of a push may overdraw it (KIP-74).
+    credit_bytes: Cell<i32>,
+    queued_bytes: Cell<usize>,
+    /// Number of GrantCredit requests. After each, all partitions are read: a leader that is cut off
+    /// finds that out only by a read.
+    grants: Cell<u64>,
+    /// End of the login. Pushes wait from then on, until the client logs in again or its next request
+    /// closes the connection.
+    allowed_until: Cell<Option<Instant>>,
+    /// End of a pause that a quota demands. It outlasts the subscription.
+    paused_until: Cell<Option<Instant>>,
+}
+
+impl Pushes {
+    /// Lets the subscription do what it can.
+    pub(super) fn poll(&self, cx: &mut Context<'_>) {
+        let mut running = self.running.borrow_mut();
+        if running.as_mut().is_some_and(|it| it.as_mut().poll(cx).is_ready()) {
+            *running = None;
+        }
+    }
+
+    /// Size of the last push, until all responses are written. Requests are read beside it, or a
+    /// backlog would hold up the client's heartbeats and seeks.
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.queued_bytes.get()
+    }
+
+    /// All responses are written. Returns whether there is a subscription, which may wait for that.
+    pub(super) fn note_all_sent(&self) -> bool {
+        self.queued_bytes.set(0);
+        self.running.borrow().is_some()
+    }
+
+    /// Ends the subscription, if there is one. A push that is already queued is still sent.
+    pub(super) fn end(&self) {
+        self.running.take();
+        self.credit_bytes.set(0);
+    }
+
+    /// Notes when the client's login expires, if ever.
+    pub(super) fn allow_until(&self, expires: Option<Instant>) {
+        self.allowed_until.set(expires);
+    }
+
+    fn is_allowed(&self) -> bool {
+        self.credit_bytes.get() > 0 && self.allowed_until.get().is_none_or(|end| Instant::now() <= end)
+    }
+
+    fn grant(&self, bytes: i32) -> GrantCreditResponse {
+        let error = (bytes < 0).then_some(ResponseError::InvalidRequest);
+        if error.is_none() {
+            self.credit_bytes.set(self.credit_bytes.get().saturating_add(bytes));
+            self.grants.set(self.grants.get() + 1);
+        }
+        GrantCreditResponse {
+            error_code: error.map_or(0, ResponseError::code),
+            credit_bytes: self.credit_bytes.get(),
+        }
+    }
+}
+
+/// Handles a Subscribe or GrantCredit request. Queueing the response wakes the subscription.
+pub(super) fn handle<'a>(
+    service: &'a Rc<Service>,
+    answers: &'a Rc<Answers>,
+    request: ClientRequest,
+    held: RequestPermit,
+    peer: &'a Peer,
+) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
+    Box::pin(async move {
+        let _held = held;
+        let (version, correlation_id) = (request.version, request.correlation_id);
+        let encoded = match request.body {
+            RequestBody::GrantCredit(asked) => {
+                let response = answers.pushes.grant(asked.credit_bytes);
+                codec::encode::<GrantCreditRequest>(&response, version, correlation_id)
+            }
+            RequestBody::Subscribe(asked) => {
+                let (response, accepted) = subscribe::handle(service, version, peer, asked).await;
+                if let Some(subscription) = accepted {
+                    let pusher = Pusher {
+                        service: Rc::clone(service),
+                        answers: Rc::clone(answers),
+                        peer: peer.clone(),
+                        // Its own text: the client id of the request keeps the memory of all of it.
+                        client_id: request.client_id.map(|id| ByteString::from(id.to_string())),
+                        version,
+                        correlation_id,
+                        max_bytes: subscription.max_bytes,
+                        turn: Budget::new(1),
+                    };
+                    answers.pushes.credit_bytes.set(subscription.credit_bytes);
+                    answers.pushes.running.replace(Some(Box::pin(async move {
+                        let _admitted = subscription.admitted;
+                        let feeds = subscription.feeds.into_iter().map(|feed| pusher.run(feed));
+                        concurrently(usize::MAX, feeds).await;
+                    })));
+                }
+                codec::encode::<SubscribeRequest>(&response, version, correlation_id)
+            }
+            _ => unreachable!("{:?} is dispatched", request.api),
+        };
+        Reply::of(service, request.api, encoded, Reply::Bytes)
+    })
+}
+
+/// What the feeds of a subscription share.
+struct Pusher {
+    service: Rc<Service>,
+    answers: Rc<Answers>,
+    peer: Peer,
+    client_id: Option<ByteString>,
+    version: i16,
+    correlation_id: i32,
+    max_bytes: usize,
+    /// Held by the feed that reads, so that they use the credit one at a time and in turn.
+    turn: Rc<Budget>,
+}
+
+impl Pusher {
+    /// Pushes the records of one shard until no partition is left.
+    async fn run(&self, mut feed: Feed) {
+        let answers = &*self.answers;
+        let mut due = Due::All;
+        // The grants before the last read of all partitions.
+        let mut seen = 0;
+        loop {
+            let turn = self.turn.acquire(1).await;
+            self.wait_until_allowed().await;
+            if matches!(due, Due::All) {
+                seen = answers.pushes.grants.get();
+            }
+            self.push(&mut feed, due).await;
+            // The sending task writes the push before this one prepares for the next.
+            answers.changed.wait(|| (answers.unsent.get() == 0).then_some(())).await;
+            drop(turn);
+            if feed.is_empty() {
+                return;
+            }
+            let granted = (answers.changed).wait(|| (answers.pushes.grants.get() != seen).then_some(Due::All));
+            due = future::or(granted, feed.wait(&self.service)).await;
+        }
+    }
+
+    /// Waits for credit, a valid login, the end of earlier writes and the quota.
+    async fn wait_until_allowed(&self) {
+        let (service, answers, quotas) = (&self.service, &*self.answers, &self.peer.quotas);
+        let is_open = || answers.pushes.is_allowed() && answers.unsent.get() == 0 && !answers.closed.get();
+        loop {
+            if let Some(until) = answers.pushes.paused_until.get() {
+                service
+                    .context
+                    .sleep(until.saturating_duration_since(Instant::now()))
+                    .await;
+                answers.pushes.paused_until.set(None);
+            }
+            answers.changed.wait(|| is_open().then_some(())).await;
+            quotas.update(service, &self.peer, self.client_id.as_ref()).await;
+            if quotas.defer_fetch(service).is_none() {
+                return;
+            }
+            self.take_pause();
+        }
+    }
+
+    /// Makes a quota's pause that of the pushes. The connection is still read meanwhile, so that its
+    /// client's heartbeats are answered.
+    fn take_pause(&self) {
+        if let Some(pause) = self.peer.quotas.take_pause() {
+            self.answers.pushes.paused_until.set(Some(Instant::now() + pause));
+        }
+    }
+
+    /// Reads the partitions that are due, and queues a response if they have anything to tell.
+    async fn push(&self, feed: &mut Feed, due: Due) {
+        let (service, pushes, quotas) = (&self.service, &self.answers.pushes, &self.peer.quotas);
+        service.context.wait_for_lease().await;
+        let wanted = (self.max_bytes)
+            .min(usize::try_from(pushes.credit_bytes.get()).unwrap_or(0))
+            .min(service.context.settings().fetch_max_bytes.as_usize())
+            .min(quotas.fetch_bytes_max());
+        let mut permit = response_memory::take(&service.answers, wanted, |time| service.context.sleep(time)).await;
+        // The subscription was audited when it began. Without an authorizer nothing can change that.
+        let may_read = |topic_id| {
+            !service.clients.authorizer.is_on
+                || Ask::new(service, &self.peer).topic_or_id(Operation::Read, "", topic_id)
+        };
+        let reading = pin!(feed.read(service, due, permit.bytes() as usize, may_read));
+        let push = quotas.timed(service, reading).await;
+        if !push.topics.is_empty() {
+            permit.resize(push.memory_bytes as u64);
+            let used = i32::try_from(push.record_bytes).unwrap_or(i32::MAX);
+            pushes.credit_bytes.set(pushes.credit_bytes.get().saturating_sub(used));
+            service.subscriptions.note_push(push.record_bytes);
+            let response = FetchResponse {
+                throttle_time_ms: quotas.fetched(service, push.memory_bytes),
+                responses: push.topics,
+                ..Default::default()
+            };
+            let pieces = codec::encode_pieces::<SubscribeRequest>(&response, self.version, self.correlation_id);
+            let reply = Reply::of(service, ApiKey::Subscribe, pieces, |pieces| {
+                Reply::Pieces(pieces, permit)
+            });
+            pushes.queued_bytes.set(reply.size());
+            self.answers.fill(&self.answers.reserve(), reply);
+        }
+        self.take_pause();
+    }
+}

@@ -1,0 +1,239 @@
+//! The partitions of a subscription that one shard owns, and how far each has been pushed.
+//!
+//! A partition stays in the leader epoch in which it was subscribed, so the records that were pushed
+//! are never truncated under it. It leaves the feed with its first error.
+
+use std::{
+    rc::Rc,
+    sync::{Arc, Weak},
+};
+
+use futures_lite::future;
+use millrace_engine::{LeaderEpoch, Offset};
+use millrace_net::kafka::{errors::ResponseError, messages::fetch::FetchableTopicResponse};
+use millrace_records::fetched;
+use uuid::Uuid;
+
+use super::{
+    reads::{MOVING_LOOKS, MOVING_PAUSE, Outcomes},
+    response,
+};
+use crate::{
+    error::BrokerError,
+    kafka::{errors::Failure, service::Service},
+    replication::partition_operations::{self, Given, Isolation, Read},
+    router::Stopping,
+    shard::view::{View, check_epoch},
+};
+
+/// Which partitions of a feed to read.
+pub(crate) enum Due {
+    /// All of them.
+    All,
+    /// Those that have news, by their ascending positions.
+    News(Vec<usize>),
+}
+
+/// What is sent in one response.
+#[derive(Default)]
+pub(crate) struct Push {
+    /// Partitions with records, other offsets or an error.
+    pub topics: Vec<FetchableTopicResponse>,
+    /// Bytes of records, which use up credit.
+    pub record_bytes: usize,
+    /// Bytes of records and of aborted transactions.
+    pub memory_bytes: usize,
+}
+
+/// What a feed knows of a partition besides its next read.
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    /// High watermark and log start offset in its last push. The last stable offset moves only with
+    /// one of them.
+    told: Option<(Offset, Offset)>,
+    /// Its last push is made.
+    has_ended: bool,
+}
+
+/// Subscribed partitions of one shard.
+pub(crate) struct Feed {
+    shard: usize,
+    isolation: Isolation,
+    /// Shared with a wait on another shard.
+    reads: Arc<Vec<Read>>,
+    /// One for each of `reads`.
+    progress: Vec<Progress>,
+    /// Position after the last partition that returned records. The next read begins there, so that
+    /// each has its turn.
+    next: usize,
+    /// The metadata under which all partitions were last found readable.
+    checked: Weak<View>,
+    /// Reads in a row in which the shard lacked a partition that the metadata gives it.
+    misses: usize,
+    /// The last read should have returned more, and is repeated after a pause.
+    is_stalled: bool,
+}
+
+impl Feed {
+    pub(crate) fn new(shard: usize, reads: Vec<Read>, isolation: Isolation) -> Self {
+        Self {
+            shard,
+            isolation,
+            progress: vec![Progress::default(); reads.len()],
+            reads: Arc::new(reads),
+            next: 0,
+            checked: Weak::new(),
+            misses: 0,
+            is_stalled: false,
+        }
+    }
+
+    /// Whether all partitions have left.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.reads.is_empty()
+    }
+
+    /// Waits until there is something to read. Dropping the future ends the wait on the other shard,
+    /// too.
+    pub(crate) async fn wait(&self, service: &Rc<Service>) -> Due {
+        let isolation = self.isolation;
+        if self.is_stalled {
+            service.context.sleep(MOVING_PAUSE).await;
+            return Due::All;
+        }
+        if self.shard == service.context.shard {
+            return Due::News(partition_operations::wait_for_news(&service.replication, &self.reads, isolation).await);
+        }
+        let (_wanted, given_up) = flume::bounded::<()>(0);
+        let reads = Arc::clone(&self.reads);
+        let wait_there = move |service: Rc<Service>| async move {
+            let news = partition_operations::wait_for_news(&service.replication, &reads, isolation);
+            let given_up = async {
+                let _disconnected = given_up.recv_async().await;
+                Vec::new()
+            };
+            future::or(news, given_up).await
+        };
+        let news = service.router.call(service, self.shard, wait_there).await;
+        news.map_or(Due::All, Due::News)
+    }
+
+    /// Reads at most `room` bytes, or one batch, and moves the positions past them. `may_read` judges
+    /// a topic; it is asked again whenever the metadata, which holds the ACLs, has changed.
+    pub(crate) async fn read(
+        &mut self,
+        service: &Rc<Service>,
+        due: Due,
+        room: usize,
+        may_read: impl Fn(Uuid) -> bool,
+    ) -> Push {
+        let mut push = Push::default();
+        self.check(&service.context.view(), may_read, &mut push);
+        let expects_news = matches!(due, Due::News(_));
+        let mut places = match due {
+            Due::All => (0..self.reads.len()).collect(),
+            Due::News(places) => places,
+        };
+        places.retain(|place| !self.progress[*place].has_ended);
+        let first = places.partition_point(|place| *place < self.next);
+        places.rotate_left(first);
+        let outcomes = self.ask(service, &places, room).await;
+
+        let mut has_missed = false;
+        for (place, outcome) in places.into_iter().zip(outcomes) {
+            let error = match outcome {
+                Ok(given) => {
+                    self.take(place, given, &mut push);
+                    continue;
+                }
+                Err(error) => error,
+            };
+            // The metadata names the cause more exactly than a shard that has lost the partition.
+            match self.resolve(&service.context.view(), place) {
+                Err(cause) => self.end(place, Failure::from(cause).code(), &mut push),
+                // As for a Fetch: a transfer or a new leadership takes less time than a client's retry.
+                Ok(()) if error.is_elsewhere() && self.misses < MOVING_LOOKS => has_missed = true,
+                Ok(()) => self.end(place, Failure::from(error).code(), &mut push),
+            }
+        }
+        self.misses = if has_missed { self.misses + 1 } else { 0 };
+        self.is_stalled = has_missed || expects_news && push.topics.is_empty();
+        self.remove_ended();
+        push
+    }
+
+    /// Ends the partitions that new metadata forbids or has moved.
+    fn check(&mut self, view: &Arc<View>, may_read: impl Fn(Uuid) -> bool, push: &mut Push) {
+        if std::ptr::eq(self.checked.as_ptr(), Arc::as_ptr(view)) {
+            return;
+        }
+        self.checked = Arc::downgrade(view);
+        for place in 0..self.reads.len() {
+            if !may_read(self.reads[place].key.topic) {
+                self.end(place, ResponseError::TopicAuthorizationFailed.code(), push);
+            } else if let Err(cause) = self.resolve(view, place) {
+                self.end(place, Failure::from(cause).code(), push);
+            }
+        }
+    }
+
+    /// Fails unless a partition is still on this shard, in the same leader epoch.
+    fn resolve(&self, view: &View, place: usize) -> Result<(), BrokerError> {
+        let read = &self.reads[place];
+        let topic = view.find("", read.key.topic, true)?;
+        let resolved = view.resolve_replica(topic, read.key.partition.cast_signed())?;
+        check_epoch(read.epoch, resolved.leader_epoch)?;
+        (resolved.shard == self.shard)
+            .then_some(())
+            .ok_or(BrokerError::NotLeader)
+    }
+
+    async fn ask(&self, service: &Rc<Service>, places: &[usize], room: usize) -> Outcomes {
+        let reads: Vec<Read> = places.iter().map(|place| self.reads[*place].clone()).collect();
+        let isolation = self.isolation;
+        let read_there = move |service: Rc<Service>| async move {
+            partition_operations::read_isolated(&service.replication, &reads, isolation, room, true).await
+        };
+        match service.router.call(service, self.shard, read_there).await {
+            Ok(outcomes) => outcomes,
+            Err(Stopping) => places.iter().map(|_| Err(BrokerError::Stopping)).collect(),
+        }
+    }
+
+    /// Adds what a partition has returned, unless the client knows all of it.
+    fn take(&mut self, place: usize, given: Given, push: &mut Push) {
+        let progress = &mut self.progress[place];
+        let offsets = Some((given.high_watermark, given.log_start));
+        let is_known = std::mem::replace(&mut progress.told, offsets) == offsets;
+        progress.has_ended = given.diverging.is_some() || given.preferred.is_some();
+        if let Some(next_offset) = fetched::next_offset(&given.bytes) {
+            let read = &mut Arc::make_mut(&mut self.reads)[place];
+            read.offset = Offset(next_offset);
+            // The client's log was found to be a prefix of this one, and now grows with it.
+            read.last_fetched_epoch = LeaderEpoch::NONE;
+            self.next = place + 1;
+        } else if is_known && !progress.has_ended {
+            return;
+        }
+        push.record_bytes += given.bytes.len();
+        push.memory_bytes += given.memory();
+        let key = self.reads[place].key;
+        let data = response::of_read(key.partition.cast_signed(), given);
+        response::append(&mut push.topics, key.topic, data);
+    }
+
+    fn end(&mut self, place: usize, error_code: i16, push: &mut Push) {
+        self.progress[place].has_ended = true;
+        let key = self.reads[place].key;
+        let data = response::of_error(key.partition.cast_signed(), error_code);
+        response::append(&mut push.topics, key.topic, data);
+    }
+
+    fn remove_ended(&mut self) {
+        if self.progress.iter().any(|progress| progress.has_ended) {
+            let mut progress = self.progress.iter();
+            Arc::make_mut(&mut self.reads).retain(|_| progress.next().is_some_and(|p| !p.has_ended));
+            self.progress.retain(|progress| !progress.has_ended);
+        }
+    }
+}
