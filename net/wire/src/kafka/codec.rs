@@ -1,6 +1,8 @@
 //! Frames of the Kafka protocol: a header, and a message of [`messages`](super::messages).
 
-use bytes::{Bytes, BytesMut};
+use std::collections::VecDeque;
+
+use bytes::{Buf, Bytes, BytesMut};
 use bytestring::ByteString;
 use thiserror::Error;
 
@@ -213,6 +215,29 @@ pub fn encode_request<Q: Request>(
     write_request(served(Q::API), version, correlation_id, Some(client_id), request)
 }
 
+/// Appends a request to a queue of bytes that consists of `pieces` and then `tail`, and returns its
+/// length. Byte fields of [`PIECE_MIN`] or more become pieces instead of being copied.
+///
+/// # Errors
+/// [`EncodeError`]; nothing is appended then.
+pub fn append_request<Q: Request>(
+    request: &Q,
+    version: i16,
+    correlation_id: i32,
+    client_id: &str,
+    pieces: &mut VecDeque<Bytes>,
+    tail: &mut BytesMut,
+) -> Result<usize, EncodeError> {
+    let api = served(Q::API);
+    let write_header = request_header(api, version, correlation_id, Some(client_id));
+    let before = tail.len();
+    let (new, last) = encode_frame(api, version, write_header, request, PIECE_MIN, tail)?.bytes;
+    let len = new.iter().map(Bytes::len).sum::<usize>() + last.len() - before;
+    pieces.extend(new);
+    *tail = last;
+    Ok(len)
+}
+
 impl ClientRequest {
     /// Encodes it as a client sends it, with length prefix and header.
     ///
@@ -237,7 +262,18 @@ fn write_request(
     client_id: Option<&str>,
     body: &dyn Wire,
 ) -> Result<BytesMut, EncodeError> {
-    let write_header = |w: &mut Writer| {
+    let write_header = request_header(api, version, correlation_id, client_id);
+    let encoded = encode_frame(api, version, write_header, body, usize::MAX, &mut BytesMut::new())?;
+    Ok(encoded.bytes.1)
+}
+
+fn request_header(
+    api: &Served,
+    version: i16,
+    correlation_id: i32,
+    client_id: Option<&str>,
+) -> impl Fn(&mut Writer) -> Result<(), WriteError> {
+    move |w| {
         (api.api as i16).write(w)?;
         version.write(w)?;
         correlation_id.write(w)?;
@@ -248,8 +284,7 @@ fn write_request(
         len.write(w)?;
         w.put(client_id.unwrap_or_default().as_bytes());
         w.tags(&[])
-    };
-    Ok(encode_frame(api, version, write_header, body, usize::MAX)?.bytes.1)
+    }
 }
 
 /// Decodes the response to a request `Q` that was sent in `version`: its correlation id and body.
@@ -258,15 +293,34 @@ fn write_request(
 /// # Errors
 /// [`DecodeError`].
 pub fn decode_response<Q: Request>(frame: &Bytes, version: i16) -> Result<(i32, Q::Response), DecodeError> {
-    let flexible = version >= served(Q::API).flexible_from;
-    let mut header = Reader::new(frame, 0, flexible && has_tags_in_response_header(Q::API));
-    let correlation_id = header.read().map_err(DecodeError::Header)?;
+    let correlation_id = Reader::new(frame, 0, false).read().map_err(DecodeError::Header)?;
+    let body = response_body(frame.clone(), Q::API, version)?;
+    Ok((correlation_id, decode_response_body::<Q>(&body, version)?))
+}
+
+/// What follows the header in a response's frame, which has no length prefix.
+///
+/// # Errors
+/// [`DecodeError::Header`].
+pub fn response_body(mut frame: Bytes, api: ApiKey, version: i16) -> Result<Bytes, DecodeError> {
+    let has_tags = version >= served(api).flexible_from && has_tags_in_response_header(api);
+    let mut header = Reader::new(&frame, 0, has_tags);
+    header.read::<i32>().map_err(DecodeError::Header)?;
     header.skip_tags().map_err(DecodeError::Header)?;
-    let body = frame.slice(header.position()..);
+    let header_len = header.position();
+    frame.advance(header_len);
+    Ok(frame)
+}
+
+/// Decodes the [`response_body`] for a request `Q` that was sent in `version`.
+///
+/// # Errors
+/// [`DecodeError::Body`].
+pub fn decode_response_body<Q: Request>(body: &Bytes, version: i16) -> Result<Q::Response, DecodeError> {
+    let flexible = version >= served(Q::API).flexible_from;
     let read = |reader: Reader<'_>| reader.of_response().read::<Q::Response>();
-    read(Reader::checking(&body, version, flexible))
-        .and_then(|_| read(Reader::new(&body, version, flexible)))
-        .map(|response| (correlation_id, response))
+    read(Reader::checking(body, version, flexible))
+        .and_then(|_| read(Reader::new(body, version, flexible)))
         .map_err(|reason| malformed(Q::API, version, reason))
 }
 
@@ -294,23 +348,24 @@ fn encode_response(
             Ok(())
         }
     };
-    encode_frame(api, version, write_header, body, piece_min)
+    encode_frame(api, version, write_header, body, piece_min, &mut BytesMut::new())
 }
 
-/// All pieces but the last, and that.
+/// All pieces but the last, and that. They begin with `start`, which is taken unless encoding fails.
 fn encode_frame(
     api: &Served,
     version: i16,
     write_header: impl Fn(&mut Writer) -> Result<(), WriteError>,
     body: &dyn Wire,
     piece_min: usize,
+    start: &mut BytesMut,
 ) -> Result<Encoded<(Vec<Bytes>, BytesMut)>, EncodeError> {
     let write = |w: &mut Writer, length: i32| {
         length.write(w)?;
         write_header(w)?;
         body.write(w)
     };
-    let encode = || {
+    let mut encode = || {
         if !(api.min..=api.max).contains(&version) {
             return Err(WriteError::Version);
         }
@@ -318,7 +373,7 @@ fn encode_frame(
         write(&mut measured, 0)?;
         let len = measured.len() - size_of::<i32>();
         let length = i32::try_from(len).map_err(|_| WriteError::TooLong(len))?;
-        let mut writer = measured.write_measured();
+        let mut writer = measured.write_measured(std::mem::take(start));
         write(&mut writer, length)?;
         Ok(Encoded {
             bytes: writer.finish(),

@@ -318,10 +318,11 @@ impl Writer {
         }
     }
 
-    /// Writes what `self` has measured.
-    pub(super) fn write_measured(&self) -> Self {
+    /// Writes what `self` has measured, after the bytes in `out`.
+    pub(super) fn write_measured(&self, mut out: BytesMut) -> Self {
+        out.reserve(self.copied);
         Self {
-            out: Some(BytesMut::with_capacity(self.copied)),
+            out: Some(out),
             ..Self::measure(self.version, self.flexible, self.piece_min)
         }
     }
