@@ -9,7 +9,6 @@ use std::{fmt, num::NonZeroU32};
 
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 use ring::{digest, hmac, pbkdf2};
-use rkyv::{Archive, Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use thiserror::Error;
 
@@ -21,7 +20,8 @@ const MESSAGE_MAX: usize = 4 << 10;
 const SALT_BYTES: usize = 26;
 
 /// A hash function that SCRAM is used with.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[cfg_attr(feature = "rkyv", derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize))]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ScramMechanism {
     /// SCRAM-SHA-256
     Sha256,
@@ -91,7 +91,8 @@ impl ScramMechanism {
 }
 
 /// What is kept of a user's password for one mechanism.
-#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "rkyv", derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize))]
+#[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
     /// Makes equal passwords differ.
     pub salt: Vec<u8>,
