@@ -1,10 +1,12 @@
 //! Builds batches.
 
-use bytes::{BufMut, Bytes};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::{
+    error::BatchError,
     kafka_batch::{ATTR_TRANSACTIONAL, BATCH_HEADER_LEN, BatchInfo, LENGTH_PREFIX, seal},
     record::Record,
+    stored,
 };
 
 /// Producer id, epoch and first sequence of a batch without idempotence.
@@ -122,8 +124,144 @@ impl BatchWriter {
     }
 }
 
+/// All of a record but its value, for [`append_in_place`].
+#[derive(Clone, Copy, Debug)]
+pub struct Envelope<'a, H> {
+    /// Its timestamp less the batch's base timestamp, ms.
+    pub timestamp_delta: i64,
+    /// Number of records before it in the batch.
+    pub offset_delta: i32,
+    /// The key, or `None` for a null one.
+    pub key: Option<&'a [u8]>,
+    /// An iterator over the names and values of its headers.
+    pub headers: H,
+}
+
+/// Appends a record whose value `write_value` appends to the same buffer, so that a serializer
+/// needs no buffer of its own. Returns the value's length.
+///
+/// Two lengths stand before the value. They get the room that `expected_len` needs, and the value
+/// is moved if that was wrong. `None` stands for a null value, and `write_value` is not called then.
+///
+/// # Errors
+/// That of `write_value`. After an error or a panic the caller must truncate `out`.
+#[inline]
+pub fn append_in_place<'a, H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone, E>(
+    out: &mut BytesMut,
+    record: &Envelope<'_, H>,
+    expected_len: Option<usize>,
+    write_value: impl FnOnce(&mut BytesMut) -> Result<(), E>,
+) -> Result<usize, E> {
+    let len_of = |field: Option<&[u8]>| field_len(field.map(|field| [field]));
+    let (header_count, headers_len) = (record.headers.clone()).fold((0, 0), |(count, len), (name, value)| {
+        (count + 1, len + len_of(Some(name)) + len_of(value))
+    });
+    let offset_delta = i64::from(record.offset_delta);
+    let before_value = 1 + varint_len(record.timestamp_delta) + varint_len(offset_delta) + len_of(record.key);
+    let after_value = varint_len(header_count) + headers_len;
+    // The two lengths as they are stated, and the bytes up to the value.
+    let layout = |value_len: Option<usize>| {
+        let stated = value_len.map_or(-1, |len| len as i64);
+        let record_len = (before_value + varint_len(stated) + value_len.unwrap_or(0) + after_value) as i64;
+        (
+            record_len,
+            stated,
+            varint_len(record_len) + before_value + varint_len(stated),
+        )
+    };
+
+    let start = out.len();
+    let written_at = start + layout(expected_len).2;
+    out.resize(written_at, 0);
+    if expected_len.is_some() {
+        write_value(out)?;
+    }
+    let value_len = out.len() - written_at;
+    let (record_len, stated_len, head_len) = layout(expected_len.map(|_| value_len));
+    let (value_at, value_end) = (start + head_len, start + head_len + value_len);
+    if value_at != written_at {
+        out.resize(out.len().max(value_end), 0);
+        out.copy_within(written_at..written_at + value_len, value_at);
+    }
+    out.resize(value_end + after_value, 0);
+
+    let mut head = Room(&mut out[start..value_at]);
+    head.varint(record_len);
+    // Attributes, of which none are defined.
+    head.varint(0);
+    head.varint(record.timestamp_delta);
+    head.varint(offset_delta);
+    head.field(record.key);
+    head.varint(stated_len);
+    let mut tail = Room(&mut out[value_end..]);
+    tail.varint(header_count);
+    for (name, value) in record.headers.clone() {
+        tail.field(Some(name));
+        tail.field(value);
+    }
+    Ok(value_len)
+}
+
+/// Bytes that were measured, and are filled from the front.
+struct Room<'a>(&'a mut [u8]);
+
+impl Room<'_> {
+    #[inline]
+    fn take(&mut self, len: usize) -> &mut [u8] {
+        self.0.split_off_mut(..len).expect("the room was measured")
+    }
+
+    #[inline]
+    fn varint(&mut self, value: i64) {
+        for_each_varint_byte(value, |byte| self.take(1)[0] = byte);
+    }
+
+    #[inline]
+    fn field(&mut self, field: Option<&[u8]>) {
+        self.varint(field.map_or(-1, |bytes| bytes.len() as i64));
+        if let Some(bytes) = field {
+            self.take(bytes.len()).copy_from_slice(bytes);
+        }
+    }
+}
+
+/// Appends some of the uncompressed `records` of the batch `info` to `out`, with offset deltas from
+/// 0. They keep the base timestamp. Returns their largest timestamp.
+///
+/// # Errors
+/// [`BatchError::Invalid`] if a record is malformed.
+pub fn copy_records(
+    out: &mut BytesMut,
+    records: &[u8],
+    info: &BatchInfo,
+    range: std::ops::Range<i32>,
+) -> Result<i64, BatchError> {
+    let mut max_timestamp = i64::MIN;
+    for record in stored::records(records, info) {
+        let record = record?;
+        if !range.contains(&record.offset_delta) {
+            continue;
+        }
+        let deltas = [
+            record.timestamp - info.base_timestamp,
+            i64::from(record.offset_delta - range.start),
+        ];
+        let len = 1 + deltas.map(varint_len).iter().sum::<usize>() + record.fields.len();
+        // The 0 is the attributes.
+        for number in [len as i64, 0, deltas[0], deltas[1]] {
+            for_each_varint_byte(number, |byte| out.put_u8(byte));
+        }
+        out.extend_from_slice(record.fields);
+        max_timestamp = max_timestamp.max(record.timestamp);
+    }
+    Ok(max_timestamp)
+}
+
 /// Writes the header in front of a batch's records, with its length and CRC.
-pub(crate) fn put_header(batch: &mut [u8], info: &BatchInfo) {
+///
+/// # Panics
+/// If `batch` is shorter than a header, or longer than 2 GiB.
+pub fn put_header(batch: &mut [u8], info: &BatchInfo) {
     let length = i32::try_from(batch.len() - LENGTH_PREFIX).expect("a batch is below 2 GiB");
     let mut header = &mut batch[..BATCH_HEADER_LEN];
     // Base offset, length, leader epoch, magic and CRC.
@@ -155,12 +293,17 @@ pub(crate) fn varint_len(value: i64) -> usize {
 
 #[inline]
 pub(crate) fn put_varint(out: &mut Vec<u8>, value: i64) {
+    for_each_varint_byte(value, |byte| out.push(byte));
+}
+
+#[inline]
+fn for_each_varint_byte(value: i64, mut put: impl FnMut(u8)) {
     let mut n = zigzag(value);
     while n >= 0x80 {
-        out.push((n & 0x7f) as u8 | 0x80);
+        put((n & 0x7f) as u8 | 0x80);
         n >>= 7;
     }
-    out.push((n & 0x7f) as u8);
+    put((n & 0x7f) as u8);
 }
 
 #[inline]
@@ -248,6 +391,52 @@ mod tests {
         assert_eq!((len, info.record_count), (BATCH_HEADER_LEN + 22, 2));
         assert_eq!((info.min_timestamp, info.max_timestamp), (935, 1000));
         assert_eq!((info.producer_id, info.producer_epoch, info.base_sequence), (7, 1, 40));
+    }
+
+    #[test]
+    fn a_value_written_in_place_gives_the_same_bytes_whatever_length_was_expected() {
+        // Around the lengths at which either of the two varints gets wider.
+        let lens = || (0..4).chain(45..70).chain(8170..8200);
+        let headers = [(Bytes::from("h"), Some(Bytes::from("v"))), (Bytes::from("null"), None)];
+        let envelope = Envelope {
+            timestamp_delta: -70,
+            offset_delta: 0,
+            key: Some(b"key"),
+            headers: headers.iter().map(|(name, value)| (&name[..], value.as_deref())),
+        };
+        for len in lens().map(Some).chain([None]) {
+            let value: Option<Vec<u8>> = len.map(|len| (1..=251).cycle().take(len).collect());
+            let mut plain = BatchWriter::new(100, 0);
+            plain.push(30, Some(b"key"), value.as_deref().map(|value| [value]), &headers);
+            for expected in lens() {
+                let mut out = BytesMut::from(&b"before"[..]);
+                let written = append_in_place(&mut out, &envelope, len.map(|_| expected), |out| {
+                    out.extend_from_slice(value.as_deref().ok_or("no value")?);
+                    Ok::<_, &str>(())
+                });
+                assert_eq!(written, Ok(len.unwrap_or(0)));
+                assert_eq!(
+                    out,
+                    [b"before", plain.records()].concat(),
+                    "{len:?}, expected {expected}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn copied_records_are_numbered_from_zero() {
+        let write = |range: std::ops::Range<i32>| {
+            let mut batch = BatchWriter::new(1000, 0);
+            for n in range {
+                batch.push(1000 + i64::from(n), None, Some([&n.to_be_bytes()[..]]), &[]);
+            }
+            batch
+        };
+        let whole = write(0..200).finish(NO_PRODUCER);
+        let (info, mut out) = (kafka_batch::header(&whole).expect("sound"), BytesMut::new());
+        let max_timestamp = copy_records(&mut out, &whole[BATCH_HEADER_LEN..], &info, 70..150);
+        assert_eq!((max_timestamp.ok(), &out[..]), (Some(1149), write(70..150).records()));
     }
 
     #[test]
