@@ -31,7 +31,7 @@ pub mod router;
 pub mod server;
 pub mod shard;
 
-pub use millrace_client as client;
+pub use millrace_client::requests as client;
 pub use millrace_net::address;
 
 #[cfg(not(test))]

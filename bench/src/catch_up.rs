@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use millrace_client::wire;
+use millrace_client::requests::wire;
 use millrace_net::kafka::messages::{FetchRequest, ProduceRequest};
 use millrace_records::fetched;
 

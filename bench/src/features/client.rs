@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use millrace_client::wire;
+use millrace_client::requests::wire;
 use millrace_net::kafka::messages::{
     EndTxnRequest, FetchRequest, FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest, ProduceResponse,
     fetch::{FetchPartition, FetchTopic, PartitionData},

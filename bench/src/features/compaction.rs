@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_client::wire;
+use millrace_client::requests::wire;
 use millrace_net::kafka::messages::{
     IncrementalAlterConfigsRequest,
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig},

@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_client::wire;
+use millrace_client::requests::wire;
 
 use crate::{
     Outcome, compare, entrants,

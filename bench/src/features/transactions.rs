@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_client::wire;
+use millrace_client::requests::wire;
 use millrace_records::fetched;
 
 use super::{

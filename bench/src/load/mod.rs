@@ -19,7 +19,7 @@ use std::{
 
 use bytestring::ByteString;
 use hdrhistogram::Histogram;
-use millrace_client::wire;
+use millrace_client::requests::wire;
 
 use crate::{
     Outcome, catch_up,

@@ -17,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use bytestring::ByteString;
 use hdrhistogram::Histogram;
-use millrace_client::wire;
+use millrace_client::requests::wire;
 use millrace_net::kafka::messages::FetchRequest;
 
 use super::{BEHIND_MAX, Produced, Schedule, Share, Times, filler, histogram, partition_of, sleep_until};

@@ -6,7 +6,7 @@ mod redis;
 use std::{io::BufReader, net::TcpStream};
 
 use bytes::Bytes;
-use millrace_client::wire;
+use millrace_client::requests::wire;
 use millrace_net::kafka::messages::ProduceRequest;
 
 pub(crate) use self::{nats::Nats, redis::Redis};

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use millrace_client::wire;
+use millrace_client::requests::wire;
 
 use super::{Producing, value};
 use crate::{Outcome, workload::Workload};

@@ -1,34 +1,46 @@
-//! A blocking Kafka client for Millrace's commands and benchmarks. It works with any broker that
-//! speaks the protocol, and knows no engine and no settings of brokers.
+//! A client for Millrace and for Apache Kafka, on Linux.
 //!
-//! [`connection`] is one connection, in the versions that both sides know, secured as [`security`]
-//! says; [`cluster`] finds the broker that a request is for. On these stand [`offsets`],
-//! [`committed`], [`transactions`], [`producer`], [`consumer`] and [`member`], which joins a group.
-//! [`records`], [`isolation`], [`partitioner`] and [`assignors`] do no I/O; [`attempts`] says how often
-//! something is tried; [`terminal`] prints for people.
+//! A [`Config`] says where the cluster is and how to connect. [`Admin`] manages topics. Its methods
+//! block, or are async if it is created with an async [`Runtime`]. Every call fails with the one
+//! [`Error`] type, which says whether to retry.
 //!
-//! Beside them, [`wire`] is for load generators, which own their sockets and pipeline requests.
+//! # Features
+//!
+//! The default build is pure Rust.
+//!
+//! | feature | adds | needs a C compiler |
+//! |---|---|---|
+//! | `tokio` | the runtime `Tokio` | no |
+//! | `glommio` | the runtime `Glommio` | yes |
+//! | `tls` | TLS by rustls, with PEM, PKCS#12 and JKS stores | yes |
+//! | `scram` | SASL SCRAM; PLAIN and OAUTHBEARER are always there | yes |
+//! | `gzip`, `snappy` | these codecs | no |
+//! | `lz4`, `zstd` | these codecs | yes |
+//!
+//! # Layers
+//!
+//! Each client is a state machine without I/O around a [`network::Network`], so a simulation can run
+//! it. [`driver`] runs it on real sockets. [`requests`] is a separate, simpler client for Millrace's
+//! administrative commands.
 
+pub mod admin;
 pub mod assignors;
-pub mod attempts;
-pub mod cluster;
-pub mod committed;
-pub mod connection;
-pub mod consumer;
+mod config;
+pub mod driver;
 pub mod error;
 pub mod isolation;
-pub mod member;
-pub mod offsets;
+pub mod network;
 pub mod partitioner;
-pub mod producer;
-pub mod records;
+pub mod requests;
 pub mod security;
-pub mod terminal;
-pub mod transactions;
-pub mod wire;
 
-pub use cluster::Cluster;
-pub use connection::Connection;
-pub use error::ClientError;
-pub use security::{Security, Target};
-pub use terminal::tell;
+pub use admin::Admin;
+pub use config::{Config, Transport};
+#[cfg(feature = "glommio")]
+pub use driver::Glommio;
+#[cfg(feature = "tokio")]
+pub use driver::Tokio;
+pub use driver::{AsyncRuntime, Blocking, Runtime};
+pub use error::Error;
+pub use millrace_wire::kafka::errors::ResponseError;
+pub use security::Security;

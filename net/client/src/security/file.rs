@@ -1,34 +1,28 @@
 //! The file of `--command-config`, with the names of Kafka's tools or those of kcat. A setting that
 //! says whom to trust, how to encrypt or who this client is either counts or is refused.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, io, path::Path};
 
-use millrace_net::{
-    certificates::{Policy, Source, TlsFileError, TrustStore},
-    settings::{
-        jaas::{self, JaasError},
-        properties, restrictions,
-        stores::{StoreError, key_store, source},
-    },
-    text::Secret,
-};
+#[cfg(feature = "scram")]
 use millrace_scram::ScramMechanism;
-use rustls::{ClientConfig, sign::SingleCertAndKey};
+use millrace_wire::settings::{
+    jaas::{self, JaasError},
+    properties, restrictions,
+};
 use thiserror::Error;
+
+use super::sasl::Login;
 
 /// The values of `security.protocol`.
 const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
-/// The CAs that this host trusts, on Debian, Red Hat and Alpine.
-const CAS_OF_HOST: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
 /// Why a client's settings cannot be used.
 #[derive(Debug, Error)]
-pub(super) enum FileError {
+pub(crate) enum FileError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("{1} needs the feature `{0}` of millrace-client")]
+    Feature(&'static str, &'static str),
     #[error("{name} is not supported: {reason}")]
     Unsupported { name: String, reason: String },
     #[error("security.protocol is {0}; it must be one of {known}", known = PROTOCOLS.join(", "))]
@@ -41,48 +35,35 @@ pub(super) enum FileError {
     LoginModule,
     #[error("it has no sasl.{0}, nor a {0} in sasl.jaas.config")]
     NoLogin(&'static str),
+    #[cfg(feature = "tls")]
     #[error("it has no ssl.truststore.location, the CAs of the brokers' certificates")]
     NoTruststore,
+    #[cfg(feature = "tls")]
     #[error(transparent)]
-    Stores(#[from] StoreError),
+    Stores(#[from] millrace_certificates::settings::StoreError),
+    #[cfg(feature = "tls")]
     #[error(transparent)]
-    Files(#[from] TlsFileError),
+    Files(#[from] millrace_certificates::TlsFileError),
+    #[cfg(feature = "tls")]
     #[error(transparent)]
     Tls(#[from] rustls::Error),
 }
 
-/// How this client can log in.
-#[derive(Clone, Copy)]
-pub(crate) enum Mechanism {
-    Plain,
-    Scram(ScramMechanism),
-}
-
-impl Mechanism {
-    const ALL: [Self; 3] = [
-        Self::Scram(ScramMechanism::Sha256),
-        Self::Scram(ScramMechanism::Sha512),
-        Self::Plain,
-    ];
-
-    /// Name in SASL.
-    pub(crate) fn name(self) -> &'static str {
+impl FileError {
+    /// The public error, whose reason begins with `prefix`.
+    pub(super) fn into_error(self, prefix: &str) -> crate::error::Error {
         match self {
-            Self::Plain => "PLAIN",
-            Self::Scram(scram) => scram.name(),
+            Self::Feature(feature, needed_for) => crate::error::Error::MissingFeature { feature, needed_for },
+            _ => crate::error::Error::Config {
+                setting: "security settings",
+                reason: format!("{prefix}{self}"),
+            },
         }
     }
 }
 
-/// Name and password.
-pub(crate) struct Login {
-    pub(crate) mechanism: Mechanism,
-    pub(crate) user: String,
-    pub(crate) password: String,
-}
-
 /// The settings in a file; of two with the same name the last.
-pub(super) struct ClientFile(BTreeMap<String, String>);
+pub(super) struct ClientFile(pub(super) BTreeMap<String, String>);
 
 impl ClientFile {
     pub(super) fn read(path: &Path) -> io::Result<Self> {
@@ -95,23 +76,14 @@ impl ClientFile {
     }
 
     /// The same, with its name and as another type.
-    fn named<'a, T: From<&'a str>>(&'a self, names: &[&'static str]) -> (&'static str, Option<T>) {
+    pub(super) fn named<'a, T: From<&'a str>>(&'a self, names: &[&'static str]) -> (&'static str, Option<T>) {
         let given = |name: &&'static str| Some((*name, self.0.get(*name).filter(|value| !value.is_empty())?));
         let found = names.iter().find_map(given);
         found.map_or((names[0], None), |(name, value)| (name, Some(value.as_str().into())))
     }
 
-    fn secret(&self, name: &'static str) -> Option<Secret> {
-        self.named(&[name]).1
-    }
-
-    fn list(&self, name: &'static str) -> Vec<&str> {
-        let elements = self.get(&[name]).unwrap_or_default().split(',');
-        elements.map(str::trim).filter(|element| !element.is_empty()).collect()
-    }
-
-    /// TLS and log-in, as far as `security.protocol` asks for them.
-    pub(super) fn security(&self) -> Result<(Option<ClientConfig>, Option<Login>), FileError> {
+    /// Whether `security.protocol` asks for TLS, and for a log-in.
+    pub(super) fn protocol(&self) -> Result<(bool, bool), FileError> {
         let protocol = self.get(&["security.protocol"]).unwrap_or("PLAINTEXT");
         let protocol = protocol.to_ascii_uppercase();
         if !PROTOCOLS.contains(&protocol.as_str()) {
@@ -125,18 +97,16 @@ impl ClientFile {
                 return Err(FileError::Unsupported { name, reason });
             }
         }
-        Ok((
-            has_tls.then(|| self.tls()).transpose()?,
-            has_login.then(|| self.login()).transpose()?,
-        ))
+        Ok((has_tls, has_login))
     }
 
-    fn login(&self) -> Result<Login, FileError> {
+    pub(super) fn login(&self) -> Result<Login, FileError> {
         let name = self
             .get(&["sasl.mechanism", "sasl.mechanisms"])
             .unwrap_or("SCRAM-SHA-256");
-        let mechanism = Mechanism::ALL.into_iter().find(|m| m.name() == name);
-        let mechanism = mechanism.ok_or_else(|| FileError::Mechanism(name.to_owned()))?;
+        if !["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].contains(&name) {
+            return Err(FileError::Mechanism(name.to_owned()));
+        }
         let modules = jaas::read(self.get(&["sasl.jaas.config"]).unwrap_or_default())?;
         let option = |name| modules.first()?.option(name);
         // With it, name and password are those of a delegation token.
@@ -148,66 +118,15 @@ impl ClientFile {
             let value = self.get(&[setting]).or_else(|| option(name));
             value.map(str::to_owned).ok_or(FileError::NoLogin(name))
         };
-        Ok(Login {
-            mechanism,
-            user: one("sasl.username", "username")?,
-            password: one("sasl.password", "password")?,
-        })
-    }
-
-    fn tls(&self) -> Result<ClientConfig, FileError> {
-        let provider = self.policy().provider(None).map_err(TlsFileError::from)?;
-        let versions = Policy::versions(&provider);
-        // Java turns the check off with an empty value, librdkafka with `none`.
-        let identification = self.0.get("ssl.endpoint.identification.algorithm");
-        let checks_name = identification.is_none_or(|value| !value.is_empty() && value != "none");
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&versions)?
-            .dangerous()
-            .with_custom_certificate_verifier(self.trust_store()?.load()?.of_servers(checks_name));
-        let own = key_store(
-            source(
-                self.named(&["ssl.keystore.location", "ssl.certificate.location"]),
-                self.named(&["ssl.keystore.certificate.chain", "ssl.certificate.pem"]),
-            )?,
-            source(
-                self.named(&["ssl.key.location"]),
-                self.named(&["ssl.keystore.key", "ssl.key.pem"]),
-            )?,
-            self.secret("ssl.keystore.password"),
-            self.secret("ssl.key.password"),
-        )?;
-        Ok(match own {
-            None => builder.with_no_client_auth(),
-            Some(store) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(store.load()?))),
-        })
-    }
-
-    fn policy(&self) -> Policy {
-        let versions = self.list("ssl.enabled.protocols");
-        let allows = |version| versions.is_empty() || versions.contains(&version);
-        // In a Java client this is the highest version.
-        let highest = self.get(&["ssl.protocol"]).unwrap_or_default().to_ascii_uppercase();
-        let is_below_12 = ["SSLV3", "TLSV1", "TLSV1.1"].contains(&highest.as_str());
-        Policy {
-            allows_tls12: allows("TLSv1.2") && !is_below_12,
-            allows_tls13: allows("TLSv1.3") && !is_below_12 && highest != "TLSV1.2",
-            cipher_suites: self.list("ssl.cipher.suites").into_iter().map(Into::into).collect(),
+        let (user, password) = (one("sasl.username", "username")?, one("sasl.password", "password")?);
+        #[cfg(feature = "scram")]
+        if let Some(hash) = ScramMechanism::ALL.into_iter().find(|hash| hash.name() == name) {
+            return Ok(Login::Scram { hash, user, password });
         }
-    }
-
-    fn trust_store(&self) -> Result<TrustStore, FileError> {
-        let given = source(
-            self.named(&["ssl.truststore.location", "ssl.ca.location"]),
-            self.named(&["ssl.truststore.certificates", "ssl.ca.pem"]),
-        )?;
-        // librdkafka's word for the host's CAs.
-        let given = given.filter(|source| source.path() != Some(Path::new("probe")));
-        let of_host = || CAS_OF_HOST.map(PathBuf::from).into_iter().find(|path| path.exists());
-        Ok(TrustStore {
-            certificates: (given.or_else(|| of_host().map(Source::File))).ok_or(FileError::NoTruststore)?,
-            password: self.secret("ssl.truststore.password"),
-        })
+        match name {
+            "PLAIN" => Ok(Login::Plain { user, password }),
+            _ => Err(FileError::Feature("scram", "SCRAM")),
+        }
     }
 }
 
@@ -227,8 +146,14 @@ mod tests {
             [("sasl.username", "a b"), ("sasl.password", "c")],
             [("sasl.jaas.config", jaas), ("sasl.mechanism", "PLAIN")],
         ] {
-            let login = file(&given).login().expect("complete");
-            assert_eq!((login.user.as_str(), login.password.as_str()), ("a b", "c"));
+            match file(&given).login() {
+                Ok(Login::Plain { user, password }) => assert_eq!((&*user, &*password), ("a b", "c")),
+                #[cfg(feature = "scram")]
+                Ok(Login::Scram { user, password, .. }) => assert_eq!((&*user, &*password), ("a b", "c")),
+                #[cfg(not(feature = "scram"))]
+                Err(FileError::Feature("scram", _)) => assert_eq!(given[0].0, "sasl.username"),
+                _ => panic!("no log-in from {given:?}"),
+            }
         }
         assert!(file(&[]).login().is_err());
     }

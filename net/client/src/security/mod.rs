@@ -1,21 +1,21 @@
-//! How a command connects to a cluster: the brokers' addresses, and what `--command-config` says of
-//! TLS and log-in. `file.rs` reads that file.
+//! TLS and SASL settings. `file.rs` reads them from Kafka's client properties, `sasl.rs` has the
+//! mechanisms, and `tls.rs` what needs rustls. None of them touches a socket.
 
 mod file;
+mod sasl;
+#[cfg(feature = "tls")]
+mod tls;
 
-use std::{
-    io::{self, Read, Write},
-    net::TcpStream,
-    path::Path,
-    sync::Arc,
-};
+use std::{fmt, path::Path, sync::Arc};
 
-use millrace_net::certificates::explain;
-use rustls::{ClientConfig, ClientConnection, StreamOwned, pki_types::ServerName};
+#[cfg(feature = "scram")]
+pub use millrace_scram::ScramMechanism;
+#[cfg(feature = "tls")]
+pub use rustls;
 
-use self::file::ClientFile;
-pub(crate) use self::file::{Login, Mechanism};
-use super::error::ClientError;
+use self::file::{ClientFile, FileError};
+pub(crate) use self::sasl::{Exchange, Login};
+use crate::error::Error;
 
 /// A cluster and how to connect to it.
 #[derive(Clone, Debug)]
@@ -26,39 +26,107 @@ pub struct Target {
     pub security: Arc<Security>,
 }
 
-/// TLS and log-in of a client.
+/// TLS and SASL settings of a client. The default has neither.
+///
+/// ```
+/// # use millrace_client::{Config, Security};
+/// let security = Security::default().with_plain("alice", "secret");
+/// let config = Config::new("localhost:9092").security(security);
+/// ```
 #[derive(Default)]
 pub struct Security {
-    tls: Option<Arc<ClientConfig>>,
+    #[cfg(feature = "tls")]
+    tls: Option<Arc<rustls::ClientConfig>>,
     login: Option<Login>,
     brokers: Option<String>,
     client_id: Option<String>,
 }
 
-impl std::fmt::Debug for Security {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let user = self.login.as_ref().map(|l| &l.user);
+impl fmt::Debug for Security {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Security")
-            .field("has_tls", &self.tls.is_some())
-            .field("user", &user)
+            .field("has_tls", &self.has_tls())
+            .field("user", &self.login.as_ref().and_then(Login::user))
             .finish()
     }
 }
 
 impl Security {
-    /// Reads a file with the settings of a client.
+    /// Reads `security.protocol`, `ssl.*` and `sasl.*` from a properties file, with the names of the
+    /// Java client or of librdkafka. Key stores may be PEM, PKCS#12 or JKS.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with what is wrong.
-    pub fn load(path: &Path) -> Result<Self, ClientError> {
-        let file = ClientFile::read(path).map_err(|e| ClientError::Refused(format!("{}: {e}", path.display())))?;
-        let (tls, login) = (file.security()).map_err(|e| ClientError::Refused(format!("{}: {e}", path.display())))?;
+    /// [`Error::Config`], [`Error::MissingFeature`].
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Self, Error> {
+        let path = path.as_ref();
+        Self::read(path).map_err(|error| error.into_error(&format!("{}: ", path.display())))
+    }
+
+    /// As [`Self::from_file`], from names and values.
+    ///
+    /// # Errors
+    /// [`Error::Config`], [`Error::MissingFeature`].
+    pub fn from_properties(
+        properties: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
+    ) -> Result<Self, Error> {
+        let properties = properties.into_iter().map(|(name, value)| (name.into(), value.into()));
+        Self::of(&ClientFile(properties.collect())).map_err(|error| error.into_error(""))
+    }
+
+    pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
+        Self::of(&ClientFile::read(path)?)
+    }
+
+    fn of(file: &ClientFile) -> Result<Self, FileError> {
+        let (has_tls, has_login) = file.protocol()?;
+        if has_tls && !cfg!(feature = "tls") {
+            return Err(FileError::Feature("tls", "TLS"));
+        }
         Ok(Self {
-            tls: tls.map(Arc::new),
-            login,
+            #[cfg(feature = "tls")]
+            tls: has_tls.then(|| file.tls()).transpose()?.map(Arc::new),
+            login: has_login.then(|| file.login()).transpose()?,
             brokers: (file.get(&["bootstrap.servers", "metadata.broker.list"])).map(str::to_owned),
             client_id: file.get(&["client.id"]).map(str::to_owned),
         })
+    }
+
+    /// Encrypts connections with this rustls configuration.
+    #[cfg(feature = "tls")]
+    #[must_use]
+    pub fn with_tls(mut self, config: impl Into<Arc<rustls::ClientConfig>>) -> Self {
+        self.tls = Some(config.into());
+        self
+    }
+
+    /// Authenticates with SASL PLAIN. Without TLS, the password travels in clear text.
+    #[must_use]
+    pub fn with_plain(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
+        let (user, password) = (user.into(), password.into());
+        self.login = Some(Login::Plain { user, password });
+        self
+    }
+
+    /// Authenticates with SASL SCRAM.
+    #[cfg(feature = "scram")]
+    #[must_use]
+    pub fn with_scram(mut self, hash: ScramMechanism, user: impl Into<String>, password: impl Into<String>) -> Self {
+        let (user, password) = (user.into(), password.into());
+        self.login = Some(Login::Scram { hash, user, password });
+        self
+    }
+
+    /// Authenticates with SASL OAUTHBEARER. `token` is called for each new connection and each
+    /// re-authentication, so it should cache. It runs on a thread of its own and may block for up to
+    /// the connect timeout. After an error it is called again, with back-off.
+    #[must_use]
+    pub fn with_oauth_bearer<E: fmt::Display>(
+        mut self,
+        token: impl Fn() -> Result<String, E> + Send + Sync + 'static,
+    ) -> Self {
+        let token = move || token().map_err(|error| error.to_string());
+        self.login = Some(Login::OAuthBearer(Box::new(token)));
+        self
     }
 
     /// The `client.id` of the file, by which brokers choose quotas.
@@ -73,73 +141,28 @@ impl Security {
         self.brokers.as_deref()
     }
 
-    pub(super) fn login(&self) -> Option<&Login> {
+    pub(crate) fn login(&self) -> Option<&Login> {
         self.login.as_ref()
     }
 
-    pub(super) fn has_tls(&self) -> bool {
-        self.tls.is_some()
+    pub(crate) fn has_tls(&self) -> bool {
+        #[cfg(feature = "tls")]
+        return self.tls.is_some();
+        #[cfg(not(feature = "tls"))]
+        false
     }
 
-    /// Makes the TLS handshake with the broker at `HOST:PORT`, if TLS is used.
-    pub(super) fn encrypt(&self, address: &str, stream: TcpStream) -> io::Result<Stream> {
-        let Some(config) = &self.tls else {
-            return Ok(Stream::Plain(stream));
-        };
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host.trim_matches(['[', ']']).to_owned();
-        let name = ServerName::try_from(host).map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))?;
-        let session = ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
-        let mut stream = StreamOwned::new(session, stream);
-        // The first bytes bring the handshake about, and with it its errors.
-        while stream.conn.is_handshaking() {
-            stream.conn.complete_io(&mut stream.sock).map_err(|error| {
-                let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
-                cause
-                    .map(|cause| io::Error::new(error.kind(), explain(cause)))
-                    .unwrap_or(error)
-            })?;
-        }
-        Ok(Stream::Tls(Box::new(stream)))
-    }
-}
-
-/// A connection, encrypted or not.
-pub(super) enum Stream {
-    Plain(TcpStream),
-    Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
-}
-
-impl Stream {
-    pub(super) fn socket(&self) -> &TcpStream {
-        match self {
-            Self::Plain(stream) => stream,
-            Self::Tls(stream) => &stream.sock,
-        }
-    }
-}
-
-impl Read for Stream {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Self::Plain(stream) => stream.read(buffer),
-            Self::Tls(stream) => stream.read(buffer),
-        }
-    }
-}
-
-impl Write for Stream {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Self::Plain(stream) => stream.write(bytes),
-            Self::Tls(stream) => stream.write(bytes),
-        }
+    /// Whether the prefix of an address, as in `SSL://host:9093`, asks for TLS that is not set up.
+    /// Any other word may be the name of a listener, which says nothing about its protocol.
+    pub(crate) fn lacks_tls_for(&self, protocol: &str) -> bool {
+        !self.has_tls() && (protocol.eq_ignore_ascii_case("SSL") || protocol.eq_ignore_ascii_case("SASL_SSL"))
     }
 
-    fn flush(&mut self) -> io::Result<()> {
-        match self {
-            Self::Plain(stream) => stream.flush(),
-            Self::Tls(stream) => stream.flush(),
-        }
+    /// A new TLS session with the broker at `HOST:PORT`, if TLS is used.
+    #[cfg(feature = "tls")]
+    pub(crate) fn tls_session(&self, address: &str) -> std::io::Result<Option<rustls::ClientConnection>> {
+        (self.tls.as_ref())
+            .map(|config| tls::session(config, address))
+            .transpose()
     }
 }

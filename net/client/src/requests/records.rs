@@ -1,12 +1,12 @@
 //! Records in Kafka's batches (format v2), as clients write and read them.
 
 use bytes::Bytes;
-use millrace_net::kafka::compression::{self, CompressionError};
 use millrace_records::{
     BatchError,
     fetched::{read_record, take_batch},
 };
 pub use millrace_records::{Record, writer::encode};
+use millrace_wire::kafka::compression::{self, CompressionError};
 use thiserror::Error;
 
 use super::isolation::Aborted;

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytestring::ByteString;
-use millrace_net::{address::AddressError, kafka::errors::ResponseError};
+use millrace_wire::{address::AddressError, kafka::errors::ResponseError};
 use thiserror::Error;
 
 use super::{records::RecordsError, terminal::escaped};

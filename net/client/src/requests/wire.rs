@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use millrace_net::kafka::{
+use millrace_wire::kafka::{
     codec,
     messages::{
         CreateTopicsRequest, DeleteTopicsRequest, FetchRequest, MetadataRequest, ProduceRequest, Request,

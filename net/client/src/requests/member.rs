@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_net::kafka::{
+use millrace_wire::kafka::{
     errors::ResponseError,
     messages::{
         HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, Request, SyncGroupRequest,

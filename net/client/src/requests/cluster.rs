@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytestring::ByteString;
-use millrace_net::{
+use millrace_wire::{
     address,
     kafka::{
         errors::ResponseError,

@@ -5,12 +5,13 @@ use std::{
     marker::PhantomData,
     net::{TcpStream, ToSocketAddrs},
     os::fd::{AsFd, BorrowedFd},
+    path::Path,
     time::Duration,
 };
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use millrace_net::{
+use millrace_wire::{
     address,
     kafka::{
         codec,
@@ -20,17 +21,13 @@ use millrace_net::{
         versions::{self, ApiKey},
     },
 };
-use millrace_scram::ClientExchange;
 use rustix::{
     event::{self, PollFd, PollFlags, Timespec},
     io::Errno,
 };
-use uuid::Uuid;
 
-use super::{
-    error::ClientError,
-    security::{Login, Mechanism, Security, Stream, Target},
-};
+use super::{error::ClientError, stream::Stream};
+use crate::security::{Login, Security, Target};
 
 /// Timeout for connecting to an address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,6 +63,16 @@ pub struct Sent<Q> {
     request: PhantomData<Q>,
 }
 
+impl Security {
+    /// As [`Self::from_file`], with the error of the commands.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] with what is wrong.
+    pub fn load(path: &Path) -> Result<Self, ClientError> {
+        Self::read(path).map_err(|e| ClientError::Refused(format!("{}: {e}", path.display())))
+    }
+}
+
 impl Connection {
     /// Connects to the first address of `target` where a broker answers.
     ///
@@ -78,9 +85,7 @@ impl Connection {
                 address: (*address).to_owned(),
                 reason,
             })?;
-            // Any other word may be the name of a listener, which says nothing about its protocol.
-            let tls = protocol.filter(|p| p.eq_ignore_ascii_case("SSL") || p.eq_ignore_ascii_case("SASL_SSL"));
-            if let Some(protocol) = tls.filter(|_| !target.security.has_tls()) {
+            if let Some(protocol) = protocol.filter(|protocol| target.security.lacks_tls_for(protocol)) {
                 return Err(ClientError::Refused(format!(
                     "{protocol}://{address} asks for TLS: set security.protocol={protocol} in a file for --command-config"
                 )));
@@ -106,7 +111,7 @@ impl Connection {
             address: address.to_owned(),
             source,
         })?;
-        let stream = security.encrypt(address, stream).map_err(|source| ClientError::Tls {
+        let stream = Stream::new(security, address, stream).map_err(|source| ClientError::Tls {
             address: address.to_owned(),
             source,
         })?;
@@ -146,7 +151,7 @@ impl Connection {
     }
 
     fn log_in(&mut self, login: &Login) -> Result<(), ClientError> {
-        let name = ByteString::from_static(login.mechanism.name());
+        let name = ByteString::from_static(login.mechanism());
         let agreed = self.call(
             1,
             &SaslHandshakeRequest {
@@ -163,22 +168,10 @@ impl Connection {
             let reason = format!("the broker does not let clients log in by {name}; it enables: {enabled}");
             return Err(ClientError::Refused(reason));
         }
-        let scram = match login.mechanism {
-            Mechanism::Plain => {
-                let token = format!("\0{}\0{}", login.user, login.password);
-                self.send_token(token.into())?;
-                return Ok(());
-            }
-            Mechanism::Scram(scram) => scram,
-        };
-        let nonce = Uuid::new_v4().simple().to_string();
-        let (exchange, first) = ClientExchange::begin(scram, &login.user, &nonce);
-        let answer = self.send_token(first.into())?;
         let wrong = |reason: String| ClientError::Refused(format!("the log-in failed: {reason}"));
-        let proof = exchange.prove(&answer, &login.password);
-        let (last, expected) = proof.map_err(|e| wrong(e.to_string()))?;
-        if self.send_token(last.into())? != expected {
-            return Err(wrong("the broker does not know this user's password itself".into()));
+        let mut next = Some(login.begin(&login.secret().map_err(wrong)?));
+        while let Some((exchange, message)) = next {
+            next = exchange.answer(&self.send_token(message)?).map_err(wrong)?;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use millrace_net::kafka::{
+use millrace_wire::kafka::{
     errors::ResponseError,
     messages::{
         FetchRequest, FetchResponse,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_net::kafka::messages::{
+use millrace_wire::kafka::messages::{
     ListOffsetsRequest,
     list_offsets::{ListOffsetsPartition, ListOffsetsTopic},
 };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
-use millrace_net::kafka::{
+use millrace_wire::kafka::{
     errors::ResponseError,
     messages::{
         OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,

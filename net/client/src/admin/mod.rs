@@ -1,0 +1,145 @@
+//! Creates, deletes and inspects topics. `machine.rs` runs the operations of `operations.rs`.
+
+mod machine;
+mod operations;
+
+use std::collections::BTreeMap;
+
+pub use self::operations::{NewTopic, OffsetSpec, Setting};
+use self::{
+    machine::{AdminMachine, Operation, Outcome},
+    operations::{Change, DescribeTopic, ListOffsets, ListTopics, TopicSettings},
+};
+use crate::{
+    config::Config,
+    driver::{AsyncRuntime, Blocking, Driver, Runtime},
+    error::Error,
+    network::Topic,
+};
+
+/// A client for administering topics. Clones share its connections.
+///
+/// A call retries until [`Config::request_timeout`] has passed, and then fails with
+/// [`Error::TimedOut`]. If a response is lost, the retry of a change may report that it has already
+/// been made. A call whose future is dropped still runs to its end.
+///
+/// ```no_run
+/// # use millrace_client::{Admin, Config, admin::NewTopic};
+/// let admin = Admin::new(&Config::new("localhost:9092"))?;
+/// admin.create_topic(&NewTopic::new("orders", 6).setting("retention.ms", "86400000"))?;
+/// assert_eq!(admin.describe_topic("orders")?.partitions.len(), 6);
+/// # Ok::<(), millrace_client::Error>(())
+/// ```
+pub struct Admin<R: Runtime = Blocking> {
+    driver: Driver<AdminMachine, R>,
+}
+
+impl<R: Runtime> Clone for Admin<R> {
+    fn clone(&self) -> Self {
+        let driver = self.driver.clone();
+        Self { driver }
+    }
+}
+
+impl<R: Runtime> std::fmt::Debug for Admin<R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Admin").finish_non_exhaustive()
+    }
+}
+
+impl<R: Runtime> Admin<R> {
+    /// A client on the given runtime. It connects on the first call.
+    ///
+    /// # Errors
+    /// [`Error::Config`], [`Error::Runtime`].
+    pub fn with_runtime(config: &Config, _runtime: R) -> Result<Self, Error> {
+        let driver = Driver::start(config, |network| Ok(AdminMachine::new(network)))?;
+        Ok(Self { driver })
+    }
+
+    fn start<O: Operation>(&self, operation: O) -> Outcome<O::Output> {
+        self.driver.with(|machine, now| machine.start(operation, now))
+    }
+}
+
+impl Admin<Blocking> {
+    /// A blocking client. It connects on the first call.
+    ///
+    /// # Errors
+    /// [`Error::Config`], [`Error::Runtime`].
+    pub fn new(config: &Config) -> Result<Self, Error> {
+        Self::with_runtime(config, Blocking)
+    }
+}
+
+/// Defines each method twice: blocking, and async.
+macro_rules! methods {
+    ($($(#[$doc:meta])* fn $name:ident($($argument:ident: $type:ty),*) -> $output:ty = $operation:expr;)*) => {
+        impl Admin<Blocking> {$(
+            $(#[$doc])*
+            pub fn $name(&self, $($argument: $type),*) -> Result<$output, Error> {
+                let outcome = self.start($operation);
+                self.driver.wait(None, |_, _| outcome.try_recv().ok()).expect("there is no deadline")
+            }
+        )*}
+
+        impl<R: AsyncRuntime> Admin<R> {$(
+            $(#[$doc])*
+            pub async fn $name(&self, $($argument: $type),*) -> Result<$output, Error> {
+                let outcome = self.start($operation);
+                self.driver.wait(None, move |_, _| outcome.try_recv().ok()).await.expect("there is no deadline")
+            }
+        )*}
+    };
+}
+
+methods! {
+    /// Creates a topic, and waits until its partitions have leaders.
+    ///
+    /// # Errors
+    /// [`Error::Broker`], for example with `TopicAlreadyExists` or `InvalidConfig`.
+    fn create_topic(topic: &NewTopic) -> () = Change::create(topic);
+
+    /// Deletes a topic with all its records.
+    ///
+    /// # Errors
+    /// [`Error::UnknownTopic`], [`Error::Broker`].
+    fn delete_topic(name: &str) -> () = Change::delete(name);
+
+    /// Raises a topic's number of partitions to `total`, and waits until they have leaders.
+    ///
+    /// # Errors
+    /// [`Error::UnknownTopic`]; [`Error::Broker`] with `InvalidPartitions` if it has as many already.
+    fn add_partitions(name: &str, total: i32) -> () = Change::add_partitions(name, total);
+
+    /// Changes some of a topic's settings; `None` restores the default. Other brokers apply the
+    /// change a moment later.
+    ///
+    /// # Errors
+    /// [`Error::UnknownTopic`]; [`Error::Broker`] with `InvalidConfig`, and then nothing is changed.
+    fn set_topic_settings(name: &str, settings: &[(&str, Option<&str>)]) -> () = Change::settings(name, settings);
+
+    /// The names of the topics that this client may describe, sorted, without internal ones.
+    ///
+    /// # Errors
+    /// [`Error::TimedOut`], or why the cluster rejects this client.
+    fn list_topics() -> Vec<String> = ListTopics;
+
+    /// A topic's partitions with their leaders and replicas.
+    ///
+    /// # Errors
+    /// [`Error::UnknownTopic`], [`Error::Broker`].
+    fn describe_topic(name: &str) -> Topic = DescribeTopic(name.to_owned());
+
+    /// All settings of a topic by name, including the defaults.
+    ///
+    /// # Errors
+    /// [`Error::UnknownTopic`], [`Error::Broker`].
+    fn topic_settings(name: &str) -> BTreeMap<String, Setting> = TopicSettings(name.to_owned());
+
+    /// An offset for each of a topic's partitions, by index.
+    ///
+    /// # Errors
+    /// [`Error::UnknownTopic`], [`Error::Broker`].
+    fn list_offsets(name: &str, spec: OffsetSpec) -> Vec<i64> = ListOffsets::new(name, spec);
+}

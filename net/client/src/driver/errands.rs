@@ -1,0 +1,71 @@
+//! Work that may block: resolving a host name, and calling the application for a token. Each errand
+//! runs on a short-lived thread, which rings the driver's bell when it is done.
+
+use std::{
+    io,
+    net::{SocketAddr, ToSocketAddrs},
+    sync::{Arc, mpsc},
+    thread,
+};
+
+use super::poller::Bell;
+use crate::{error::Error, network::ConnectionId, security::Security};
+
+/// Errands at a time. More fail their connections, so that a callback that hangs cannot pile up
+/// threads.
+const ERRANDS_MAX: usize = 256;
+
+pub(super) enum Outcome {
+    Addresses(io::Result<Vec<SocketAddr>>),
+    Secret(Result<String, Error>),
+}
+
+pub(super) struct Errands {
+    /// Each running errand holds a clone.
+    sender: Arc<mpsc::Sender<(ConnectionId, Outcome)>>,
+    receiver: mpsc::Receiver<(ConnectionId, Outcome)>,
+    bell: Arc<Bell>,
+}
+
+impl Errands {
+    pub(super) fn new(bell: Arc<Bell>) -> Self {
+        let (sender, receiver) = mpsc::channel();
+        let sender = Arc::new(sender);
+        Self { sender, receiver, bell }
+    }
+
+    pub(super) fn resolve(&self, connection: ConnectionId, address: String) -> io::Result<()> {
+        self.start(connection, move || {
+            Outcome::Addresses(address.to_socket_addrs().map(Iterator::collect))
+        })
+    }
+
+    pub(super) fn fetch_secret(&self, connection: ConnectionId, security: Arc<Security>) -> io::Result<()> {
+        self.start(connection, move || {
+            let login = security.login().expect("only a log-in asks for a secret");
+            Outcome::Secret(login.secret().map_err(|reason| Error::Token { reason }))
+        })
+    }
+
+    fn start(&self, connection: ConnectionId, work: impl FnOnce() -> Outcome + Send + 'static) -> io::Result<()> {
+        if Arc::strong_count(&self.sender) > ERRANDS_MAX {
+            return Err(io::Error::other(format!(
+                "{ERRANDS_MAX} name look-ups or token callbacks have not returned"
+            )));
+        }
+        let (sender, bell) = (Arc::clone(&self.sender), Arc::clone(&self.bell));
+        let errand = move || {
+            // The driver may be gone by now.
+            _ = sender.send((connection, work()));
+            bell.ring();
+        };
+        thread::Builder::new()
+            .name("millrace-errand".into())
+            .spawn(errand)
+            .map(drop)
+    }
+
+    pub(super) fn next_outcome(&self) -> Option<(ConnectionId, Outcome)> {
+        self.receiver.try_recv().ok()
+    }
+}

@@ -1,0 +1,102 @@
+//! A connection's byte stream, whatever carries it.
+
+use std::{
+    io::{self, IoSlice},
+    net::SocketAddr,
+    os::fd::{AsFd, BorrowedFd, OwnedFd},
+};
+
+use bytes::BytesMut;
+use rustix::{
+    io::Errno,
+    net::{self, AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, SocketFlags, SocketType, sockopt},
+};
+
+/// A byte stream that never blocks: it fails with [`io::ErrorKind::WouldBlock`] instead.
+pub(super) trait Link: Send {
+    /// Appends to `into`, within its spare capacity. Returns 0 when the peer has closed the stream.
+    fn read(&mut self, into: &mut BytesMut) -> io::Result<usize>;
+
+    /// Returns how many bytes it took.
+    fn write(&mut self, from: &[IoSlice<'_>]) -> io::Result<usize>;
+
+    /// Passes on the bytes that the link itself holds back.
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// The descriptor to sleep on, which never changes.
+    fn fd(&self) -> BorrowedFd<'_>;
+
+    /// Whether reading and writing make no system call. Such a link is tried in every round, and its
+    /// descriptor is watched only for reading.
+    fn is_in_memory(&self) -> bool {
+        false
+    }
+
+    /// Called before a sleep. False means that there is work, so the driver must not sleep.
+    fn prepare_to_sleep(&mut self, _has_unsent: bool) -> bool {
+        true
+    }
+
+    /// Called before reading if the descriptor was reported as ready.
+    fn woken(&mut self) {}
+}
+
+/// A stream socket in non-blocking mode.
+pub(super) struct Socket(OwnedFd);
+
+impl Socket {
+    /// Starts connecting. The socket becomes writable when that has succeeded or failed.
+    pub(super) fn connect(address: SocketAddr) -> io::Result<Self> {
+        let family = match address {
+            SocketAddr::V4(_) => AddressFamily::INET,
+            SocketAddr::V6(_) => AddressFamily::INET6,
+        };
+        let socket = net::socket_with(
+            family,
+            SocketType::STREAM,
+            SocketFlags::NONBLOCK | SocketFlags::CLOEXEC,
+            None,
+        )?;
+        sockopt::set_tcp_nodelay(&socket, true)?;
+        match net::connect(&socket, &address) {
+            Ok(()) | Err(Errno::INPROGRESS) => Ok(Self(socket)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Whether connecting has succeeded, or false if it is still under way.
+    pub(super) fn is_connected(&self) -> io::Result<bool> {
+        sockopt::socket_error(&self.0)??;
+        Ok(net::getpeername(&self.0).is_ok())
+    }
+
+    /// Appends at most `bytes_max` to `into`, within its spare capacity.
+    pub(super) fn read_up_to(&self, into: &mut BytesMut, bytes_max: usize) -> io::Result<usize> {
+        let room = into.spare_capacity_mut();
+        let len = room.len().min(bytes_max);
+        let read = net::recv(&self.0, &mut room[..len], RecvFlags::empty())?.0.0.len();
+        // SAFETY: the kernel has initialized this many bytes at the start of the spare capacity.
+        unsafe { into.set_len(into.len() + read) };
+        Ok(read)
+    }
+}
+
+impl Link for Socket {
+    fn read(&mut self, into: &mut BytesMut) -> io::Result<usize> {
+        self.read_up_to(into, usize::MAX)
+    }
+
+    fn write(&mut self, from: &[IoSlice<'_>]) -> io::Result<usize> {
+        // Without NOSIGNAL, a closed connection would end a program that does not ignore SIGPIPE.
+        Ok(match from {
+            [only] => net::send(&self.0, only, SendFlags::NOSIGNAL)?,
+            _ => net::sendmsg(&self.0, from, &mut SendAncillaryBuffer::default(), SendFlags::NOSIGNAL)?,
+        })
+    }
+
+    fn fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}

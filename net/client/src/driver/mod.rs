@@ -1,0 +1,265 @@
+//! Runs a [`Machine`] on real sockets and a real clock, for every runtime.
+//!
+//! A call changes the machine and writes on the caller's thread. A blocking call that waits also reads
+//! for itself, so the fast path has no thread switch. Whenever no caller does so, a background keeper
+//! (a thread or a task) drives the machine: acknowledgements, retries and heartbeats never depend on
+//! the application.
+//!
+//! All sockets and timers of a driver are in one epoll set, so a runtime only has to wait for one
+//! descriptor. `shared.rs` has the rounds, `sockets.rs` the I/O, and `runtime.rs` the keepers.
+
+mod errands;
+mod link;
+mod local;
+mod poller;
+mod relief;
+mod runtime;
+mod shared;
+mod sockets;
+#[cfg(feature = "tls")]
+mod tls;
+
+use std::{
+    future::poll_fn,
+    marker::PhantomData,
+    sync::{Arc, PoisonError},
+    task::Poll,
+    time::{Duration, Instant},
+};
+
+#[cfg(feature = "glommio")]
+pub use self::runtime::Glommio;
+#[cfg(feature = "tokio")]
+pub use self::runtime::Tokio;
+pub use self::runtime::{AsyncRuntime, Blocking, Runtime};
+use self::{
+    local::Spinner,
+    poller::NO_EVENTS,
+    shared::{Shared, State, Waiter},
+};
+use crate::{
+    config::{Config, Transport},
+    error::Error,
+    network::{Machine, Network, Route},
+};
+
+/// A call that does not wait reads at most this often, so that a busy sender spends about 1 % on it.
+const READ_INTERVAL: Duration = Duration::from_micros(50);
+
+/// A running machine. Clones share it.
+///
+/// Dropping the last clone never blocks. The keeper calls [`Machine::abandon`], drives the machine
+/// until it is finished, closes the sockets and ends.
+///
+/// The closures that the methods take run under the driver's lock: they must not use this driver.
+pub struct Driver<M: Machine, R: Runtime> {
+    handle: Arc<Handle<M>>,
+    runtime: PhantomData<R>,
+}
+
+/// The application's share of the machine.
+struct Handle<M: Machine> {
+    shared: Arc<Shared<M>>,
+    spin: Duration,
+}
+
+impl<M: Machine> Drop for Handle<M> {
+    fn drop(&mut self) {
+        self.shared.abandon();
+    }
+}
+
+impl<M: Machine, R: Runtime> Clone for Driver<M, R> {
+    fn clone(&self) -> Self {
+        Self {
+            handle: Arc::clone(&self.handle),
+            runtime: PhantomData,
+        }
+    }
+}
+
+impl<M: Machine, R: Runtime> Driver<M, R> {
+    /// Builds a machine and starts its keeper. It does not wait for a connection.
+    ///
+    /// # Errors
+    /// [`Error::Config`], [`Error::Runtime`], and those of `build`.
+    pub fn start(config: &Config, build: impl FnOnce(Network) -> Result<M, Error>) -> Result<Self, Error> {
+        let now = Instant::now();
+        let machine = build(Network::new(config, now, fastrand::u64(..))?)?;
+        let spin = if R::IS_BLOCKING { config.spin } else { Duration::ZERO };
+        let start = || {
+            let shared = Arc::new(Shared::new(machine, now, R::IS_BLOCKING, !spin.is_zero())?);
+            R::spawn_keeper(Arc::clone(&shared)).map(|()| shared)
+        };
+        let shared = start().map_err(|error| Error::Runtime {
+            reason: error.to_string(),
+        })?;
+        Ok(Self {
+            handle: Arc::new(Handle { shared, spin }),
+            runtime: PhantomData,
+        })
+    }
+
+    /// Calls `f` and nothing else: no clock, no step and no I/O.
+    pub fn access<T>(&self, f: impl FnOnce(&mut M) -> T) -> T {
+        f(&mut self.handle.shared.lock().machine)
+    }
+
+    /// Calls `f`, steps the machine, and writes what can be written.
+    pub fn with<T>(&self, f: impl FnOnce(&mut M, Instant) -> T) -> T {
+        let shared = &*self.handle.shared;
+        let state = &mut *shared.lock();
+        let now = Instant::now();
+        state.machine.network().set_time(now);
+        let result = f(&mut state.machine, now);
+        state.has_event = true;
+        shared.turn(state, now);
+        self.leave(state, now);
+        result
+    }
+
+    /// Calls `f`. If that returns `None`, reads what has arrived and calls it again. Never waits.
+    pub fn try_now<T>(&self, mut f: impl FnMut(&mut M, Instant) -> Option<T>) -> Option<T> {
+        let shared = &*self.handle.shared;
+        let state = &mut *shared.lock();
+        let now = Instant::now();
+        state.machine.network().set_time(now);
+        let mut found = f(&mut state.machine, now);
+        let is_waiting = found.is_none();
+        let has_read = is_waiting && shared.read(state, now);
+        state.has_event = true;
+        if (shared.turn(state, now) || has_read) && is_waiting {
+            found = shared.check(state, now, &mut f);
+        }
+        if is_waiting {
+            shared.relieve_keeper(state, now);
+        }
+        self.leave(state, now);
+        found
+    }
+
+    /// Ends a call.
+    fn leave(&self, state: &mut State<M>, now: Instant) {
+        let shared = &*self.handle.shared;
+        // A caller that neither spins nor waits may stay away for long, so the keeper keeps watching.
+        if !self.handle.spin.is_zero() {
+            shared.relieve_keeper(state, now);
+        }
+        // While the keeper is relieved, even a caller that never has to wait must take the responses.
+        if state.relieved_until.is_some() && now >= state.last_read + READ_INTERVAL && shared.read(state, now) {
+            shared.turn(state, now);
+        }
+        shared.settle(state, now);
+    }
+
+    /// The connected routes with their transports.
+    #[must_use]
+    pub fn transports(&self) -> Vec<(Route, Transport)> {
+        self.access(|machine| machine.network().transports())
+    }
+}
+
+impl<M: Machine> Driver<M, Blocking> {
+    /// Drives the machine until `f` returns a value, or returns `None` at the deadline.
+    pub fn wait<T>(&self, deadline: Option<Instant>, mut f: impl FnMut(&mut M, Instant) -> Option<T>) -> Option<T> {
+        let shared = &*self.handle.shared;
+        let mut state = shared.lock();
+        let mut now = Instant::now();
+        let spin_until = now + self.handle.spin;
+        let mut spinner = Spinner::default();
+        let mut has_waited = false;
+        state.has_event = true;
+        loop {
+            let found = shared.check(&mut state, now, &mut f);
+            let is_late = deadline.is_some_and(|deadline| deadline <= now);
+            // Even a call without time gets one read.
+            if found.is_some() || is_late && has_waited {
+                self.leave(&mut state, now);
+                // One of them must sleep on the sockets now.
+                if state.follower_count > 0 && !state.has_sleeper {
+                    shared.followers.notify_one();
+                }
+                return found;
+            }
+            shared.relieve_keeper(&mut state, now);
+            shared.settle(&mut state, now);
+            has_waited = true;
+            if state.has_sleeper {
+                let left = deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(now));
+                state.follower_count += 1;
+                state = (shared.followers.wait_timeout(state, left))
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .0;
+                state.follower_count -= 1;
+                now = Instant::now();
+            } else if is_late || now < spin_until || !shared.prepare_to_sleep(&mut state, now, deadline) {
+                drop(state);
+                spinner.pause();
+                state = shared.lock();
+                now = Instant::now();
+                if shared.read(&mut state, now) {
+                    shared.turn(&mut state, now);
+                }
+            } else {
+                state.has_sleeper = true;
+                drop(state);
+                let mut room = NO_EVENTS;
+                let events = shared.poller.events(&mut room, true);
+                state = shared.lock();
+                now = Instant::now();
+                state.has_sleeper = false;
+                shared.relieve_keeper(&mut state, now);
+                shared.handle(&mut state, now, events);
+                shared.turn(&mut state, now);
+            }
+        }
+    }
+}
+
+impl<M: Machine, R: AsyncRuntime> Driver<M, R> {
+    /// Waits until `f` returns a value, or returns `None` at the deadline. Cancelling it loses nothing,
+    /// because the future completes in the same poll in which `f` returns the value.
+    pub async fn wait<T>(
+        &self,
+        deadline: Option<Instant>,
+        mut f: impl FnMut(&mut M, Instant) -> Option<T>,
+    ) -> Option<T> {
+        let shared = &*self.handle.shared;
+        let mut registration = Registration { shared, key: None };
+        poll_fn(|context| {
+            let state = &mut *shared.lock();
+            let now = Instant::now();
+            match registration.key.take() {
+                Some(key) => state.waiters.retain(|waiter| waiter.key != key),
+                None => state.has_event = true,
+            }
+            let found = shared.check(state, now, &mut f);
+            shared.settle(state, now);
+            if found.is_some() || deadline.is_some_and(|deadline| deadline <= now) {
+                return Poll::Ready(found);
+            }
+            state.last_waiter_key += 1;
+            let (key, waker) = (state.last_waiter_key, context.waker().clone());
+            state.waiters.push(Waiter { key, waker, deadline });
+            registration.key = Some(key);
+            // This only sets the timer for the new deadline: the news has been passed on.
+            shared.settle(state, now);
+            Poll::Pending
+        })
+        .await
+    }
+}
+
+/// Removes the waker of a future that is dropped while it waits.
+struct Registration<'a, M: Machine> {
+    shared: &'a Shared<M>,
+    key: Option<u64>,
+}
+
+impl<M: Machine> Drop for Registration<'_, M> {
+    fn drop(&mut self) {
+        if let Some(key) = self.key {
+            self.shared.lock().waiters.retain(|waiter| waiter.key != key);
+        }
+    }
+}

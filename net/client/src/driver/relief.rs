@@ -1,0 +1,78 @@
+//! Keeps the keeper's thread asleep while callers do the I/O themselves.
+//!
+//! A thread that sleeps on a socket is woken by every response, even if a caller reads it first. That
+//! costs the broker a wake-up and a spinning caller its core. So the keeper sleeps on an epoll set of
+//! its own, which has a timer and the driver's set. An active caller takes the driver's set out and
+//! keeps pushing the timer ahead. Neither wakes the keeper.
+
+use std::{
+    io,
+    time::{Duration, Instant},
+};
+
+use rustix::event::epoll::EventFlags;
+
+use super::poller::{NO_EVENTS, Poller, Timer};
+
+/// The keeper takes over at most this long after the last call. The timer is set about twice in that
+/// time, which a spinning caller should notice less often than its 99th percentile.
+const GRACE: Duration = Duration::from_millis(2);
+const GRACE_SPINNING: Duration = Duration::from_millis(10);
+
+pub(super) struct Relief {
+    poller: Poller,
+    timer: Timer,
+    grace: Duration,
+}
+
+impl Relief {
+    pub(super) fn new(sockets: &Poller, is_spinning: bool) -> io::Result<Self> {
+        let (poller, timer) = (Poller::new()?, Timer::new()?);
+        poller.add(&timer, 0, EventFlags::IN)?;
+        poller.add(sockets, 0, EventFlags::IN)?;
+        let grace = if is_spinning { GRACE_SPINNING } else { GRACE };
+        Ok(Self { poller, timer, grace })
+    }
+
+    /// The keeper's sleep.
+    pub(super) fn sleep(&self) {
+        let mut room = NO_EVENTS;
+        self.poller.events(&mut room, true);
+    }
+
+    /// Starts or prolongs the relief.
+    pub(super) fn extend(&self, sockets: &Poller, until: &mut Option<Instant>, now: Instant) {
+        match *until {
+            Some(until) if until > now + self.grace / 2 => return,
+            Some(_) => {}
+            None => self.poller.remove(sockets),
+        }
+        self.timer.set(Some(self.grace));
+        *until = Some(now + self.grace);
+    }
+
+    /// Ends the relief if its time is over. Returns whether the keeper watches the sockets.
+    pub(super) fn try_end(
+        &self,
+        sockets: &Poller,
+        until: &mut Option<Instant>,
+        has_sleeper: bool,
+        now: Instant,
+    ) -> bool {
+        match *until {
+            None => return true,
+            Some(until) if until > now => return false,
+            Some(_) => self.timer.set(None),
+        }
+        // The sleeper sets the timer again when it wakes.
+        if has_sleeper {
+            return false;
+        }
+        match self.poller.add(sockets, 0, EventFlags::IN) {
+            Ok(()) => *until = None,
+            // The kernel is short of memory or of watches. The keeper polls until that is over.
+            Err(_) => self.timer.set(Some(self.grace)),
+        }
+        true
+    }
+}

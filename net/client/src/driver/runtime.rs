@@ -1,0 +1,138 @@
+//! The runtimes, each of which runs a driver's keeper in its own way.
+
+use std::{io, sync::Arc, thread};
+
+use super::shared::{Kept, Shared};
+use crate::network::Machine;
+
+/// Decides whether a client's methods block or are async, and where its background work runs.
+#[expect(private_bounds, reason = "only this crate implements it")]
+pub trait Runtime: Spawn + Send + Sync + Unpin + 'static {}
+
+/// A runtime whose clients have async methods.
+pub trait AsyncRuntime: Runtime {}
+
+pub(super) trait Spawn {
+    const IS_BLOCKING: bool;
+
+    fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()>;
+}
+
+/// Methods block the calling thread, or [spin](crate::Config::spin). Each client has one background
+/// thread.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Blocking;
+
+impl Runtime for Blocking {}
+
+impl Spawn for Blocking {
+    const IS_BLOCKING: bool = true;
+
+    fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()> {
+        let keeper = move || {
+            let relief = shared.relief.as_ref().expect("a blocking driver has one");
+            while !matches!(shared.keep(), Kept::Finished) {
+                relief.sleep();
+            }
+        };
+        thread::Builder::new()
+            .name("millrace-keeper".into())
+            .spawn(keeper)
+            .map(drop)
+    }
+}
+
+/// Methods are async. Each client has one task on the Tokio runtime in which it was created. That
+/// runtime needs `enable_io`, and must outlive the client.
+#[cfg(feature = "tokio")]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Tokio;
+
+#[cfg(feature = "tokio")]
+mod on_tokio {
+    use std::os::fd::AsFd;
+
+    use tokio::io::{Interest, unix::AsyncFd};
+
+    use super::{Arc, AsyncRuntime, Kept, Machine, Runtime, Shared, Spawn, Tokio, io};
+
+    impl Runtime for Tokio {}
+    impl AsyncRuntime for Tokio {}
+
+    impl Spawn for Tokio {
+        const IS_BLOCKING: bool = false;
+
+        fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()> {
+            let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
+            #[allow(
+                deprecated,
+                reason = "it is sound for an owned descriptor, and older Tokio has no other"
+            )]
+            let poller = AsyncFd::with_interest(shared.poller.as_fd().try_clone_to_owned()?, Interest::READABLE)?;
+            runtime.spawn(async move {
+                // Waiting fails only when the runtime shuts down.
+                while let Ok(mut readiness) = poller.readable().await {
+                    match shared.keep() {
+                        // Tokio reports edges, so the readiness stays until the set has no event left.
+                        Kept::Busy => tokio::task::yield_now().await,
+                        Kept::Idle => readiness.clear_ready(),
+                        Kept::Finished => break,
+                    }
+                }
+            });
+            Ok(())
+        }
+    }
+}
+
+/// Methods are async. Each client has one task in the glommio task queue in which it was created, and
+/// no thread. Creating a client outside an executor panics, as `glommio::spawn_local` does.
+#[cfg(feature = "glommio")]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Glommio;
+
+#[cfg(feature = "glommio")]
+mod on_glommio {
+    use std::{
+        os::fd::{AsFd, FromRawFd, IntoRawFd},
+        time::Duration,
+    };
+
+    use futures_lite::AsyncReadExt;
+    use glommio::net::UnixStream;
+
+    use super::{Arc, AsyncRuntime, Glommio, Kept, Machine, Runtime, Shared, Spawn, io};
+
+    /// The keeper polls at this interval while the process has no descriptor to spare.
+    const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+    impl Runtime for Glommio {}
+    impl AsyncRuntime for Glommio {}
+
+    impl Spawn for Glommio {
+        const IS_BLOCKING: bool = false;
+
+        fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()> {
+            let keeper = async move {
+                while !matches!(shared.keep(), Kept::Finished) {
+                    if readable(&*shared.poller).await.is_err() {
+                        glommio::timer::sleep(POLL_INTERVAL).await;
+                    }
+                }
+            };
+            glommio::spawn_local(keeper).detach();
+            Ok(())
+        }
+    }
+
+    /// glommio 0.9 has no public way to wait for a descriptor. But a new stream polls its descriptor
+    /// before the first `recv`, so that read ends when the descriptor is readable.
+    async fn readable(source: impl AsFd) -> io::Result<()> {
+        let copy = source.as_fd().try_clone_to_owned()?;
+        // SAFETY: the stream becomes the only owner of the copy, which is open.
+        let mut stream = unsafe { UnixStream::from_raw_fd(copy.into_raw_fd()) };
+        // `recv` fails with ENOTSOCK, and takes nothing.
+        _ = stream.read(&mut [0]).await;
+        Ok(())
+    }
+}

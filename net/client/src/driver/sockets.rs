@@ -1,0 +1,293 @@
+//! Carries out a network's actions and moves its bytes. Nothing here blocks or decides.
+
+use std::{
+    io::{self, IoSlice},
+    net::SocketAddr,
+    sync::Arc,
+};
+
+use rustix::event::epoll::EventFlags;
+
+use super::{
+    errands::{Errands, Outcome},
+    link::{Link, Socket},
+    poller::{Bell, Poller},
+};
+use crate::network::{Action, ConnectionId, Endpoint, Network};
+
+/// Reads of one connection in one round, so that a busy one cannot hold the lock for long.
+const READS_MAX: usize = 8;
+/// Slices in one write.
+const SLICES_MAX: usize = 32;
+/// Up to this many sockets are read on the off chance. For more, asking epoll first is cheaper.
+const BLIND_READS_MAX: usize = 2;
+
+/// A connection that is being set up.
+struct Dial {
+    id: ConnectionId,
+    /// `HOST:PORT`.
+    address: String,
+    /// The host's addresses that have not been tried.
+    untried: Vec<SocketAddr>,
+    /// `None` while the name is being resolved.
+    socket: Option<Socket>,
+}
+
+struct Open {
+    id: ConnectionId,
+    link: Box<dyn Link>,
+    /// The socket is full, and epoll watches for room.
+    is_blocked: bool,
+}
+
+pub(super) struct Sockets {
+    poller: Arc<Poller>,
+    errands: Errands,
+    dials: Vec<Dial>,
+    open: Vec<Open>,
+    /// Dials that timed out. Each makes the next one start with another of a host's addresses.
+    abandoned_dials: usize,
+}
+
+impl Sockets {
+    pub(super) fn new(poller: Arc<Poller>, bell: Arc<Bell>) -> Self {
+        Self {
+            poller,
+            errands: Errands::new(bell),
+            dials: Vec::new(),
+            open: Vec::new(),
+            abandoned_dials: 0,
+        }
+    }
+
+    /// Carries out all actions and writes what can be written. Returns whether the network was told
+    /// anything.
+    pub(super) fn flush(&mut self, network: &mut Network) -> bool {
+        let mut is_told = false;
+        while let Some(action) = network.next_action() {
+            let (connection, outcome) = match action {
+                Action::Connect { connection, endpoint } => (connection, self.dial(connection, endpoint)),
+                Action::Secret { connection } => {
+                    let security = Arc::clone(&network.config().security);
+                    (connection, self.errands.fetch_secret(connection, security))
+                }
+                Action::Close { connection } => {
+                    self.close(connection);
+                    continue;
+                }
+            };
+            is_told |= report(network, connection, outcome.map(|()| false));
+        }
+        for open in self.open.iter_mut().filter(|open| !open.is_blocked) {
+            let outcome = open.write(network, &self.poller);
+            is_told |= report(network, open.id, outcome);
+        }
+        is_told
+    }
+
+    fn dial(&mut self, id: ConnectionId, endpoint: Endpoint) -> io::Result<()> {
+        let Endpoint::Tcp(address) = endpoint;
+        let mut dial = Dial {
+            id,
+            untried: address.parse().into_iter().collect(),
+            address,
+            socket: None,
+        };
+        match dial.untried.is_empty() {
+            true => self.errands.resolve(id, dial.address.clone())?,
+            false => dial.try_next(&self.poller, None)?,
+        }
+        self.dials.push(dial);
+        Ok(())
+    }
+
+    fn close(&mut self, id: ConnectionId) {
+        for open in self.open.extract_if(.., |open| open.id == id) {
+            self.poller.remove(open.link.fd());
+        }
+        for socket in self
+            .dials
+            .extract_if(.., |dial| dial.id == id)
+            .filter_map(|dial| dial.socket)
+        {
+            self.poller.remove(socket.fd());
+            self.abandoned_dials += 1;
+        }
+    }
+
+    /// Takes the outcomes of errands, after the bell has rung. Returns whether there were any.
+    pub(super) fn collect_errands(&mut self, network: &mut Network) -> bool {
+        let mut has_any = false;
+        while let Some((id, outcome)) = self.errands.next_outcome() {
+            has_any = true;
+            match (outcome, self.dials.iter_mut().find(|dial| dial.id == id)) {
+                (Outcome::Secret(secret), _) => network.secret(id, secret),
+                (Outcome::Addresses(_), None) => {}
+                (Outcome::Addresses(Err(error)), Some(_)) => network.failed(id, error),
+                (Outcome::Addresses(Ok(mut addresses)), Some(dial)) => {
+                    let first = self.abandoned_dials.checked_rem(addresses.len()).unwrap_or(0);
+                    addresses.rotate_left(first);
+                    dial.untried = addresses;
+                    report(network, id, dial.try_next(&self.poller, None).map(|()| false));
+                }
+            }
+        }
+        has_any
+    }
+
+    /// Handles epoll's event for a connection. Returns whether the network was told anything.
+    pub(super) fn handle(&mut self, network: &mut Network, id: ConnectionId, flags: EventFlags) -> bool {
+        let outcome = match self.open.iter_mut().find(|open| open.id == id) {
+            Some(open) => open.handle(network, &self.poller, flags),
+            None => self.finish_dial(network, id),
+        };
+        report(network, id, outcome)
+    }
+
+    fn finish_dial(&mut self, network: &mut Network, id: ConnectionId) -> io::Result<bool> {
+        let Some(index) = self.dials.iter().position(|dial| dial.id == id) else {
+            return Ok(false);
+        };
+        let dial = &mut self.dials[index];
+        match dial.socket.as_ref().map_or(Ok(false), Socket::is_connected) {
+            Ok(true) => {}
+            Ok(false) => return Ok(false),
+            Err(error) => return dial.try_next(&self.poller, Some(error)).map(|()| false),
+        }
+        let link = self.dials.swap_remove(index).into_link(network)?;
+        self.poller.modify(link.fd(), id.0, EventFlags::IN)?;
+        let is_blocked = false;
+        self.open.push(Open { id, link, is_blocked });
+        network.connected(id);
+        Ok(true)
+    }
+
+    /// Whether [`Self::read_expected`] can stand in for asking epoll.
+    pub(super) fn can_read_blindly(&self, network: &Network) -> bool {
+        let sockets = self.open.iter().filter(|open| !open.link.is_in_memory());
+        self.dials.is_empty()
+            && self.open.iter().all(|open| !open.is_blocked)
+            && sockets.filter(|open| network.expects_bytes(open.id)).count() <= BLIND_READS_MAX
+    }
+
+    /// Reads the links in memory on which a response is due, and with `has_sockets` the other such
+    /// links. Returns whether the network was told anything.
+    pub(super) fn read_expected(&mut self, network: &mut Network, has_sockets: bool) -> bool {
+        let mut is_told = false;
+        for open in &mut self.open {
+            if (has_sockets || open.link.is_in_memory()) && network.expects_bytes(open.id) {
+                let outcome = open.read(network);
+                is_told |= report(network, open.id, outcome);
+            }
+        }
+        is_told
+    }
+
+    /// Whether every link will wake a sleeper when it has work.
+    pub(super) fn prepare_to_sleep(&mut self, network: &Network) -> bool {
+        let mut in_memory = self.open.iter_mut().filter(|open| open.link.is_in_memory());
+        in_memory.all(|open| open.link.prepare_to_sleep(network.has_unsent(open.id)))
+    }
+
+    /// Whether the kernel has all bytes of all requests.
+    pub(super) fn is_flushed(&self, network: &Network) -> bool {
+        (self.open.iter()).all(|open| !open.is_blocked && !network.has_unsent(open.id))
+    }
+}
+
+/// Passes a failure on to the network. Returns whether the network was told anything.
+fn report(network: &mut Network, id: ConnectionId, outcome: io::Result<bool>) -> bool {
+    outcome.unwrap_or_else(|error| {
+        network.failed(id, error);
+        true
+    })
+}
+
+impl Dial {
+    /// Starts connecting to the next address, or fails with the last address's error.
+    fn try_next(&mut self, poller: &Poller, mut failure: Option<io::Error>) -> io::Result<()> {
+        if let Some(failed) = self.socket.take() {
+            poller.remove(failed.fd());
+        }
+        while !self.untried.is_empty() {
+            match Socket::connect(self.untried.remove(0)) {
+                Ok(socket) => return poller.add(self.socket.insert(socket).fd(), self.id.0, EventFlags::OUT),
+                Err(error) => failure = Some(error),
+            }
+        }
+        Err(failure.unwrap_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the host has no address")))
+    }
+
+    #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
+    fn into_link(self, network: &Network) -> io::Result<Box<dyn Link>> {
+        let socket = self.socket.expect("it is connected");
+        #[cfg(feature = "tls")]
+        if let Some(session) = network.config().security.tls_session(&self.address)? {
+            return Ok(Box::new(super::tls::Tls::new(socket, session)));
+        }
+        Ok(Box::new(socket))
+    }
+}
+
+impl Open {
+    fn handle(&mut self, network: &mut Network, poller: &Poller, flags: EventFlags) -> io::Result<bool> {
+        self.link.woken();
+        if self.is_blocked && flags.contains(EventFlags::OUT) {
+            poller.modify(self.link.fd(), self.id.0, EventFlags::IN)?;
+            self.is_blocked = false;
+        }
+        if flags == EventFlags::OUT {
+            return Ok(false);
+        }
+        self.read(network)
+    }
+
+    /// Returns whether it read anything.
+    fn read(&mut self, network: &mut Network) -> io::Result<bool> {
+        for reads in 0..READS_MAX {
+            let Some(buffer) = network.receive_buffer(self.id) else {
+                return Ok(reads > 0);
+            };
+            match self.link.read(buffer) {
+                Ok(0) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the broker closed it")),
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(reads > 0),
+                Err(error) => return Err(error),
+            }
+            // A read that left room has emptied the socket, so another would find nothing.
+            let is_drained = buffer.len() < buffer.capacity();
+            network.received(self.id);
+            if is_drained {
+                break;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns whether it wrote anything.
+    fn write(&mut self, network: &mut Network, poller: &Poller) -> io::Result<bool> {
+        let mut has_written = false;
+        let mut write_all = || {
+            while network.has_unsent(self.id) {
+                let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+                let count = network.unsent(self.id, &mut slices);
+                let written = self.link.write(&slices[..count])?;
+                if written == 0 {
+                    return Err(io::ErrorKind::WriteZero.into());
+                }
+                network.sent(self.id, written);
+                has_written = true;
+            }
+            self.link.flush()
+        };
+        match write_all() {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+            Err(_) if !self.link.is_in_memory() => {
+                poller.modify(self.link.fd(), self.id.0, EventFlags::IN | EventFlags::OUT)?;
+                self.is_blocked = true;
+            }
+            _ => {}
+        }
+        Ok(has_written)
+    }
+}

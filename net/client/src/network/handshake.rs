@@ -1,0 +1,165 @@
+//! What happens on a connection before it serves requests: ApiVersions, then SASL. SASL is repeated
+//! before the session expires (KIP-368).
+
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use millrace_wire::kafka::{
+    errors::ResponseError,
+    messages::{ApiVersionsRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest},
+};
+
+use super::{
+    connection::{Connection, Owner, Phase, WAIT_MAX},
+    route::{Action, Expect, Response},
+};
+use crate::{config::Config, error::Error, security::Exchange};
+
+/// The first version of ApiVersions with tagged fields.
+const API_VERSIONS_VERSION: i16 = 3;
+/// The part of a session's lifetime after which it is renewed, as in the Java client.
+const RENEW_AFTER: f64 = 0.85;
+/// Kafka closes a connection that re-authenticates more than once a second.
+const RENEW_INTERVAL_MIN: Duration = Duration::from_millis(1100);
+
+/// The handshake of one connection, for the duration of one event.
+pub(super) struct Handshake<'a> {
+    pub(super) connection: &'a mut Connection,
+    pub(super) config: &'a Config,
+    pub(super) actions: &'a mut VecDeque<Action>,
+    pub(super) now: Instant,
+}
+
+impl Handshake<'_> {
+    pub(super) fn connected(&mut self) -> Result<(), Error> {
+        match self.connection.phase {
+            Phase::Connecting => self.ask_versions(API_VERSIONS_VERSION),
+            _ => Ok(()),
+        }
+    }
+
+    fn ask_versions(&mut self, version: i16) -> Result<(), Error> {
+        let mut request = ApiVersionsRequest::default();
+        if version == API_VERSIONS_VERSION {
+            request.client_software_name = ByteString::from_static(env!("CARGO_PKG_NAME"));
+            request.client_software_version = ByteString::from_static(env!("CARGO_PKG_VERSION"));
+            request.wants_extensions = true;
+        }
+        self.send(Phase::Versions, version, &request)
+    }
+
+    fn send<Q: Request>(&mut self, phase: Phase, version: i16, request: &Q) -> Result<(), Error> {
+        self.enter(phase, None);
+        (self.connection).send(
+            self.config,
+            self.now,
+            Owner::Handshake,
+            version,
+            request,
+            Expect::Response,
+        )
+    }
+
+    fn enter(&mut self, phase: Phase, limit: Option<Duration>) {
+        self.connection.is_established |= matches!(phase, Phase::Ready);
+        self.connection.phase = phase;
+        self.connection.phase_deadline = limit.map(|limit| self.now + limit);
+    }
+
+    /// Takes the response to the handshake's last request.
+    pub(super) fn respond(&mut self, response: &Response) -> Result<(), Error> {
+        match std::mem::replace(&mut self.connection.phase, Phase::Versions) {
+            Phase::Versions => self.take_versions(response),
+            Phase::Mechanism(exchange, first) => {
+                let agreed = response.decode::<SaslHandshakeRequest>()?;
+                if agreed.error_code == 0 {
+                    return self.authenticate(exchange, first);
+                }
+                let enabled: Vec<&str> = agreed.mechanisms.iter().map(|name| &**name).collect();
+                Err(self.rejected(match enabled.is_empty() {
+                    true => "this listener does not use SASL".to_owned(),
+                    false => format!("the broker enables only these mechanisms: {}", enabled.join(", ")),
+                }))
+            }
+            Phase::Authenticating(exchange) => self.take_challenge(exchange, response),
+            Phase::Connecting | Phase::Secret | Phase::Ready => unreachable!("these phases have no request"),
+        }
+    }
+
+    fn take_versions(&mut self, response: &Response) -> Result<(), Error> {
+        // KIP-511: an older broker rejects the version in the format of version 0.
+        let unsupported = ResponseError::UnsupportedVersion.code().to_be_bytes();
+        if response.version() > 0 && response.body().starts_with(&unsupported) {
+            return self.ask_versions(0);
+        }
+        // Decoded from a copy, because its strings would keep the receive buffer from being reused.
+        let mut copy = response.clone();
+        copy.body = Bytes::copy_from_slice(response.body());
+        let mut versions = copy.decode::<ApiVersionsRequest>()?;
+        if versions.error_code != 0 {
+            return Err(Error::broker(versions.error_code, &*self.connection.address, None));
+        }
+        versions.api_keys.append(&mut versions.extension_apis);
+        self.connection.versions = versions;
+        self.log_in();
+        Ok(())
+    }
+
+    /// Starts SASL, or completes the handshake if there is none.
+    pub(super) fn log_in(&mut self) {
+        if self.config.security.login().is_none() {
+            return self.enter(Phase::Ready, None);
+        }
+        self.enter(Phase::Secret, Some(self.config.connect_timeout));
+        let connection = self.connection.id;
+        self.actions.push_back(Action::Secret { connection });
+    }
+
+    pub(super) fn take_secret(&mut self, secret: &str) -> Result<(), Error> {
+        let (Phase::Secret, Some(login)) = (&self.connection.phase, self.config.security.login()) else {
+            return Ok(());
+        };
+        let (exchange, first) = login.begin(secret);
+        let mechanism = ByteString::from_static(login.mechanism());
+        // After version 0 the messages would travel without Kafka's framing.
+        self.send(
+            Phase::Mechanism(exchange, first),
+            1,
+            &SaslHandshakeRequest { mechanism },
+        )
+    }
+
+    fn authenticate(&mut self, exchange: Exchange, auth_bytes: Bytes) -> Result<(), Error> {
+        let version = self.connection.version(SaslAuthenticateRequest::API, 2)?;
+        let request = SaslAuthenticateRequest { auth_bytes };
+        self.send(Phase::Authenticating(exchange), version, &request)
+    }
+
+    fn take_challenge(&mut self, exchange: Exchange, response: &Response) -> Result<(), Error> {
+        let answer = response.decode::<SaslAuthenticateRequest>()?;
+        if answer.error_code != 0 {
+            let error = Error::broker(answer.error_code, "SASL", answer.error_message.as_deref());
+            return Err(match error.is_retriable() {
+                true => error,
+                false => self.rejected(error.to_string()),
+            });
+        }
+        if let Some((exchange, message)) = exchange.answer(&answer.auth_bytes).map_err(|e| self.rejected(e))? {
+            return self.authenticate(exchange, message);
+        }
+        let lifetime_ms = u64::try_from(answer.session_lifetime_ms).ok().filter(|ms| *ms > 0);
+        let lifetime = lifetime_ms.map(|ms| Duration::from_millis(ms).min(WAIT_MAX));
+        let renewal = lifetime.map(|lifetime| lifetime.mul_f64(RENEW_AFTER).max(RENEW_INTERVAL_MIN));
+        self.enter(Phase::Ready, renewal);
+        Ok(())
+    }
+
+    fn rejected(&self, reason: String) -> Error {
+        let address = self.connection.address.to_string();
+        Error::Authentication { address, reason }
+    }
+}
