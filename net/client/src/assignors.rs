@@ -152,17 +152,35 @@ pub fn subscription(topic: &str) -> Bytes {
     out.into()
 }
 
+/// A subscription for JoinGroup (ConsumerProtocolSubscription, version 2).
+#[must_use]
+pub fn encode_subscription(subscription: &Subscription) -> Bytes {
+    let mut out = Vec::new();
+    out.put_i16(2);
+    out.put_i32(subscription.topics.len() as i32);
+    subscription.topics.iter().for_each(|topic| put_string(&mut out, topic));
+    // No user data.
+    out.put_i32(-1);
+    put_partitions(&mut out, &subscription.owned);
+    out.put_i32(subscription.generation);
+    out.into()
+}
+
+fn put_partitions(out: &mut Vec<u8>, partitions: &Partitions) {
+    out.put_i32(partitions.len() as i32);
+    for (topic, partitions) in partitions {
+        put_string(out, topic);
+        out.put_i32(partitions.len() as i32);
+        partitions.iter().for_each(|p| out.put_i32(*p));
+    }
+}
+
 /// An assignment for SyncGroup (ConsumerProtocolAssignment, version 0).
 #[must_use]
 pub fn encode(partitions: &Partitions) -> Bytes {
     let mut out = Vec::new();
     out.put_i16(0);
-    out.put_i32(partitions.len() as i32);
-    for (topic, partitions) in partitions {
-        put_string(&mut out, topic);
-        out.put_i32(partitions.len() as i32);
-        partitions.iter().for_each(|p| out.put_i32(*p));
-    }
+    put_partitions(&mut out, partitions);
     out.put_i32(-1);
     out.into()
 }

@@ -26,6 +26,7 @@
 pub mod admin;
 pub mod assignors;
 mod config;
+pub mod consumer;
 pub mod driver;
 pub mod error;
 pub mod isolation;
@@ -33,9 +34,11 @@ pub mod network;
 pub mod partitioner;
 pub mod requests;
 pub mod security;
+pub mod typed;
 
 pub use admin::Admin;
 pub use config::{Config, Transport};
+pub use consumer::{Consumer, ConsumerConfig};
 #[cfg(feature = "glommio")]
 pub use driver::Glommio;
 #[cfg(feature = "tokio")]
@@ -44,3 +47,4 @@ pub use driver::{AsyncRuntime, Blocking, Runtime};
 pub use error::Error;
 pub use millrace_wire::kafka::errors::ResponseError;
 pub use security::Security;
+pub use typed::{Raw, Value};

@@ -1,8 +1,12 @@
 //! The client's one error type, and which errors are worth a retry.
 
+mod consume;
+
 use std::{io, sync::Arc, time::Duration};
 
 use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
+
+pub use self::consume::ConsumeError;
 
 /// Why a call failed. [`Error::is_retriable`] says whether the same call may succeed later.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -136,6 +140,9 @@ pub enum Error {
     /// The client has been closed.
     #[error("the client is closed")]
     Closed,
+    /// An error of a consumer.
+    #[error(transparent)]
+    Consume(ConsumeError),
 }
 
 impl Error {
@@ -161,6 +168,7 @@ impl Error {
             | Self::UnknownTopic { .. }
             | Self::TimedOut { .. } => true,
             Self::Broker { code, .. } => is_retriable_code(*code),
+            Self::Consume(error) => error.is_retriable(),
             Self::Config { .. }
             | Self::MissingFeature { .. }
             | Self::Tls { .. }

@@ -1,0 +1,107 @@
+//! Asks the coordinator with OffsetFetch where partitions start.
+
+use std::collections::BTreeMap;
+
+use millrace_wire::kafka::{
+    errors::ResponseError,
+    messages::{OffsetFetchRequest, offset_fetch::OffsetFetchRequestTopic},
+};
+
+use super::coordinator::Coordinator;
+use crate::{
+    consumer::{
+        position::{NO_EPOCH, TopicPartition, by_topic},
+        reads::Reads,
+    },
+    error::Error,
+    network::{Expect, Lane, Network, RequestId, Response},
+};
+
+/// The last version for one group, and the first that can wait for open transactions (KIP-447).
+const VERSION: i16 = 7;
+
+pub(super) struct Committed {
+    coordinator: Coordinator,
+    /// Whether offsets that an open transaction may change are waited for.
+    requires_stable: bool,
+    /// The request, and its partitions with their tokens.
+    in_flight: Option<(RequestId, BTreeMap<TopicPartition, u64>)>,
+}
+
+impl Committed {
+    pub(super) fn new(coordinator: Coordinator, requires_stable: bool) -> Self {
+        Self {
+            coordinator,
+            requires_stable,
+            in_flight: None,
+        }
+    }
+
+    pub(super) fn advance(&mut self, network: &mut Network, reads: &mut Reads) {
+        if self.in_flight.is_some() || reads.without_committed().next().is_none() {
+            return;
+        }
+        let Some(route) = self.coordinator.route(network, Lane::Coordinator).transpose() else {
+            return;
+        };
+        let asked: BTreeMap<_, _> = reads.without_committed().collect();
+        let build = |version| {
+            let topics = by_topic(asked.keys().map(|key| (&key.topic, key.partition))).into_iter();
+            let topics = topics.map(|(name, partition_indexes)| OffsetFetchRequestTopic {
+                name,
+                partition_indexes,
+            });
+            OffsetFetchRequest {
+                group_id: self.coordinator.group.clone(),
+                topics: Some(topics.collect()),
+                require_stable: self.requires_stable && version >= VERSION,
+                ..OffsetFetchRequest::default()
+            }
+        };
+        match route.and_then(|route| Coordinator::send(network, route, (VERSION, Expect::Response), build)) {
+            Ok(sent) => {
+                asked.keys().for_each(|key| reads.note_asked(key));
+                self.in_flight = Some((sent.id, asked));
+            }
+            Err(error) => reads.fail_all(network, &asked, &error),
+        }
+    }
+
+    pub(super) fn handle(
+        &mut self,
+        network: &mut Network,
+        reads: &mut Reads,
+        id: RequestId,
+        response: &Result<Response, Error>,
+    ) {
+        let Some((_, mut asked)) = self.in_flight.take_if(|(sent, _)| *sent == id) else {
+            return;
+        };
+        let response = match self.coordinator.decode::<OffsetFetchRequest>(network, response) {
+            Ok(response) => response,
+            Err(error) => return reads.fail_all(network, &asked, &error),
+        };
+        if response.error_code == ResponseError::GroupIdNotFound.code() {
+            return (asked.iter()).for_each(|(key, token)| reads.answer_committed(key, *token, -1, NO_EPOCH));
+        }
+        if response.error_code != 0 {
+            let error = self.coordinator.refusal(network, response.error_code);
+            return reads.fail_all(network, &asked, &error);
+        }
+        for topic in response.topics {
+            for found in topic.partitions {
+                let key = TopicPartition::new(topic.name.clone(), found.partition_index);
+                let Some(token) = asked.remove(&key) else { continue };
+                if found.error_code == 0 {
+                    reads.answer_committed(&key, token, found.committed_offset, found.committed_leader_epoch);
+                } else {
+                    let error = self.coordinator.refusal(network, found.error_code);
+                    reads.fail(network, &key, token, &error);
+                }
+            }
+        }
+        for (key, token) in asked {
+            reads.refuse(network, &key, token, ResponseError::UnknownTopicOrPartition.code());
+        }
+    }
+}

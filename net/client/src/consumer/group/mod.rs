@@ -1,0 +1,381 @@
+//! A consumer's group: which partitions it has, how it gives them up, and its commits.
+//!
+//! The membership ([`classic`]) says what the group has decided. This file reconciles that with what
+//! the application was told. A partition is given up in three steps: the revocation is announced, the
+//! application polls again, and the commits from before that have finished. Only then does the member
+//! join again. After a loss it does not join before the application has heard of it either, so the
+//! application never commits old work under a new generation.
+
+mod classic;
+mod commits;
+mod committed;
+mod coordinator;
+mod identity;
+mod leader;
+
+use std::{collections::BTreeSet, time::Instant};
+
+use bytestring::ByteString;
+
+use self::{
+    classic::{Change, Classic},
+    commits::Commits,
+    committed::Committed,
+    coordinator::Coordinator,
+    identity::NO_GENERATION,
+};
+pub use self::{commits::CommitId, identity::GroupMetadata};
+use super::{
+    config::ConsumerConfig,
+    event::Event,
+    position::{Offsets, Seek, TopicPartition},
+    reads::{Ownership, Reads},
+};
+use crate::{
+    error::{ConsumeError, Error},
+    isolation::Isolation,
+    network::{Network, RequestId, Response},
+};
+
+/// How far the giving up of partitions has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    RevocationAnnounced,
+    RevocationDelivered,
+    /// The application has let go. The commits up to this one are waited for.
+    Committing(CommitId),
+    LossAnnounced,
+}
+
+pub(super) struct Group {
+    config: ConsumerConfig,
+    member: Classic,
+    /// Who commits while the consumer assigns its partitions itself.
+    outsider: GroupMetadata,
+    /// Whether the group assigns the partitions.
+    is_subscribed: bool,
+    /// The member as of the last rebalance that ended.
+    assigned_as: Option<GroupMetadata>,
+    /// The partitions that are being given up, in order.
+    giving_up: Option<(Vec<TopicPartition>, Step)>,
+    committed: Committed,
+    commits: Commits,
+    /// The automatic commit that is pending, and when the next is due.
+    auto_commit: Option<CommitId>,
+    auto_commit_at: Option<Instant>,
+    pub(super) failed_auto_commits: u64,
+    polled_at: Instant,
+    /// Whether the member has left because the application did not poll.
+    is_absent: bool,
+    is_closing: bool,
+    /// Since when a join has been wanted, or when its stall was last reported.
+    waiting_since: Option<Instant>,
+    /// An error for the next poll. Later ones are dropped while it waits; they recur if they still hold.
+    error: Option<Error>,
+}
+
+impl Group {
+    pub(super) fn new(group: ByteString, config: ConsumerConfig, now: Instant) -> Self {
+        let coordinator = Coordinator { group: group.clone() };
+        Self {
+            member: Classic::new(coordinator.clone(), config.clone(), now),
+            outsider: GroupMetadata::new(group, NO_GENERATION, "", None),
+            is_subscribed: false,
+            assigned_as: None,
+            giving_up: None,
+            committed: Committed::new(coordinator.clone(), config.isolation == Isolation::ReadCommitted),
+            commits: Commits::new(coordinator),
+            auto_commit: None,
+            auto_commit_at: config.auto_commit.map(|interval| now + interval),
+            failed_auto_commits: 0,
+            polled_at: now,
+            is_absent: false,
+            is_closing: false,
+            waiting_since: None,
+            error: None,
+            config,
+        }
+    }
+
+    pub(super) fn subscribe(&mut self, reads: &mut Reads, topics: BTreeSet<ByteString>) {
+        (self.is_subscribed, reads.was_polled) = (true, true);
+        self.member.subscribe(topics);
+    }
+
+    pub(super) fn metadata(&self) -> Option<GroupMetadata> {
+        if self.is_subscribed {
+            self.assigned_as.clone()
+        } else {
+            Some(self.outsider.clone())
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let auto_commit = self.auto_commit_at.filter(|_| !self.is_closing);
+        let deadlines = [
+            self.member.deadline(),
+            self.commits.deadline(),
+            auto_commit,
+            self.poll_deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    fn poll_deadline(&self) -> Option<Instant> {
+        let applies = self.member.has_topics() && !self.is_absent && !self.is_closing;
+        applies.then(|| self.polled_at + self.config.max_poll_interval)
+    }
+
+    pub(super) fn handle(
+        &mut self,
+        now: Instant,
+        network: &mut Network,
+        reads: &mut Reads,
+        id: RequestId,
+        response: &Result<Response, Error>,
+    ) {
+        self.member.handle(now, network, id, response);
+        self.committed.handle(network, reads, id, response);
+        // During a rebalance the refusal may only mean that the next generation has begun.
+        if let Some((generation, code)) = self.commits.handle(now, network, reads, id, response)
+            && self.member.is_stable()
+            && generation == self.member.identity.generation
+        {
+            _ = self.member.check(now, network, code);
+        }
+        self.follow_member(reads);
+    }
+
+    pub(super) fn advance(&mut self, now: Instant, network: &mut Network, reads: &mut Reads) {
+        if std::mem::take(&mut reads.was_polled) {
+            (self.polled_at, self.is_absent) = (now, false);
+        }
+        if self.poll_deadline().is_some_and(|deadline| deadline <= now) {
+            self.is_absent = true;
+            self.member.leave(now, network);
+        }
+        self.member.advance(now, network, reads);
+        self.follow_member(reads);
+        self.advance_commits(now, network, reads);
+        if let Some((partitions, _)) = (self.giving_up)
+            .take_if(|(_, step)| matches!(step, Step::Committing(last) if self.commits.has_finished(*last)))
+        {
+            reads.remove(|key| partitions.binary_search(key).is_ok());
+        }
+        self.rebalance(now, network, reads);
+        self.follow_member(reads);
+        reads.plan();
+        if !self.is_closing {
+            self.committed.advance(network, reads);
+        }
+    }
+
+    fn advance_commits(&mut self, now: Instant, network: &mut Network, reads: &mut Reads) {
+        if let Some(interval) = self.config.auto_commit
+            && self.auto_commit_at.is_some_and(|at| at <= now)
+        {
+            self.auto_commit_at = Some(now + interval);
+            if !self.is_closing && self.commits.has_finished(self.commits.last_id()) {
+                self.commit_processed(reads);
+            }
+        }
+        let identity = if self.is_subscribed {
+            &self.member.identity
+        } else {
+            &self.outsider
+        };
+        self.commits.advance(now, network, reads, identity);
+        if let Some(result) = self.auto_commit.and_then(|id| self.commits.take_result(id)) {
+            self.auto_commit = None;
+            let Err(error) = result else { return };
+            self.failed_auto_commits += 1;
+            // The next commit makes up for a timeout, and events tell of losses and deleted topics.
+            if self.is_closing || !(error.is_retriable() || matches!(error, Error::Consume(_))) {
+                self.error.get_or_insert(error);
+            }
+        }
+    }
+
+    /// Takes the next step towards a join, or leaves if there is nothing to join for.
+    fn rebalance(&mut self, now: Instant, network: &mut Network, reads: &mut Reads) {
+        let is_joining = self.member.has_topics() && !self.member.is_stable();
+        if is_joining && self.giving_up.is_none() && !self.is_absent {
+            self.waiting_since.get_or_insert(now);
+        } else {
+            self.waiting_since = None;
+        }
+        if self.is_closing {
+            if self.commits.has_finished(self.commits.last_id()) && !self.member.identity.member_id.is_empty() {
+                self.member.leave(now, network);
+                self.member.advance(now, network, reads);
+            }
+            return;
+        }
+        if !self.member.is_about_to_join() || self.giving_up.is_some() || self.is_absent {
+            return;
+        }
+        let revoked: Vec<_> = reads
+            .assignment()
+            .filter(|key| !self.member.may_keep(key))
+            .cloned()
+            .collect();
+        if !revoked.is_empty() {
+            self.revoke(reads, revoked);
+        } else if self.member.has_topics() {
+            self.member.join(now, network, reads);
+        } else if !self.member.identity.member_id.is_empty() {
+            self.member.leave(now, network);
+            self.member.advance(now, network, reads);
+        }
+    }
+
+    fn follow_member(&mut self, reads: &mut Reads) {
+        for change in self.member.take_changes() {
+            reads.has_news = true;
+            match change {
+                Change::Assigned(_) if self.is_closing => {}
+                Change::Assigned(partitions) => self.take_assignment(reads, partitions),
+                Change::Lost => self.lose(reads),
+                Change::Failed(error) => _ = self.error.get_or_insert(error),
+            }
+        }
+    }
+
+    fn take_assignment(&mut self, reads: &mut Reads, mut partitions: BTreeSet<TopicPartition>) {
+        self.assigned_as = Some(self.member.identity.clone());
+        let revoked: Vec<_> = reads
+            .assignment()
+            .filter(|key| !partitions.remove(*key))
+            .cloned()
+            .collect();
+        if !revoked.is_empty() {
+            // Their next owner gets them in a second rebalance (KIP-429).
+            self.member.request_join();
+            self.revoke(reads, revoked);
+        }
+        for key in &partitions {
+            reads.add(key.clone(), Seek::Committed);
+        }
+        reads.announce_assigned(partitions.into_iter().collect());
+    }
+
+    fn revoke(&mut self, reads: &mut Reads, partitions: Vec<TopicPartition>) {
+        reads.set_ownership(&partitions, Ownership::Revoked);
+        reads.announce(Event::Revoked(partitions.clone()));
+        self.giving_up = Some((partitions, Step::RevocationAnnounced));
+    }
+
+    fn lose(&mut self, reads: &mut Reads) {
+        self.commits.fail_all(reads, &self.membership_lost());
+        match self.giving_up.take() {
+            Some(announced @ (_, Step::LossAnnounced)) => return self.giving_up = Some(announced),
+            Some((released, Step::Committing(_))) => reads.remove(|key| released.binary_search(key).is_ok()),
+            _ => reads.withdraw_revocation(),
+        }
+        let partitions: Vec<_> = reads.assignment().cloned().collect();
+        if !partitions.is_empty() {
+            reads.set_ownership(&partitions, Ownership::Revoked);
+            reads.announce(Event::Lost(partitions.clone()));
+            self.giving_up = Some((partitions, Step::LossAnnounced));
+        }
+    }
+
+    fn membership_lost(&self) -> Error {
+        let group = self.outsider.group_id.to_string();
+        Error::Consume(ConsumeError::MembershipLost { group })
+    }
+
+    /// The application polls again, so it has dealt with a revocation that it was handed.
+    pub(super) fn note_poll(&mut self, reads: &mut Reads) {
+        if let Some((partitions, _)) = self.giving_up.take_if(|(_, step)| *step == Step::RevocationDelivered) {
+            self.commit_processed(reads);
+            reads.set_ownership(&partitions, Ownership::Released);
+            self.giving_up = Some((partitions, Step::Committing(self.commits.last_id())));
+        }
+    }
+
+    /// The application is handed this event.
+    pub(super) fn note_delivered<D>(&mut self, reads: &mut Reads, event: &Event<D>) {
+        match (event, &mut self.giving_up) {
+            (Event::Revoked(_), Some((_, step))) => *step = Step::RevocationDelivered,
+            (Event::Lost(_), _) => {
+                reads.remove(|_| true);
+                self.giving_up = None;
+            }
+            _ => {}
+        }
+    }
+
+    /// An error for the application.
+    pub(super) fn next_error(&mut self, now: Instant, network: &Network) -> Option<Error> {
+        if let Some(error) = self.member.fenced().or_else(|| self.error.take()) {
+            return Some(error);
+        }
+        let after = self.config.stall_timeout;
+        let since = self.waiting_since.as_mut()?;
+        if now < (*since).max(self.member.answered_at) + after + self.member.answer_interval() {
+            return None;
+        }
+        *since = now;
+        Some(Error::Consume(ConsumeError::NoCoordinator {
+            group: self.outsider.group_id.to_string(),
+            after,
+            cause: (self.member.failure.as_ref().or(network.last_failure()))
+                .cloned()
+                .map(Box::new),
+        }))
+    }
+
+    pub(super) fn commit(&mut self, reads: &Reads, mut offsets: Offsets) -> Result<CommitId, Error> {
+        if !offsets.is_empty() && matches!(self.giving_up, Some((_, Step::LossAnnounced))) {
+            return Err(self.membership_lost());
+        }
+        for (key, position) in &mut offsets {
+            if self.is_subscribed {
+                reads.require_assigned(key)?;
+            }
+            if position.topic_id.is_nil() {
+                position.topic_id = reads.topic_id(&key.topic);
+            }
+        }
+        self.commits.start(offsets)
+    }
+
+    pub(super) fn commit_result(&mut self, id: CommitId) -> Option<Result<(), Error>> {
+        self.commits.take_result(id)
+    }
+
+    /// With automatic commits, commits what the application is done with.
+    pub(super) fn commit_processed(&mut self, reads: &mut Reads) {
+        let Some(offsets) = self
+            .config
+            .auto_commit
+            .map(|_| reads.uncommitted())
+            .filter(|o| !o.is_empty())
+        else {
+            return;
+        };
+        match self.commit(reads, offsets) {
+            Ok(id) => self.auto_commit = Some(id),
+            Err(error) => {
+                self.failed_auto_commits += 1;
+                if self.is_closing {
+                    self.error = Some(error);
+                }
+            }
+        }
+    }
+
+    /// Commits for the last time, and then leaves.
+    pub(super) fn close(&mut self, reads: &mut Reads) {
+        (self.is_closing, self.error) = (true, None);
+        self.commit_processed(reads);
+    }
+
+    /// The outcome of the last commit, once the member has left.
+    pub(super) fn close_result(&self) -> Option<Result<(), Error>> {
+        let has_left = self.member.identity.member_id.is_empty() && !self.member.is_leaving();
+        let has_committed = self.commits.has_finished(self.commits.last_id()) && self.auto_commit.is_none();
+        (has_left && has_committed).then(|| self.error.clone().map_or(Ok(()), Err))
+    }
+}

@@ -1,0 +1,400 @@
+//! The consumer that applications hold.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::{Duration, Instant},
+};
+
+use bytestring::ByteString;
+
+use super::{
+    batch::Batch,
+    config::ConsumerConfig,
+    event::Event,
+    group::{CommitId, GroupMetadata},
+    machine::{ConsumerMachine, Stats},
+    position::{Offsets, Seek, TopicPartition},
+    record::Record,
+    shared::Shared,
+};
+use crate::{
+    config::{Config, Transport},
+    driver::{AsyncRuntime, Blocking, Driver, Runtime},
+    error::Error,
+    network::{Machine, Route},
+    typed::{Raw, Readable},
+};
+
+/// Reads records as bytes ([`Raw`]) or as archived values of type `T`.
+///
+/// ```no_run
+/// use millrace_client::{Config, Consumer, ConsumerConfig, Raw};
+///
+/// let settings = ConsumerConfig::new().group("billing").auto_commit(std::time::Duration::from_secs(1));
+/// let mut consumer = Consumer::<Raw>::new(&Config::new("localhost:9092"), settings)?;
+/// consumer.subscribe(["orders"])?;
+/// loop {
+///     let record = consumer.recv()?;
+///     println!("{}: {:?}", record.offset(), record.value());
+/// }
+/// # Ok::<(), millrace_client::Error>(())
+/// ```
+///
+/// With a runtime the methods that wait are async, and dropping their futures loses no record or event.
+/// Heartbeats, commits and prefetching go on between calls. An error leaves the consumer usable. A drop
+/// does not block: the member leaves its group in the background.
+pub struct Consumer<T = Raw, R: Runtime = Blocking> {
+    driver: Driver<ConsumerMachine, R>,
+    config: ConsumerConfig,
+    request_timeout: Duration,
+    lender: Lender<T>,
+}
+
+/// Hands out the records of one batch without the machine's lock.
+struct Lender<T> {
+    batch: Option<Batch<T>>,
+    shared: Arc<Shared>,
+    skips_validation: bool,
+}
+
+/// What an exchange with the machine gave: an event without data, or else a batch that the lender has now.
+type Exchanged = Result<Option<Event<()>>, Error>;
+
+impl<T: Readable> Lender<T> {
+    #[inline]
+    fn has_record(&mut self) -> bool {
+        !self.shared.is_recalled.load(Relaxed) && self.batch.as_mut().is_some_and(Batch::has_next)
+    }
+
+    #[inline]
+    fn take(&mut self) -> Result<Record<'_, T>, Error> {
+        let batch = self.batch.as_mut().expect("has_record has found one");
+        batch.take(|next_offset| self.shared.handed_out.store(next_offset, Relaxed))
+    }
+
+    /// Gives the batch back, and borrows the next one unless another event comes first.
+    fn exchange(&mut self, machine: &mut ConsumerMachine, by_record: bool) -> Option<Exchanged> {
+        let event = machine.exchange(self.batch.take().map(Batch::typed), by_record)?;
+        Some(event.map(|event| match event.into_data() {
+            Ok(batch) => {
+                let batch = self.batch.insert(batch.typed());
+                if self.skips_validation {
+                    // SAFETY: the application has called `Consumer::skip_validation`.
+                    unsafe { batch.skip_validation() };
+                }
+                None
+            }
+            Err(event) => Some(event),
+        }))
+    }
+}
+
+impl<T: Readable> Consumer<T, Blocking> {
+    /// A consumer whose calls block. It connects in the background.
+    ///
+    /// # Errors
+    /// [`Error::Config`], [`Error::MissingFeature`], [`Error::Runtime`].
+    pub fn new(config: &Config, consumer: ConsumerConfig) -> Result<Self, Error> {
+        Self::with_runtime(config, consumer, Blocking)
+    }
+}
+
+impl<T: Readable, R: Runtime> Consumer<T, R> {
+    /// A consumer for a runtime, inside which this must be called.
+    ///
+    /// # Errors
+    /// As [`Consumer::new`].
+    pub fn with_runtime(config: &Config, consumer: ConsumerConfig, _: R) -> Result<Self, Error> {
+        let driver = Driver::start(config, |network| ConsumerMachine::new(network, consumer.clone()))?;
+        let lender = Lender {
+            batch: None,
+            shared: driver.access(|machine| machine.shared()),
+            skips_validation: false,
+        };
+        Ok(Self {
+            driver,
+            config: consumer,
+            request_timeout: config.request_timeout,
+            lender,
+        })
+    }
+
+    /// Reads these topics instead of the earlier ones: in a group the member's share of their partitions,
+    /// and otherwise all of them. With no topics the member leaves its group.
+    ///
+    /// # Errors
+    /// [`Error::Config`] for an impossible name, or if [`Self::assign`] was used.
+    pub fn subscribe(&mut self, topics: impl IntoIterator<Item = impl Into<ByteString>>) -> Result<(), Error> {
+        let topics: Vec<ByteString> = topics.into_iter().map(Into::into).collect();
+        self.driver.with(|machine, _| machine.subscribe(topics))
+    }
+
+    /// Reads these partitions instead of the earlier ones, each from the given place. The consumer can
+    /// commit offsets for its group, but does not join it.
+    ///
+    /// # Errors
+    /// [`Error::Config`] for an impossible name or number, or if [`Self::subscribe`] was used.
+    pub fn assign(&mut self, partitions: impl IntoIterator<Item = (TopicPartition, Seek)>) -> Result<(), Error> {
+        let partitions: Vec<_> = partitions.into_iter().collect();
+        self.driver.with(|machine, _| machine.assign(partitions))
+    }
+
+    /// Goes on at another place. No record from before the seek is handed out after it.
+    ///
+    /// # Errors
+    /// `NotAssigned`, or [`Error::Config`] for a negative offset.
+    pub fn seek(&mut self, partition: &TopicPartition, to: Seek) -> Result<(), Error> {
+        self.driver.with(|machine, _| machine.seek(partition, to))
+    }
+
+    /// Seeks all partitions to [`Seek::Committed`], as after an aborted transaction.
+    pub fn rewind(&mut self) {
+        self.driver.with(|machine, _| machine.rewind());
+    }
+
+    /// Hands out no records of a partition until it is resumed, or assigned anew by the group.
+    ///
+    /// # Errors
+    /// `NotAssigned`.
+    pub fn pause(&mut self, partition: &TopicPartition) -> Result<(), Error> {
+        self.driver.with(|machine, _| machine.pause(partition))
+    }
+
+    /// Goes on where a partition was paused.
+    ///
+    /// # Errors
+    /// `NotAssigned`.
+    pub fn resume(&mut self, partition: &TopicPartition) -> Result<(), Error> {
+        self.driver.with(|machine, _| machine.resume(partition))
+    }
+
+    /// The next record if it has arrived. This reads the sockets, but does not wait.
+    ///
+    /// # Errors
+    /// As `recv`.
+    #[inline]
+    pub fn try_recv(&mut self) -> Result<Option<Record<'_, T>>, Error> {
+        while !self.lender.has_record() {
+            let exchanged = self.driver.try_now(|machine, _| self.lender.exchange(machine, true));
+            if exchanged.transpose()?.is_none() {
+                return Ok(None);
+            }
+        }
+        self.lender.take().map(Some)
+    }
+
+    /// The partitions that this consumer has, in order.
+    #[must_use]
+    pub fn assignment(&self) -> Vec<TopicPartition> {
+        self.driver.access(|machine| machine.assignment())
+    }
+
+    /// The positions after all that was handed out. Partitions whose position is still looked up are
+    /// left out. Revoked and lost partitions stay until the application has been told.
+    #[must_use]
+    pub fn positions(&self) -> Offsets {
+        self.driver.access(ConsumerMachine::positions)
+    }
+
+    /// A partition's high watermark in the last response for it.
+    #[must_use]
+    pub fn high_watermark(&self, partition: &TopicPartition) -> Option<i64> {
+        self.driver.access(|machine| machine.high_watermark(partition))
+    }
+
+    /// The member as of the last rebalance, for commits in a transaction. `None` without a group, and
+    /// before the first rebalance has ended.
+    #[must_use]
+    pub fn group_metadata(&self) -> Option<GroupMetadata> {
+        self.driver.access(|machine| machine.group_metadata())
+    }
+
+    /// Starts a commit without waiting for it. Commits are stored in the order in which they start, and
+    /// are retried, also across a rebalance, for `request_timeout`.
+    ///
+    /// # Errors
+    /// `NotAssigned`, `MembershipLost`, `TooManyCommits`; [`Error::Config`] without a group.
+    pub fn start_commit(&mut self, offsets: Offsets) -> Result<CommitId, Error> {
+        self.driver.with(|machine, _| machine.start_commit(offsets))
+    }
+
+    /// The outcome of a commit, once it has finished. It is given once; the latest 1,024 are kept.
+    pub fn commit_result(&mut self, id: CommitId) -> Option<Result<(), Error>> {
+        self.driver.try_now(|machine, _| machine.commit_result(id))
+    }
+
+    /// The counters.
+    #[must_use]
+    pub fn stats(&self) -> Stats {
+        self.driver.access(|machine| machine.stats())
+    }
+
+    /// The transport of each connection that is ready.
+    #[must_use]
+    pub fn transports(&self) -> Vec<(Route, Transport)> {
+        self.driver.transports()
+    }
+
+    /// The settings.
+    pub fn config(&self) -> &ConsumerConfig {
+        &self.config
+    }
+
+    /// Lends values that carry `T`'s fingerprint without validating them. Values without a fingerprint
+    /// are still validated.
+    ///
+    /// # Safety
+    /// Every such value in the topics must be a valid archive of `T`, so the brokers and all who may write
+    /// to the topics must be trusted. No part of an archive may need more alignment than both its root
+    /// and 16 bytes, and if the root needs none, no part may need any.
+    pub unsafe fn skip_validation(&mut self) {
+        self.lender.skips_validation = true;
+    }
+}
+
+/// The methods that wait, written once for the blocking consumer and the async ones.
+macro_rules! waiting_methods {
+    ($($async:ident)?; $($await:tt)*) => {
+        /// Waits for the next record. Other events are skipped, so a revocation is accepted at once: use
+        /// automatic commits with it, or else [`poll`](Self::poll).
+        ///
+        /// # Errors
+        /// A [`ConsumeError`](super::ConsumeError), or why a broker refuses. The next call goes on.
+        #[inline]
+        pub $($async)? fn recv(&mut self) -> Result<Record<'_, T>, Error> {
+            while !self.lender.has_record() {
+                self.exchange(None, true)$($await)*.transpose()?;
+            }
+            self.lender.take()
+        }
+
+        /// As [`recv`](Self::recv); `None` if no record comes in time.
+        ///
+        /// # Errors
+        /// As [`recv`](Self::recv).
+        #[inline]
+        pub $($async)? fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<Record<'_, T>>, Error> {
+            let mut limit = Limit::new(timeout);
+            while !self.lender.has_record() {
+                if self.exchange(Some(&mut limit), true)$($await)*.transpose()?.is_none() {
+                    return Ok(None);
+                }
+            }
+            self.lender.take().map(Some)
+        }
+
+        /// Waits for the next record or other event; `None` if nothing comes in time.
+        ///
+        /// # Errors
+        /// As [`recv`](Self::recv).
+        #[inline]
+        pub $($async)? fn poll(&mut self, timeout: Duration) -> Result<Option<Event<Record<'_, T>>>, Error> {
+            let mut limit = Limit::new(timeout);
+            while !self.lender.has_record() {
+                match self.exchange(Some(&mut limit), true)$($await)*.transpose()? {
+                    None => return Ok(None),
+                    Some(Some(event)) => return Ok(event.into_data().err()),
+                    Some(None) => {}
+                }
+            }
+            self.lender.take().map(|record| Some(Event::Data(record)))
+        }
+
+        /// As [`poll`](Self::poll), with all fetched records of one partition at once. They count as handed
+        /// out now, and for automatic commits as processed at the next poll.
+        ///
+        /// # Errors
+        /// As [`recv`](Self::recv).
+        pub $($async)? fn poll_batch(&mut self, timeout: Duration) -> Result<Option<Event<Batch<T>>>, Error> {
+            let exchanged = self.exchange(Some(&mut Limit::new(timeout)), false)$($await)*;
+            Ok(exchanged.transpose()?.and_then(|event| match event {
+                Some(event) => event.into_data().err(),
+                None => self.lender.batch.take().map(Event::Data),
+            }))
+        }
+
+        $($async)? fn exchange(&mut self, limit: Option<&mut Limit>, by_record: bool) -> Option<Exchanged> {
+            let exchange = |machine: &mut ConsumerMachine, _| self.lender.exchange(machine, by_record);
+            match limit {
+                Some(limit) if limit.timeout.is_zero() => self.driver.try_now(exchange),
+                _ => self.driver.wait(limit.and_then(Limit::deadline), exchange)$($await)*,
+            }
+        }
+
+        /// The offset after what was handed out of a partition. After a seek this waits until the place
+        /// is found.
+        ///
+        /// # Errors
+        /// `NotAssigned`, or [`Error::TimedOut`] after `request_timeout`.
+        pub $($async)? fn position(&mut self, partition: &TopicPartition) -> Result<i64, Error> {
+            let deadline = Limit::new(self.request_timeout).deadline();
+            let found = self.driver.wait(deadline, |machine, _| machine.position(partition).transpose())$($await)*;
+            found.unwrap_or_else(|| Err(self.timed_out("looking up the position")))
+        }
+
+        /// Commits the positions after all that was handed out.
+        ///
+        /// # Errors
+        /// As [`commit_offsets`](Self::commit_offsets).
+        pub $($async)? fn commit(&mut self) -> Result<(), Error> {
+            let offsets = self.positions();
+            self.commit_offsets(offsets)$($await)*
+        }
+
+        /// Commits these positions. The commit goes on if this call is cancelled.
+        ///
+        /// # Errors
+        /// As [`start_commit`](Self::start_commit); `TopicDeleted`, [`Error::TimedOut`], or why the
+        /// coordinator refuses.
+        pub $($async)? fn commit_offsets(&mut self, offsets: Offsets) -> Result<(), Error> {
+            let id = self.start_commit(offsets)?;
+            let result = self.driver.wait(None, |machine, _| machine.commit_result(id))$($await)*;
+            result.unwrap_or(Err(Error::Closed))
+        }
+
+        /// Finishes the pending commits, makes the last automatic one, and leaves the group.
+        ///
+        /// # Errors
+        /// Why the automatic commit failed, or [`Error::TimedOut`]. What is left then goes on in the
+        /// background, as after a drop.
+        pub $($async)? fn close(self, timeout: Duration) -> Result<(), Error> {
+            let deadline = Limit::new(timeout).deadline();
+            self.driver.with(|machine, _| machine.close());
+            let result = self.driver.wait(deadline, |machine, _| machine.close_result())$($await)*;
+            result.unwrap_or_else(|| Err(self.timed_out("closing the consumer")))
+        }
+    };
+}
+
+impl<T: Readable> Consumer<T, Blocking> {
+    waiting_methods!(;);
+}
+
+impl<T: Readable, R: AsyncRuntime> Consumer<T, R> {
+    waiting_methods!(async; .await);
+}
+
+impl<T, R: Runtime> Consumer<T, R> {
+    fn timed_out(&self, operation: &'static str) -> Error {
+        let cause = self.driver.access(|machine| machine.network().last_failure().cloned());
+        let cause = cause.map(Box::new);
+        Error::TimedOut { operation, cause }
+    }
+}
+
+/// A timeout that starts when it is first needed, so that a record at hand costs no look at the clock.
+struct Limit {
+    timeout: Duration,
+    start: Option<Instant>,
+}
+
+impl Limit {
+    fn new(timeout: Duration) -> Self {
+        Self { timeout, start: None }
+    }
+
+    /// `None` if it is too far away to express.
+    fn deadline(&mut self) -> Option<Instant> {
+        self.start.get_or_insert_with(Instant::now).checked_add(self.timeout)
+    }
+}

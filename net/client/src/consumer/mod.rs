@@ -1,0 +1,33 @@
+//! Reads records, alone or as a member of a group.
+//!
+//! [`Consumer`] is the handle, and [`ConsumerMachine`] the state machine behind it, which does no I/O.
+//! Inside the machine, `reads` has the partitions and the queue of what was fetched. `fetch` fills that
+//! queue, and `lookups` finds the offsets that seeks stand for. `group` decides which partitions are
+//! read, and commits their offsets. A [`Batch`] is decompressed and parsed by whoever holds it, outside
+//! the machine.
+
+mod batch;
+mod config;
+mod event;
+mod fetch;
+mod frames;
+mod group;
+mod handle;
+mod lookups;
+mod machine;
+mod position;
+mod reads;
+mod record;
+mod shared;
+
+pub use batch::Batch;
+pub use config::{ConsumerConfig, Reset};
+pub use event::{Cause, Event};
+pub use frames::Headers;
+pub use group::{CommitId, GroupMetadata};
+pub use handle::Consumer;
+pub use machine::{ConsumerMachine, Stats};
+pub use position::{Offsets, Position, Seek, TopicPartition};
+pub use record::Record;
+
+pub use crate::{assignors::Assignor, error::ConsumeError, isolation::Isolation};

@@ -1,0 +1,330 @@
+//! Takes in what brokers say about a partition: records, offsets and errors.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use millrace_wire::kafka::{errors::ResponseError, messages::fetch::PartitionData};
+
+use super::{Reads, delivery::Item, partition::Cursor};
+use crate::{
+    consumer::{
+        batch::{Batch, Contents},
+        config::Reset,
+        event::Cause,
+        frames::Frame,
+        position::{NO_EPOCH, Seek, TopicPartition},
+    },
+    error::{ConsumeError, Error},
+    isolation::{Aborted, Isolation},
+    network::{Network, Route},
+};
+
+/// Time between attempts after an error that was reported to the application.
+const REPORTED_PAUSE: Duration = Duration::from_secs(1);
+/// Attempts to find a leader that knows the epoch of the records that were read.
+const OLDER_LEADER_ATTEMPTS: u32 = 6;
+
+/// What ListOffsets takes for the start and for the end of a log.
+const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
+
+/// A question for ListOffsets.
+pub(crate) struct Question {
+    pub(crate) partition: TopicPartition,
+    pub(crate) token: u64,
+    pub(crate) route: Route,
+    pub(crate) leader_epoch: i32,
+    pub(crate) isolation: Isolation,
+    pub(crate) timestamp: i64,
+}
+
+impl Reads {
+    /// Takes one partition of a fetch response. Several responses may follow each other with one token.
+    pub(crate) fn accept(&mut self, network: &mut Network, key: &TopicPartition, token: u64, data: PartitionData) {
+        let Some(partition) = self.partitions.get_mut(key).filter(|p| p.token == token) else {
+            return;
+        };
+        let Cursor::At(offset) = partition.cursor else { return };
+        if data.error_code == ResponseError::OffsetOutOfRange.code() {
+            return self.out_of_range(network, key, offset);
+        }
+        if data.error_code != 0 {
+            return self.fail(network, key, token, &refusal(key, data.error_code));
+        }
+        if data.diverging_epoch.end_offset >= 0 {
+            let diverging = data.diverging_epoch;
+            return self.diverge(network, key, offset, (diverging.epoch, diverging.end_offset));
+        }
+        partition.high_watermark = Some(data.high_watermark);
+        let Some(records) = data.records.filter(|records| !records.is_empty()) else {
+            return partition.note_success(self.now);
+        };
+        let aborted = data.aborted_transactions.iter().flatten();
+        let aborted = Aborted::new(aborted.map(|aborted| (aborted.producer_id, aborted.first_offset)));
+        self.take_records(network, key, records, aborted);
+    }
+
+    /// Queues the sound batches at the start of `bytes`, and an error for the first that is not.
+    fn take_records(&mut self, network: &mut Network, key: &TopicPartition, mut bytes: Bytes, aborted: Aborted) {
+        let partition = self.partitions.get_mut(key).expect("it is assigned");
+        let (Cursor::At(start), Some(high_watermark)) = (partition.cursor, partition.high_watermark) else {
+            return;
+        };
+        let (mut sound_bytes, mut end) = (0, start);
+        let error = loop {
+            let frame = match Frame::first(&bytes[sound_bytes..], self.config.check_crcs) {
+                Ok(Some(frame)) => frame,
+                // Kafka cuts the last batch at the size limit.
+                Ok(None) => break None,
+                Err(error) => {
+                    break Some(Error::Consume(ConsumeError::Damaged {
+                        topic: key.topic.to_string(),
+                        partition: key.partition,
+                        offset: end,
+                        reason: error.to_string(),
+                    }));
+                }
+            };
+            if let Some(feature) = missing_codec(frame.info.compression()).filter(|_| frame.info.record_count > 0) {
+                let needed_for = "reading batches that are compressed with it";
+                break Some(Error::MissingFeature { feature, needed_for });
+            }
+            sound_bytes += frame.len;
+            if frame.next_offset > end {
+                partition.epochs.note(frame.leader_epoch, frame.base_offset.max(end));
+                end = frame.next_offset;
+            }
+        };
+        if end > start {
+            bytes.truncate(sound_bytes);
+            self.fetched_bytes += sound_bytes as u64;
+            partition.cursor = Cursor::At(end);
+            partition.note_success(self.now);
+            let contents = Contents {
+                partition: key.clone(),
+                bytes,
+                aborted,
+                start,
+                end: partition.position_at(end),
+                high_watermark,
+                decompressed_max_bytes: self.config.decompressed_max_bytes,
+            };
+            self.enqueue(
+                key,
+                Item::Batch(Batch::new(contents, self.checks, Arc::clone(&self.shared))),
+            );
+        }
+        match error {
+            Some(error) => self.report(key, error),
+            // Without a pause, the same bytes would be fetched again at once and for ever.
+            None if end == start => self.retry(network, key, refusal(key, ResponseError::CorruptMessage.code())),
+            None => {}
+        }
+    }
+
+    fn out_of_range(&mut self, network: &mut Network, key: &TopicPartition, offset: i64) {
+        let partition = self.partitions.get_mut(key).expect("it is assigned");
+        let last_epoch = partition.epochs.before(offset);
+        // A leader that was replaced without knowing it lacks the newest records.
+        if last_epoch > partition.leader_epoch && partition.failures < OLDER_LEADER_ATTEMPTS {
+            return self.retry(network, key, refusal(key, ResponseError::OffsetOutOfRange.code()));
+        }
+        // Kafka gives the same error for an epoch that it does not know, so ask once without.
+        if last_epoch != NO_EPOCH {
+            return self.renew(key).epochs.clear();
+        }
+        let goal = match self.config.reset {
+            Reset::Nearest => Seek::Nearest(offset),
+            Reset::Start => Seek::Start,
+            Reset::End => Seek::End,
+            Reset::Fail => {
+                let error = ConsumeError::OffsetOutOfRange {
+                    topic: key.topic.to_string(),
+                    partition: key.partition,
+                    offset,
+                };
+                return self.stop(key, error);
+            }
+        };
+        self.look_up(key, goal, Cause::OutOfRange { from: offset });
+    }
+
+    /// KIP-320: the leader's log agrees with what was read only up to the end of `epoch`.
+    fn diverge(&mut self, network: &mut Network, key: &TopicPartition, offset: i64, (epoch, end): (i32, i64)) {
+        let epochs = &mut self.partitions.get_mut(key).expect("it is assigned").epochs;
+        let end = epochs.end_of(epoch).map_or(end, |own| own.min(end));
+        if end >= offset {
+            epochs.clear();
+            return self.retry(network, key, refusal(key, ResponseError::UnknownLeaderEpoch.code()));
+        }
+        if self.config.reset == Reset::Fail {
+            let error = ConsumeError::Truncated {
+                topic: key.topic.to_string(),
+                partition: key.partition,
+                offset,
+                end,
+            };
+            return self.stop(key, error);
+        }
+        epochs.truncate(end);
+        self.move_to(key, end, Cause::Truncated { from: offset });
+    }
+
+    /// Takes the failure of a request for a partition. It is tried again in any case.
+    pub(crate) fn fail(&mut self, network: &mut Network, key: &TopicPartition, token: u64, error: &Error) {
+        if !self.is_current(key, token) {
+            return;
+        }
+        if error.is_retriable() {
+            self.retry(network, key, error.clone());
+        } else {
+            self.report(key, error.clone());
+        }
+    }
+
+    /// As [`Self::fail`], for all partitions of a request, given with their tokens.
+    pub(crate) fn fail_all(&mut self, network: &mut Network, asked: &BTreeMap<TopicPartition, u64>, error: &Error) {
+        for (key, token) in asked {
+            self.fail(network, key, *token, error);
+        }
+    }
+
+    fn is_current(&self, key: &TopicPartition, token: u64) -> bool {
+        self.partitions
+            .get(key)
+            .is_some_and(|partition| partition.token == token)
+    }
+
+    fn retry(&mut self, network: &mut Network, key: &TopicPartition, error: Error) {
+        network.refresh_metadata();
+        let now = self.now;
+        let partition = self.renew(key);
+        partition.failures = partition.failures.saturating_add(1);
+        partition.retry_at = Some(now + network.backoff(partition.failures));
+        partition.failure = Some(error);
+    }
+
+    fn report(&mut self, key: &TopicPartition, error: Error) {
+        let retry_at = self.now + REPORTED_PAUSE;
+        let partition = self.renew(key);
+        (partition.has_queued_error, partition.retry_at) = (true, Some(retry_at));
+        self.enqueue(key, Item::Error(error));
+    }
+
+    /// The look-ups that are not in flight yet, ordered by topic and partition.
+    pub(crate) fn questions(&self) -> impl Iterator<Item = Question> {
+        let partitions = self.plan.needs_lookup.then_some(&self.partitions).into_iter().flatten();
+        partitions.filter_map(|(key, partition)| {
+            let Cursor::Lookup { goal, end, .. } = partition.cursor else {
+                return None;
+            };
+            // An offset or a time beyond the last stable offset keeps its meaning, or earlier records
+            // would be read, too. The end is asked for first: what is written later is found by its
+            // time, or lies beyond that end.
+            let (timestamp, isolation) = match (goal, end) {
+                (Seek::End, _) => (LATEST, self.config.isolation),
+                (Seek::Nearest(_) | Seek::Time(_), None) => (LATEST, Isolation::ReadUncommitted),
+                (Seek::Time(time), Some(_)) => (time.max(0), Isolation::ReadUncommitted),
+                _ => (EARLIEST, Isolation::ReadUncommitted),
+            };
+            let route = partition
+                .route
+                .filter(|_| partition.is_active() && !partition.is_asked)?;
+            Some(Question {
+                partition: key.clone(),
+                token: partition.token,
+                route,
+                leader_epoch: partition.leader_epoch,
+                isolation,
+                timestamp,
+            })
+        })
+    }
+
+    /// The partitions whose committed offsets are needed and not asked for yet, in order.
+    pub(crate) fn without_committed(&self) -> impl Iterator<Item = (TopicPartition, u64)> {
+        let partitions = self
+            .plan
+            .needs_committed
+            .then_some(&self.partitions)
+            .into_iter()
+            .flatten();
+        partitions
+            .filter(|(_, p)| p.cursor == Cursor::Committed && p.is_active() && !p.is_asked)
+            .map(|(key, partition)| (key.clone(), partition.token))
+    }
+
+    pub(crate) fn note_asked(&mut self, key: &TopicPartition) {
+        self.partitions.get_mut(key).expect("it is assigned").is_asked = true;
+    }
+
+    /// Takes the answer to a [`Question`]; −1 if there is no such offset.
+    pub(crate) fn answer(&mut self, network: &mut Network, key: &TopicPartition, token: u64, found: i64) {
+        let Some(partition) = self.partitions.get_mut(key).filter(|p| p.token == token) else {
+            return;
+        };
+        let Cursor::Lookup { goal, end, cause } = partition.cursor else {
+            return;
+        };
+        let offset = match (goal, end) {
+            (Seek::Time(_), Some(end)) if found < 0 => end,
+            _ if found < 0 => return self.retry(network, key, refusal(key, ResponseError::OffsetNotAvailable.code())),
+            (Seek::Nearest(_) | Seek::Time(_), None) => {
+                let end = Some(found);
+                self.renew(key).cursor = Cursor::Lookup { goal, end, cause };
+                return;
+            }
+            (Seek::Nearest(offset), Some(end)) => offset.min(end).max(found),
+            _ => found,
+        };
+        if cause == (Cause::OutOfRange { from: offset }) {
+            // The log has the offset after all, or the broker contradicts itself.
+            partition.cursor = Cursor::At(offset);
+            return self.retry(network, key, refusal(key, ResponseError::OffsetOutOfRange.code()));
+        }
+        partition.note_success(self.now);
+        partition.epochs.clear();
+        self.move_to(key, offset, cause);
+    }
+
+    /// Takes a partition's committed offset and leader epoch; −1 if it has none.
+    pub(crate) fn answer_committed(&mut self, key: &TopicPartition, token: u64, offset: i64, epoch: i32) {
+        let Some(partition) = self.partitions.get_mut(key).filter(|p| p.token == token) else {
+            return;
+        };
+        partition.note_success(self.now);
+        partition.committed = (offset >= 0).then_some(offset);
+        if offset < 0 {
+            return self.start_uncommitted(key);
+        }
+        if epoch >= 0 && offset > 0 {
+            partition.epochs.note(epoch, offset - 1);
+        }
+        self.move_to(key, offset, Cause::Committed);
+    }
+
+    /// Takes an error code for a partition.
+    pub(crate) fn refuse(&mut self, network: &mut Network, key: &TopicPartition, token: u64, code: i16) {
+        self.fail(network, key, token, &refusal(key, code));
+    }
+}
+
+fn refusal(key: &TopicPartition, code: i16) -> Error {
+    Error::broker(
+        code,
+        format!("partition {} of topic {}", key.partition, key.topic),
+        None,
+    )
+}
+
+/// The feature that this build lacks for a codec. Skipping such batches would lose sound records.
+fn missing_codec(codec: i16) -> Option<&'static str> {
+    let (feature, is_built) = match codec {
+        1 => ("gzip", cfg!(feature = "gzip")),
+        2 => ("snappy", cfg!(feature = "snappy")),
+        3 => ("lz4", cfg!(feature = "lz4")),
+        4 => ("zstd", cfg!(feature = "zstd")),
+        _ => return None,
+    };
+    (!is_built).then_some(feature)
+}

@@ -1,0 +1,128 @@
+//! What can go wrong while records are read and offsets are committed.
+
+use std::time::Duration;
+
+use super::Error;
+
+/// An error of a consumer. The consumer stays usable after all of them except [`Self::Fenced`].
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the fields are explained by the messages")]
+pub enum ConsumeError {
+    /// The record's fingerprint is not that of the consumer's type. The record is skipped.
+    #[error("offset {offset} of {topic}-{partition} is not a {expected}: {reason}")]
+    WrongType {
+        topic: String,
+        partition: i32,
+        offset: i64,
+        expected: &'static str,
+        reason: String,
+    },
+    /// The value fails validation, or nests too deep. The record is skipped.
+    #[error("offset {offset} of {topic}-{partition} is not a valid {expected}: {reason}")]
+    InvalidValue {
+        topic: String,
+        partition: i32,
+        offset: i64,
+        expected: &'static str,
+        reason: String,
+    },
+    /// A batch with a correct checksum cannot be decompressed or parsed. The rest of it is skipped.
+    #[error("offsets {offset} to {last_offset} of {topic}-{partition} cannot be read: {reason}")]
+    Malformed {
+        topic: String,
+        partition: i32,
+        offset: i64,
+        last_offset: i64,
+        reason: String,
+    },
+    /// A batch has a wrong checksum or header. It is fetched again, until a seek goes past it.
+    #[error("{topic}-{partition} is damaged at offset {offset}: {reason}; seek past it if this lasts")]
+    Damaged {
+        topic: String,
+        partition: i32,
+        offset: i64,
+        reason: String,
+    },
+    /// With `Reset::Fail`, the position is not in the log. The partition waits for a seek.
+    #[error("{topic}-{partition} does not have offset {offset}: seek to another one")]
+    OffsetOutOfRange { topic: String, partition: i32, offset: i64 },
+    /// With `Reset::Fail`, records that were read are gone from the log. The partition waits for a seek.
+    #[error("{topic}-{partition} has lost the records from offset {end} to before {offset}: seek to {end} to go on")]
+    Truncated {
+        topic: String,
+        partition: i32,
+        offset: i64,
+        end: i64,
+    },
+    /// With `start_at(Seek::Committed)`, nothing is committed. The partition waits for a seek.
+    #[error("no offset is committed for {topic}-{partition}: seek, or set start_at")]
+    NoCommittedOffset { topic: String, partition: i32 },
+    /// The topic has fewer partitions. The consumer waits for this one to be added.
+    #[error("topic {topic} has no partition {partition}: it has {count}, from 0")]
+    UnknownPartition {
+        topic: String,
+        partition: i32,
+        count: usize,
+    },
+    /// No leader has answered for `stall_timeout`. The consumer keeps trying.
+    #[error("{topic}-{partition} could not be read for {} s: {}", after.as_secs(), because(cause, "it has no leader"))]
+    Stalled {
+        topic: String,
+        partition: i32,
+        after: Duration,
+        cause: Option<Box<Error>>,
+    },
+    /// No coordinator has answered for `stall_timeout`. The consumer keeps trying.
+    #[error("group {group} could not be joined for {} s: {}", after.as_secs(), because(cause, "it has no coordinator"))]
+    NoCoordinator {
+        group: String,
+        after: Duration,
+        cause: Option<Box<Error>>,
+    },
+    /// The call names a partition that this consumer does not have, or does not have any more.
+    #[error("{topic}-{partition} is not assigned to this consumer")]
+    NotAssigned { topic: String, partition: i32 },
+    /// The group went on without this member, so the offsets are not committed.
+    #[error("group {group} has given this member's partitions to others, who read the uncommitted records again")]
+    MembershipLost { group: String },
+    /// The offsets belong to a topic that was deleted, and are not committed.
+    #[error("topic {topic} was deleted after these offsets were read")]
+    TopicDeleted { topic: String },
+    /// Too many commits wait for the coordinator.
+    #[error("{limit} commits are pending: wait for one to finish")]
+    TooManyCommits { limit: usize },
+    /// Another consumer has joined with the same instance id. This one gets no more partitions.
+    #[error("another member of group {group} has the instance id {instance_id}: give each consumer its own")]
+    Fenced { group: String, instance_id: String },
+}
+
+impl ConsumeError {
+    /// Whether the cause may pass by itself, so that the same call can succeed later.
+    #[must_use]
+    pub fn is_retriable(&self) -> bool {
+        matches!(
+            self,
+            Self::Stalled { .. }
+                | Self::NoCoordinator { .. }
+                | Self::UnknownPartition { .. }
+                | Self::TooManyCommits { .. }
+        )
+    }
+
+    /// The first offset that was skipped, if this error stands in for records. The next call returns
+    /// the record after them.
+    #[must_use]
+    pub fn skipped_offset(&self) -> Option<i64> {
+        match self {
+            Self::WrongType { offset, .. } | Self::InvalidValue { offset, .. } | Self::Malformed { offset, .. } => {
+                Some(*offset)
+            }
+            _ => None,
+        }
+    }
+}
+
+fn because(cause: &Option<Box<Error>>, otherwise: &str) -> String {
+    cause.as_ref().map_or_else(|| otherwise.to_owned(), ToString::to_string)
+}

@@ -1,0 +1,146 @@
+//! Reads a value where it lies in the receive buffer.
+
+use std::num::NonZeroUsize;
+
+use rkyv::{
+    Archived,
+    api::high::HighValidator,
+    bytecheck::CheckBytes,
+    rancor::{BoxedError, Failure, Source},
+    util::AlignedVec,
+    validation::{Validator, archive::ArchiveValidator, shared::SharedValidator},
+};
+
+use super::{FINGERPRINT_HEADER, Fingerprint, Raw, Value};
+
+/// Holds a value that lies at an unfit address. A cache line is the largest alignment in common use.
+pub(crate) type AlignedBuffer = AlignedVec<64>;
+/// The largest alignment of rkyv's own types, bytes.
+const RKYV_ALIGNMENT: usize = 16;
+
+/// What a consumer can lend: bytes for [`Raw`], and the archived form of each [`Value`].
+pub trait Readable: 'static {
+    /// What a record's value is lent as.
+    type View: ?Sized;
+
+    /// Checks a value, and lends it from `bytes` or else from the aligned copy that `copy` makes.
+    #[doc(hidden)]
+    fn lend<'a>(
+        bytes: &'a [u8],
+        headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+        checks: Checks,
+        copy: impl FnOnce(&[u8]) -> &'a AlignedBuffer,
+    ) -> Result<&'a Self::View, Refusal>;
+}
+
+/// How values are checked. Only this crate can make one, so safe code cannot turn validation off.
+#[derive(Clone, Copy, Debug)]
+pub struct Checks {
+    max_depth: NonZeroUsize,
+    validates: bool,
+}
+
+impl Checks {
+    pub(crate) fn new(max_depth: NonZeroUsize) -> Self {
+        Self {
+            max_depth,
+            validates: true,
+        }
+    }
+
+    pub(crate) fn with_validation(self) -> Self {
+        Self::new(self.max_depth)
+    }
+
+    /// # Safety
+    /// As for `Consumer::skip_validation`, for every value that is lent with the result.
+    pub(crate) unsafe fn without_validation(self) -> Self {
+        Self {
+            validates: false,
+            ..self
+        }
+    }
+}
+
+/// Why a value is not lent.
+#[derive(Debug)]
+pub struct Refusal {
+    /// Whether its fingerprint names another type, as opposed to its bytes being invalid.
+    pub(crate) is_other_type: bool,
+    pub(crate) expected: &'static str,
+    pub(crate) reason: String,
+}
+
+impl Readable for Raw {
+    type View = [u8];
+
+    #[inline]
+    fn lend<'a>(
+        bytes: &'a [u8],
+        _: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+        _: Checks,
+        _: impl FnOnce(&[u8]) -> &'a AlignedBuffer,
+    ) -> Result<&'a [u8], Refusal> {
+        Ok(bytes)
+    }
+}
+
+impl<T> Readable for T
+where
+    T: Value + 'static,
+    Archived<T>: for<'v> CheckBytes<HighValidator<'v, Failure>> + for<'v> CheckBytes<HighValidator<'v, BoxedError>>,
+{
+    type View = Archived<T>;
+
+    #[inline]
+    fn lend<'a>(
+        bytes: &'a [u8],
+        headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+        checks: Checks,
+        copy: impl FnOnce(&[u8]) -> &'a AlignedBuffer,
+    ) -> Result<&'a Archived<T>, Refusal> {
+        let refusal = |is_other_type, reason: &dyn ToString| Refusal {
+            is_other_type,
+            expected: T::NAME,
+            reason: reason.to_string(),
+        };
+        let stated = headers
+            .filter(|(name, _)| *name == FINGERPRINT_HEADER.as_bytes())
+            .last();
+        if let Some((_, stated)) = stated {
+            let fingerprint = const { Fingerprint::of::<T>() };
+            (fingerprint.check(stated.unwrap_or_default())).map_err(|mismatch| refusal(true, &mismatch))?;
+        }
+        let alignment = align_of::<Archived<T>>();
+        let is_aligned_to = |alignment| bytes.as_ptr().addr().is_multiple_of(alignment);
+        // Without a fingerprint nothing says that the value is a `T`, so it is always validated.
+        if !checks.validates && stated.is_some() {
+            let fits = alignment == 1 || is_aligned_to(alignment.max(RKYV_ALIGNMENT));
+            let bytes = if fits { bytes } else { copy(bytes).as_slice() };
+            // SAFETY: the caller of `skip_validation` vouches that the value is an archive of `T`, and
+            // that the alignment chosen here is enough for all its parts.
+            return Ok(unsafe { rkyv::access_unchecked::<Archived<T>>(bytes) });
+        }
+        // What the root points to may need more alignment than the root, and only validation finds
+        // that out. This attempt uses the error type that does not allocate.
+        if is_aligned_to(alignment)
+            && let Ok(value) = validate::<T, Failure>(bytes, checks)
+        {
+            return Ok(value);
+        }
+        validate::<T, BoxedError>(copy(bytes), checks).map_err(|error| {
+            // The further lines are the path to the fault, one for each level.
+            let text = error.to_string();
+            refusal(false, &text.lines().next().unwrap_or_default())
+        })
+    }
+}
+
+#[inline]
+fn validate<T: Value, E: Source>(bytes: &[u8], checks: Checks) -> Result<&Archived<T>, E>
+where
+    Archived<T>: for<'v> CheckBytes<HighValidator<'v, E>>,
+{
+    let bounds = ArchiveValidator::with_max_depth(bytes, Some(checks.max_depth));
+    rkyv::api::access_with_context::<Archived<T>, _, E>(bytes, &mut Validator::new(bounds, SharedValidator::new()))
+}
