@@ -25,7 +25,7 @@ use crate::{
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Silence after which the kernel asks whether the other host still has the connection.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-/// Pause before the next connection attempt.
+/// Pause before the next connection attempt, unless the member starts in the meantime.
 const RETRY: Duration = Duration::from_millis(500);
 /// Connections held at once; further ones are closed.
 const HELD_MAX: usize = 1_024;
@@ -82,7 +82,15 @@ pub fn hold(socket: TcpListener) -> std::io::Result<()> {
 
 /// Watches the member at the other end of a link until the link ends.
 pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
+    let incarnation = || {
+        node.context
+            .view()
+            .image
+            .broker(peer)
+            .map(|b| b.registration.incarnation)
+    };
     while !node.context.is_stopping() && !link.has_ended() {
+        let watched = incarnation();
         if let Ok(address) = dial::first_shard(&node.peers, peer).await
             && let Ok(mut stream) = connect(&node.context, address).await
         {
@@ -102,7 +110,9 @@ pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
                 suspicion::suspect(&node, peer).await;
             }
         }
-        node.context.host.sleep(RETRY).await;
+        // A member opens its port before it registers, and may die right afterwards.
+        let started = node.registrations.wait(|| (incarnation() != watched).then_some(()));
+        futures_lite::future::or(started, node.context.host.sleep(RETRY)).await;
     }
 }
 

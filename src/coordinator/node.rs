@@ -12,6 +12,7 @@ use millrace_cluster::{
     controller::{brokers::IsrChange, topics::NewTopic},
     metadata::NodeId,
 };
+use millrace_engine::sync::WaitList;
 use millrace_engine::{PartitionKey, ProducerId, ShardId, kafka_batch::Marker};
 use uuid::Uuid;
 
@@ -54,6 +55,8 @@ pub struct Node<P: NodePlatform = LinuxQuic> {
     /// Brokers whose process seems to have died: clients are not sent to them until others have
     /// taken over.
     pub suspects: RefCell<BTreeSet<NodeId>>,
+    /// Wakes when a broker has started and registered.
+    pub(super) registrations: WaitList,
 }
 
 /// What runs on the first shard only.
@@ -88,6 +91,7 @@ impl<P: NodePlatform> Node<P> {
             router,
             coordinator: RefCell::default(),
             suspects: RefCell::default(),
+            registrations: WaitList::default(),
         });
         node.replication.controlled_by(Handle(Rc::downgrade(&node)));
         calls::start(&node.replication, Handle(Rc::downgrade(&node)));
@@ -98,6 +102,7 @@ impl<P: NodePlatform> Node<P> {
             let Some(node) = suspecting.upgrade() else { return };
             for started in registered_anew(&before.image, &view.image) {
                 node.suspects.borrow_mut().remove(&started);
+                node.registrations.wake_all();
             }
         });
         node

@@ -106,6 +106,25 @@ def test_who_comes_after_a_kill_is_told_who_leads(make_cluster):
         cluster.wait_in_sync("t")
 
 
+@pytest.mark.alone
+def test_a_node_that_dies_right_after_its_start_is_fenced_without_the_timeout(make_cluster):
+    # The others need a moment to learn of a start, but not their pause between two attempts.
+    moment = limit(0.05)
+    cluster = make_cluster(settings={"broker.session.timeout.ms": 60_000})
+    victim = cluster.node(3)
+
+    def fencings():
+        return sum(len(re.findall("fencing a broker.*broker=3", node.log_text())) for node in cluster.nodes)
+
+    for down_for in (0, 0.125, 0.25, 0.375, 0):
+        time.sleep(moment)
+        before = fencings()
+        victim.kill()
+        cluster.wait("fenced", lambda before=before: fencings() > before, timeout=10)
+        time.sleep(down_for)
+        victim.launch().wait_ready()
+
+
 def test_a_paused_node_is_fenced_and_comes_back(make_cluster):
     cluster = make_cluster()
     cluster.create("t")
