@@ -56,6 +56,18 @@ words! {
 }
 
 words! {
+    /// The users of the host who may connect to the local sockets.
+    pub enum LocalSocketUsers {
+        /// The broker's user.
+        Owner = "owner",
+        /// That user and the files' group.
+        Group = "group",
+        /// Everyone.
+        All = "all",
+    }
+}
+
+words! {
     /// How the broker writes its messages.
     pub enum LogFormat {
         /// For people.
@@ -205,7 +217,8 @@ define_broker_settings! {
             /// with a value above that limit.
             memory: ByteSize = "memory", Size(MEMORY_MIN), "1GiB";
             /// Time that an idle shard polls for work before it sleeps. A higher value saves
-            /// wake-ups, and keeps the core busy.
+            /// wake-ups, and keeps the core busy. A shard that finds other threads on its core
+            /// sleeps instead for a while.
             spin: Duration = "spin.us", Int(0, 1_000_000), "0";
         }
         "Logging" {
@@ -232,6 +245,16 @@ define_broker_settings! {
             /// owns a partition. Cores use consecutive ports from that of `kafka.listen`. A core's
             /// broker id is `node.id` plus 100000 times the core's number.
             core_endpoints: bool = "core.endpoints", Bool, "false";
+            /// Folder for a Unix socket of each core; none if empty. `millrace-client` on this host
+            /// finds the sockets by itself, over a listener without TLS, whose login, ACLs and
+            /// limits still apply. The broker does not start if it cannot create them.
+            local_socket_dir: Option<PathBuf> = "local.socket.dir", Text, "";
+            /// Who may connect to the local sockets: the broker's user (mode 0600), also its group
+            /// (0660), or all users (0666). Other clients stay on TCP.
+            local_socket_users: LocalSocketUsers = "local.socket.users", OneOf(LocalSocketUsers::WORDS), "group";
+            /// Gives a local client that asks for it a ring in shared memory, of 516KiB per
+            /// connection. Rings take at most 1/32 of `memory`; further connections use the socket.
+            local_rings: bool = "local.rings", Bool, "true";
             /// Maximum number of client connections. Further ones are closed at once. The limit is
             /// lower if `ulimit -Hn` does not allow that many open files.
             max_connections: usize = "max.connections", Int(1, INT), "10000";

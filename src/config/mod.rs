@@ -29,9 +29,9 @@ mod value;
 
 pub use alterable::Alterable;
 pub use entries::{
-    AdminProtocol, AuthorizerClass, BrokerSettings, CleanupPolicy, CompressionType, LogFormat, MEMORY_MIN,
-    ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth, TimestampType,
-    TlsVersion, TopicSettings,
+    AdminProtocol, AuthorizerClass, BrokerSettings, CleanupPolicy, CompressionType, LocalSocketUsers, LogFormat,
+    MEMORY_MIN, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth,
+    TimestampType, TlsVersion, TopicSettings,
 };
 pub use errors::{ConfigError, Origin};
 pub use files::read_properties;

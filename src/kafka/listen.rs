@@ -220,32 +220,30 @@ pub async fn accept(service: &Rc<Service>, all: Vec<Bound>) -> Result<(), Listen
 fn spawn_accept(service: &Rc<Service>, listener: Listener, at: Entrance) {
     let service = Rc::clone(service);
     millrace_runtime::spawn(async move {
-        while !service.context.is_stopping() {
-            let stopped = async {
-                service
-                    .context
-                    .stop
-                    .wait(|| service.context.is_stopping().then_some(()))
-                    .await;
-                None
-            };
-            let accepted = futures_lite::future::or(async { Some(listener.accept().await) }, stopped).await;
-            match accepted {
-                None => return,
-                Some(Ok(stream)) => {
-                    millrace_runtime::spawn(connection::serve(Rc::clone(&service), stream, at)).detach();
-                }
-                Some(Err(error)) => {
-                    // Often the process is out of open files for a moment.
-                    if let Some(before) = service.refusals.note() {
-                        tracing::warn!(target: LOG_TARGET, %error, before, "cannot accept a connection");
-                    }
-                    service.context.host.sleep(Duration::from_millis(50)).await;
-                }
-            }
+        while let Some(stream) = next_client(&service, async || listener.accept().await).await {
+            millrace_runtime::spawn(connection::serve(Rc::clone(&service), stream, at)).detach();
         }
     })
     .detach();
+}
+
+/// The next connection that `accept` gives; none once the broker stops.
+pub(super) async fn next_client<T>(service: &Service, accept: impl AsyncFn() -> io::Result<T>) -> Option<T> {
+    let context = &service.context;
+    while !context.is_stopping() {
+        let stopped = context.stop.wait(|| context.is_stopping().then_some(None));
+        match futures_lite::future::or(async { Some(accept().await) }, stopped).await? {
+            Ok(accepted) => return Some(accepted),
+            Err(error) => {
+                // Often the process is out of open files for a moment.
+                if let Some(before) = service.refusals.note() {
+                    tracing::warn!(target: LOG_TARGET, %error, before, "cannot accept a connection");
+                }
+                context.host.sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+    None
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@
 //! 7. [`handlers`] has one file for each API.
 //! 8. [`connection`] reads requests, calls handlers and keeps the order of responses; [`browse`]
 //!    reads records for the console.
-//! 9. [`listen`] accepts connections.
+//! 9. [`listen`] accepts connections over TCP, and [`local_sockets`] those within the host.
 
 pub mod access;
 pub mod auth;
@@ -21,6 +21,7 @@ pub mod fetch;
 pub mod handlers;
 pub mod limits;
 pub mod listen;
+pub(crate) mod local_sockets;
 pub mod service;
 
 #[cfg(not(test))]

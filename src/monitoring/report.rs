@@ -36,7 +36,9 @@ pub(super) struct ShardReport {
     /// Bytes of the journal that are in use, and its size.
     pub journal_bytes: (u64, u64),
     /// Parts of its memory, by name.
-    pub memory: [(&'static str, Usage); 6],
+    pub memory: [(&'static str, Usage); 7],
+    /// Connections over its local socket, with or without a ring.
+    pub local_connections: usize,
     /// I/O on files.
     pub disk: DiskCounts,
     /// Network paths to other nodes' shards.
@@ -156,7 +158,9 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
             ("requests", service.requests.usage()),
             ("fetch_responses", service.answers.usage()),
             ("other_responses", service.unread.usage()),
+            ("rings", service.local.rings.usage()),
         ],
+        local_connections: service.local.connections.get(),
         disk: service.context.host.disk_counts(),
         paths: service.replication.paths(),
         journal_groups: counters.groups.get(),

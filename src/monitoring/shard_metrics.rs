@@ -70,6 +70,12 @@ pub(super) fn add(page: &mut Page, reports: &Reports) {
         Some(Unit::Bytes),
         of(|r| r.subscriptions.pushed_bytes as f64),
     );
+    page.gauges(
+        "millrace_shard_local_connections",
+        "Connections of clients over the shard's Unix socket or a ring in shared memory.",
+        None,
+        of(|r| r.local_connections as f64),
+    );
     page.counters(
         "millrace_batches_appended",
         "Batches appended.",

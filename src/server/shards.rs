@@ -37,6 +37,7 @@ use crate::{
     kafka::{
         connection::slow_requests,
         listen::{self, Bound},
+        local_sockets::LocalSockets,
         service::{Clients, Service, idle},
     },
     logging,
@@ -199,6 +200,7 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
         first_user,
         ready,
     } = first;
+    let local_sockets = LocalSockets::bind(&setup.shared)?;
     let host = new_host(&setup.shared.data_dir)?;
     let shards = setup.shared.shards;
     if !identity.is_new {
@@ -288,6 +290,7 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
     levels::announce(&service.context);
     join::coordinate(&service.node, registration, &view);
     let address = bound.iter().map(|b| b.address.as_str()).collect::<Vec<_>>().join(", ");
+    local_sockets.accept(&service).await?;
     listen::accept(&service, bound).await?;
     tracing::info!(
         shards,

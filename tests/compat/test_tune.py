@@ -255,6 +255,8 @@ def test_cores_are_measured_and_their_number_is_proposed(tmp_path):
     assert {core["core"] for core in proposal["cores"]} == os.sched_getaffinity(0)
     shards = sum(core["has_shard"] for core in proposal["cores"])
     assert proposal["set"] == [f"cores={shards}"]
+    if spinning := proposal["spinning"]:
+        assert "spin.us=2000" in spinning["set"] and min(os.sched_getaffinity(0)) not in spinning["client_cores"]
     for core in proposal["cores"]:
         assert 0 < core["wake_up"]["p50_us"] <= core["wake_up"]["p99_us"]
         assert 0 < core["durable_write"]["p50_us"] <= core["durable_write"]["p99_us"]

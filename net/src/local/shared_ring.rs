@@ -48,7 +48,7 @@ impl SharedRing {
     /// Lets the client read the last responses, and frees the memory. Otherwise a client that keeps
     /// the file would keep pages that are charged to the broker.
     pub async fn reclaim(&self) {
-        self.shut_down();
+        self.shut_down(Shutdown::Write);
         let until = Instant::now() + LINGER;
         while self.ring.borrow().has_unread_output() && Instant::now() < until {
             sleep(LINGER_CHECK).await;
@@ -57,9 +57,18 @@ impl SharedRing {
         self.ring.borrow_mut().reclaim();
     }
 
-    fn shut_down(&self) {
+    /// Writes what fits now. A failure ends the reading, too, as it does with a socket.
+    fn write(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        let written = self.ring.borrow_mut().write(&self.socket, pieces);
+        if written.as_ref().is_err_and(|e| e.kind() != io::ErrorKind::WouldBlock) {
+            self.shut_down(Shutdown::Both);
+        }
+        written
+    }
+
+    fn shut_down(&self, how: Shutdown) {
         // It fails only if the client has gone already.
-        let _ = SockRef::from(&self.socket).shutdown(Shutdown::Write);
+        let _ = SockRef::from(&self.socket).shutdown(how);
     }
 }
 
@@ -116,17 +125,17 @@ impl RingHalf {
     }
 
     pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>, pieces: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        self.poll(cx, |shared| shared.ring.borrow_mut().write(shared, pieces))
+        self.poll(cx, |shared| shared.write(pieces))
     }
 
     /// Writes what fits now.
     pub(crate) fn try_write(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.shared.ring.borrow_mut().write(&self.shared, pieces)
+        self.shared.write(pieces)
     }
 
     /// Tells the client that nothing more will be written.
     pub(crate) fn close(&self) {
-        self.shared.shut_down();
+        self.shared.shut_down(Shutdown::Write);
     }
 
     fn poll(

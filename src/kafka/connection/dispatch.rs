@@ -13,7 +13,7 @@ use crate::kafka::{
     access,
     handlers::{self as h, produce::Prepared},
     limits::request_memory::RequestPermit,
-    service::{Peer, Reply, Service},
+    service::{Peer, Reply, Service, local},
 };
 
 /// Response to an ApiVersions request of an unknown version: error 35 and the supported versions,
@@ -106,7 +106,10 @@ async fn respond(service: &Rc<Service>, request: ClientRequest, held: RequestPer
         RequestBody::SyncGroup(mut r) => answer!(r, h::sync_group::handle(service, peer, held, r).await),
         RequestBody::DescribeGroups(mut r) => answer!(r, h::describe_groups::handle(service, version, r).await),
         RequestBody::ListGroups(mut r) => answer!(r, h::list_groups::handle(service, version, r, peer).await),
-        RequestBody::ApiVersions(mut r) => answer!(r, h::api_versions::handle(service, version, &r)),
+        RequestBody::ApiVersions(mut r) => answer!(
+            r,
+            local::offer(service, peer, &r, h::api_versions::handle(service, version, &r))
+        ),
         RequestBody::CreateTopics(mut r) => answer!(r, h::create_topics::handle(service, version, peer, r).await),
         RequestBody::DeleteTopics(mut r) => answer!(r, h::delete_topics::handle(service, version, peer, r).await),
         RequestBody::DeleteRecords(mut r) => answer!(r, h::delete_records::handle(service, r).await),

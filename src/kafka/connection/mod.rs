@@ -5,9 +5,11 @@
 //! broker.
 //!
 //! [`login`] handles SASL, `pushes` the connection's subscription, [`dispatch`] calls the handler of
-//! every other request, and [`slow_requests`] logs where their time went.
+//! every other request, and [`slow_requests`] logs where their time went. `local` begins a
+//! connection over a local socket.
 
 pub mod dispatch;
+pub(crate) mod local;
 pub mod login;
 mod pushes;
 pub mod slow_requests;
@@ -296,7 +298,7 @@ async fn run(service: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, 
         }
     })?;
     let (reader, writer) = listener::split(stream, session, frame_limit);
-    converse(service, reader, writer, access, address, at).await
+    converse(service, reader, writer, access, address, at, false).await
 }
 
 /// Reads requests and sends responses until either side closes the connection.
@@ -307,6 +309,7 @@ async fn converse(
     access: Access,
     address: SocketAddr,
     at: Entrance,
+    is_local: bool,
 ) -> io::Result<()> {
     service.connections.add(address, reader.traffic());
     let watch = reader
@@ -317,6 +320,7 @@ async fn converse(
         address,
         to_core: at.to_core,
         listener: at.listener,
+        is_local,
         is_first_contact: true,
         hangup: watch.as_ref().map_or_else(Arc::default, |w| Arc::clone(&w.hangup)),
         access: Rc::new(access),

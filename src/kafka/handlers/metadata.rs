@@ -24,6 +24,7 @@ use millrace_cluster::{
     controller::{ControllerError, topics},
     metadata::{NodeId, TopicImage},
 };
+use millrace_engine::PartitionKey;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -120,6 +121,9 @@ pub async fn handle(service: &Rc<Service>, version: i16, peer: &Peer, request: M
     for topic in topics.iter_mut().filter(|_| version >= 8) {
         topic.topic_authorized_operations = operations::told(of_topics, OF_TOPICS);
     }
+    if peer.is_local && version >= 9 {
+        topics.iter_mut().for_each(|topic| name_cores(service, &view, topic));
+    }
     let departures = service.departures.borrow();
     let now = Instant::now();
     let told = endpoints.of_cluster(&view.image, |broker| departures.tell_of(broker, &suspects, now));
@@ -148,6 +152,25 @@ pub async fn handle(service: &Rc<Service>, version: i16, peer: &Peer, request: M
         response.cluster_authorized_operations = operations::told(of_cluster, OF_CLUSTERS);
     }
     response
+}
+
+/// Says which core owns each partition that this node leads, so that a local client can use that
+/// core's socket.
+fn name_cores(service: &Service, view: &View, topic: &mut MetadataResponseTopic) {
+    let Some(image) = topic.name.as_ref().and_then(|name| view.image.topic(name)) else {
+        return;
+    };
+    for (told, partition) in topic.partitions.iter_mut().zip(image.partitions.iter()) {
+        let key = PartitionKey {
+            topic: image.id,
+            partition: told.partition_index as u32,
+        };
+        if partition.leader == Some(service.context.shared.node_id)
+            && let Some(shard) = view.placement.get(&key)
+        {
+            told.leader_core = shard.index() as i32;
+        }
+    }
 }
 
 /// Waits until this node has all metadata that was committed before the call. False if it is late,

@@ -7,6 +7,7 @@
 pub mod api_stats;
 pub mod endpoints;
 pub mod idle;
+pub(crate) mod local;
 mod owner;
 mod peer;
 pub mod quotas;
@@ -32,7 +33,7 @@ use self::{
     sessions::Sessions,
     subscriptions::Subscriptions,
 };
-pub use self::{owner::Owner, peer::Peer, reply::Reply, unappended::Unappended};
+pub use self::{local::Local, owner::Owner, peer::Peer, reply::Reply, unappended::Unappended};
 use super::{
     auth::{authorizer::Authorizer, security::Security},
     limits::{
@@ -105,6 +106,8 @@ pub struct Service {
     pub endpoints: RefCell<Vec<Arc<Endpoints>>>,
     /// Connections of this shard.
     pub connections: Connections,
+    /// Sockets and rings for clients on this host.
+    pub local: Local,
     /// TLS handshakes and checks of passwords that compute at the same time.
     pub handshakes: Rc<Budget>,
     /// Rates of clients that have quotas, on the first shard.
@@ -161,6 +164,7 @@ impl Service {
         Rc::new(Self {
             context: Rc::clone(&node.context),
             replication: Rc::clone(&node.replication),
+            local: Local::new(&node.context),
             node,
             router,
             clients,

@@ -18,6 +18,8 @@ pub struct Peer {
     pub is_first_contact: bool,
     /// The listener that it connected to.
     pub listener: usize,
+    /// It came over a local socket. Address and listener are those of the TCP connection before it.
+    pub is_local: bool,
     /// Set when the client hangs up.
     pub hangup: Arc<Hangup>,
     /// Who the client is, and what it may do.

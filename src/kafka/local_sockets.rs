@@ -1,0 +1,103 @@
+//! The Unix sockets in `local.socket.dir`, one for each shard.
+
+use std::{
+    fs::{self, Permissions},
+    io,
+    os::{fd::AsFd, unix::fs::PermissionsExt},
+    path::{Path, PathBuf},
+    rc::Rc,
+    sync::Arc,
+};
+
+use bytestring::ByteString;
+use millrace_engine::sync::Budget;
+use millrace_net::local::{SocketFile, SocketFileError};
+use millrace_ring::greeting;
+
+use super::{
+    connection,
+    listen::{self, ListenError},
+    service::{Service, local::Offer},
+};
+use crate::{config::LocalSocketUsers, host::leftovers, shard::context::Shared};
+
+/// Connections of a shard whose greeting is awaited. Others wait in the backlog.
+const UNGREETED_MAX: u64 = 8;
+
+/// The sockets of all shards, with their paths; none without `local.socket.dir`.
+pub(crate) struct LocalSockets(Vec<(SocketFile, ByteString)>);
+
+/// Makes the folder if it is missing, and returns its absolute path.
+fn prepare_folder(dir: &Path) -> io::Result<PathBuf> {
+    if !dir.try_exists()? {
+        fs::create_dir_all(dir)?;
+        // The sockets' own mode says who may connect.
+        fs::set_permissions(dir, Permissions::from_mode(0o755))?;
+    }
+    // Writable by all, without the sticky bit that /tmp has.
+    if fs::metadata(dir)?.permissions().mode() & 0o1002 == 0o0002 {
+        return Err(io::Error::other("any user could replace the sockets in this folder"));
+    }
+    dir.canonicalize()
+}
+
+fn refused(path: &Path, reason: impl std::fmt::Display) -> ListenError {
+    ListenError::new(path.display(), format!("{reason}; choose another local.socket.dir"))
+}
+
+impl LocalSockets {
+    /// Binds the sockets. Nobody has a ticket for them before [`accept`](Self::accept).
+    pub(crate) fn bind(shared: &Shared) -> Result<Self, ListenError> {
+        let settings = shared.static_settings.broker(|_| None);
+        let Some(dir) = &settings.local_socket_dir else {
+            return Ok(Self(Vec::new()));
+        };
+        let dir = prepare_folder(dir).map_err(|error| refused(dir, error))?;
+        let mode = match settings.local_socket_users {
+            LocalSocketUsers::Owner => 0o600,
+            LocalSocketUsers::Group => 0o660,
+            LocalSocketUsers::All => 0o666,
+        };
+        let bind = |shard| {
+            let path = dir.join(greeting::socket_name(shared.node_id.0, shard));
+            let told = path.to_str().ok_or_else(|| refused(&path, "the path is not UTF-8"))?;
+            let in_use = |error: &SocketFileError| matches!(error, SocketFileError::InUse);
+            let bound = leftovers::take(|| SocketFile::bind(&path, mode), in_use);
+            Ok((bound.map_err(|error| refused(&path, error))?, told.into()))
+        };
+        (0..shared.shards).map(bind).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Lets each shard offer the sockets, and accept clients on its own.
+    pub(crate) async fn accept(self, service: &Rc<Service>) -> Result<(), ListenError> {
+        let Some((_, first)) = self.0.first() else {
+            return Ok(());
+        };
+        if service.clients.listeners.iter().all(|listener| listener.tls.is_some()) {
+            tracing::warn!("local.socket.dir has no effect: all listeners use TLS, and their clients stay on TCP");
+            return Ok(());
+        }
+        tracing::info!(first = %first, "clients on this host can use a local socket of each shard");
+        let offer = Arc::new(Offer::new(self.0.iter().map(|(_, path)| path.clone()).collect()));
+        for (shard, (socket, path)) in self.0.into_iter().enumerate() {
+            let offer = Arc::clone(&offer);
+            let accepting = service.router.call(service, shard, move |service| async move {
+                service.local.offer.get_or_init(|| offer);
+                millrace_runtime::spawn(accept_clients(service, socket)).detach();
+            });
+            accepting.await.map_err(|error| ListenError::new(path, error))?;
+        }
+        Ok(())
+    }
+}
+
+async fn accept_clients(service: Rc<Service>, socket: SocketFile) {
+    let ungreeted = Budget::new(UNGREETED_MAX);
+    let next = async || {
+        let place = ungreeted.acquire(1).await;
+        Ok((millrace_runtime::net::accept(socket.as_fd()).await?, place))
+    };
+    while let Some((stream, place)) = listen::next_client(&service, &next).await {
+        millrace_runtime::spawn(connection::local::serve(Rc::clone(&service), stream, place)).detach();
+    }
+}
