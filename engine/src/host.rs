@@ -24,8 +24,9 @@ pub trait HostFile: 'static {
 
     /// Writes all of `buf` at `position`.
     fn write_at(&self, buf: Self::Buf, position: u64) -> impl Future<Output = io::Result<()>>;
-    /// Writes all of `buf` at `position`, durably, in one operation. Only for blocks that were
-    /// written before, in a file opened as [`OpenMode::Durable`].
+    /// Writes all of `buf` at `position`, durably, in one operation. It may make no other write
+    /// durable. Only for blocks that were written before, in a file opened as [`OpenMode::Durable`],
+    /// and for those that [`make_room`](Self::make_room) has allocated.
     fn write_durable_at(&self, buf: Self::Buf, position: u64) -> impl Future<Output = io::Result<()>>;
     /// Reads up to `len` bytes and appends them to `memory`; fewer only at the end of the file.
     /// `memory` is from [`aligned`], has room for them, and holds whole blocks.

@@ -29,6 +29,8 @@ pub struct SegmentFile<F> {
     file: F,
     /// Bytes allocated, or that were asked for in vain; `None` until the first write asks.
     allocated: Cell<Option<u64>>,
+    /// Bytes for which the file system has granted space.
+    granted: Cell<u64>,
 }
 
 impl<F> Deref for SegmentFile<F> {
@@ -43,6 +45,7 @@ impl<F: HostFile> SegmentFile<F> {
         Self {
             file,
             allocated: Cell::new(None),
+            granted: Cell::new(0),
         }
     }
 
@@ -57,10 +60,16 @@ impl<F: HostFile> SegmentFile<F> {
         if end > len {
             let len = align_up(end + (end / 4).min(AHEAD_MAX).min(ahead_max), BLOCK);
             self.allocated.set(Some(len));
-            if let Err(error) = self.file.make_room(len).await {
-                tracing::debug!(%error, len, "no disk space was allocated ahead in a segment");
+            match self.file.make_room(len).await {
+                Ok(()) => self.granted.set(len),
+                Err(error) => tracing::debug!(%error, len, "no disk space was allocated ahead in a segment"),
             }
         }
+    }
+
+    /// Whether a write that ends at `end` needs no more disk space.
+    pub(crate) fn has_room_for(&self, end: u64) -> bool {
+        align_up(end, BLOCK) <= self.granted.get()
     }
 
     /// Whether the file was lengthened beyond `end` since it was opened.
@@ -78,6 +87,7 @@ impl<F: HostFile> SegmentFile<F> {
             self.file.truncate(len).await?;
         }
         self.allocated.set(Some(len));
+        self.granted.set(self.granted.get().min(len));
         Ok(())
     }
 }

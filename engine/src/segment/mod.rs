@@ -16,7 +16,7 @@ pub use self::{
 };
 pub(crate) use self::{
     name::{Part, SegmentName},
-    write::write_blocks,
+    write::{is_one_write, write_blocks, write_run_durably},
 };
 use crate::types::{Offset, PartitionKey};
 

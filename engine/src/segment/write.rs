@@ -75,6 +75,36 @@ pub async fn write_run<H: Host>(
     run: &[Batch],
     pace: Option<&Pace>,
 ) -> Result<(), StorageError> {
+    write_pieces(host, file, path, run, pace, false).await
+}
+
+/// Whether a run is short enough for one write, together with the file's header.
+pub(crate) fn is_one_write(run: &[Batch]) -> bool {
+    let ends = run.first().zip(run.last());
+    ends.is_some_and(|(first, last)| last.header.segment_end() - first.header.segment_position <= PIECE - BLOCK)
+}
+
+/// As [`write_run`], but each write is durable. That pays if the run [is one write](is_one_write).
+///
+/// # Errors
+/// Any failure of the disk, which counts as a failed flush of the file.
+pub(crate) async fn write_run_durably<H: Host>(
+    host: &H,
+    file: &H::File,
+    path: &Path,
+    run: &[Batch],
+) -> Result<(), StorageError> {
+    write_pieces(host, file, path, run, None, true).await
+}
+
+async fn write_pieces<H: Host>(
+    host: &H,
+    file: &H::File,
+    path: &Path,
+    run: &[Batch],
+    pace: Option<&Pace>,
+    is_durable: bool,
+) -> Result<(), StorageError> {
     let (Some(first), Some(last)) = (run.first(), run.last()) else {
         return Ok(());
     };
@@ -119,7 +149,10 @@ pub async fn write_run<H: Host>(
             next += 1;
         }
         buf[filled..].fill(0);
-        file.write_at(buf, at).await.map_err(StorageError::io("write", path))?;
+        match is_durable {
+            true => (file.write_durable_at(buf, at).await).map_err(StorageError::io("write and flush", path))?,
+            false => file.write_at(buf, at).await.map_err(StorageError::io("write", path))?,
+        }
         at = piece_end;
     }
     Ok(())

@@ -160,14 +160,25 @@ impl<H: Host> Shard<H> {
             if closed_end.is_none() && end >= inner.config.room_ahead_min {
                 file.make_room(end, inner.disk_space.for_clients() / AHEAD_SHARE).await;
             }
-            segment::write_run(&inner.host, &file, &path, run, pace).await?;
+            // One durable write spares the kernel's worker thread that a flush needs
+            // (kernel-notes.md#large-batches). Its error does not say whether the write or the flush
+            // has failed, so it is used only where a full disk cannot refuse the write.
+            let is_alone = pace.is_none() && !flush_later && run.len() == batches.len();
+            let is_durable = is_alone && segment::is_one_write(run) && file.has_room_for(end);
+            if is_durable {
+                let written = segment::write_run_durably(&inner.host, &file, &path, run).await;
+                written.inspect_err(|error| segment_failed(partition, error))?;
+            } else {
+                segment::write_run(&inner.host, &file, &path, run, pace).await?;
+            }
             inner
                 .read_cache
                 .invalidate(partition.key, base, run[0].header.segment_position, end);
             if let Some(closed_end) = closed_end {
                 self.give_back_room(&file, &path, closed_end).await;
             }
-            if let Some((b, old, old_path)) = flush_last.replace((base, file, path))
+            if !is_durable
+                && let Some((b, old, old_path)) = flush_last.replace((base, file, path))
                 && b != base
                 && !flush_later
             {

@@ -5,7 +5,13 @@ use std::time::Duration;
 
 use crate::common::{LOG, append, config, key, open_shards, recover};
 use millrace_engine::{
-    Offset, disk::sim::SimHost, format::layout::BLOCK, host::Host, log::LogState, recovery, sync::concurrently,
+    Offset,
+    disk::sim::{SimHost, SimRng},
+    format::layout::BLOCK,
+    host::Host,
+    log::{LogConfig, LogState},
+    recovery,
+    sync::concurrently,
 };
 
 const PARTITIONS: u32 = 6;
@@ -95,5 +101,33 @@ fn damage_of_a_large_batch_is_not_taken_for_an_unfinished_write() {
             }
         })
         .expect("ends");
+    }
+}
+
+#[test]
+fn a_large_batch_in_allocated_space_takes_one_durable_write() {
+    const APPENDS: i64 = 12;
+    let host = SimHost::new();
+    let h = host.clone();
+    let fewest = host.run(async move {
+        recovery::recover(&h, &config(0, 0), 1).await.expect("sound");
+        let shard = open_shards(&h, 1, 1).await.expect("opens").remove(0);
+        let log = LogConfig {
+            segment_bytes: 1 << 20,
+            ..LOG
+        };
+        shard.add_partition(LogState::new(key(0)), log);
+        let mut fewest = u64::MAX;
+        for _ in 0..APPENDS {
+            let before = h.operations();
+            append(&shard, 0, &[7; 20_000]).await.expect("appended");
+            fewest = fewest.min(h.operations() - before);
+        }
+        fewest
+    });
+    assert_eq!(fewest, Some(2), "one write to the segment and one to the journal");
+    for seed in 1..=4 {
+        let recovered = recover(&host.after_power_cut(&mut SimRng::new(seed)), 1, seed);
+        assert_eq!(recovered.partitions[0].log_end(), Offset(APPENDS));
     }
 }

@@ -47,7 +47,11 @@ impl HostFile for SimFile {
     /// Makes no other write durable: with O_DSYNC a device may write through its cache and flush
     /// nothing else.
     async fn write_durable_at(&self, buf: SimBuf, position: u64) -> io::Result<()> {
-        assert_eq!(self.mode, OpenMode::Durable, "the file was opened for it");
+        let is_allocated = position + buf.len() as u64 <= self.size().await?;
+        assert!(
+            self.mode == OpenMode::Durable || is_allocated,
+            "the file was opened for it, or has room"
+        );
         let number = self.carry_out(&buf, position).await?;
         let mut s = self.host.0.borrow_mut();
         if count_down(&mut s.fail_flush) {
