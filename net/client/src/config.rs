@@ -16,7 +16,7 @@ const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Transport {
-    /// A local transport if the broker is on this host and offers one, otherwise TCP.
+    /// As [`Self::SharedMemory`] with [`Config::spin`], otherwise as [`Self::UnixSocket`].
     #[default]
     Auto,
     /// Always TCP.

@@ -4,6 +4,7 @@ use std::{
     io::{self, IoSlice},
     net::SocketAddr,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
+    path::Path,
 };
 
 use bytes::BytesMut;
@@ -31,6 +32,11 @@ pub(super) trait Link: Send {
     /// Whether reading and writing make no system call. Such a link is tried in every round, and its
     /// descriptor is watched only for reading.
     fn is_in_memory(&self) -> bool {
+        false
+    }
+
+    /// Whether a link in memory has something to read.
+    fn has_input(&self) -> bool {
         false
     }
 
@@ -64,6 +70,14 @@ impl Socket {
             Ok(()) | Err(Errno::INPROGRESS) => Ok(Self(socket)),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Connects to a Unix socket, which succeeds or fails at once.
+    pub(super) fn connect_unix(path: &Path) -> io::Result<Self> {
+        let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
+        let socket = net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+        net::connect(&socket, &net::SocketAddrUnix::new(path)?)?;
+        Ok(Self(socket))
     }
 
     /// Whether connecting has succeeded, or false if it is still under way.

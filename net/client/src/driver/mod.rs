@@ -33,7 +33,6 @@ pub use self::runtime::Glommio;
 pub use self::runtime::Tokio;
 pub use self::runtime::{AsyncRuntime, Blocking, Runtime};
 use self::{
-    local::Spinner,
     poller::NO_EVENTS,
     shared::{Shared, State, Waiter},
 };
@@ -85,7 +84,9 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
     /// [`Error::Config`], [`Error::Runtime`], and those of `build`.
     pub fn start(config: &Config, build: impl FnOnce(Network) -> Result<M, Error>) -> Result<Self, Error> {
         let now = Instant::now();
-        let machine = build(Network::new(config, now, fastrand::u64(..))?)?;
+        let mut network = Network::new(config, now, fastrand::u64(..))?;
+        network.set_boot_id(millrace_ring::greeting::boot_id());
+        let machine = build(network)?;
         let spin = if R::IS_BLOCKING { config.spin } else { Duration::ZERO };
         let start = || {
             let shared = Arc::new(Shared::new(machine, now, R::IS_BLOCKING, !spin.is_zero())?);
@@ -165,8 +166,7 @@ impl<M: Machine> Driver<M, Blocking> {
         let shared = &*self.handle.shared;
         let mut state = shared.lock();
         let mut now = Instant::now();
-        let spin_until = now + self.handle.spin;
-        let mut spinner = Spinner::default();
+        let mut spin_until = now + self.handle.spin;
         let mut has_waited = false;
         state.has_event = true;
         loop {
@@ -194,7 +194,9 @@ impl<M: Machine> Driver<M, Blocking> {
                 now = Instant::now();
             } else if is_late || now < spin_until || !shared.prepare_to_sleep(&mut state, now, deadline) {
                 drop(state);
-                spinner.pause();
+                if !local::pause(now) {
+                    spin_until = now;
+                }
                 state = shared.lock();
                 now = Instant::now();
                 if shared.read(&mut state, now) {

@@ -11,9 +11,13 @@ use rustix::event::epoll::EventFlags;
 use super::{
     errands::{Errands, Outcome},
     link::{Link, Socket},
+    local::{Unproven, Verified},
     poller::{Bell, Poller},
 };
-use crate::network::{Action, ConnectionId, Endpoint, Network};
+use crate::{
+    config::Transport,
+    network::{Action, ConnectionId, Endpoint, LocalOffer, Network},
+};
 
 /// Reads of one connection in one round, so that a busy one cannot hold the lock for long.
 const READS_MAX: usize = 8;
@@ -45,6 +49,8 @@ pub(super) struct Sockets {
     errands: Errands,
     dials: Vec<Dial>,
     open: Vec<Open>,
+    /// Each is to replace an open connection's socket, and has the same token in the epoll set.
+    unproven: Vec<Unproven>,
     /// Dials that timed out. Each makes the next one start with another of a host's addresses.
     abandoned_dials: usize,
 }
@@ -56,6 +62,7 @@ impl Sockets {
             errands: Errands::new(bell),
             dials: Vec::new(),
             open: Vec::new(),
+            unproven: Vec::new(),
             abandoned_dials: 0,
         }
     }
@@ -70,6 +77,17 @@ impl Sockets {
                 Action::Secret { connection } => {
                     let security = Arc::clone(&network.config().security);
                     (connection, self.errands.fetch_secret(connection, security))
+                }
+                Action::GoLocal { connection, offer } => {
+                    if self.dial_local(connection, &offer).is_err() {
+                        network.went_local(connection, Transport::Tcp);
+                        is_told = true;
+                    }
+                    continue;
+                }
+                Action::StayOnTcp { connection } => {
+                    self.close_unproven(connection);
+                    continue;
                 }
                 Action::Close { connection } => {
                     self.close(connection);
@@ -101,7 +119,41 @@ impl Sockets {
         Ok(())
     }
 
+    fn dial_local(&mut self, id: ConnectionId, offer: &LocalOffer) -> io::Result<()> {
+        let unproven = Unproven::connect(id, offer)?;
+        self.poller.add(unproven.fd(), id.0, EventFlags::IN)?;
+        self.unproven.push(unproven);
+        Ok(())
+    }
+
+    /// Takes a local socket's answer, if it has come. Returns the transport from now on.
+    fn finish_dial_local(&mut self, id: ConnectionId) -> Option<Transport> {
+        let index = self.unproven.iter().position(|unproven| unproven.id == id)?;
+        let open = self.open.iter_mut().find(|open| open.id == id)?;
+        match self.unproven.swap_remove(index).verify() {
+            Verified::Pending(unproven) => {
+                self.unproven.push(unproven);
+                None
+            }
+            Verified::Proven(link, transport) => {
+                self.poller.remove(std::mem::replace(&mut open.link, link).fd());
+                Some(transport)
+            }
+            Verified::Failed(socket) => {
+                self.poller.remove(socket.fd());
+                Some(Transport::Tcp)
+            }
+        }
+    }
+
+    fn close_unproven(&mut self, id: ConnectionId) {
+        for unproven in self.unproven.extract_if(.., |unproven| unproven.id == id) {
+            self.poller.remove(unproven.fd());
+        }
+    }
+
     fn close(&mut self, id: ConnectionId) {
+        self.close_unproven(id);
         for open in self.open.extract_if(.., |open| open.id == id) {
             self.poller.remove(open.link.fd());
         }
@@ -137,6 +189,10 @@ impl Sockets {
 
     /// Handles epoll's event for a connection. Returns whether the network was told anything.
     pub(super) fn handle(&mut self, network: &mut Network, id: ConnectionId, flags: EventFlags) -> bool {
+        if let Some(transport) = self.finish_dial_local(id) {
+            network.went_local(id, transport);
+            return true;
+        }
         let outcome = match self.open.iter_mut().find(|open| open.id == id) {
             Some(open) => open.handle(network, &self.poller, flags),
             None => self.finish_dial(network, id),
@@ -166,16 +222,17 @@ impl Sockets {
     pub(super) fn can_read_blindly(&self, network: &Network) -> bool {
         let sockets = self.open.iter().filter(|open| !open.link.is_in_memory());
         self.dials.is_empty()
+            && self.unproven.is_empty()
             && self.open.iter().all(|open| !open.is_blocked)
             && sockets.filter(|open| network.expects_bytes(open.id)).count() <= BLIND_READS_MAX
     }
 
-    /// Reads the links in memory on which a response is due, and with `has_sockets` the other such
-    /// links. Returns whether the network was told anything.
+    /// Reads the links in memory that have input, and with `has_sockets` the others on which a
+    /// response is due. Returns whether the network was told anything.
     pub(super) fn read_expected(&mut self, network: &mut Network, has_sockets: bool) -> bool {
         let mut is_told = false;
         for open in &mut self.open {
-            if (has_sockets || open.link.is_in_memory()) && network.expects_bytes(open.id) {
+            if open.link.has_input() || has_sockets && !open.link.is_in_memory() && network.expects_bytes(open.id) {
                 let outcome = open.read(network);
                 is_told |= report(network, open.id, outcome);
             }

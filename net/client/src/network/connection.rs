@@ -42,6 +42,8 @@ pub(super) enum Owner {
 pub(super) enum Phase {
     Connecting,
     Versions,
+    /// The driver tries the local socket that the broker has offered.
+    GoingLocal,
     Secret,
     /// SaslHandshake is in flight, and the first message waits.
     Mechanism(Exchange, Bytes),

@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::BytesMut;
+use uuid::Uuid;
 
 use super::{
     Network,
@@ -15,7 +16,7 @@ use super::{
     handshake::Handshake,
     route::{Action, ConnectionId, Response},
 };
-use crate::error::Error;
+use crate::{config::Transport, error::Error};
 
 impl Network {
     /// Sets the time, and handles the timers that are due.
@@ -58,6 +59,11 @@ impl Network {
                 handshake.log_in();
                 Ok(())
             }),
+            Phase::GoingLocal => {
+                let connection = connection.id;
+                self.actions.push_back(Action::StayOnTcp { connection });
+                self.went_local(connection, Transport::Tcp);
+            }
             Phase::Secret => {
                 let reason = "the callback did not return within the connect timeout".to_owned();
                 self.fail(index, Error::Token { reason });
@@ -84,6 +90,26 @@ impl Network {
     pub fn connected(&mut self, connection: ConnectionId) {
         if let Some(index) = self.index_of(connection) {
             self.shake_hands(index, |handshake| handshake.connected());
+        }
+    }
+
+    /// Lets connections move to the local sockets of brokers that run under the kernel with this boot
+    /// id, unless the settings ask for TCP or TLS.
+    pub fn set_boot_id(&mut self, boot_id: Option<u128>) {
+        let is_allowed = self.config.transport != Transport::Tcp && !self.config.security.has_tls();
+        self.boot_id = boot_id.filter(|_| is_allowed).map(Uuid::from_u128);
+    }
+
+    /// Answers [`Action::GoLocal`] with the connection's transport from now on.
+    pub fn went_local(&mut self, connection: ConnectionId, transport: Transport) {
+        if let Some(index) = self.index_of(connection) {
+            self.shake_hands(index, |handshake| {
+                handshake.went_local(transport);
+                Ok(())
+            });
+            if !self.awaits_metadata() {
+                self.ask_for_cores();
+            }
         }
     }
 
@@ -139,6 +165,7 @@ impl Network {
             config: &self.config,
             actions: &mut self.actions,
             now: self.now,
+            boot_id: self.boot_id,
         });
         if let Err(error) = outcome {
             return self.fail(index, error);

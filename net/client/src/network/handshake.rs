@@ -1,5 +1,5 @@
-//! What happens on a connection before it serves requests: ApiVersions, then SASL. SASL is repeated
-//! before the session expires (KIP-368).
+//! What happens on a connection before it serves requests: ApiVersions, the move to a local socket if
+//! one is offered, then SASL. SASL is repeated before the session expires (KIP-368).
 
 use std::{
     collections::VecDeque,
@@ -12,12 +12,18 @@ use millrace_wire::kafka::{
     errors::ResponseError,
     messages::{ApiVersionsRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest},
 };
+use uuid::Uuid;
 
 use super::{
     connection::{Connection, Owner, Phase, WAIT_MAX},
+    local::LocalOffer,
     route::{Action, Expect, Response},
 };
-use crate::{config::Config, error::Error, security::Exchange};
+use crate::{
+    config::{Config, Transport},
+    error::Error,
+    security::Exchange,
+};
 
 /// The first version of ApiVersions with tagged fields.
 const API_VERSIONS_VERSION: i16 = 3;
@@ -32,6 +38,7 @@ pub(super) struct Handshake<'a> {
     pub(super) config: &'a Config,
     pub(super) actions: &'a mut VecDeque<Action>,
     pub(super) now: Instant,
+    pub(super) boot_id: Option<Uuid>,
 }
 
 impl Handshake<'_> {
@@ -48,6 +55,7 @@ impl Handshake<'_> {
             request.client_software_name = ByteString::from_static(env!("CARGO_PKG_NAME"));
             request.client_software_version = ByteString::from_static(env!("CARGO_PKG_VERSION"));
             request.wants_extensions = true;
+            request.local_boot_id = self.boot_id.unwrap_or_default();
         }
         self.send(Phase::Versions, version, &request)
     }
@@ -86,7 +94,9 @@ impl Handshake<'_> {
                 }))
             }
             Phase::Authenticating(exchange) => self.take_challenge(exchange, response),
-            Phase::Connecting | Phase::Secret | Phase::Ready => unreachable!("these phases have no request"),
+            Phase::Connecting | Phase::GoingLocal | Phase::Secret | Phase::Ready => {
+                unreachable!("these phases have no request")
+            }
         }
     }
 
@@ -104,9 +114,26 @@ impl Handshake<'_> {
             return Err(Error::broker(versions.error_code, &*self.connection.address, None));
         }
         versions.api_keys.append(&mut versions.extension_apis);
+        let offer = (self.boot_id).and_then(|_| LocalOffer::read(self.config, &versions, self.connection.route.core));
         self.connection.versions = versions;
-        self.log_in();
+        match offer {
+            None => self.log_in(),
+            Some(offer) => {
+                // Short enough that a socket which never answers leaves time for the rest.
+                self.enter(Phase::GoingLocal, Some(self.config.connect_timeout / 4));
+                let connection = self.connection.id;
+                self.actions.push_back(Action::GoLocal { connection, offer });
+            }
+        }
         Ok(())
+    }
+
+    /// Goes on over the transport that the attempt at a local socket has left.
+    pub(super) fn went_local(&mut self, transport: Transport) {
+        if matches!(self.connection.phase, Phase::GoingLocal) {
+            self.connection.transport = transport;
+            self.log_in();
+        }
     }
 
     /// Starts SASL, or completes the handshake if there is none.

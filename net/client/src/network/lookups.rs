@@ -13,7 +13,7 @@ use super::{
     metadata::{self, Broker, Topic},
     route::{Expect, Lane, RequestId, Response, Route},
 };
-use crate::error::Error;
+use crate::{config::Transport, error::Error};
 
 /// After this many refreshes in a row another broker is asked: this one may be cut off from the
 /// controller.
@@ -172,6 +172,23 @@ impl Network {
         }
     }
 
+    pub(super) fn awaits_metadata(&self) -> bool {
+        self.lookups.metadata.is_wanted || self.lookups.metadata.request.is_some()
+    }
+
+    /// Turns to a local leader for the next metadata, if it has partitions whose core is unknown.
+    /// Only a leader knows on which of its cores they are.
+    pub(super) fn ask_for_cores(&mut self) {
+        let connections = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
+        let mut local = connections.filter(|c| c.transport != Transport::Tcp && c.versions.local_sockets.len() > 1);
+        if let Some(leader) = local.find_map(|c| self.metadata.leaders_to_ask.take(&c.route.broker)) {
+            let route = Route::new(leader, Lane::Metadata);
+            self.lookups.route = Some(route);
+            self.ready(route);
+            self.refresh_metadata();
+        }
+    }
+
     /// Sends the look-ups that are due.
     pub(super) fn send_lookups(&mut self) {
         if self.lookups.metadata.is_due(self.now) {
@@ -264,6 +281,7 @@ impl Network {
         self.last_failure.take_if(|error| !error.is_retriable());
         self.metadata.update(metadata);
         self.lookups.metadata.is_wanted |= self.metadata.is_incomplete();
+        self.ask_for_cores();
         let expiry = self.now + self.config.metadata_max_age;
         self.lookups.metadata_expiry = Some(expiry);
         self.wake_at(expiry);

@@ -1,7 +1,7 @@
 //! What is known of brokers and topics. Everything is copied out of the responses, so that nothing
 //! here holds on to a receive buffer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use millrace_wire::{
@@ -87,7 +87,7 @@ impl Topic {
         }
         let partitions = partitions.into_iter().map(|partition| Partition {
             leader: Some(partition.leader_id).filter(|id| *id >= 0),
-            leader_core: 0,
+            leader_core: u16::try_from(partition.leader_core).unwrap_or(0),
             leader_epoch: partition.leader_epoch,
             replicas: partition.replica_nodes,
             in_sync_replicas: partition.isr_nodes,
@@ -120,6 +120,18 @@ impl Topic {
     }
 }
 
+/// Fills in the cores that a response leaves out, and notes the leaders of those that are not known.
+/// A partition changes its core only with its leader epoch.
+fn recall_cores(told: &mut MetadataResponseTopic, known: Option<&Topic>, leaders_to_ask: &mut BTreeSet<i32>) {
+    let known = known.filter(|known| known.id == told.topic_id);
+    for told in told.partitions.iter_mut().filter(|told| told.leader_core < 0) {
+        match known.and_then(|known| known.partitions.get(usize::try_from(told.partition_index).ok()?)) {
+            Some(known) if known.leader_epoch == told.leader_epoch => told.leader_core = known.leader_core.into(),
+            _ => _ = leaders_to_ask.insert(told.leader_id),
+        }
+    }
+}
+
 /// A request for these topics that creates none.
 pub(crate) fn request_for<'a>(topics: impl IntoIterator<Item = &'a str>) -> MetadataRequest {
     let by_name = |name: &str| MetadataRequestTopic {
@@ -142,6 +154,8 @@ pub(super) struct Metadata {
     pub(super) cluster_id: Option<String>,
     /// The topics that are wanted; `None` until a response has them.
     pub(super) topics: BTreeMap<String, Option<Result<Topic, Error>>>,
+    /// Brokers that lead a partition whose core they have not been asked for.
+    pub(super) leaders_to_ask: BTreeSet<i32>,
 }
 
 impl Metadata {
@@ -156,16 +170,19 @@ impl Metadata {
         }
         self.controller = Some(response.controller_id).filter(|id| self.brokers.contains_key(id));
         self.cluster_id = response.cluster_id.as_deref().map(str::to_owned);
-        for topic in response.topics {
+        for mut topic in response.topics {
             let Some(entry) = topic.name.as_deref().and_then(|name| self.topics.get_mut(name)) else {
                 continue;
             };
+            let known = entry.as_ref().and_then(|known| known.as_ref().ok());
+            recall_cores(&mut topic, known, &mut self.leaders_to_ask);
             let mut told = Topic::read(topic);
             if let (Ok(told), Some(Ok(known))) = (&mut told, entry.take()) {
                 told.keep_newer(known);
             }
             *entry = Some(told);
         }
+        self.leaders_to_ask.retain(|id| self.brokers.contains_key(id));
     }
 
     /// Returns false for an id or a port that no broker can have.

@@ -8,6 +8,7 @@ mod buffers;
 mod connection;
 mod events;
 mod handshake;
+mod local;
 mod lookups;
 mod metadata;
 mod route;
@@ -20,6 +21,7 @@ use std::{
 };
 
 use millrace_wire::kafka::messages::{ApiVersionsResponse, Request};
+use uuid::Uuid;
 
 pub(crate) use self::metadata::request_for as metadata_request;
 use self::{
@@ -28,6 +30,7 @@ use self::{
     metadata::Metadata,
 };
 pub use self::{
+    local::LocalOffer,
     lookups::CoordinatorKind,
     metadata::{Broker, Partition, Topic},
     route::{Action, ConnectionId, Endpoint, Expect, Lane, RequestId, Response, Route},
@@ -97,6 +100,8 @@ struct Slot {
 pub struct Network {
     config: Config,
     bootstrap: Vec<String>,
+    /// Of this host, if connections may move to local sockets.
+    boot_id: Option<Uuid>,
     now: Instant,
     random: fastrand::Rng,
     /// One for each route that was ever used, sorted by route.
@@ -119,6 +124,7 @@ impl Network {
     pub fn new(config: &Config, now: Instant, seed: u64) -> Result<Self, Error> {
         Ok(Self {
             bootstrap: config.check()?,
+            boot_id: None,
             config: config.clone(),
             now,
             random: fastrand::Rng::with_seed(seed),

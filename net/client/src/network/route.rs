@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use millrace_wire::kafka::{codec, messages::Request};
 
+use super::local::LocalOffer;
 use crate::error::Error;
 
 /// One of a broker's connections. A broker serves a connection's requests in order, so those that it
@@ -139,6 +140,20 @@ pub enum Action {
         connection: ConnectionId,
         /// Where to.
         endpoint: Endpoint,
+    },
+    /// Try to replace the connection's socket by a local one, then call
+    /// [`went_local`](super::Network::went_local). It comes only after
+    /// [`set_boot_id`](super::Network::set_boot_id).
+    GoLocal {
+        /// The connection, which is idle meanwhile.
+        connection: ConnectionId,
+        /// Where to.
+        offer: LocalOffer,
+    },
+    /// Give up [`Self::GoLocal`], which has taken too long.
+    StayOnTcp {
+        /// The connection.
+        connection: ConnectionId,
     },
     /// Close the connection, or stop connecting. This ends every connection, also a failed one.
     Close {
