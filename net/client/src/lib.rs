@@ -1,7 +1,8 @@
 //! A client for Millrace and for Apache Kafka, on Linux.
 //!
-//! A [`Config`] says where the cluster is and how to connect. [`Admin`] manages topics. Its methods
-//! block, or are async if it is created with an async [`Runtime`]. Every call fails with the one
+//! A [`Config`] says where the cluster is and how to connect. A [`Producer`] writes records, a
+//! [`Consumer`] reads them, [`exactly_once`] joins the two, and [`Admin`] manages topics. Their methods
+//! block, or are async if they are created with an async [`Runtime`]. Every call fails with the one
 //! [`Error`] type, which says whether to retry.
 //!
 //! # Features
@@ -29,9 +30,11 @@ mod config;
 pub mod consumer;
 pub mod driver;
 pub mod error;
+pub mod exactly_once;
 pub mod isolation;
 pub mod network;
 pub mod partitioner;
+pub mod producer;
 pub mod requests;
 pub mod security;
 pub mod typed;
@@ -46,5 +49,6 @@ pub use driver::Tokio;
 pub use driver::{AsyncRuntime, Blocking, Runtime};
 pub use error::Error;
 pub use millrace_wire::kafka::errors::ResponseError;
+pub use producer::{Delivery, ProduceError, Producer, ProducerConfig};
 pub use security::Security;
 pub use typed::{Raw, Value};

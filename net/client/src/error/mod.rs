@@ -1,12 +1,16 @@
 //! The client's one error type, and which errors are worth a retry.
 
 mod consume;
+mod produce;
 
 use std::{io, sync::Arc, time::Duration};
 
 use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
 
-pub use self::consume::ConsumeError;
+pub use self::{
+    consume::ConsumeError,
+    produce::{ProduceError, Recovery},
+};
 
 /// Why a call failed. [`Error::is_retriable`] says whether the same call may succeed later.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -140,6 +144,9 @@ pub enum Error {
     /// The client has been closed.
     #[error("the client is closed")]
     Closed,
+    /// An error of a producer.
+    #[error(transparent)]
+    Produce(#[from] ProduceError),
     /// An error of a consumer.
     #[error(transparent)]
     Consume(ConsumeError),
@@ -168,6 +175,7 @@ impl Error {
             | Self::UnknownTopic { .. }
             | Self::TimedOut { .. } => true,
             Self::Broker { code, .. } => is_retriable_code(*code),
+            Self::Produce(error) => error.is_retriable(),
             Self::Consume(error) => error.is_retriable(),
             Self::Config { .. }
             | Self::MissingFeature { .. }
