@@ -85,7 +85,7 @@ fn calls_go_on_when_a_node_dies() {
     admin
         .create_topic(&NewTopic::new("later", 1).replicas(2))
         .expect("created");
-    assert_ne!(cluster.leader("later", 0), 1);
+    eventually("a live leader", || cluster.leader("later", 0) != 1);
 }
 
 #[test]

@@ -128,9 +128,17 @@ impl Brokers {
                 .collect();
             command.args(["--cluster-listen", &node.peer_address(), "--peers", &peers.join(",")]);
         }
-        command.args(self.settings.iter().flat_map(|setting| ["--set", setting]));
         // The nodes share a development CA, which they keep in the home folder.
         command.env_clear().env("HOME", self.folder.path());
+        for setting in &self.settings {
+            match setting
+                .split_once('=')
+                .filter(|(name, _)| name.starts_with("MILLRACE_"))
+            {
+                Some((variable, value)) => command.env(variable, value),
+                None => command.args(["--set", setting]),
+            };
+        }
         command.stdin(Stdio::null()).stdout(Stdio::piped());
         self.nodes[index].process = Some(command.stderr(log.expect("a log")).spawn().expect("the broker starts"));
     }
@@ -173,7 +181,8 @@ impl Cluster {
         cluster
     }
 
-    /// Millrace nodes with ids from 1, for this test alone.
+    /// Millrace nodes with ids from 1, for this test alone. A setting that begins with `MILLRACE_` is
+    /// an environment variable.
     pub(crate) fn start(count: usize, settings: &[(&str, &str)]) -> Self {
         let nodes: Vec<Node> = (1..).take(count).map(Node::new).collect();
         let addresses: Vec<_> = nodes.iter().map(|node| format!("127.0.0.1:{}", node.port)).collect();

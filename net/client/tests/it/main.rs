@@ -2,3 +2,9 @@
 
 mod admin;
 mod broker;
+mod dependencies;
+mod drivers;
+mod network;
+mod probe;
+#[cfg(all(feature = "tls", feature = "scram"))]
+mod security;
