@@ -57,6 +57,14 @@ pub trait HostFile: 'static {
     }
 }
 
+/// An open file on a tmpfs. Its content survives the process, but not a reboot.
+pub trait MemoryFile {
+    /// Writes both parts, one after the other, at `position`.
+    fn write_at(&self, parts: [&[u8]; 2], position: u64) -> io::Result<()>;
+    /// Whether it still has its name and its length.
+    fn is_intact(&self) -> bool;
+}
+
 /// Empty memory for direct reads: aligned to [`BLOCK`], with room for `len` bytes.
 #[must_use]
 pub fn aligned(len: usize) -> BytesMut {
@@ -111,6 +119,17 @@ pub trait Host: Clone + 'static {
     fn sync_all(&self) -> impl Future<Output = io::Result<()>>;
     /// Free bytes for files under `path`.
     fn free_space(&self, path: &Path) -> io::Result<u64>;
+    /// Creates a file of `len` zeros on a tmpfs, which only this user can open. All its memory is
+    /// allocated.
+    fn create_memory_file(&self, _path: &Path, _len: u64) -> impl Future<Output = io::Result<Box<dyn MemoryFile>>> {
+        async { Err(io::ErrorKind::Unsupported.into()) }
+    }
+    /// Reads such a file, which must have `len` bytes.
+    fn read_memory_file(&self, _path: &Path, _len: u64) -> io::Result<Vec<u8>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Removes such a file, if it is there.
+    fn remove_memory_file(&self, _path: &Path) {}
     /// Wall clock, ms since 1970.
     fn now_ms(&self) -> i64;
     /// Monotonic time since some moment before the start of the host: to measure how long something

@@ -7,7 +7,7 @@
 //!
 //! Reading order: [`mod@format`] (formats on disk) → [`journal`] (how an append becomes durable) →
 //! [`log`] (one partition) → [`segment`] (its files) → [`shard`] (all partitions: appends, reads,
-//! write-back) → [`recovery`] → [`compaction`].
+//! write-back) → [`recovery`] → [`compaction`] → [`memory_journal`].
 
 pub mod collections;
 pub mod compaction;
@@ -22,6 +22,7 @@ pub mod kafka_batch;
 pub mod late_writes;
 pub mod latencies;
 pub mod log;
+pub mod memory_journal;
 pub mod recovery;
 pub mod segment;
 pub mod shard;

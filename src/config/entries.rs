@@ -184,6 +184,20 @@ words! {
 }
 
 words! {
+    /// When a topic's records are acknowledged.
+    pub enum Durability {
+        /// As `flush.messages` says.
+        ByFlushMessages = "",
+        /// After the flush.
+        Flushed = "flushed",
+        /// After the write.
+        Written = "written",
+        /// After the append, with a copy in the memory journal.
+        Memory = "memory",
+    }
+}
+
+words! {
     /// Whose clock timestamps of records come from.
     pub enum TimestampType {
         /// The producer sets the timestamp.
@@ -419,6 +433,11 @@ define_broker_settings! {
             /// memory. Appends wait while it is full. A larger journal takes longer to replay after
             /// a crash.
             journal_bytes: ByteSize = "journal.bytes", Long(1 << 20, 1 << 40), "134217728";
+            /// Folder on a tmpfs for the memory journals, which keep the records of topics with
+            /// `durability=memory` until they are written. A shard with such a topic makes one file
+            /// of 1/128 of its memory, at most 4MiB. If this setting is empty, or the file cannot be
+            /// made, those topics wait for their writes.
+            memory_journal_dir: Option<PathBuf> = "memory.journal.dir", Text, "/dev/shm";
             /// Free disk space below which Produce fails with KAFKA_STORAGE_ERROR. Offset commits
             /// fail below a quarter of it.
             disk_free_bytes_min: ByteSize = "disk.free.bytes.min", Long(0, MAX), "268435456";
@@ -589,13 +608,20 @@ define_topic_settings! {
                 "segment.bytes", Int(1 << 14, INT), "1073741824", default in "log.segment.bytes";
             /// Maximum age of the active segment. The next append starts a new one.
             segment: Duration = "segment.ms", Long(1, MAX), "604800000", default in "log.roll.ms";
+            /// When a record is acknowledged and visible. `flushed` waits for the flush, and
+            /// survives a power failure. `written` waits for the write. `memory` does not wait for
+            /// the disk, and keeps a copy in `memory.journal.dir`. Both survive the death of the
+            /// process. If empty, it is `flushed`, or `written` with `flush.messages` above 1.
+            /// Needs feature level 5.
+            durability: Durability = "durability", OneOf(Durability::WORDS), "";
             /// Number of records after which the log is flushed to disk. 1 flushes before each
             /// acknowledgement. With a higher value the broker still waits for the write, but a
-            /// power failure can lose acknowledged records. Kafka's default never flushes.
+            /// power failure can lose acknowledged records. Kafka's default never flushes. With
+            /// `durability=flushed` it is ignored; with `written` or `memory`, 1 means no limit.
             flush_messages: i64 =
                 "flush.messages", Long(1, MAX), "1", default in "log.flush.interval.messages";
-            /// Maximum time that a record stays unflushed if `flush.messages` is above 1. By
-            /// default there is no limit.
+            /// Maximum time that a record stays unflushed if it is acknowledged before its flush.
+            /// By default there is no limit.
             flush: Duration =
                 "flush.ms", Long(0, MAX), "9223372036854775807", default in "log.flush.interval.ms";
             /// Minimum size of the ISR for producers with acks=all. With fewer replicas in sync

@@ -29,8 +29,8 @@ mod value;
 
 pub use alterable::Alterable;
 pub use entries::{
-    AdminProtocol, AuthorizerClass, BrokerSettings, CleanupPolicy, CompressionType, LocalSocketUsers, LogFormat,
-    MEMORY_MIN, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth,
+    AdminProtocol, AuthorizerClass, BrokerSettings, CleanupPolicy, CompressionType, Durability, LocalSocketUsers,
+    LogFormat, MEMORY_MIN, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth,
     TimestampType, TlsVersion, TopicSettings,
 };
 pub use errors::{ConfigError, Origin};

@@ -6,6 +6,7 @@ use millrace_cluster::{
     controller::{
         ControllerError,
         brokers::{self, IsrChange},
+        configs::DURABILITY,
         failed_replicas,
         members::{self, Joining},
         reassign, size,
@@ -13,7 +14,7 @@ use millrace_cluster::{
     lease,
     metadata::{ACCESS_LEVEL, ConfigResource, Image, MetadataRecord, NodeId, Registration, TopicImage},
 };
-use millrace_engine::{StorageError, host::Host, sync::concurrently};
+use millrace_engine::{StorageError, host::Host, memory_journal::Lost, sync::concurrently};
 use millrace_net::quic::LinkError;
 
 use super::{
@@ -26,6 +27,7 @@ use crate::{
     error::{BrokerError, MetadataError},
     shard::{
         context::{Context, Shared},
+        durability::Level,
         topics::{INTERNAL_TOPICS, InternalTopic},
     },
 };
@@ -70,11 +72,28 @@ fn listeners(image: &Image, shared: &Shared) -> Result<Option<MetadataRecord>, C
     Ok(Some(MetadataRecord::Listeners { node, listeners }))
 }
 
-/// After a loss of power: this node may lack records of the topics that are not flushed with each
-/// record. Others that `answer` have them.
+/// Why this node may lack records that it has acknowledged.
+struct Loss {
+    power: Option<PowerLoss>,
+    /// Memory journals are gone or damaged.
+    memory: Option<Lost>,
+}
+
+impl Loss {
+    async fn find(context: &Context<impl Host>, cause: Cause) -> Result<Option<Self>, MetadataError> {
+        let Cause::Start { power_loss: power } = cause else {
+            return Ok(None);
+        };
+        let memory = context.engine.lost_memory().await?;
+        Ok((power.is_some() || memory.is_some()).then_some(Self { power, memory }))
+    }
+}
+
+/// After a loss this node may lack records of the topics that are not flushed with each record.
+/// Others that `answer` have them.
 fn doubt(
     context: &Context<impl Host>,
-    loss: PowerLoss,
+    loss: &Loss,
     image: &Image,
     answer: impl Fn(NodeId) -> bool,
 ) -> Vec<MetadataRecord> {
@@ -84,8 +103,16 @@ fn doubt(
             .shared
             .static_settings
             .topic(|name| image.config(&resource, name));
-        let has_own = image.config(&resource, "flush.messages").is_some();
-        settings.flush_messages > 1 || loss.was_unflushed && !has_own
+        let has_own = || {
+            ["flush.messages", DURABILITY]
+                .iter()
+                .any(|name| image.config(&resource, name).is_some())
+        };
+        let level = Level::of(&topic.name, &settings);
+        let by_power = |power: PowerLoss| level != Level::Flushed || power.was_unflushed && !has_own();
+        // The topic's setting may have changed while this node was down.
+        let by_memory = |lost: &Lost| lost.topics.contains(&topic.id) || lost.is_incomplete && level == Level::Memory;
+        loss.power.is_some_and(by_power) || loss.memory.as_ref().is_some_and(by_memory)
     };
     failed_replicas::doubt(image, context.shared.node_id, may_lack, answer)
 }
@@ -183,6 +210,7 @@ pub async fn register<P: NodePlatform>(
     let mut earlier = (cause == Cause::Fenced).then(|| Some(Vec::new()));
     // When the quorum answered first after a loss of power.
     let mut asked: Option<Duration> = None;
+    let loss = Loss::find(&node.context, cause).await?;
     loop {
         let done = match wait_caught_up(node).await {
             Ok(()) => {
@@ -190,9 +218,9 @@ pub async fn register<P: NodePlatform>(
                     Some(earlier) => earlier,
                     None => earlier.insert(node.peers.begin_registration(registration)?),
                 };
-                let answering = match cause {
-                    Cause::Start { power_loss: Some(loss) } => Some((loss, answering(node).await)),
-                    _ => None,
+                let answering = match &loss {
+                    Some(loss) => Some((loss, answering(node).await)),
+                    None => None,
                 };
                 let is_patient = elapsed(&node.context, *asked.get_or_insert_with(|| node.context.host.uptime()))
                     < REPLICAS_PATIENCE;
@@ -201,12 +229,21 @@ pub async fn register<P: NodePlatform>(
             Err(error) => Err(error),
         };
         match done {
-            Ok(Ok(Progress::Registered { .. })) => return Ok(()),
+            Ok(Ok(Progress::Registered { .. })) => {
+                if cause != Cause::Fenced {
+                    (node.context.engine.forget_lost_memory().await).map_err(MetadataError::from)?;
+                }
+                return Ok(());
+            }
             Ok(Ok(Progress::Doubted)) => continue,
             Ok(Ok(Progress::Waits)) => {
                 if !std::mem::replace(&mut waits, true) {
+                    let what = match loss.as_ref().and_then(|loss| loss.power) {
+                        Some(_) => "power",
+                        None => "a memory journal",
+                    };
                     tracing::info!(
-                        "this machine has lost power: waiting some seconds for replicas that may have more records"
+                        "this machine has lost {what}: waiting some seconds for replicas that may have more records"
                     );
                 }
             }
@@ -227,8 +264,8 @@ pub async fn register<P: NodePlatform>(
     }
 }
 
-/// Makes the next change that the registration of this node needs. `answering`: the machine has
-/// lost power, and these nodes can be reached since. `is_patient`: it is worth waiting for others.
+/// Makes the next change that the registration of this node needs. `answering`: the node may
+/// lack records, and these nodes can be reached. `is_patient`: it is worth waiting for others.
 ///
 /// # Errors
 /// [`MetadataError`], and [`ControllerError`] if the registration is refused.
@@ -236,7 +273,7 @@ async fn register_once<P: NodePlatform>(
     node: &Rc<Node<P>>,
     registration: &Registration,
     earlier: Option<&[[u8; 16]]>,
-    answering: Option<&(PowerLoss, BTreeSet<NodeId>)>,
+    answering: Option<&(&Loss, BTreeSet<NodeId>)>,
     is_patient: bool,
 ) -> Result<Result<Progress, ControllerError>, MetadataError> {
     let quorum = Rc::clone(&node.coordinator().controller.quorum);
@@ -254,13 +291,13 @@ async fn register_once<P: NodePlatform>(
         let decided = is_known.and_then(|()| brokers::register(image, registration));
         let decided = decided.and_then(|mut records| {
             if let Some((loss, answering)) = answering {
-                let mut doubted = doubt(&node.context, *loss, image, |n| answering.contains(&n));
+                let mut doubted = doubt(&node.context, loss, image, |n| answering.contains(&n));
                 if !doubted.is_empty() {
                     // Before others may choose this node. The next change has the rest.
                     _ = size::take_part(&mut doubted);
                     return Ok((doubted, Progress::Doubted));
                 }
-                if is_patient && !doubt(&node.context, *loss, image, |_| true).is_empty() {
+                if is_patient && !doubt(&node.context, loss, image, |_| true).is_empty() {
                     return Ok((Vec::new(), Progress::Waits));
                 }
             }

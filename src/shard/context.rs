@@ -19,7 +19,7 @@ use millrace_cluster::{
 use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::WaitList};
 use uuid::Uuid;
 
-use super::{cleaner_stats::CleanerStats, view::View};
+use super::{cleaner_stats::CleanerStats, durability, view::View};
 use crate::config::{BrokerSettings, StaticSettings, TopicSettings};
 
 /// What all shards of this node share. Only the flags change.
@@ -100,6 +100,9 @@ impl<H: Host> Context<H> {
         let (started, started_ms) = (host.uptime(), host.now_ms());
         let settings = Rc::new(shared.static_settings.broker(|_| None));
         let topic_defaults = Rc::new(shared.static_settings.topic(|_| None));
+        if let Some(config) = durability::memory_journal(&settings, shared.shards) {
+            engine.configure_memory_journal(config);
+        }
         Rc::new(Self {
             shard,
             shared,

@@ -12,7 +12,7 @@ use millrace_engine::{
 };
 use uuid::Uuid;
 
-use super::{context::Context, topics::METADATA_KEY, view::View};
+use super::{context::Context, durability::Level, topics::METADATA_KEY, view::View};
 
 /// Partitions that are installed before other tasks run: each takes some microseconds.
 const INSTALLED_AT_ONCE: usize = 128;
@@ -127,8 +127,17 @@ impl<H: Host> Context<H> {
             }
         }
         if let Some(partition) = self.engine.partition(&key) {
-            roles.assign(&partition, image);
+            self.assign(&partition, image, roles);
         }
+    }
+
+    /// Gives a partition of this shard its topic's durability, and its role.
+    fn assign(&self, partition: &Rc<Partition>, image: &PartitionImage, roles: &impl Roles) {
+        let view = self.view();
+        let topic = view.image.topic_by_id(&partition.key.topic);
+        let is_memory = topic.is_some_and(|t| Level::of(&t.name, &self.topic_settings(t)) == Level::Memory);
+        self.engine.set_staging(partition, is_memory);
+        roles.assign(partition, image);
     }
 
     fn add_partition(&self, recovered: Option<LogState>, key: PartitionKey, image: &PartitionImage, config: LogConfig) {
@@ -153,7 +162,7 @@ impl<H: Host> Context<H> {
         let image = view.image.partition(&key.topic, key.partition);
         if let (Some(image), Some(partition)) = (image, self.engine.partition(key)) {
             self.engine.resume(&partition);
-            roles.assign(&partition, image);
+            self.assign(&partition, image, roles);
         }
     }
 
@@ -166,7 +175,7 @@ impl<H: Host> Context<H> {
         self.forget(&key, &view.image, roles);
         self.add_partition(None, key, image, self.log_config(topic));
         if let Some(partition) = self.engine.partition(&key) {
-            roles.assign(&partition, image);
+            self.assign(&partition, image, roles);
         }
     }
 }

@@ -1,12 +1,13 @@
 //! What each feature level enables, in words for operators.
 
-use millrace_cluster::metadata::{ACCESS_LEVEL, COMPACTION_LEVEL, TRANSACTIONS_LEVEL};
+use millrace_cluster::metadata::{ACCESS_LEVEL, COMPACTION_LEVEL, DURABILITY_LEVEL, TRANSACTIONS_LEVEL};
 
 /// Each level above the first, with what it enables.
 const CAPABILITIES: &[(u16, &str)] = &[
     (ACCESS_LEVEL, "users, ACLs and quotas"),
     (TRANSACTIONS_LEVEL, "transactions"),
     (COMPACTION_LEVEL, "compaction"),
+    (DURABILITY_LEVEL, "the topic setting durability"),
 ];
 
 /// Maximum number of topics that a message names.

@@ -9,6 +9,7 @@
 
 pub mod cleaner_stats;
 pub mod context;
+pub mod durability;
 pub mod install;
 mod lease;
 pub mod levels;

@@ -7,6 +7,7 @@ use millrace_engine::{PartitionKey, host::Host, log::LogConfig};
 
 use super::{
     context::Context,
+    durability,
     topics::{InternalTopic, is_internal},
 };
 use crate::config::{BrokerSettings, CleanupPolicy, TopicSettings};
@@ -71,7 +72,11 @@ impl<H: Host> Context<H> {
                 .retention_bytes
                 .filter(|_| has_retention)
                 .map_or(-1, |size| size.0 as i64),
-            flush_messages: if is_internal { 1 } else { settings.flush_messages },
+            flush_messages: if is_internal {
+                1
+            } else {
+                durability::flush_messages(&settings)
+            },
             flush_ms: ms(settings.flush),
             is_internal,
         }

@@ -74,6 +74,10 @@ def test_topics_are_created_shown_changed_and_deleted(broker):
             for n, (start, end) in enumerate(ends)
         ],
         "settings": {"retention.ms": "86400000"},
+        "durability": {
+            "level": "flushed",
+            "promise": "acknowledged once flushed to disk; survives kill -9 and a power failure",
+        },
     }
     assert run(broker, "consume", "orders") == "c\n"
     assert "does not have this offset" in run(broker, "topic", "trim", "orders", "--partition", 1, "--before", 9, code=1)

@@ -46,6 +46,8 @@ use self::world::{Mistake, Outcome, World};
 const SEEDS: u64 = 60;
 /// The same for histories with transactions.
 const EXACTLY_ONCE_SEEDS: u64 = 24;
+/// The same for histories with `durability=memory`.
+const MEMORY_SEEDS: u64 = 4;
 
 fn history<T>(seed: u64, run: fn(u64) -> Result<T, String>) -> T {
     run(seed).unwrap_or_else(|violation| {
@@ -117,6 +119,14 @@ fn transactions_are_atomic_and_compaction_keeps_last_values() {
     );
     assert!(committed > 600 && aborted > 400 && excused < committed / 4);
     assert!(repeated > 1_000 && ambushes > 6 && purged > 100);
+}
+
+#[test]
+fn a_topic_in_memory_survives_all_kills_and_one_loss_at_a_time() {
+    let Some(staged) = histories(MEMORY_SEEDS, World::run_in_memory) else {
+        return;
+    };
+    assert!(staged.iter().all(|batches| *batches > 0), "{staged:?}");
 }
 
 #[test]

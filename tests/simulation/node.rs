@@ -83,6 +83,7 @@ fn settings() -> StaticSettings {
         ("group.initial.rebalance.delay.ms", 0),
         ("group.min.session.timeout.ms", 100),
         ("log.cleaner.backoff.ms", 50),
+        ("memory", 64 << 20),
         ("min.insync.replicas", MIN_INSYNC as i64),
         ("offsets.topic.num.partitions", 2),
         ("offsets.topic.segment.bytes", 40_960),

@@ -2,7 +2,10 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
-use millrace_cluster::{controller::reassign, metadata::MetadataRecord};
+use millrace_cluster::{
+    controller::reassign,
+    metadata::{ConfigResource, MetadataRecord},
+};
 use millrace_engine::{
     Offset, PartitionKey, ReadError,
     disk::sim::{Fault, Process, SimHost, SimRng},
@@ -78,6 +81,8 @@ pub(crate) struct World {
     groups: Rc<Groups>,
     pub(crate) admin: Admin,
     has_clients: bool,
+    /// No fault may take what was written and not flushed.
+    keeps_unflushed: bool,
     crashes: usize,
 }
 
@@ -103,6 +108,7 @@ impl World {
             admin: Admin::new(&cluster),
             cluster,
             has_clients: true,
+            keeps_unflushed: false,
             crashes: 0,
         };
         (0..NODES).for_each(|node| world.start(node));
@@ -146,6 +152,56 @@ impl World {
             crashes: world.crashes,
             operations: world.machines.iter().map(|m| m.host.operations()).sum(),
         })
+    }
+
+    /// Runs a history of a topic with `durability=memory`. First brokers are killed, also all at once,
+    /// amid the other faults. Then one at a time loses power or its tmpfs, and is back before it is
+    /// fenced. Returns the number of batches that the last processes have staged.
+    ///
+    /// # Errors
+    /// The check that failed.
+    pub(crate) fn run_in_memory(seed: u64) -> Result<u64, String> {
+        let durability = MetadataRecord::Config {
+            resource: ConfigResource::Topic(TOPIC_NAME.into()),
+            name: "durability".into(),
+            value: Some("memory".into()),
+        };
+        let mut world = Self::new(seed, Mistake::None, vec![durability]);
+        world.keeps_unflushed = true;
+        while world.now < FAULTS_MS / 2 {
+            world.inject_fault();
+            world.step()?;
+        }
+        for _ in 0..2 {
+            world.heal();
+            world.recover()?;
+            (0..NODES).for_each(|node| world.crash(node));
+        }
+        for round in 0..NODES {
+            world.heal();
+            world.recover()?;
+            world.step_until("the operator's changes end", RECOVERY_MS, |world| world.admin.is_idle())?;
+            world.recover()?;
+            world.lose_memory(round, seed.is_multiple_of(2));
+        }
+        world.heal();
+        world.recover()?;
+        world.has_clients = false;
+        world.step_until("all replicas are equal", RECOVERY_MS, Self::are_equal)?;
+        world.compare_logs()?;
+        let brokers = (0..NODES).filter_map(|node| world.broker(node));
+        Ok(brokers.map(|b| b.context.engine.counters().staged_batches.get()).sum())
+    }
+
+    /// A broker dies, and its memory journal is lost with the power or with the tmpfs.
+    fn lose_memory(&mut self, node: usize, is_power_cut: bool) {
+        self.crash(node);
+        let machine = &mut self.machines[node];
+        machine.host.clear_tmpfs();
+        if is_power_cut {
+            machine.host = machine.host.after_power_cut(&mut self.rng);
+            machine.has_lost_power = true;
+        }
     }
 
     /// Fills the disks of all brokers, and makes room again.
@@ -339,7 +395,7 @@ impl World {
         let machine = &mut self.machines[node];
         let Some(process) = machine.process.take() else { return };
         // Its writes are still in flight.
-        let (host, life) = match self.rng.below(6) {
+        let (host, life) = match self.rng.below(if self.keeps_unflushed { 3 } else { 6 }) {
             0 | 1 => (machine.host.after_kill(), Life::NoProcess),
             2 => (
                 machine
@@ -375,6 +431,7 @@ impl World {
             25 if self.rng.below(2) == 0 => {
                 let operations = self.rng.below(30);
                 let fault = match self.rng.below(2) {
+                    _ if self.keeps_unflushed => Fault::WriteError(operations),
                     0 => Fault::WriteError(operations),
                     _ => Fault::FlushError(operations),
                 };

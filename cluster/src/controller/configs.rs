@@ -3,7 +3,10 @@
 use std::{collections::HashSet, fmt};
 
 use super::{ControllerError, brokers, size};
-use crate::metadata::{ConfigResource, Image, MetadataRecord};
+use crate::metadata::{ConfigResource, DURABILITY_LEVEL, Image, MetadataRecord};
+
+/// The topic setting that says when a record is acknowledged.
+pub const DURABILITY: &str = "durability";
 
 /// What is known of configuration names; the node's one registry stands behind it.
 pub trait Registry {
@@ -53,7 +56,9 @@ fn check_resource(image: &Image, resource: &ConfigResource) -> Result<(), Contro
     }
 }
 
-fn read_value(
+/// Checks a setting's value, and returns it as it is kept.
+pub(super) fn read_value(
+    image: &Image,
     registry: &dyn Registry,
     resource: &ConfigResource,
     name: &str,
@@ -61,6 +66,15 @@ fn read_value(
 ) -> Result<String, ControllerError> {
     size::check_value(name, value)?;
     match resource {
+        ConfigResource::Topic(_) if name == DURABILITY && image.feature_level < DURABILITY_LEVEL => {
+            Err(ControllerError::InvalidConfig {
+                reason: format!(
+                    "{DURABILITY} needs feature level {DURABILITY_LEVEL}, and the cluster has {}: upgrade all \
+                     brokers, and raise millrace.version with `millrace cluster upgrade`",
+                    image.feature_level
+                ),
+            })
+        }
         ConfigResource::Topic(_) => registry.read_topic(name, value),
         ConfigResource::Broker(_) => registry.read_broker(name, value),
     }
@@ -151,7 +165,9 @@ pub fn alter_incrementally(
                 Some(list.join(","))
             }
         };
-        let value = value.map(|v| read_value(registry, resource, name, &v)).transpose()?;
+        let value = value
+            .map(|v| read_value(image, registry, resource, name, &v))
+            .transpose()?;
         records.extend(entry(image, resource, name, value));
     }
     size::check_configs(image, &records)?;
@@ -186,7 +202,7 @@ pub fn replace(
         .collect();
     for (name, value) in entries {
         let value = (value.as_ref())
-            .map(|v| read_value(registry, resource, name, v))
+            .map(|v| read_value(image, registry, resource, name, v))
             .transpose()?;
         records.extend(entry(image, resource, name, value));
     }

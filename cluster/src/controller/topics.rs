@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use super::{
     ControllerError, PARTITIONS_MAX,
-    configs::Registry,
+    configs::{Registry, read_value},
     placement::{Place, spread},
     size,
 };
@@ -258,10 +258,10 @@ pub fn create(
                 reason: format!("Null value not supported for topic configs: {name}"),
             });
         };
-        size::check_value(name, value)?;
-        let value = registry.read_topic(name, value)?;
+        let resource = ConfigResource::Topic(topic.name.clone());
+        let value = read_value(image, registry, &resource, name, value)?;
         records.push(MetadataRecord::Config {
-            resource: ConfigResource::Topic(topic.name.clone()),
+            resource,
             name: name.clone(),
             value: Some(value),
         });

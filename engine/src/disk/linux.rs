@@ -19,9 +19,10 @@ use bytes::BytesMut;
 use millrace_runtime::{AlignedBuffer, fs::File, writers};
 use uuid::Uuid;
 
+use super::tmpfs;
 use crate::{
     format::layout::BLOCK,
-    host::{Host, HostFile, OpenMode},
+    host::{Host, HostFile, MemoryFile, OpenMode},
 };
 
 /// Permissions of a new file, less the umask.
@@ -277,6 +278,20 @@ impl Host for LinuxHost {
     fn free_space(&self, path: &Path) -> io::Result<u64> {
         let stat = uninterrupted(|| rustix::fs::statvfs(path))?;
         Ok(stat.f_bavail * stat.f_frsize)
+    }
+
+    async fn create_memory_file(&self, path: &Path, len: u64) -> io::Result<Box<dyn MemoryFile>> {
+        let path = path.to_owned();
+        let file = millrace_runtime::spawn_blocking(move || tmpfs::create(&path, len)).await?;
+        Ok(Box::new(file))
+    }
+
+    fn read_memory_file(&self, path: &Path, len: u64) -> io::Result<Vec<u8>> {
+        tmpfs::read(path, len)
+    }
+
+    fn remove_memory_file(&self, path: &Path) {
+        tmpfs::remove(path);
     }
 
     fn now_ms(&self) -> i64 {

@@ -3,3 +3,5 @@
 #[cfg(feature = "runtime")]
 pub mod linux;
 pub mod sim;
+#[cfg(feature = "runtime")]
+mod tmpfs;

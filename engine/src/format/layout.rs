@@ -76,8 +76,10 @@ impl Features {
     pub const TRANSACTIONS: Self = Self(1);
     /// Gaps, batches that lack records, and generations of segments.
     pub const COMPACTION: Self = Self(2);
+    /// Acknowledged batches that may be in a memory journal alone.
+    pub const MEMORY_JOURNAL: Self = Self(4);
     /// All that this build knows.
-    const KNOWN: Self = Self(Self::TRANSACTIONS.0 | Self::COMPACTION.0);
+    const KNOWN: Self = Self(Self::TRANSACTIONS.0 | Self::COMPACTION.0 | Self::MEMORY_JOURNAL.0);
 
     /// Whether all of `other` are among these.
     #[must_use]
@@ -125,6 +127,10 @@ pub enum FileKind {
     Checkpoint = 4,
     /// High watermark checkpoints.
     HighWatermarks = 5,
+    /// A shard's memory journal, on a tmpfs.
+    MemoryJournal = 6,
+    /// The note that names a memory journal.
+    MemoryNote = 7,
 }
 
 impl FileKind {
@@ -132,7 +138,7 @@ impl FileKind {
     #[must_use]
     pub fn latest_version(self) -> u16 {
         match self {
-            Self::Journal | Self::Segment | Self::HighWatermarks => 1,
+            Self::Journal | Self::Segment | Self::HighWatermarks | Self::MemoryJournal | Self::MemoryNote => 1,
             Self::Index | Self::Checkpoint => 2,
         }
     }
@@ -143,11 +149,12 @@ impl FileKind {
 pub struct FileHeader {
     /// Kind of the file.
     pub kind: FileKind,
-    /// Topic id (segment, index), random id of the file (journal), or nil.
+    /// Topic id (segment, index), random id of the file (journals), or nil.
     pub id: Uuid,
-    /// Partition (segment, index) or shard (journal, checkpoint, high watermarks).
+    /// Partition (segment, index) or shard (all others).
     pub number: u32,
-    /// Base offset (segment, index), number of the file (journal), incarnation (checkpoint).
+    /// Base offset (segment, index), number of the file (journal), incarnation (checkpoint,
+    /// memory journal).
     pub base: i64,
 }
 

@@ -127,6 +127,8 @@ pub struct Journal<H: Host, C> {
     /// Entries by [`Priority`].
     queues: RefCell<[VecDeque<Entry<C>>; 3]>,
     queue_bytes: Cell<u64>,
+    /// The last entries of [`Priority::Append`] that ask for no write yet, and their bytes.
+    gathered: Cell<(usize, u64)>,
     /// What offline partitions take in it.
     carried_bytes: Cell<u64>,
     queued: WaitList,
@@ -215,6 +217,7 @@ impl<H: Host, C> Journal<H, C> {
             files: RefCell::default(),
             queues: RefCell::default(),
             queue_bytes: Cell::new(0),
+            gathered: Cell::default(),
             carried_bytes: Cell::new(0),
             queued: WaitList::default(),
             ring_changed: WaitList::default(),
@@ -323,10 +326,36 @@ impl<H: Host, C> Journal<H, C> {
 
     /// Queues an entry. Those of one priority become durable in the order of these calls.
     pub fn push(&self, entry: Entry<C>, priority: Priority) {
+        self.enqueue(entry, priority);
+        match priority {
+            Priority::Append => self.end_gathering(),
+            Priority::Metadata | Priority::CarriedForward => self.queued.wake_all(),
+        }
+    }
+
+    /// Queues an entry of [`Priority::Append`] that asks for no write. It goes with the next group, or
+    /// after [`end_gathering`](Self::end_gathering).
+    pub(crate) fn gather(&self, entry: Entry<C>) {
+        let (count, bytes) = self.gathered.get();
+        self.gathered.set((count + 1, bytes + entry.batch.header.journal_len()));
+        self.enqueue(entry, Priority::Append);
+    }
+
+    /// Bytes of the entries that ask for no write yet.
+    pub(crate) fn gathered_bytes(&self) -> u64 {
+        self.gathered.get().1
+    }
+
+    /// Has all queued entries written.
+    pub(crate) fn end_gathering(&self) {
+        self.gathered.take();
+        self.queued.wake_all();
+    }
+
+    fn enqueue(&self, entry: Entry<C>, priority: Priority) {
         let bytes = entry.batch.header.journal_len();
         self.queue_bytes.set(self.queue_bytes.get() + bytes);
         self.queues.borrow_mut()[priority as usize].push_back(entry);
-        self.queued.wake_all();
     }
 
     /// Gives up the queued entries of which `is_void` says that nobody waits for them any more.
@@ -339,6 +368,7 @@ impl<H: Host, C> Journal<H, C> {
         }
         let bytes: u64 = void.iter().map(|entry| entry.batch.header.journal_len()).sum();
         self.queue_bytes.set(self.queue_bytes.get() - bytes);
+        self.end_gathering();
     }
 
     /// Keeps room free for so many bytes of entries that are [`Priority::CarriedForward`].

@@ -28,8 +28,13 @@ impl<H: Host, C> Journal<H, C> {
                 true => Priority::Append,
                 false => Priority::CarriedForward,
             };
-            let has_some = queues[..=last as usize].iter().any(|queue| !queue.is_empty());
-            has_some.then_some(last)
+            let queued: usize = queues[..=last as usize].iter().map(VecDeque::len).sum();
+            let gathered = if last == Priority::Append {
+                self.gathered.get().0
+            } else {
+                0
+            };
+            (queued > gathered).then_some(last)
         });
         let last = last.await as usize;
         let mut queues = self.queues.borrow_mut();
@@ -46,6 +51,10 @@ impl<H: Host, C> Journal<H, C> {
             entries.push(entry);
         }
         self.queue_bytes.set(self.queue_bytes.get() - body);
+        if queues[Priority::Append as usize].len() < self.gathered.get().0 {
+            // The group has taken some of them, and the rest follows at once.
+            self.gathered.take();
+        }
         Group {
             entries,
             bytes: GroupHeader::group_len(body),

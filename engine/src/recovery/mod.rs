@@ -2,7 +2,8 @@
 //!
 //! 1. The latest incarnation's checkpoints say what the segments hold.
 //! 2. The journals of all its shards are replayed from there: every batch is written to the
-//!    position in its segment that it was given when it was appended.
+//!    position in its segment that it was given when it was appended. The batches of a shard's
+//!    [memory journal](crate::memory_journal) come last, as far as they continue their logs.
 //! 3. A base checkpoint of the next incarnation is stored. From then on the old journals are
 //!    ignored.
 //!
@@ -32,7 +33,7 @@ pub mod salvage;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -48,6 +49,7 @@ use crate::{
         replay,
     },
     log::{LogState, Truncation},
+    memory_journal,
     segment::{self, FileCache, Missing, SegmentName, segment_path},
     sync::concurrently,
     types::{Offset, PartitionKey, ShardId},
@@ -175,9 +177,18 @@ async fn recover_once<H: Host>(host: &H, config: &ShardConfig, shards: u32) -> R
         torn: Vec::new(),
     };
     let files = FileCache::new(host.clone(), config.logs_dir(), config.open_files);
+    let mut complete_notes = Vec::new();
     for (shard, from) in replay_from {
         let journal = replay::replay(host, &config.journal_dir(), shard, found.incarnation, from).await?;
         out.torn.extend(journal.torn_at);
+        let staged = replay_memory(
+            host,
+            config,
+            (shard, found.incarnation),
+            &journal.records,
+            &mut complete_notes,
+        )
+        .await?;
         let covered_end = |key: &PartitionKey| logs.get(key).map_or(Offset(0), LogState::log_end);
         let journal = pending_extents::resolve(host, files.logs(), journal.records, covered_end).await?;
         for (key, base) in &journal.found_in {
@@ -196,7 +207,7 @@ async fn recover_once<H: Host>(host: &H, config: &ShardConfig, shards: u32) -> R
             host,
             &files,
             config.sync_all_min,
-            journal,
+            (journal, staged),
             &has_left,
             &mut logs,
             &mut out.replayed,
@@ -219,10 +230,35 @@ async fn recover_once<H: Host>(host: &H, config: &ShardConfig, shards: u32) -> R
     out.partitions = logs.into_values().collect();
     store_base(host, config, out.incarnation, shards, out.partitions.iter()).await?;
     checkpoint::remove_others(host, &config.checkpoint_dir(), out.incarnation).await?;
+    memory_journal::replay::remove_earlier(host, &config.journal_dir(), out.incarnation, &complete_notes).await?;
     for log in out.partitions.iter().filter(|log| log.cleaning.is_used()) {
         leftovers::remove(host, config, log).await?;
     }
     Ok(out)
+}
+
+/// The batches of a shard's memory journal. Its note is added to `complete` unless some may be lost.
+async fn replay_memory<H: Host>(
+    host: &H,
+    config: &ShardConfig,
+    (shard, incarnation): (ShardId, u64),
+    journaled: &[Batch],
+    complete: &mut Vec<PathBuf>,
+) -> Result<Vec<Batch>, StorageError> {
+    let dir = config.journal_dir();
+    let Some(found) = memory_journal::replay::replay(host, &dir, (shard, incarnation), journaled).await? else {
+        return Ok(Vec::new());
+    };
+    match found.loss {
+        None => complete.push(found.note),
+        Some(reason) => tracing::warn!(
+            %shard,
+            reason,
+            "the memory journal is lost: topics with durability=memory may lack their last records on this node, \
+             and other replicas lead them if there are any"
+        ),
+    }
+    Ok(found.batches)
 }
 
 /// Stores the base checkpoint of an incarnation: the partitions as they were when it began. To be
@@ -247,7 +283,7 @@ async fn apply<H: Host>(
     host: &H,
     files: &FileCache<H>,
     sync_all_min: usize,
-    journal: Resolved,
+    (journal, staged): (Resolved, Vec<Batch>),
     has_left: &impl Fn(&PartitionKey) -> bool,
     logs: &mut BTreeMap<PartitionKey, LogState>,
     replayed: &mut u64,
@@ -270,8 +306,12 @@ async fn apply<H: Host>(
     // Segments that the log gave up. Their files may be gone, or belong to a segment with the same
     // base since a later restart.
     let mut removed: Vec<(PartitionKey, Offset)> = Vec::new();
-    for (at, record) in journal.records.into_iter().enumerate() {
+    let journaled = journal.records.len();
+    for (at, record) in journal.records.into_iter().chain(staged).enumerate() {
         let key = record.header.key;
+        if at >= journaled && record.header.base_offset != logs.get(&key).map_or(Offset(0), LogState::log_end) {
+            continue;
+        }
         let log = logs.entry(key).or_insert_with(|| LogState::new(key));
         if record.header.kind == RecordKind::LogStart {
             starts.insert(key, record.header.base_offset);

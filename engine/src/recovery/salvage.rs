@@ -2,7 +2,8 @@
 //!
 //! Each batch names its partition, offsets and position, under a checksum. So no checkpoint or
 //! index is needed, and behind damage the next batch is found by searching for its header. Batches
-//! that are not in segments yet come from the journals of the latest incarnation.
+//! that are not in segments yet come from the journals of the latest incarnation, and from its memory
+//! journals.
 //!
 //! Truncated batches may still stand in segments and journals. As a truncation begins a new
 //! segment, a segment's batches count only up to the base of the next one, and those of the last up
@@ -35,6 +36,7 @@ use crate::{
     },
     late_writes,
     log::{LogState, Truncation},
+    memory_journal,
     recovery::{self, checkpoint},
     segment::{Part, SegmentName, partition_dir},
     types::{LeaderEpoch, Offset, PartitionKey, ShardId, align_up},
@@ -122,6 +124,7 @@ pub struct Salvage<H: Host> {
     dir: PathBuf,
     logs: BTreeMap<PartitionKey, Log>,
     damage: Vec<Damage>,
+    memory_losses: Vec<String>,
 }
 
 impl<H: Host> Salvage<H> {
@@ -135,6 +138,7 @@ impl<H: Host> Salvage<H> {
             dir: layout::logs_dir(data_dir),
             logs: BTreeMap::new(),
             damage: Vec::new(),
+            memory_losses: Vec::new(),
         };
         salvage.list_segments()?;
         let has_logs = !salvage.logs.is_empty();
@@ -154,6 +158,14 @@ impl<H: Host> Salvage<H> {
             });
         }
         let (covered, later) = salvage.read_journals(&journals, &checkpoints, has_logs).await?;
+        let mut staged = Vec::new();
+        for shard in recovery::replay_from(&checkpoints).into_keys() {
+            let of = (shard, checkpoints.incarnation);
+            if let Some(found) = memory_journal::replay::replay(&salvage.host, &journals, of, &later).await? {
+                staged.extend(found.batches);
+                salvage.memory_losses.extend(found.loss);
+            }
+        }
         if salvage.damage.is_empty() {
             // Checkpoints and journals name every segment. Other files are remains.
             salvage.logs.clear();
@@ -174,6 +186,12 @@ impl<H: Host> Salvage<H> {
         let later = pending_extents::resolve(&salvage.host, &salvage.dir, later, covered_end).await?;
         for record in later.records {
             salvage.logs.entry(record.header.key).or_default().replay(record);
+        }
+        for batch in staged {
+            let log = salvage.logs.entry(batch.header.key).or_default();
+            if batch.header.base_offset == log.end {
+                log.replay(batch);
+            }
         }
         salvage.logs.retain(|_, log| !log.segments.is_empty());
         Ok(salvage)
@@ -266,6 +284,12 @@ impl<H: Host> Salvage<H> {
     #[must_use]
     pub fn damage(&self) -> &[Damage] {
         &self.damage
+    }
+
+    /// Why memory journals could not be read whole, so that acknowledged records may be missing.
+    #[must_use]
+    pub fn memory_losses(&self) -> &[String] {
+        &self.memory_losses
     }
 
     /// All partitions that checkpoints and journals name, and after damage those that have segment

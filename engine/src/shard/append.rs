@@ -229,6 +229,9 @@ impl<H: Host> Shard<H> {
         partition.note_appended(payload_bytes);
         partition.waits.note_appended(payload_bytes);
         self.trim_recent();
+        if partition.is_staging() {
+            partition.advance_and_announce(Offset::MIN);
+        }
         // Batches are sent to followers before they are durable here.
         if partition.is_replicated() {
             partition.waits.log_ends.wake_all();
@@ -274,17 +277,23 @@ impl<H: Host> Shard<H> {
         if !must_flush {
             self.arm_flush_timer(config.flush_ms);
         }
+        let staged = (!must_flush && !is_direct)
+            .then(|| self.stage(partition, &batch))
+            .flatten();
         let entry = Entry {
             must_flush,
             context: Completion::Batch {
                 partition: Rc::clone(partition),
                 end_offset: batch.header.last_offset + 1,
+                staged,
             },
             batch,
             permit: Some(Rc::clone(permit)),
         };
         if is_direct {
             self.write_beside_journal(partition, entry);
+        } else if staged.is_some() {
+            self.gather(entry);
         } else {
             self.enter(partition, entry);
         }

@@ -17,6 +17,7 @@ use crate::{
     host::Host,
     journal::{Group, WRITES_MAX, WriteMode, Written},
     log::{SegmentMeta, Truncation},
+    memory_journal::Mark,
     shard::{Shard, partition::Partition},
     types::Offset,
 };
@@ -27,6 +28,8 @@ pub(super) enum Completion {
     Batch {
         partition: Rc<Partition>,
         end_offset: Offset,
+        /// The place after the batch in the memory journal, if it is there.
+        staged: Option<Mark>,
     },
     /// So does a large batch for which its segment had no room.
     Redirected {
@@ -52,20 +55,24 @@ pub(super) enum Completion {
     CarryForward(Rc<Partition>),
     /// A batch of an offline partition is in the journal again.
     Carried,
-    /// Replay ignores older records of a removed replica.
-    Purged(Rc<Cell<usize>>),
+    /// Replay ignores older records of a removed replica. The memory journal's entries before the mark
+    /// are released, since some may be batches of that replica that the journal gave up.
+    Purged(Rc<Cell<usize>>, Mark),
 }
 
 impl Completion {
     /// Whether it means nothing any more once `failed` is offline: whoever waits for it is told that.
     pub(super) fn is_void_offline(&self, failed: &Rc<Partition>) -> bool {
         match self {
-            Self::Batch { partition, .. }
-            | Self::Redirected { partition, .. }
+            // A staged batch may be acknowledged already, and the memory journal holds it until it is written.
+            Self::Batch {
+                partition, end_offset, ..
+            } => Rc::ptr_eq(partition, failed) && *end_offset > partition.status().durable_end,
+            Self::Redirected { partition, .. }
             | Self::LogStart { partition, .. }
             | Self::Truncation { partition, .. }
             | Self::Barrier { partition, .. } => Rc::ptr_eq(partition, failed),
-            Self::CarryForward(_) | Self::Carried | Self::Purged(_) => false,
+            Self::CarryForward(_) | Self::Carried | Self::Purged(..) => false,
         }
     }
 }
@@ -181,10 +188,20 @@ impl<H: Host> Shard<H> {
         let counters = &self.0.counters;
         counters.groups.set(counters.groups.get() + 1);
         let mut appended: Vec<Rc<Partition>> = Vec::with_capacity(group.entries.len().min(64));
+        let mut released = None;
         for entry in group.entries {
             match entry.context {
-                Completion::Batch { partition, end_offset } => {
+                Completion::Batch {
+                    partition,
+                    end_offset,
+                    staged,
+                } => {
                     let end = partition.direct_writes.borrow_mut().journaled(end_offset);
+                    if staged.is_some() {
+                        released = staged;
+                        partition.advance_and_announce(end);
+                        continue;
+                    }
                     partition.advance_durable_end(end);
                     if appended.last().is_none_or(|last| !Rc::ptr_eq(last, &partition)) {
                         appended.push(partition);
@@ -230,11 +247,15 @@ impl<H: Host> Shard<H> {
                     self.0.write_back.carried.complete_one();
                 }
                 Completion::Carried => self.0.write_back.carried.complete_one(),
-                Completion::Purged(count) => {
+                Completion::Purged(count, mark) => {
+                    released = Some(mark);
                     count.set(count.get() + 1);
                     self.0.replica_removal.wake();
                 }
             }
+        }
+        if let Some(mark) = released {
+            self.release_staged(mark);
         }
         for partition in appended {
             partition.announce_durable_end();

@@ -7,6 +7,7 @@
 //!   acknowledged, waiting tasks wake) → [`write_back`] (from memory to segments; the journal's
 //!   files are free again). [`small_segments`] and [`producer_shares`] keep one client's appends
 //!   from disturbing those of others.
+//!   With [`staging`] a batch is acknowledged before the journal has it.
 //! - Read: [`read`] (recent batches in memory) → [`indexes`] (where to begin) → [`segment_reads`]
 //!   (through the read cache, within [`read_memory`]); by timestamp [`time_lookup`].
 //! - Transactions: [`transactions`] (markers, and reads up to the last stable offset).
@@ -37,6 +38,7 @@ mod retention;
 mod segment_reads;
 mod segment_writes;
 mod small_segments;
+mod staging;
 mod time_lookup;
 mod transactions;
 mod write_back;
@@ -59,7 +61,7 @@ pub use self::{
 use self::{
     cleaner_turn::CleanerTurn, disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer,
     producer_shares::ProducerShares, read_memory::ReadMemory, recent_memory::RecentMemory,
-    replica_removal::ReplicaRemoval, small_segments::SmallSegments, write_back_schedule::WriteBack,
+    replica_removal::ReplicaRemoval, small_segments::SmallSegments, staging::Staging, write_back_schedule::WriteBack,
 };
 pub use crate::config::ShardConfig;
 use crate::{
@@ -94,6 +96,8 @@ pub struct Counters {
     pub bytes_in: Cell<u64>,
     /// Batches that went straight to segments.
     pub direct_batches: Cell<u64>,
+    /// Batches that were copied to the memory journal.
+    pub staged_batches: Cell<u64>,
     /// Passes of write-back.
     pub writebacks: Cell<u64>,
     /// Reads served from memory.
@@ -114,6 +118,7 @@ struct Inner<H: Host> {
     queue: Rc<Budget>,
     arena: Arena,
     journal: Journal<H, commit::Completion>,
+    staging: Staging,
     recent: RecentMemory,
     write_back: WriteBack,
     small_segments: SmallSegments,
@@ -195,6 +200,7 @@ impl<H: Host> Shard<H> {
             queue: Budget::new(config.queue_bytes),
             arena: Arena::new(config.recent_bytes),
             journal,
+            staging: Staging::default(),
             recent: RecentMemory::default(),
             write_back: WriteBack::default(),
             small_segments: SmallSegments::default(),
@@ -375,6 +381,7 @@ impl<H: Host> Shard<H> {
         for partition in self.partitions() {
             partition.take_offline(&cause.to_string());
         }
+        self.abandon_staging();
         // Appends that wait for room in the queue are refused instead of waiting for ever.
         self.0.journal.give_up(|_| true);
         self.0.write_back.wake();
@@ -390,17 +397,24 @@ impl<H: Host> Shard<H> {
     /// Any failure of the disk.
     pub async fn close(&self) -> Result<(), StorageError> {
         self.0.cleaner.stop();
+        self.stop_staging();
         self.wait_all_purged().await;
         match self.flush_all().await {
             Err(error) if error.is_disk_full() => {
+                // A full journal leaves staged batches in the memory journal, for the next start.
+                let has_all_staged = self.0.staging.is_empty();
                 self.0.journal.flush().await?;
+                if has_all_staged {
+                    self.remove_memory_journal().await?;
+                }
                 tracing::warn!(
                     shard = %self.0.config.shard,
                     %error,
                     "the disk is full: what is not in segments stays in the journal, and is written at the next start"
                 );
             }
-            flushed => flushed?,
+            Err(error) => return Err(error),
+            Ok(()) => self.remove_memory_journal().await?,
         }
         self.store_active_indexes().await;
         self.shorten_active_segments().await;

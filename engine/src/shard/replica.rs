@@ -298,6 +298,7 @@ impl<H: Host> Shard<H> {
         self.0.recent.freed(freed);
         partition.unpersisted.borrow_mut().truncate(truncation);
         partition.direct_writes.borrow_mut().truncated(truncation.log_end());
+        partition.truncate_staged(truncation.log_end());
         // Indexes, cursors and cached chunks may name batches that are gone.
         let last = match truncation {
             Truncation::Truncate { last, .. } => last.map(|l| l.base),

@@ -178,7 +178,7 @@ impl<H: Host> Shard<H> {
                     payload: Bytes::new(),
                 },
                 must_flush: true,
-                context: Completion::Purged(Rc::clone(&durable)),
+                context: Completion::Purged(Rc::clone(&durable), self.0.staging.head()),
                 permit: None,
             });
         }

@@ -26,13 +26,13 @@ use millrace_engine::{
 const PARTITIONS: u32 = 4;
 const LIVES: u64 = 6;
 
-/// One life of the broker, to its end or the first error.
-async fn live(
+/// One life of the broker, to its end or the first error. `prepare` gets each shard with its partitions.
+pub(crate) async fn live(
     host: SimHost,
     model: Rc<RefCell<Model>>,
     mut rng: SimRng,
     (life, count): (u64, u32),
-    log: LogConfig,
+    (log, prepare): (LogConfig, impl AsyncFn(&Shard<SimHost>) -> Option<()>),
 ) -> Option<()> {
     // In half of the lives write-back flushes the whole file system at once.
     let sync_all_min = if rng.below(2) == 0 { 2 } else { usize::MAX };
@@ -59,6 +59,9 @@ async fn live(
         }
         model.sent.entry(p).or_default().retain(|batch| end_of(batch) <= end);
         of(p).add_partition(state, log);
+    }
+    for shard in &shards {
+        prepare(shard).await?;
     }
     for tag in 0..rng.below(120) {
         let p = rng.below(u64::from(PARTITIONS)) as u32;
@@ -96,6 +99,10 @@ async fn live(
             shard.close().await.ok()?;
         }
     }
+    Some(())
+}
+
+async fn as_it_is(_: &Shard<SimHost>) -> Option<()> {
     Some(())
 }
 
@@ -138,7 +145,7 @@ fn what_was_acknowledged_in_any_life_is_there_after_each() {
                 Rc::clone(&model),
                 SimRng::new(rng.next_u64()),
                 (life, count),
-                log,
+                (log, as_it_is),
             );
             // Nothing frees a full disk here: appends may wait for ever.
             let over = async {
@@ -178,7 +185,13 @@ fn late_writes_of_a_killed_process_damage_nothing_that_the_next_has_acknowledged
             host.inject(Fault::CutAfter(30 + rng.below(200)));
             let shards = 1 + rng.below(2) as u32;
             let lived = SimRng::new(rng.next_u64());
-            host.run(live(host.clone(), Rc::clone(&model), lived, (life, shards), LOG));
+            host.run(live(
+                host.clone(),
+                Rc::clone(&model),
+                lived,
+                (life, shards),
+                (LOG, as_it_is),
+            ));
             // What the life before has left in flight lands now at the latest.
             host.advance(delay);
             let copy = host.after_kill();

@@ -14,6 +14,7 @@ mod golden;
 mod indexes;
 mod large;
 mod lives;
+mod memory_journal;
 mod model;
 mod neighbours;
 mod producers;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use clap::Subcommand;
+use millrace_cluster::controller::configs::DURABILITY;
 use millrace_net::kafka::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
     create_partitions::CreatePartitionsTopic,
@@ -30,6 +31,8 @@ use crate::{
         offsets::{self, EARLIEST, LATEST},
         terminal::escaped,
     },
+    config::StaticSettings,
+    shard::durability::Level,
 };
 
 /// How long the controller may take, ms.
@@ -64,7 +67,7 @@ pub enum Topic {
         #[command(flatten)]
         at: At,
     },
-    /// Shows the partitions of a topic, and its settings that differ from the default.
+    /// Shows the partitions of a topic, its settings that differ from the default, and its durability.
     Describe {
         /// Name of the topic.
         name: String,
@@ -138,6 +141,27 @@ struct Described {
     partitions: Vec<Partition>,
     /// Settings that differ from the default.
     settings: BTreeMap<String, Option<String>>,
+    /// `None` if the broker has no such setting.
+    durability: Option<Promise>,
+}
+
+/// What an acknowledgement means for a topic.
+#[derive(Serialize)]
+struct Promise {
+    level: &'static str,
+    promise: &'static str,
+}
+
+impl Promise {
+    fn of(topic: &str, settings: &[config::Setting]) -> Option<Self> {
+        let value = |name: &str| settings.iter().find(|s| s.name == name)?.value.as_deref();
+        value(DURABILITY)?;
+        let level = Level::of(topic, &StaticSettings::default().topic(value));
+        Some(Self {
+            level: level.name(),
+            promise: level.promise(),
+        })
+    }
 }
 
 #[derive(Serialize)]
@@ -297,6 +321,7 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
     Ok(Described {
         name: name.to_owned(),
         partitions: partition.collect(),
+        durability: Promise::of(name, &settings),
         settings: (settings.into_iter().filter(|s| !s.is_default()))
             .map(|s| (s.name, s.value))
             .collect(),
@@ -327,7 +352,8 @@ impl Described {
         let setting = |(name, value): (&String, &Option<String>)| {
             format!("{}={}\n", escaped(name), escaped(value.as_deref().unwrap_or("-")))
         };
-        table(head, &rows) + &self.settings.iter().map(setting).collect::<String>()
+        let promise = (self.durability.iter()).map(|d| format!("durability {}: {}\n", d.level, d.promise));
+        table(head, &rows) + &self.settings.iter().map(setting).chain(promise).collect::<String>()
     }
 }
 

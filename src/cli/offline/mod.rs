@@ -375,6 +375,9 @@ impl Reader {
                 (vec![image], (found > 0).then(|| note.to_owned()))
             }
         };
+        let losses = (salvage.memory_losses().iter())
+            .map(|reason| format!("topics with durability=memory may lack their last records: {reason}"));
+        let note = note.into_iter().chain(losses).reduce(|a, b| format!("{a}; {b}"));
         Ok(Self {
             salvage,
             images,

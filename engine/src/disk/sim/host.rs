@@ -17,7 +17,7 @@ use super::{
     count_down, eio, emfile,
     file::{SimBuf, SimFile},
 };
-use crate::host::{Host, OpenMode};
+use crate::host::{Host, MemoryFile, OpenMode};
 
 impl Host for SimHost {
     type File = SimFile;
@@ -163,6 +163,19 @@ impl Host for SimHost {
     fn free_space(&self, _path: &Path) -> io::Result<u64> {
         let s = self.0.borrow();
         Ok(s.capacity.saturating_sub(s.used()))
+    }
+
+    async fn create_memory_file(&self, path: &Path, len: u64) -> io::Result<Box<dyn MemoryFile>> {
+        self.change().await;
+        self.0.borrow_mut().tmpfs.create(path, len)
+    }
+
+    fn read_memory_file(&self, path: &Path, _len: u64) -> io::Result<Vec<u8>> {
+        self.0.borrow().tmpfs.read(path)
+    }
+
+    fn remove_memory_file(&self, path: &Path) {
+        self.0.borrow_mut().tmpfs.remove(path);
     }
 
     fn now_ms(&self) -> i64 {

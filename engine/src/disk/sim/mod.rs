@@ -13,6 +13,7 @@ mod contents;
 mod executor;
 mod file;
 mod host;
+mod memory;
 mod rng;
 
 use std::{
@@ -27,7 +28,10 @@ use std::{
     time::Duration,
 };
 
-use self::contents::{Inode, Submitted};
+use self::{
+    contents::{Inode, Submitted},
+    memory::Tmpfs,
+};
 pub use self::{executor::Process, rng::SimRng};
 
 /// Bytes of new buffers: not zero, so that tests notice bytes that were written without being set.
@@ -66,6 +70,7 @@ struct State {
     /// The last completed sync of each folder.
     synced: HashMap<PathBuf, u64>,
     dirs: HashSet<PathBuf>,
+    tmpfs: Tmpfs,
     operations: u64,
     bytes_read: u64,
     /// Bytes of the reads in flight, and the most that they have been.
@@ -138,6 +143,7 @@ impl SimHost {
             syncs: 0,
             synced: HashMap::new(),
             dirs: HashSet::new(),
+            tmpfs: Tmpfs::default(),
             operations: 0,
             bytes_read: 0,
             reading: (0, 0),
@@ -280,6 +286,7 @@ impl SimHost {
             new.inodes = old.inodes.clone();
             new.next_write = old.next_write;
             new.late = old.late.clone();
+            new.tmpfs = old.tmpfs.after_kill();
         }
         host
     }

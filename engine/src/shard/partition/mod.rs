@@ -52,6 +52,9 @@ pub struct Partition {
     config: Cell<LogConfig>,
     is_replicated: Cell<bool>,
     is_following: Cell<bool>,
+    is_staging: Cell<bool>,
+    /// First offset and end of the last unbroken run of staged batches.
+    staged: Cell<Option<(Offset, Offset)>>,
     truncations: Cell<u64>,
     /// Truncations that have begun and not ended.
     truncating: Cell<u32>,
@@ -156,6 +159,8 @@ impl Partition {
             config: Cell::new(config),
             is_replicated: Cell::new(false),
             is_following: Cell::new(false),
+            is_staging: Cell::new(false),
+            staged: Cell::new(None),
             truncations: Cell::new(0),
             truncating: Cell::new(0),
             traffic: Cell::default(),
@@ -345,10 +350,18 @@ impl Partition {
         self.is_following.set(is_following);
     }
 
-    /// Moves the durable end and, if no other node has a replica, the high watermark.
+    /// Moves the durable end, also past staged batches that follow it, and, if no other node has a
+    /// replica, the high watermark.
     pub(super) fn advance_durable_end(&self, to: Offset) {
         let mut state = self.state.borrow_mut();
         state.advance_durable_end(to);
+        // An offline partition gives up the staged batches that are not durable yet.
+        if let Some((first, end)) = self.staged.get()
+            && (first..end).contains(&state.durable_end())
+            && self.check_lasting().is_ok()
+        {
+            state.advance_durable_end(end);
+        }
         if !self.is_replicated() {
             let end = state.durable_end();
             state.advance_high_watermark(end);
@@ -399,6 +412,44 @@ impl Partition {
             _ if is_reached => ControlFlow::Break(Ok(())),
             Ok(()) => ControlFlow::Continue(end),
             Err(error) => ControlFlow::Break(Err(error)),
+        }
+    }
+}
+
+/// Staging.
+impl Partition {
+    /// Whether its batches are to be acknowledged before they are written.
+    pub(super) fn is_staging(&self) -> bool {
+        self.is_staging.get()
+    }
+
+    pub(super) fn set_staging(&self, is_staging: bool) {
+        self.is_staging.set(is_staging);
+    }
+
+    /// Whether any of its batches was staged on this shard.
+    pub(super) fn has_staged(&self) -> bool {
+        self.staged.get().is_some()
+    }
+
+    /// Notes that the memory journal has the batch with these offsets.
+    pub(super) fn note_staged(&self, base: Offset, end: Offset) {
+        let run = self.staged.get().filter(|(_, run_end)| *run_end == base);
+        self.staged.set(Some((run.map_or(base, |(first, _)| first), end)));
+    }
+
+    /// The log was truncated, and ends at `end`: the journal has all of it.
+    pub(super) fn truncate_staged(&self, end: Offset) {
+        self.staged.set(self.staged.get().map(|_| (end, end)));
+    }
+
+    /// Moves the durable end as [`advance_durable_end`](Self::advance_durable_end) does, and wakes
+    /// those who wait only if it has moved.
+    pub(super) fn advance_and_announce(&self, to: Offset) {
+        let before = self.state.borrow().durable_end();
+        self.advance_durable_end(to);
+        if self.state.borrow().durable_end() > before {
+            self.announce_durable_end();
         }
     }
 }

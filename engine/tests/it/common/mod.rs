@@ -12,6 +12,7 @@ use millrace_engine::{
     host::Host,
     kafka_batch::{self, BatchInfo, NewRecord},
     log::{LogConfig, LogState},
+    memory_journal::MemoryJournalConfig,
     recovery::{self, Recovered},
     shard::{RecordTimes, Shard, ShardConfig},
 };
@@ -83,6 +84,17 @@ pub(crate) async fn open_shards(
         opened.push(shard);
     }
     Ok(opened)
+}
+
+/// Has all partitions of a shard stage the batches that need no flush, in a ring that is soon full.
+pub(crate) fn stage_all(shard: &Shard<SimHost>) {
+    shard.configure_memory_journal(MemoryJournalConfig {
+        dir: PathBuf::from("/shm"),
+        bytes: 24 << 10,
+    });
+    for partition in shard.partitions() {
+        shard.set_staging(&partition, true);
+    }
 }
 
 /// The seed of `MILLRACE_SEED`, else `count` seeds from `MILLRACE_SEEDS_FROM` or 1 on.

@@ -1,0 +1,176 @@
+//! The memory journal: a ring in a tmpfs file, with a copy of each batch that is acknowledged before
+//! the journal has written it. Such a batch is *staged*. The file outlives the process, so the next
+//! start [replays](replay) what the journal lacks.
+//!
+//! [`format`](mod@format) describes the file. A [`note`] in the data folder names it, and so tells the
+//! next start what is missing if the file is gone.
+//!
+//! Entries are written with a system call and not through a mapping: a full tmpfs or a shortened
+//! file is then an error, and never a signal.
+
+pub mod format;
+pub(crate) mod note;
+pub(crate) mod replay;
+
+use std::{
+    cell::{Cell, RefCell},
+    io,
+    path::{Path, PathBuf},
+};
+
+use uuid::Uuid;
+
+use self::format::{Identity, Staged, State};
+pub use self::note::Lost;
+use crate::{
+    format::{batch::Batch, layout::BLOCK},
+    host::MemoryFile,
+};
+
+/// Where a shard keeps its memory journal.
+#[derive(Clone, Debug)]
+pub struct MemoryJournalConfig {
+    /// A folder on a tmpfs, as an absolute path.
+    pub dir: PathBuf,
+    /// Bytes of the ring, a multiple of 8. A batch that finds no room waits for the journal.
+    pub bytes: u64,
+}
+
+/// A place between two entries. Both fields only grow.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Mark {
+    /// Number of the next entry.
+    number: u64,
+    /// Bytes since the ring's first use.
+    position: u64,
+}
+
+/// A file that is in use.
+pub(crate) struct Open {
+    pub(crate) file: Box<dyn MemoryFile>,
+    pub(crate) path: PathBuf,
+    pub(crate) identity: Identity,
+    /// Bytes of the ring.
+    pub(crate) capacity: u64,
+}
+
+/// The writer of a shard's memory journal. Entries are released in the order in which they were put.
+#[derive(Default)]
+pub(crate) struct MemoryJournal {
+    open: RefCell<Option<Open>>,
+    head: Cell<Mark>,
+    tail: Cell<Mark>,
+    /// A write has failed, or the file was removed: it takes no more entries.
+    is_broken: Cell<bool>,
+}
+
+impl MemoryJournal {
+    /// Begins to use a new file. The ring must be empty.
+    pub(crate) fn begin(&self, open: Open) -> io::Result<()> {
+        assert!(self.is_empty(), "a new file would hide that staged batches are missing");
+        let state = State {
+            released: self.tail.get().number,
+            has_journal_failed: false,
+        };
+        open.file.write_at([&format::header(open.identity, state), &[]], 0)?;
+        self.is_broken.set(false);
+        self.open.replace(Some(open));
+        Ok(())
+    }
+
+    /// Closes the file, and returns its path.
+    pub(crate) fn end(&self) -> Option<PathBuf> {
+        self.open.take().map(|open| open.path)
+    }
+
+    /// Path and secret id of the file.
+    pub(crate) fn file(&self) -> Option<(PathBuf, Uuid)> {
+        (self.open.borrow().as_ref()).map(|open| (open.path.clone(), open.identity.id))
+    }
+
+    /// Whether there is a file that takes no more entries. Asks the system whether it was removed.
+    pub(crate) fn find_broken(&self) -> bool {
+        let open = self.open.borrow();
+        let is_broken = open
+            .as_ref()
+            .is_some_and(|o| self.is_broken.get() || !o.file.is_intact());
+        self.is_broken.set(is_broken);
+        is_broken
+    }
+
+    /// The place after the last entry.
+    pub(crate) fn head(&self) -> Mark {
+        self.head.get()
+    }
+
+    /// Whether all entries are released.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.head.get().number == self.tail.get().number
+    }
+
+    /// Copies a batch into the ring, and returns the place after it. `None` if there is no room or no
+    /// usable file. `truncations` is the number of the shard's next truncation.
+    pub(crate) fn put(&self, batch: &Batch, truncations: i64) -> Option<Mark> {
+        let open = self.open.borrow();
+        let open = open.as_ref().filter(|_| !self.is_broken.get())?;
+        let (head, len) = (self.head.get(), Staged::len_of(&batch.header));
+        let next_lap = head.position.next_multiple_of(open.capacity);
+        // An empty ring begins at its start again, whose memory is likely to be in the CPU's cache.
+        let start = match self.is_empty() || head.position % open.capacity + len > open.capacity {
+            true => next_lap,
+            false => head.position,
+        };
+        if self.is_empty() {
+            self.tail.set(Mark {
+                position: start,
+                ..head
+            });
+        }
+        if start + len - self.tail.get().position > open.capacity {
+            return None;
+        }
+        let front = format::entry_front(open.identity.id, head.number, truncations, &batch.header);
+        if (open
+            .file
+            .write_at([&front, &batch.payload], BLOCK + start % open.capacity))
+        .is_err()
+        {
+            self.is_broken.set(true);
+            return None;
+        }
+        self.head.set(Mark {
+            number: head.number + 1,
+            position: start + len,
+        });
+        Some(self.head.get())
+    }
+
+    /// Frees the entries before `mark`, which the next start then ignores. If the file cannot be told,
+    /// `remove` is called with its path: a later replay of these entries could undo a truncation.
+    pub(crate) fn release(&self, mark: Mark, remove: impl FnOnce(&Path)) {
+        if mark.number > self.tail.get().number {
+            self.tail.set(mark);
+            self.store_state(false, remove);
+        }
+    }
+
+    /// Tells the next start that the journal has failed, and may have lost released entries.
+    pub(crate) fn note_journal_failure(&self, remove: impl FnOnce(&Path)) {
+        self.store_state(true, remove);
+        // Nothing may be released or staged from now on.
+        self.open.take();
+    }
+
+    fn store_state(&self, has_journal_failed: bool, remove: impl FnOnce(&Path)) {
+        let state = State {
+            released: self.tail.get().number,
+            has_journal_failed,
+        };
+        if let Some(open) = &*self.open.borrow()
+            && open.file.write_at([&state.encode(), &[]], State::POSITION).is_err()
+        {
+            self.is_broken.set(true);
+            remove(&open.path);
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Reads a memory journal back after a crash, and removes it once recovery has stored its batches.
+
+use std::path::{Path, PathBuf};
+
+use uuid::Uuid;
+
+use super::{
+    format::{self, Contents, Identity},
+    note,
+};
+use crate::{
+    error::StorageError,
+    format::batch::Batch,
+    host::Host,
+    log::Truncation,
+    types::{PartitionMap, ShardId},
+};
+
+/// What a shard has left in its memory journal.
+#[derive(Debug)]
+pub(crate) struct Replay {
+    /// Batches that follow the journal's records. Some are among those, too. One that does not
+    /// begin at its log's end was never acknowledged, or follows a loss.
+    pub(crate) batches: Vec<Batch>,
+    /// Path of its note.
+    pub(crate) note: PathBuf,
+    /// Why acknowledged batches may be missing, with the name of the file.
+    pub(crate) loss: Option<String>,
+}
+
+/// Reads the memory journal that `shard` had in `incarnation`; `None` if it had none. `dir` is the
+/// folder of the journals, and `journaled` has the records that the shard's journal gave.
+///
+/// # Errors
+/// Any failure of the disk, or a lack of memory or file descriptors.
+pub(crate) async fn replay<H: Host>(
+    host: &H,
+    dir: &Path,
+    (shard, incarnation): (ShardId, u64),
+    journaled: &[Batch],
+) -> Result<Option<Replay>, StorageError> {
+    let path = note::path(dir, shard, incarnation);
+    let contents = match note::load(host, &path).await {
+        Ok(None) => return Ok(None),
+        Ok(Some(note)) if note.topics.is_empty() => Contents::default(),
+        Ok(Some(note)) => {
+            let id = Uuid::from_bytes(note.id);
+            read(host, &note, Identity { id, shard, incarnation })?
+        }
+        Err(error) if note::is_damage(&error) => lost(&error),
+        Err(error) => return Err(error),
+    };
+    // The kill may have come after the journal wrote a truncation, and before the entries were released.
+    let mut truncated = PartitionMap::default();
+    for Batch { header, .. } in journaled {
+        if let Some(number) = Truncation::number(header) {
+            let last = truncated.entry(header.key).or_insert(number);
+            *last = number.max(*last);
+        }
+    }
+    let batches = (contents.staged.into_iter()).filter(|s| {
+        truncated
+            .get(&s.batch.header.key)
+            .is_none_or(|last| *last < s.truncations)
+    });
+    Ok(Some(Replay {
+        batches: batches.map(|s| s.batch).collect(),
+        note: path,
+        loss: contents.loss,
+    }))
+}
+
+fn read<H: Host>(host: &H, note: &note::Note, identity: Identity) -> Result<Contents, StorageError> {
+    let path = Path::new(&note.file);
+    let file = host.read_memory_file(path, note.file_bytes);
+    match file.map_err(StorageError::io("read", path)) {
+        Ok(file) => {
+            let mut contents = format::decode(&file.into(), identity, path);
+            contents.loss = contents.loss.map(|reason| format!("{}: {reason}", note.file));
+            Ok(contents)
+        }
+        Err(error) if error.is_shortage() => Err(error),
+        Err(error) => Ok(lost(&error)),
+    }
+}
+
+fn lost(error: &StorageError) -> Contents {
+    Contents {
+        staged: Vec::new(),
+        loss: Some(error.to_string()),
+    }
+}
+
+/// Removes the memory journals of starts before `incarnation`, and the notes that are `complete`.
+/// The base checkpoint of `incarnation` must be stored.
+///
+/// # Errors
+/// Any failure of the disk.
+pub(crate) async fn remove_earlier<H: Host>(
+    host: &H,
+    dir: &Path,
+    incarnation: u64,
+    complete: &[PathBuf],
+) -> Result<(), StorageError> {
+    for path in note::list_before(host, dir, incarnation)? {
+        if let Ok(Some(note)) = note::load(host, &path).await {
+            host.remove_memory_file(Path::new(&note.file));
+        }
+    }
+    note::remove(host, dir, complete).await
+}
