@@ -47,6 +47,12 @@ pub(crate) struct Options {
     /// Run only this workload. May be repeated.
     #[arg(long = "only")]
     only: Vec<String>,
+    /// Run only the variant with this name in reports, such as Millrace or Floor. May be repeated.
+    #[arg(long = "variant", value_name = "NAME")]
+    variants: Vec<String>,
+    /// Print the report's tables of ratios at the end.
+    #[arg(long)]
+    ratios: bool,
     /// Client that drives each workload. May be repeated [default: as the workload says]
     #[arg(long = "client", value_enum)]
     clients: Vec<Client>,
@@ -149,7 +155,8 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         w.replicas = options.choice.replicas().unwrap_or(w.replicas);
         workload::check(w)?;
     }
-    let entrants = entrants::all(&options.choice)?;
+    let entrants = entrants::select(entrants::all(&options.choice)?, &options.variants)?;
+    let is_run = |name: &String| entrants.iter().flat_map(|e| &e.variants).any(|v| v.name == *name);
     fs::create_dir_all(&options.dir)?;
     let runs = options.dir.join("runs");
     if runs.exists() {
@@ -183,7 +190,9 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
                 (v.name.clone(), configs.join(" "))
             })
             .collect(),
-        pairs: entrants::pairs(&options.choice),
+        pairs: (entrants::pairs(&options.choice).into_iter())
+            .filter(|(ours, theirs, _)| is_run(ours) && is_run(theirs))
+            .collect(),
         floor: floor::run(&options.dir, 1024, 3000)?.lines(),
         warm_up: options.warm_up,
         rounds: options.rounds,
@@ -217,6 +226,9 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
     let _ = fs::remove_dir_all(options.dir.join("broker"));
     // Also after an error.
     let reported = report::write(&options.dir, None);
+    if options.ratios && reported.is_ok() {
+        print!("{}", report::ratios(&options.dir)?);
+    }
     result.and(reported)
 }
 

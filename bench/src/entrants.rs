@@ -17,6 +17,9 @@ pub(crate) struct Choice {
     /// The millrace binary [default: the one beside this program]
     #[arg(long)]
     millrace: Option<PathBuf>,
+    /// Another millrace binary to compare with, such as the last release.
+    #[arg(long, value_name = "BINARY")]
+    baseline: Option<PathBuf>,
     /// Version of Apache Kafka.
     #[arg(long, default_value = "4.4.0")]
     kafka_version: String,
@@ -54,6 +57,8 @@ impl Choice {
 
 /// Name in reports of Millrace with a shard on each core and `core.endpoints`.
 const CORES: &str = "Millrace, core endpoints";
+/// Name in reports of the binary that `--baseline` gives.
+const BASELINE: &str = "Millrace, baseline";
 /// Name of NATS in reports.
 const NATS: &str = "NATS";
 /// Name of Redis in reports.
@@ -109,7 +114,7 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
     let never = i64::MAX.to_string();
     let nodes = usize::from(choice.nodes);
     let binary = target::millrace(choice.millrace.as_deref())?;
-    let millrace = |settings: &[String]| Target::Millrace {
+    let millrace = |binary: &PathBuf, settings: &[String]| Target::Millrace {
         binary: binary.clone(),
         memory: format!("{}iB", choice.memory.to_uppercase()),
         settings: settings.to_vec(),
@@ -117,18 +122,25 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
     };
     let mut all = vec![entrant(
         "millrace",
-        millrace(&[]),
+        millrace(&binary, &[]),
         vec![
             variant("Millrace", None),
             variant("Millrace, relaxed flush", Some(&never)),
         ],
     )];
+    if let Some(binary) = &choice.baseline {
+        all.push(entrant(
+            "baseline",
+            millrace(binary, &[]),
+            vec![variant(BASELINE, None)],
+        ));
+    }
     if !choice.is_cluster() {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let settings = [format!("cores={cores}"), "core.endpoints=true".into()];
         all.push(entrant(
             "millrace-cores",
-            millrace(&settings),
+            millrace(&binary, &settings),
             vec![variant(CORES, None)],
         ));
         all.push(entrant(
@@ -169,6 +181,22 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
         all.push(entrant(name, target, vec![variant(name, None)]));
     }
     Ok(all)
+}
+
+/// Keeps the variants with these names, or all if there is none.
+///
+/// # Errors
+/// A name is unknown.
+pub(crate) fn select(mut entrants: Vec<Entrant>, names: &[String]) -> Outcome<Vec<Entrant>> {
+    let known: Vec<&String> = entrants.iter().flat_map(|e| &e.variants).map(|v| &v.name).collect();
+    if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
+        return Err(format!("no variant is called {unknown:?}; there are {known:?}").into());
+    }
+    entrants.retain_mut(|entrant| {
+        entrant.variants.retain(|v| names.is_empty() || names.contains(&v.name));
+        !entrant.variants.is_empty()
+    });
+    Ok(entrants)
 }
 
 /// The pairs of variants to compare, and what each comparison shows.
@@ -228,6 +256,9 @@ pub(crate) fn pairs(choice: &Choice) -> Vec<(String, String, String)> {
             other,
             "neither flushes before it acknowledges",
         ));
+    }
+    if choice.baseline.is_some() {
+        pairs.push(pair("Millrace", BASELINE, "two builds, each with its defaults"));
     }
     for given in &choice.targets {
         if let Some((name, _)) = given.split_once('=') {

@@ -3,6 +3,8 @@
 //! `compare` runs Millrace, Apache Kafka and the floor in turn and writes a report. `run` drives
 //! one running broker, `report` writes the report of existing results again, and `floor` measures
 //! disk and network without a broker. `transactions` and `compaction` measure these two features.
+//! `latency` measures the paths from a producer to a consumer on one host, and `clients` compares
+//! `millrace-client` with rdkafka.
 
 mod catch_up;
 mod compare;
@@ -11,6 +13,7 @@ mod features;
 mod floor;
 mod floor_ring;
 mod floor_server;
+mod latency;
 mod load;
 mod payload;
 mod process;
@@ -49,6 +52,13 @@ enum Command {
     Transactions(features::transactions::Options),
     /// Measures the log cleaners of Millrace and Apache Kafka in turn.
     Compaction(features::compaction::Options),
+    /// Measures the time from a producer to a consumer on this host for each durability level and
+    /// transport, beside a bare relay, NATS and librdkafka, and draws a chart.
+    Latency(latency::Options),
+    /// Measures the CPU time and throughput of millrace-client and rdkafka with the same rkyv archives,
+    /// on Millrace and Apache Kafka in turn.
+    #[cfg(feature = "rdkafka")]
+    Clients(features::clients::Options),
     /// Tries settings of a broker on this machine with one workload, and proposes the best.
     Tune(tune::Options),
     /// Writes the report of existing results again.
@@ -80,6 +90,8 @@ enum Command {
         #[arg(long)]
         event_loop: bool,
     },
+    /// Serves as the floor in `latency`: copies bytes from one connection to another.
+    RelayServer(latency::relay::Options),
 }
 
 /// A run against a running broker.
@@ -139,6 +151,10 @@ fn main() -> ExitCode {
         Command::Run(options) => run(&options),
         Command::Transactions(options) => features::transactions::run(&options),
         Command::Compaction(options) => features::compaction::run(&options),
+        Command::Latency(options) => latency::run(&options),
+        #[cfg(feature = "rdkafka")]
+        Command::Clients(options) => features::clients::run(&options),
+        Command::RelayServer(options) => latency::relay::serve(&options),
         Command::Tune(options) => tune::run(&options),
         Command::Report { dir, before } => report::write(&dir, before.as_deref()),
         Command::FloorServer { dir, event_loop } => floor_server::run(&dir, event_loop),

@@ -7,10 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use millrace_net::kafka::compression::{self, Level};
-use millrace_records::{
-    fetched,
-    writer::{BatchWriter, NO_PRODUCER},
-};
+use millrace_records::writer::{BatchWriter, NO_PRODUCER};
 use serde::{Deserialize, Serialize};
 
 use crate::Outcome;
@@ -58,17 +55,19 @@ pub(crate) fn batch(times: &[u64], size: usize, filler: &[u8], codec: Codec) -> 
     Ok(batch.finish_compressed(NO_PRODUCER, number, &packed))
 }
 
-/// Shows the time that each record of fetched batches begins with; returns the offset after the
-/// last whole batch.
-pub(crate) fn for_each_time(bytes: &[u8], mut see: impl FnMut(u64)) -> Option<i64> {
-    fetched::for_each_value(bytes, |value| {
-        see(u64::from_be_bytes(*value.first_chunk()?));
-        Some(())
-    })
+/// The time at the start of a value.
+///
+/// # Errors
+/// The value is missing or too short.
+pub(crate) fn time_in(value: Option<&[u8]>) -> Outcome<u64> {
+    let time = value.and_then(<[u8]>::first_chunk).ok_or("a record has no time")?;
+    Ok(u64::from_be_bytes(*time))
 }
 
 #[cfg(test)]
 mod tests {
+    use millrace_records::fetched;
+
     use super::*;
 
     #[test]
@@ -82,7 +81,8 @@ mod tests {
             bytes.extend_from_slice(&cut[..cut.len() - 1]);
             let mut seen = Vec::new();
             assert_eq!(fetched::next_offset(&bytes), Some(340));
-            assert_eq!(for_each_time(&bytes, |t| seen.push(t)), Some(340));
+            let see = |value: &[u8]| time_in(Some(value)).ok().map(|time| seen.push(time));
+            assert_eq!(fetched::for_each_value(&bytes, see), Some(340));
             assert_eq!(seen, times);
         }
     }

@@ -1,7 +1,8 @@
 //! What a process and the machine use, as `/proc` says.
 
-use std::fs;
+use std::{fs, time::Duration};
 
+use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 /// Clock ticks of `/proc` per second; the same on every Linux that Rust runs on.
@@ -97,6 +98,11 @@ pub(crate) fn usage(pid: u32) -> Usage {
         written: number_after(&read("io"), "write_bytes:"),
         switches,
     }
+}
+
+/// CPU time of all threads of this process, more exact than [`usage`].
+pub(crate) fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).expect("CPU time is not negative")
 }
 
 /// Several processes together, the nodes of a cluster for example.

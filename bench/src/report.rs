@@ -1,12 +1,12 @@
 //! Writes `report.md`, and `report.html` with curves. Ratios are taken within a round and shown
 //! with their spread over the rounds. Invalid runs are listed and left out.
 
-mod chart;
+pub(crate) mod chart;
 mod html;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt::Write,
+    fmt::{self, Write},
     fs, iter,
     path::Path,
 };
@@ -65,13 +65,14 @@ pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
 
 /// Median, lowest and highest value.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Spread {
-    median: f64,
+pub(crate) struct Spread {
+    pub median: f64,
     low: f64,
     high: f64,
 }
 
-fn spread(values: impl IntoIterator<Item = f64>) -> Option<Spread> {
+/// Of the finite values, if there are any.
+pub(crate) fn spread(values: impl IntoIterator<Item = f64>) -> Option<Spread> {
     let mut values: Vec<f64> = values.into_iter().filter(|v| v.is_finite()).collect();
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;
@@ -309,7 +310,8 @@ fn number(value: f64) -> String {
     }
 }
 
-fn shown(spread: Option<Spread>) -> String {
+/// The median, and the range in brackets.
+pub(crate) fn shown(spread: Option<Spread>) -> String {
     spread.map_or("–".into(), |s| {
         if s.low == s.high {
             number(s.median)
@@ -320,10 +322,19 @@ fn shown(spread: Option<Spread>) -> String {
 }
 
 /// A table: its title, head and rows.
-struct Table {
-    title: String,
-    head: Vec<String>,
-    rows: Vec<Vec<String>>,
+pub(crate) struct Table {
+    pub title: String,
+    pub head: Vec<String>,
+    pub rows: Vec<Vec<String>>,
+}
+
+/// As Markdown.
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "**{}**\n", self.title)?;
+        writeln!(f, "| {} |\n|{}", self.head.join(" | "), "---|".repeat(self.head.len()))?;
+        (self.rows.iter()).try_for_each(|row| writeln!(f, "| {} |", row.join(" | ")))
+    }
 }
 
 fn metric_table(results: &Results, workload: &str, title: &str) -> Table {
@@ -362,10 +373,12 @@ const SHOWN: &[&str] = &[
     "produce p50 µs",
     "produce p99 µs",
     "produce p99.9 µs",
+    "end-to-end p50 µs",
     "end-to-end p99 µs",
     "MB/s",
     "catch-up MB/s",
     "broker CPU s/GB",
+    "machine CPU s/GB, generator apart",
     "resident MiB",
 ];
 
@@ -491,19 +504,7 @@ fn markdown(results: &Results, changes: Option<&Table>) -> Result<String, std::f
     for line in verdict(results) {
         writeln!(out, "{line}\n")?;
     }
-    let table = |out: &mut String, t: &Table| -> std::fmt::Result {
-        writeln!(out, "**{}**\n", t.title)?;
-        writeln!(
-            out,
-            "| {} |\n|{}|",
-            t.head.join(" | "),
-            "---|".repeat(t.head.len()).trim_end_matches('|')
-        )?;
-        for row in &t.rows {
-            writeln!(out, "| {} |", row.join(" | "))?;
-        }
-        writeln!(out)
-    };
+    let table = |out: &mut String, table: &Table| writeln!(out, "{table}");
     if let Some(changes) = changes {
         writeln!(out, "## Changes\n")?;
         table(&mut out, changes)?;
@@ -566,6 +567,16 @@ pub(crate) fn write(dir: &Path, before: Option<&Path>) -> Outcome<()> {
     fs::write(dir.join("report.html"), html::page(&results, changes.as_ref())?)?;
     eprintln!("{}", dir.join("report.html").display());
     Ok(())
+}
+
+/// The tables of ratios that have figures, as Markdown.
+///
+/// # Errors
+/// The folder holds no results.
+pub(crate) fn ratios(dir: &Path) -> Outcome<String> {
+    let tables = ratio_tables(&Results::read(dir)?);
+    let filled = tables.iter().filter(|table| table.head.len() > 1);
+    Ok(filled.map(|table| format!("\n{table}")).collect())
 }
 
 #[cfg(test)]

@@ -18,6 +18,8 @@ pub(crate) enum Client {
     Own,
     /// librdkafka, with its defaults except for what the workload says.
     Librdkafka,
+    /// The crate millrace-client, likewise. Its consumers take pushes and local sockets where offered.
+    Millrace,
 }
 
 /// One workload.
@@ -28,7 +30,7 @@ pub(crate) struct Workload {
     pub name: String,
     /// Description for reports.
     pub title: String,
-    /// Who produces and consumes: own or librdkafka.
+    /// Who produces and consumes: own, librdkafka or millrace.
     pub client: Client,
     /// Records per second of all producers together. 0: as fast as `in_flight` allows, to measure
     /// throughput.
@@ -110,10 +112,13 @@ impl Workload {
     /// The same with another client, which its name says.
     pub(crate) fn with_client(&self, client: Client) -> Self {
         let mut other = Self { client, ..self.clone() };
-        if client == Client::Librdkafka {
-            other.name.push_str("-librdkafka");
-            other.title.push_str(", librdkafka");
-        }
+        let library = match client {
+            Client::Own => return other,
+            Client::Librdkafka => "librdkafka",
+            Client::Millrace => "millrace-client",
+        };
+        other.name = format!("{}-{library}", self.name);
+        other.title = format!("{}, {library}", self.title);
         other
     }
 

@@ -45,6 +45,11 @@ fn own() {
     assert_eq!(acknowledged("own"), Some(1000));
 }
 
+#[test]
+fn millrace() {
+    assert_eq!(acknowledged("millrace"), Some(1000));
+}
+
 #[cfg(feature = "rdkafka")]
 #[test]
 fn librdkafka() {

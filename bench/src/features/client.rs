@@ -1,33 +1,33 @@
-//! A small client of one partition: idempotent or transactional writes (protocol version 2 of
-//! KIP-890, as the Java client uses), and reads at either isolation level.
+//! A producer of one partition, and single requests that watch a partition from outside.
+//!
+//! Fetch and FindCoordinator are sent without a consumer, which would read ahead, decode the records
+//! and hide the offsets and the coordinator's changes that are to be timed.
 
 use std::{
-    io::Write,
     net::TcpStream,
     ops::Range,
     thread,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use bytestring::ByteString;
-use millrace_client::requests::wire;
+use millrace_client::{Config, ProducerConfig, Transport, producer::Record, requests::wire};
 use millrace_net::kafka::messages::{
-    EndTxnRequest, FetchRequest, FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest, ProduceResponse,
+    FetchRequest, FindCoordinatorRequest,
     fetch::{FetchPartition, FetchTopic, PartitionData},
-    produce::{PartitionProduceData, TopicProduceData},
 };
-use millrace_records::writer::BatchWriter;
+use millrace_records::kafka_batch::BATCH_HEADER_LEN;
 
 use crate::Outcome;
 
 /// Bytes of a record's value.
 pub(super) const RECORD: usize = 1000;
-/// The versions from which Produce enlists a partition, and EndTxn returns the next epoch.
-const PRODUCE: i16 = 12;
-const END_TXN: i16 = 5;
-/// Requests in flight, the most that idempotence allows.
-const IN_FLIGHT: usize = 5;
+/// Bytes that a record takes in a batch, at most.
+const STORED: usize = RECORD + 16;
+/// Batches that a producer holds: five in flight, and the one that it fills.
+const BATCHES: usize = 6;
+/// So long that only full batches are sent, until a flush.
+const LINGER: Duration = Duration::from_secs(1);
 /// Pause before a retry. It is shorter than a stock client's, so that the broker's delay is measured.
 const BACKOFF: Duration = Duration::from_millis(5);
 /// How long anything is retried or waited for.
@@ -115,146 +115,60 @@ pub(super) fn coordinator(stream: &mut TcpStream, id: &ByteString) -> Outcome<(i
     })
 }
 
-/// A producer of one partition, whose leader must stay.
+/// An idempotent or transactional producer of one partition.
 pub(super) struct Producer<'a> {
     partition: &'a Partition,
-    leader: TcpStream,
-    transactional_id: Option<ByteString>,
-    coordinator: Option<TcpStream>,
-    /// Producer id, epoch and next sequence.
-    next: (i64, i16, i32),
-    in_flight: usize,
+    client: millrace_client::Producer,
 }
 
 impl<'a> Producer<'a> {
-    pub(super) fn new(partition: &'a Partition, transactional_id: Option<ByteString>) -> Outcome<Self> {
-        let request = InitProducerIdRequest {
-            transactional_id: transactional_id.clone(),
-            transaction_timeout_ms: 60_000,
-            ..Default::default()
-        };
-        let mut producer = Self {
-            partition,
-            leader: wire::connect(&partition.leader)?,
-            transactional_id,
-            coordinator: None,
-            next: (-1, -1, 0),
-            in_flight: 0,
-        };
-        producer.begin_epoch("InitProducerId", |stream| {
-            let response = wire::call(stream, 4, &request)?;
-            Ok((response.error_code, (response.producer_id, response.producer_epoch, 0)))
-        })?;
-        Ok(producer)
+    /// Its batches have up to `batch_records`. With a transactional id, a transaction is always open.
+    pub(super) fn new(
+        partition: &'a Partition,
+        transactional_id: Option<ByteString>,
+        batch_records: u32,
+    ) -> Outcome<Self> {
+        let config = (Config::new(&partition.leader).transport(Transport::Tcp)).retry_backoff(BACKOFF, BACKOFF);
+        let batch_bytes = batch_records as usize * STORED + BATCH_HEADER_LEN;
+        let mut settings = (ProducerConfig::default().linger(LINGER).call_timeout(PATIENCE))
+            .batch_bytes(batch_bytes)
+            .record_bytes_max(batch_bytes)
+            .buffer_bytes(BATCHES * batch_bytes);
+        if let Some(id) = &transactional_id {
+            settings = settings.transactional_id(id.to_string());
+        }
+        let client = millrace_client::Producer::new(&config, settings)?;
+        client.partitions(&partition.topic)?;
+        if transactional_id.is_some() {
+            client.begin()?;
+        }
+        Ok(Self { partition, client })
     }
 
-    /// Asks the coordinator for the next epoch, and follows it to another node if need be.
-    fn begin_epoch(
-        &mut self,
-        what: &str,
-        ask: impl Fn(&mut TcpStream) -> Result<(i16, (i64, i16, i32)), wire::WireError>,
-    ) -> Outcome<()> {
-        self.next = retry(what, || {
-            let stream = match (self.coordinator.take(), &self.transactional_id) {
-                (Some(stream), _) => Ok(stream),
-                (None, Some(id)) => wire::connect(&coordinator(&mut self.leader, id)?.1),
-                (None, None) => wire::connect(&self.partition.leader),
-            };
-            match stream.and_then(|mut stream| Ok((ask(&mut stream)?, stream))) {
-                Ok((response, stream)) => {
-                    self.coordinator = (response.0 == 0).then_some(stream);
-                    Ok(response)
-                }
-                // NETWORK_EXCEPTION: its node may be dead.
-                Err(wire::WireError::Connect { .. } | wire::WireError::Io(_)) => Ok((13, self.next)),
-                Err(error) => Err(error.into()),
-            }
-        })?;
-        Ok(())
-    }
-
-    /// Sends one batch with a record for each of these keys. The first batch of an epoch is waited for
-    /// and retried; later ones are pipelined.
+    /// Sends a record for each of these keys.
     pub(super) fn send(&mut self, keys: Range<u32>) -> Outcome<()> {
-        let (is_first, request) = (self.next.2 == 0, self.request(keys)?);
-        if is_first {
-            return retry("Produce", || {
-                self.leader.write_all(&request)?;
-                Ok((self.error_code()?, ()))
-            });
-        }
-        self.wait_until(IN_FLIGHT - 1)?;
-        self.in_flight += 1;
-        Ok(self.leader.write_all(&request)?)
-    }
-
-    fn request(&mut self, keys: Range<u32>) -> Outcome<Bytes> {
-        let now = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?;
-        let mut batch = BatchWriter::new(now, keys.len() * (RECORD + 20));
-        if self.transactional_id.is_some() {
-            batch = batch.transactional();
-        }
-        for key in keys.clone() {
-            batch.push(now, Some(&key.to_be_bytes()), Some([&[b'x'; RECORD][..]]), &[]);
-        }
-        let data = PartitionProduceData {
-            index: self.partition.index,
-            records: Some(batch.finish(self.next)),
-        };
-        self.next.2 += i32::try_from(keys.len())?;
-        let request = ProduceRequest {
-            transactional_id: self.transactional_id.clone(),
-            acks: -1,
-            timeout_ms: 30_000,
-            topic_data: vec![TopicProduceData {
-                name: self.partition.topic.clone(),
-                partition_data: vec![data],
-                ..Default::default()
-            }],
-        };
-        Ok(wire::request(PRODUCE, &request)?)
-    }
-
-    fn error_code(&mut self) -> Outcome<i16> {
-        let mut frame = Vec::new();
-        wire::answer(&mut self.leader, &mut frame)?;
-        let ProduceResponse { responses, .. } = wire::response::<ProduceRequest>(frame.into(), PRODUCE)?;
-        let partition = responses.iter().flat_map(|t| &t.partition_responses).next();
-        Ok(partition.ok_or("a Produce response is empty")?.error_code)
-    }
-
-    fn wait_until(&mut self, in_flight: usize) -> Outcome<()> {
-        while self.in_flight > in_flight {
-            match self.error_code()? {
-                0 => self.in_flight -= 1,
-                code => return Err(format!("Produce failed with error {code}").into()),
-            }
+        let record = Record::new(&self.partition.topic, &[b'x'; RECORD]).partition(self.partition.index);
+        for key in keys {
+            self.client.send(record.key(&key.to_be_bytes()))?;
         }
         Ok(())
     }
 
-    /// Waits until all batches are acknowledged.
+    /// Waits until all records are acknowledged. The next one begins a batch.
     pub(super) fn flush(&mut self) -> Outcome<()> {
-        self.wait_until(0)
+        Ok(self.client.flush()?)
     }
 
     /// Commits or aborts, and returns how long EndTxn took.
     pub(super) fn end(&mut self, committed: bool) -> Outcome<Duration> {
         self.flush()?;
-        let request = EndTxnRequest {
-            transactional_id: self
-                .transactional_id
-                .clone()
-                .ok_or("the producer is not transactional")?,
-            producer_id: self.next.0,
-            producer_epoch: self.next.1,
-            committed,
-        };
         let began = Instant::now();
-        self.begin_epoch("EndTxn", |stream| {
-            let response = wire::call(stream, END_TXN, &request)?;
-            Ok((response.error_code, (response.producer_id, response.producer_epoch, 0)))
-        })?;
-        Ok(began.elapsed())
+        match committed {
+            true => self.client.commit()?,
+            false => self.client.abort()?,
+        }
+        let took = began.elapsed();
+        self.client.begin()?;
+        Ok(took)
     }
 }

@@ -97,14 +97,12 @@ struct Filled<'a> {
 
 impl<'a> Filled<'a> {
     fn new(partition: &'a Partition, keys: u32) -> Outcome<Self> {
-        let mut producer = Producer::new(partition, None)?;
-        for first in (0..VERSIONS).flat_map(|_| (0..keys).step_by(BATCH as usize)) {
-            producer.send(first..keys.min(first + BATCH))?;
+        let mut producer = Producer::new(partition, None, BATCH)?;
+        // Each range begins a batch. The first of the last two is the last record that the pass removes.
+        for range in (0..VERSIONS).map(|_| 0..keys).chain([keys..keys + 1, keys..keys + 1]) {
+            producer.send(range)?;
+            producer.flush()?;
         }
-        // The first of these two is the last record that the pass removes.
-        producer.send(keys..keys + 1)?;
-        producer.send(keys..keys + 1)?;
-        producer.flush()?;
         set(&partition.leader, TOPIC, &partition.topic, "segment.ms", "100")?;
         // What a target has left to be written back is not the cleaner's work.
         Command::new("sync").status()?;
@@ -199,6 +197,6 @@ fn produce_p99(subject: &Subject, options: &Options, begin: impl FnOnce() -> Out
     if let Some(reason) = measured.invalid {
         eprintln!("  the next producers' p99 is not reliable: {reason}");
     }
-    wire::delete_topic(&subject.broker.address, &topic)?;
+    subject.delete_topic(&topic)?;
     Ok(measured.produce.value_at_quantile(0.99) as f64 / 1e6)
 }

@@ -1,7 +1,9 @@
 //! The commands that measure one feature on Millrace and Kafka in turn, each with its defaults:
-//! [`transactions`] and [`compaction`]. They print one table, and store it as JSON.
+//! [`transactions`], [`compaction`] and `clients`. They print one table, and store it as JSON.
 
 mod client;
+#[cfg(feature = "rdkafka")]
+pub(crate) mod clients;
 pub(crate) mod compaction;
 pub(crate) mod transactions;
 
@@ -21,7 +23,7 @@ use crate::{
     target::{Broker, Running, Target},
 };
 
-/// Options of both commands.
+/// Options of these commands.
 #[derive(clap::Args)]
 pub(crate) struct Common {
     /// Which brokers are measured, and with how many nodes.
@@ -52,7 +54,7 @@ struct Subject {
     /// Settings of its topics.
     configs: Vec<(String, String)>,
     /// Each figure's name, and its value in each round.
-    figures: Vec<(&'static str, Vec<f64>)>,
+    figures: Vec<(String, Vec<f64>)>,
 }
 
 impl Subject {
@@ -62,20 +64,24 @@ impl Subject {
         Ok(name)
     }
 
+    fn delete_topic(&self, topic: &str) -> Outcome<()> {
+        Ok(wire::delete_topic(&self.broker.address, topic)?)
+    }
+
     /// Runs `work` on a new topic of one partition, and deletes the topic.
     fn with_partition<T>(&self, work: impl FnOnce(&client::Partition) -> Outcome<T>) -> Outcome<T> {
         let topic = self.create_topic(1)?;
         let partition = client::Partition::all(&self.broker.address, &topic)?.pop();
         let result = work(&partition.ok_or("a new topic has no partition")?)?;
-        wire::delete_topic(&self.broker.address, &topic)?;
+        self.delete_topic(&topic)?;
         Ok(result)
     }
 
-    fn note(&mut self, name: &'static str, value: f64) {
+    fn note(&mut self, name: &str, value: f64) {
         eprintln!("  {name}: {value:.2}");
         match self.figures.iter_mut().find(|(known, _)| *known == name) {
             Some((_, values)) => values.push(value),
-            None => self.figures.push((name, vec![value])),
+            None => self.figures.push((name.to_owned(), vec![value])),
         }
     }
 }
@@ -88,7 +94,7 @@ fn unique_name() -> ByteString {
 }
 
 /// A target's name and figures.
-type Column = (String, Vec<(&'static str, Vec<f64>)>);
+type Column = (String, Vec<(String, Vec<f64>)>);
 
 /// Starts each target on an empty folder, measures it and stops it. If one fails, the others are
 /// still measured and the table is printed before the error is returned.
@@ -98,7 +104,7 @@ fn run(common: &Common, feature: &str, measure: impl Fn(&mut Subject) -> Outcome
         let has_defaults = match &entrant.target {
             Target::Millrace { settings, .. } => settings.is_empty(),
             Target::Kafka { .. } | Target::External { .. } => true,
-            Target::Floor | Target::Nats { .. } | Target::Redis { .. } => false,
+            Target::Floor | Target::Relay { .. } | Target::Nats { .. } | Target::Redis { .. } => false,
         };
         if !has_defaults {
             continue;
@@ -153,7 +159,7 @@ fn table(columns: &[Column]) -> String {
             values.push(first.zip(second).map(|(a, b)| a / b));
         }
         let cells = values.iter().map(|v| v.map_or("-".into(), |v| format!("{v:.2}")));
-        text += &row([(*name).to_owned()].into_iter().chain(cells).collect());
+        text += &row([name.clone()].into_iter().chain(cells).collect());
     }
     text
 }
@@ -164,8 +170,8 @@ mod tests {
 
     #[test]
     fn the_table_has_medians_and_their_ratio() {
-        let ours = vec![("rate", vec![9.0, 1.0, 6.0]), ("stall", vec![4.0])];
-        let text = table(&[("A".into(), ours), ("B".into(), vec![("rate", vec![1.0, 3.0])])]);
+        let ours = vec![("rate".into(), vec![9.0, 1.0, 6.0]), ("stall".into(), vec![4.0])];
+        let text = table(&[("A".into(), ours), ("B".into(), vec![("rate".into(), vec![1.0, 3.0])])]);
         let rows: Vec<_> = text.lines().collect();
         assert_eq!(rows[0], "|  | A | B | A / B |");
         assert_eq!(rows[2..], ["| rate | 6.00 | 2.00 | 3.00 |", "| stall | 4.00 | - | - |"]);

@@ -60,7 +60,7 @@ fn ms(time: Duration) -> f64 {
 
 fn one_record_each(subject: &mut Subject, time: Duration) -> Outcome<()> {
     let (mut ends, took) = subject.with_partition(|partition| {
-        let mut producer = Producer::new(partition, Some(unique_name()))?;
+        let mut producer = Producer::new(partition, Some(unique_name()), BATCH)?;
         let (mut ends, began) = (Vec::new(), Instant::now());
         while began.elapsed() < time {
             producer.send(0..1)?;
@@ -80,7 +80,7 @@ fn one_record_each(subject: &mut Subject, time: Duration) -> Outcome<()> {
 
 /// Writes as fast as possible, and returns MB/s.
 fn stream(partition: &Partition, is_transactional: bool, time: Duration) -> Outcome<f64> {
-    let mut producer = Producer::new(partition, is_transactional.then(unique_name))?;
+    let mut producer = Producer::new(partition, is_transactional.then(unique_name), BATCH)?;
     let (mut bytes, began) = (0, Instant::now());
     while began.elapsed() < time {
         let opened = Instant::now();
@@ -134,7 +134,7 @@ fn throughput(subject: &mut Subject, time: Duration) -> Outcome<()> {
 /// Runs producers of one record per transaction, which abort every second one, while `goes_on` says so
 /// for their number of transactions. Then reads the partition, and returns how long both took.
 fn side_by_side(partition: &Partition, goes_on: impl Fn(u32) -> bool + Sync) -> Outcome<Duration> {
-    let producers = (0..PRODUCERS).map(|_| Producer::new(partition, Some(unique_name())));
+    let producers = (0..PRODUCERS).map(|_| Producer::new(partition, Some(unique_name()), BATCH));
     let (producers, began) = (producers.collect::<Outcome<Vec<_>>>()?, Instant::now());
     let work = |mut producer: Producer<'_>| {
         (0..).take_while(|n| goes_on(*n)).try_for_each(|n| {
@@ -165,7 +165,10 @@ fn failover(subject: &mut Subject) -> Outcome<()> {
     let (node, address) = client::coordinator(&mut wire::connect(&subject.broker.address)?, &id)?;
     let partitions = Partition::all(&subject.broker.address, &topic)?;
     let partition = (partitions.iter().find(|p| p.leader != address)).ok_or("one node leads all partitions")?;
-    let (mut producer, is_over) = (Producer::new(partition, Some(id.clone()))?, AtomicBool::new(false));
+    let (mut producer, is_over) = (
+        Producer::new(partition, Some(id.clone()), BATCH)?,
+        AtomicBool::new(false),
+    );
     let mut watch = || -> Outcome<(Duration, Duration)> {
         let mut stream = wire::connect(&partition.leader)?;
         thread::sleep(Duration::from_secs(1));

@@ -1,13 +1,9 @@
 //! librdkafka, the client that most languages wrap, with its defaults except for what the workload
 //! says.
 
-use std::{
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    thread,
-    time::Duration,
+use std::sync::{
+    Mutex, OnceLock, PoisonError,
+    atomic::{AtomicBool, AtomicU64},
 };
 
 use bytestring::ByteString;
@@ -20,31 +16,20 @@ use rdkafka::{
     types::RDKafkaErrorCode,
 };
 
-use super::{BEHIND_MAX, Produced, Schedule, Share, Times, filler, histogram, partition_of, sleep_until};
+use super::{
+    BEHIND_MAX, Produced, Share, Times,
+    records::{Acknowledged, POLL, receive_all, send_all},
+};
 use crate::{
     Outcome,
-    payload::{Codec, now_ns},
+    payload::{Codec, time_in},
     workload::Workload,
 };
 
-/// Pause while the client's queue is full.
-const QUEUE_FULL: Duration = Duration::from_micros(200);
-/// Longest wait of a consumer for the next record.
-const POLL: Duration = Duration::from_millis(100);
-
-struct Acknowledged {
-    latency: Histogram<u64>,
-    /// All records, and those of the measured time.
-    records: (u64, u64),
-    error: Option<String>,
-}
-
 /// Told by the client of each record that was acknowledged or has failed.
 struct Acknowledgements {
-    times: Times,
-    /// Whether the load has a schedule.
-    is_scheduled: bool,
-    seen: Arc<Mutex<Acknowledged>>,
+    seen: Mutex<Acknowledged>,
+    error: OnceLock<String>,
 }
 
 impl ClientContext for Acknowledgements {}
@@ -54,25 +39,38 @@ impl ProducerContext for Acknowledgements {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, due: usize) {
-        let (now, due) = (now_ns(), due as u64);
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Err((error, _)) = result {
-            seen.error.get_or_insert_with(|| error.to_string());
-            return;
-        }
-        seen.records.0 += 1;
-        let counts_at = if self.is_scheduled { due } else { now };
-        if counts_at >= self.times.measure_from && counts_at < self.times.end {
-            seen.latency.saturating_record(now.saturating_sub(due));
-            seen.records.1 += 1;
+        match result {
+            Ok(_) => (self.seen.lock().unwrap_or_else(PoisonError::into_inner)).note(due as u64),
+            Err((error, _)) => drop(self.error.set(error.to_string())),
         }
     }
 }
 
-fn config(address: &str) -> ClientConfig {
+/// The defaults, for a broker at this address.
+pub(crate) fn config(address: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", address);
     config
+}
+
+/// A consumer of some partitions that commits nothing.
+pub(crate) fn consumer(
+    mut config: ClientConfig,
+    topic: &str,
+    partitions: &[i32],
+    from: Offset,
+) -> Outcome<BaseConsumer> {
+    // Assigning partitions needs a group, too.
+    let consumer: BaseConsumer = config
+        .set("group.id", "millrace-bench")
+        .set("enable.auto.commit", "false")
+        .create()?;
+    let mut assigned = TopicPartitionList::new();
+    for partition in partitions {
+        assigned.add_partition_offset(topic, *partition, from)?;
+    }
+    consumer.assign(&assigned)?;
+    Ok(consumer)
 }
 
 /// Produces a share through a client of its own ([`Produce`](super::Produce)).
@@ -84,15 +82,9 @@ pub(super) fn produce(
     times: Times,
     produced: &AtomicU64,
 ) -> Outcome<Produced> {
-    let seen = Arc::new(Mutex::new(Acknowledged {
-        latency: histogram()?,
-        records: (0, 0),
-        error: None,
-    }));
     let context = Acknowledgements {
-        times,
-        is_scheduled: w.rate > 0,
-        seen: Arc::clone(&seen),
+        seen: Mutex::new(Acknowledged::new(w, times)?),
+        error: OnceLock::new(),
     };
     let codec = match w.compression {
         Codec::None => "none",
@@ -106,65 +98,22 @@ pub(super) fn produce(
         .set("compression.type", codec)
         .set("max.in.flight.requests.per.connection", w.in_flight.to_string())
         .create_with_context(context)?;
-    let mut value = filler(w, share.index as u64 + 1);
-    let give_up = times.end + BEHIND_MAX.as_nanos() as u64;
-    // False if the target is too far behind.
-    let mut send = |n: u64, due: u64| -> Outcome<bool> {
-        value[..8].copy_from_slice(&due.to_be_bytes());
-        loop {
-            let record = BaseRecord::<(), _, _>::with_opaque_to(topic, due as usize)
-                .partition(partition_of(w, n))
-                .payload(&value[..]);
-            match producer.send(record) {
-                Ok(()) => return Ok(true),
-                Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => {}
-                Err((error, _)) => return Err(error.into()),
-            }
-            if now_ns() >= give_up {
-                return Ok(false);
-            }
-            thread::sleep(QUEUE_FULL);
+    let sent = send_all(w, share, times, |partition, value, due| {
+        let record = BaseRecord::<(), _, _>::with_opaque_to(topic, due as usize).partition(partition);
+        match producer.send(record.payload(value)) {
+            Ok(()) => Ok(true),
+            Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => Ok(false),
+            Err((error, _)) => Err(error.into()),
         }
-    };
-    let mut lag = histogram()?;
-    let mut due = 0;
-    if w.rate == 0 {
-        sleep_until(times.begin);
-        while now_ns() < times.end && send(due, now_ns())? {
-            due += 1;
-        }
-    } else {
-        let _ = std::fs::write("/proc/thread-self/timerslack_ns", "1000");
-        let schedule = Schedule::new(w, share.index, times);
-        due = schedule.total;
-        for n in 0..schedule.total {
-            let due_at = schedule.due_at(n);
-            if due_at > now_ns() {
-                sleep_until(due_at);
-                if due_at >= times.measure_from {
-                    lag.saturating_record(now_ns().saturating_sub(due_at).max(1_000));
-                }
-            }
-            if !send(n, due_at)? {
-                break;
-            }
-        }
-    }
+    })?;
     // What is not acknowledged by then counts as not sent.
     let _ = producer.flush(BEHIND_MAX);
-    let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(error) = &seen.error {
+    let Acknowledgements { seen, error } = &**producer.context();
+    if let Some(error) = error.get() {
         return Err(format!("a record was not acknowledged: {error}").into());
     }
-    let (sent, acknowledged) = seen.records;
-    produced.fetch_add(sent, Ordering::AcqRel);
-    Ok(Produced {
-        latency: seen.latency.clone(),
-        lag,
-        acknowledged,
-        due,
-        sent,
-    })
+    let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+    Ok(seen.produced(sent, produced))
 }
 
 /// Consumes partitions through a client of its own ([`Consume`](super::Consume)).
@@ -175,33 +124,8 @@ pub(super) fn consume(
     times: Times,
     done: &AtomicBool,
 ) -> Outcome<(Histogram<u64>, u64)> {
-    // Assigning partitions needs a group, too.
-    let consumer: BaseConsumer = config(address)
-        .set("group.id", "millrace-bench")
-        .set("enable.auto.commit", "false")
-        .create()?;
-    let mut assigned = TopicPartitionList::new();
-    for partition in partitions {
-        assigned.add_partition_offset(topic, *partition, Offset::Beginning)?;
-    }
-    consumer.assign(&assigned)?;
-    let mut latency = histogram()?;
-    let mut received = 0;
-    loop {
-        let last = done.load(Ordering::Acquire);
-        match consumer.poll(POLL) {
-            Some(record) => {
-                let now = now_ns();
-                let record = record?;
-                let time = record.payload().and_then(|value| value.first_chunk());
-                let time = u64::from_be_bytes(*time.ok_or("a record without its time")?);
-                received += 1;
-                if time >= times.measure_from && time < times.end {
-                    latency.saturating_record(now.saturating_sub(time));
-                }
-            }
-            None if last => return Ok((latency, received)),
-            None => {}
-        }
-    }
+    let consumer = consumer(config(address), topic, partitions, Offset::Beginning)?;
+    receive_all(times, done, || {
+        consumer.poll(POLL).map(|record| time_in(record?.payload())).transpose()
+    })
 }

@@ -4,9 +4,11 @@
 //!
 //! With `rate = 0` it is a closed loop.
 
+mod client;
 #[cfg(feature = "rdkafka")]
-mod librdkafka;
+pub(crate) mod librdkafka;
 mod own;
+mod records;
 
 use std::{
     sync::{
@@ -34,7 +36,7 @@ const LAG_MAX_NS: u64 = 2_000_000;
 /// Share of the schedule that must have been sent.
 const SENT_MIN: f64 = 0.995;
 /// How far behind its schedule a target may fall before it is given up.
-const BEHIND_MAX: Duration = Duration::from_secs(3);
+pub(crate) const BEHIND_MAX: Duration = Duration::from_secs(3);
 
 /// What a load found out.
 pub(crate) struct Measured {
@@ -78,9 +80,10 @@ fn driver(protocol: Protocol, client: Client) -> (Produce, Consume) {
     match (client, protocol) {
         #[cfg(feature = "rdkafka")]
         (Client::Librdkafka, _) => (librdkafka::produce, librdkafka::consume),
-        (_, Protocol::Kafka) => (own::produce::<Kafka>, own::consume),
-        (_, Protocol::Nats) => (own::produce::<Nats>, own::consume),
-        (_, Protocol::Redis) => (own::produce::<Redis>, own::consume),
+        (Client::Millrace, _) => (client::produce, client::consume),
+        (_, Protocol::Kafka) => (own::produce::<Kafka>, client::fetch),
+        (_, Protocol::Nats) => (own::produce::<Nats>, client::fetch),
+        (_, Protocol::Redis) => (own::produce::<Redis>, client::fetch),
     }
 }
 
@@ -100,7 +103,7 @@ pub(crate) fn run(broker: &Broker, topic: &str, w: &Workload, mut on_measure: im
     let leaders = match (w.client, broker.protocol) {
         // Each producer and consumer has a connection to each broker that leads partitions.
         (Client::Own, Protocol::Kafka) => wire::leaders(address, &topic)?,
-        // librdkafka finds the leaders itself.
+        // A client library finds the leaders itself.
         _ => vec![(address.to_owned(), (0..w.partitions).collect())],
     };
     let mut backlog = 0;
@@ -197,17 +200,19 @@ pub(crate) fn run(broker: &Broker, topic: &str, w: &Workload, mut on_measure: im
     }
     measured.invalid = if w.rate > 0 && (sent as f64) < due as f64 * SENT_MIN {
         Some(format!("the target did not hold the rate: {sent} of {due} records"))
-    } else if w.rate > 0 && measured.lag_p99 > LAG_MAX_NS {
-        Some(format!(
-            "the generator woke up {:.1} ms late (p99)",
-            measured.lag_p99 as f64 / 1e6
-        ))
+    } else if let Some(late) = lateness(measured.lag_p99).filter(|_| w.rate > 0) {
+        Some(late)
     } else if w.consumers > 0 && received < wanted {
         Some(format!("consumers received {received} of {wanted} records"))
     } else {
         None
     };
     Ok(measured)
+}
+
+/// Why a run is invalid whose generator was so many nanoseconds late at p99, if it is.
+pub(crate) fn lateness(lag_p99: u64) -> Option<String> {
+    (lag_p99 > LAG_MAX_NS).then(|| format!("the generator woke up {:.1} ms late (p99)", lag_p99 as f64 / 1e6))
 }
 
 /// What all readers read, over the time that the last of them took.
@@ -217,7 +222,13 @@ fn together(read: &[catch_up::Read]) -> Option<f64> {
     Some(bytes as f64 * 1000.0 / longest as f64)
 }
 
-fn sleep_until(time: u64) {
+/// Lets this thread wake up on time. By default the kernel may add 50 us to save wake-ups.
+pub(crate) fn wake_punctually() {
+    let _ = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1000));
+}
+
+/// Sleeps until a time on the clock of [`now_ns`].
+pub(crate) fn sleep_until(time: u64) {
     thread::sleep(Duration::from_nanos(time.saturating_sub(now_ns())));
 }
 

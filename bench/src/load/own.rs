@@ -1,6 +1,9 @@
-//! Our own client: blocking sockets and prepared bytes, so that the generator needs little CPU. Like
-//! a Kafka client, a producer limits its requests in flight; records that become due meanwhile are
+//! The harness's own producer: blocking sockets and prepared bytes, so that the generator needs little
+//! CPU. Like a Kafka client, it limits its requests in flight; records that become due meanwhile are
 //! sent together in the next request.
+//!
+//! It uses no client library, because the same code must drive NATS and Redis, and because encoding
+//! each record at saturation would take the CPU time that the broker is measured with.
 
 use std::{
     collections::VecDeque,
@@ -17,19 +20,9 @@ use std::{
 use bytes::Bytes;
 use bytestring::ByteString;
 use hdrhistogram::Histogram;
-use millrace_client::requests::wire;
-use millrace_net::kafka::messages::FetchRequest;
 
 use super::{BEHIND_MAX, Produced, Schedule, Share, Times, filler, histogram, partition_of, sleep_until};
-use crate::{
-    Outcome,
-    payload::{self, now_ns},
-    protocol::Producing,
-    workload::Workload,
-};
-
-/// How long a consumer's fetch waits for anything, as clients have it by default.
-const FETCH_WAIT_MS: i32 = 500;
+use crate::{Outcome, payload::now_ns, protocol::Producing, workload::Workload};
 
 /// A request on its way: the intended times of its records (or when it was sent, and how many).
 enum Flight {
@@ -71,8 +64,7 @@ pub(super) fn produce<P: Producing>(
             result
         })
     };
-    // The kernel may otherwise wake a sleeper 50 us late to save wake-ups.
-    let _ = std::fs::write("/proc/thread-self/timerslack_ns", "1000");
+    super::wake_punctually();
     let mut lag = histogram()?;
     let mut sender = Sender {
         protocol,
@@ -328,54 +320,6 @@ fn receive<P: Producing>(stream: TcpStream, flights: &InFlight, times: Times) ->
                 }
             }
             None => return Err("an answer came that nothing was sent for".into()),
-        }
-    }
-}
-
-/// Consumes partitions over one connection ([`Consume`](super::Consume)).
-pub(super) fn consume(
-    address: &str,
-    topic: &ByteString,
-    partitions: &[i32],
-    times: Times,
-    done: &AtomicBool,
-) -> Outcome<(Histogram<u64>, u64)> {
-    let mut stream = wire::connect(address)?;
-    let mut latency = histogram()?;
-    let mut offsets: Vec<(i32, i64)> = partitions.iter().map(|p| (*p, 0)).collect();
-    let mut received = 0;
-    let mut buffer = Vec::new();
-    loop {
-        let last = done.load(Ordering::Acquire);
-        let request = wire::fetch(topic, &offsets, FETCH_WAIT_MS)?;
-        stream.write_all(&request)?;
-        wire::answer(&mut stream, &mut buffer)?;
-        let now = now_ns();
-        let response = wire::response::<FetchRequest>(Bytes::copy_from_slice(&buffer), wire::FETCH)?;
-        let before = received;
-        for partition in response.responses.iter().flat_map(|t| &t.partitions) {
-            if partition.error_code != 0 {
-                return Err(format!(
-                    "the broker answered a fetch of partition {} with error {}",
-                    partition.partition_index, partition.error_code
-                )
-                .into());
-            }
-            let Some(records) = &partition.records else { continue };
-            let next = payload::for_each_time(records, |time| {
-                received += 1;
-                if time >= times.measure_from && time < times.end {
-                    latency.saturating_record(now.saturating_sub(time));
-                }
-            });
-            if let Some(next) = next
-                && let Some(offset) = offsets.iter_mut().find(|(p, _)| *p == partition.partition_index)
-            {
-                offset.1 = next;
-            }
-        }
-        if last && received == before {
-            return Ok((latency, received));
         }
     }
 }

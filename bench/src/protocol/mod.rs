@@ -1,6 +1,6 @@
 //! The protocols of the targets, as far as a load needs them.
 
-mod nats;
+pub(crate) mod nats;
 mod redis;
 
 use std::{io::BufReader, net::TcpStream};

@@ -50,7 +50,21 @@ impl Producing for Nats {
 }
 
 impl Nats {
-    fn publish(&self, out: &mut impl Write, subject: &str, payload: &[u8]) -> Outcome<()> {
+    /// Has JetStream push a stream's future messages to this connection.
+    pub(crate) fn push_here(&self, address: &str, stream: &str) -> Outcome<()> {
+        let config = serde_json::json!({
+            "stream_name": stream,
+            "config": {"deliver_subject": self.inbox, "deliver_policy": "new", "ack_policy": "none", "mem_storage": true},
+        });
+        call(
+            address,
+            &format!("$JS.API.CONSUMER.CREATE.{stream}"),
+            &config.to_string(),
+        )
+    }
+
+    /// Writes a message whose response goes to this connection.
+    pub(crate) fn publish(&self, out: &mut impl Write, subject: &str, payload: &[u8]) -> Outcome<()> {
         write!(out, "PUB {subject} {} {}\r\n", self.inbox, payload.len())?;
         out.write_all(payload)?;
         Ok(out.write_all(b"\r\n")?)
@@ -60,22 +74,34 @@ impl Nats {
 /// The next answer of JetStream. What else the server says is left out.
 fn message(answers: &mut BufReader<TcpStream>) -> Outcome<String> {
     loop {
-        let mut line = String::new();
-        answers.read_line(&mut line)?;
-        if line.is_empty() || line.starts_with("-ERR") {
-            return Err(format!("NATS closed the connection: {line}").into());
+        if let Some(payload) = next_message(answers)? {
+            return accepted(payload);
         }
-        if !line.starts_with("MSG ") {
-            continue;
-        }
-        let length: usize = line.split_whitespace().last().unwrap_or_default().parse()?;
-        let mut payload = vec![0; length + 2];
-        answers.read_exact(&mut payload)?;
-        let payload = String::from_utf8(payload)?;
-        return match payload.contains("\"error\"") {
-            true => Err(format!("JetStream refuses: {payload}").into()),
-            false => Ok(payload),
-        };
+    }
+}
+
+/// Reads the server's next line, and returns its payload if it is a message.
+pub(crate) fn next_message(answers: &mut BufReader<TcpStream>) -> Outcome<Option<Vec<u8>>> {
+    let mut line = String::new();
+    answers.read_line(&mut line)?;
+    if line.is_empty() || line.starts_with("-ERR") {
+        return Err(format!("NATS closed the connection: {line}").into());
+    }
+    if !line.starts_with("MSG ") {
+        return Ok(None);
+    }
+    let length: usize = line.split_whitespace().last().unwrap_or_default().parse()?;
+    let mut payload = vec![0; length + 2];
+    answers.read_exact(&mut payload)?;
+    Ok(Some(payload))
+}
+
+/// A response of JetStream, unless it is a refusal.
+pub(crate) fn accepted(payload: Vec<u8>) -> Outcome<String> {
+    let payload = String::from_utf8(payload)?;
+    match payload.contains("\"error\"") {
+        true => Err(format!("JetStream refuses: {payload}").into()),
+        false => Ok(payload),
     }
 }
 

@@ -1,6 +1,9 @@
-//! Curves as SVG.
+//! Curves and bars as SVG.
 
-use plotters::prelude::*;
+use plotters::{
+    prelude::*,
+    style::text_anchor::{HPos, Pos, VPos},
+};
 
 use crate::Outcome;
 
@@ -88,6 +91,56 @@ pub(super) fn lines(title: &str, x_name: &str, y_name: &str, axis: XAxis, series
             .background_style(WHITE.mix(0.9))
             .border_style(RGBColor(0xcc, 0xcc, 0xcc))
             .draw()?;
+        root.present()?;
+    }
+    Ok(svg)
+}
+
+/// A named range.
+pub(crate) struct Bar {
+    /// Left of it.
+    pub name: String,
+    /// Chooses its colour.
+    pub variant: usize,
+    /// Above zero, and marked with a dot.
+    pub from: f64,
+    /// At least `from`.
+    pub to: f64,
+}
+
+/// Bars below each other on a logarithmic axis. Nothing to draw gives an empty text.
+pub(crate) fn bars(title: &str, x_name: &str, bars: &[Bar]) -> Outcome<String> {
+    let mut svg = String::new();
+    if bars.is_empty() {
+        return Ok(svg);
+    }
+    {
+        let root = SVGBackend::with_string(&mut svg, (900, 110 + 17 * bars.len() as u32)).into_drawing_area();
+        root.fill(&WHITE)?;
+        let x = range(bars.iter().flat_map(|bar| [bar.from * 0.8, bar.to]));
+        let mut chart = ChartBuilder::on(&root)
+            .caption(title, ("sans-serif", 18))
+            .margin(12)
+            .margin_left(230)
+            .x_label_area_size(42)
+            .build_cartesian_2d(x.clone().log_scale(), 0.0..bars.len() as f64 + 1.0)?;
+        chart
+            .configure_mesh()
+            .disable_y_mesh()
+            .x_desc(x_name)
+            .x_label_formatter(&|x| format!("{x:.0}"))
+            .light_line_style(RGBColor(0xf0, 0xf0, 0xf0))
+            .draw()?;
+        for (row, bar) in bars.iter().enumerate() {
+            let (y, colour) = ((bars.len() - row) as f64, COLOURS[bar.variant % COLOURS.len()]);
+            let [left, from, to] = [x.start, bar.from, bar.to].map(|x| chart.backend_coord(&(x, y)));
+            let text = ("sans-serif", 15).into_font().color(&colour);
+            let text = text.pos(Pos::new(HPos::Right, VPos::Center));
+            root.draw_text(&bar.name, &text, (left.0 - 6, left.1))?;
+            root.draw_text(&format!("{:.0}", bar.from), &text, (from.0 - 7, from.1))?;
+            root.draw(&PathElement::new([from, to], colour.stroke_width(2)))?;
+            root.draw(&Circle::new(from, 4, colour.filled()))?;
+        }
         root.present()?;
     }
     Ok(svg)

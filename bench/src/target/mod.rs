@@ -52,6 +52,13 @@ pub(crate) enum Target {
     },
     /// The floor server of this program.
     Floor,
+    /// The relay of this program, for one producer and one consumer.
+    Relay {
+        /// Whether it listens on a Unix socket instead of TCP.
+        is_unix: bool,
+        /// The core on which it polls, unless it sleeps.
+        spin_on: Option<usize>,
+    },
     /// NATS with JetStream.
     Nats {
         /// `nats-server`, version 2.10 or later.
@@ -182,6 +189,12 @@ impl Target {
                 ];
                 start_and_listen(&[Program::new(&std::env::current_exe()?, &args, dir)])
             }
+            Self::Relay { is_unix, spin_on } => {
+                let mut args = vec!["relay-server".to_owned()];
+                args.extend(is_unix.then(|| "--unix".to_owned()));
+                args.extend(spin_on.map(|core| format!("--spin-on={core}")));
+                start_and_listen(&[Program::new(&std::env::current_exe()?, &args, dir)])
+            }
             Self::Millrace { binary, nodes, .. } => {
                 let ports = free_ports(*nodes)?;
                 let programs: Vec<Program> = (0..*nodes)
@@ -267,6 +280,7 @@ impl Target {
             Self::Floor => "the floor: `millrace-bench floor-server`; one thread for each connection writes what has \
                 arrived with one RWF_DSYNC write and answers; nothing can be read"
                 .into(),
+            Self::Relay { .. } => "the relay: `millrace-bench relay-server`".into(),
             Self::Nats { binary, is_flushing } => {
                 let (version, sync) = (version(binary), peers::nats_sync(*is_flushing));
                 format!("{version}: a JetStream stream in files, `sync_interval: {sync}`")
