@@ -1,8 +1,8 @@
 //! The memory journal: a ring in a tmpfs file, with a copy of each batch that is acknowledged before
 //! the journal has written it. Such a batch is *staged*. The file outlives the process, so the next
-//! start [replays](replay) what the journal lacks.
+//! start replays what the journal lacks.
 //!
-//! [`format`](mod@format) describes the file. A [`note`] in the data folder names it, and so tells the
+//! [`format`](mod@format) describes the file. A note in the data folder names it, and so tells the
 //! next start what is missing if the file is gone.
 //!
 //! Entries are written with a system call and not through a mapping: a full tmpfs or a shortened

@@ -8,6 +8,7 @@
 
 pub mod answers;
 mod calls;
+mod memory_journal;
 mod stored;
 mod transaction_record;
 
@@ -99,6 +100,11 @@ pub const TARGETS: &[Target] = &[
         name: "journal",
         run: journal,
         seeds: journal_seeds,
+    },
+    Target {
+        name: "memory_journal",
+        run: memory_journal::run,
+        seeds: memory_journal::seeds,
     },
     Target {
         name: "checkpoint",
