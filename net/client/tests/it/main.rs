@@ -4,6 +4,7 @@ mod admin;
 mod broker;
 mod dependencies;
 mod drivers;
+mod local;
 mod network;
 mod probe;
 #[cfg(all(feature = "tls", feature = "scram"))]
