@@ -183,7 +183,8 @@ impl ConsumerConfig {
     }
 
     /// No fetch starts while this many bytes wait for the application. One response from each
-    /// leader can come on top. Default: 8 MiB.
+    /// leader can come on top. Leaders that push share the rest as their credit, so up to twice as
+    /// much can wait. Default: 8 MiB.
     pub fn prefetch_bytes(mut self, prefetch_bytes: usize) -> Self {
         self.prefetch_bytes = prefetch_bytes;
         self
@@ -215,7 +216,8 @@ impl ConsumerConfig {
         self
     }
 
-    /// Whether brokers that offer it push records, instead of being asked for them. Default: true.
+    /// Whether brokers that offer it push records, instead of being asked for them. It has no
+    /// effect with [`Self::fetch_min_bytes`] above 1. Default: true.
     pub fn push(mut self, push: bool) -> Self {
         self.push = push;
         self

@@ -1,24 +1,20 @@
-//! Keeps one Fetch in flight to each leader, while there is room for more records.
+//! Keeps one Fetch in flight to each leader without a subscription, while there is room for more records.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use millrace_wire::kafka::messages::{
-    FetchRequest, FetchResponse,
-    fetch::{FetchPartition, FetchTopic},
-};
+use millrace_wire::kafka::messages::{FetchRequest, FetchResponse};
 
 use super::{
     config::{ConsumerConfig, as_ms, as_size},
-    position::NO_EPOCH,
+    partition_lists::{WITH_LAST_EPOCH, fail_all, find, topics},
     reads::{Reads, Wanted},
+    subscription::Subscriptions,
 };
 use crate::{
     error::Error,
     network::{Expect, Network, RequestId, Response, Route},
 };
 
-/// The first version with the last fetched epoch, by which the broker detects truncation.
-const WITH_LAST_EPOCH: i16 = 12;
 /// The first version that names topics by id.
 const WITH_TOPIC_IDS: i16 = 13;
 /// How long a fetch waits while other partitions are about to join it.
@@ -32,17 +28,24 @@ pub(super) struct Fetcher {
     /// the last ones.
     turns: BTreeMap<Route, usize>,
     pub(super) responses: u64,
+    pub(super) subscriptions: Subscriptions,
 }
 
 impl Fetcher {
     pub(super) fn advance(&mut self, network: &mut Network, reads: &mut Reads, config: &ConsumerConfig) {
+        self.subscriptions.advance(network, reads, config);
         for index in 0..reads.leaders().len() {
             let route = reads.leaders()[index];
-            if reads.room() == 0 || self.in_flight.contains_key(&route) || !network.ready(route) {
+            let is_asked = self.subscriptions.serves(route) || self.in_flight.contains_key(&route);
+            if is_asked || reads.room() == 0 || !network.ready(route) {
                 continue;
             }
             let wanted: Vec<Wanted> = reads.wanted(route).collect();
             if wanted.is_empty() {
+                continue;
+            }
+            if self.subscriptions.is_usable(network, route, &wanted, config) {
+                self.subscriptions.subscribe(network, reads, route, wanted, config);
                 continue;
             }
             let wait = match reads.is_settling() {
@@ -105,34 +108,6 @@ impl Fetcher {
     }
 }
 
-/// The partitions of a request, in the given order.
-fn topics<'a>(wanted: impl Iterator<Item = &'a Wanted>, version: i16, config: &ConsumerConfig) -> Vec<FetchTopic> {
-    let mut topics: Vec<FetchTopic> = Vec::new();
-    for wanted in wanted {
-        let partition = FetchPartition {
-            partition: wanted.partition.partition,
-            current_leader_epoch: wanted.leader_epoch,
-            fetch_offset: wanted.offset,
-            last_fetched_epoch: if version >= WITH_LAST_EPOCH {
-                wanted.last_epoch
-            } else {
-                NO_EPOCH
-            },
-            partition_max_bytes: as_size(config.partition_max_bytes),
-            ..FetchPartition::default()
-        };
-        match topics.last_mut() {
-            Some(topic) if topic.topic == wanted.partition.topic => topic.partitions.push(partition),
-            _ => topics.push(FetchTopic {
-                topic: wanted.partition.topic.clone(),
-                topic_id: wanted.topic_id,
-                partitions: vec![partition],
-            }),
-        }
-    }
-    topics
-}
-
 /// Passes on the partitions of a response that were asked for. `wanted` is ordered by topic and partition.
 fn accept(network: &mut Network, reads: &mut Reads, route: Route, wanted: &[Wanted], response: FetchResponse) {
     network.throttle(route, response.throttle_time_ms);
@@ -144,24 +119,11 @@ fn accept(network: &mut Network, reads: &mut Reads, route: Route, wanted: &[Want
         );
         return fail_all(network, reads, wanted, &error);
     }
-    for topic in response.responses {
-        let Some(first) = wanted.iter().find(|wanted| match topic.topic.is_empty() {
-            true => wanted.topic_id == topic.topic_id,
-            false => wanted.partition.topic == topic.topic,
-        }) else {
-            continue;
-        };
-        for data in topic.partitions {
-            let key = (&first.partition.topic, data.partition_index);
-            if let Ok(at) = wanted.binary_search_by(|w| (&w.partition.topic, w.partition.partition).cmp(&key)) {
+    for mut topic in response.responses {
+        for data in std::mem::take(&mut topic.partitions) {
+            if let Some(at) = find(wanted, &topic, data.partition_index) {
                 reads.accept(network, &wanted[at].partition, wanted[at].token, data);
             }
         }
-    }
-}
-
-fn fail_all(network: &mut Network, reads: &mut Reads, wanted: &[Wanted], error: &Error) {
-    for wanted in wanted {
-        reads.fail(network, &wanted.partition, wanted.token, error);
     }
 }

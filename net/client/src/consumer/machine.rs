@@ -35,6 +35,8 @@ const TOPIC_NAME_MAX: usize = 249;
 pub struct Stats {
     /// Responses with or without records.
     pub fetches: u64,
+    /// Those of them that brokers pushed.
+    pub pushes: u64,
     /// Bytes of the batches in them.
     pub fetched_bytes: u64,
     /// Typed values that were copied because their address did not fit their alignment.
@@ -255,7 +257,8 @@ impl ConsumerMachine {
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats {
-            fetches: self.fetcher.responses,
+            fetches: self.fetcher.responses + self.fetcher.subscriptions.pushes,
+            pushes: self.fetcher.subscriptions.pushes,
             fetched_bytes: self.reads.fetched_bytes,
             copied_values: self.reads.shared.copied_values.load(Relaxed),
             failed_auto_commits: self.group.as_ref().map_or(0, |group| group.failed_auto_commits),
@@ -319,7 +322,9 @@ impl Machine for ConsumerMachine {
         let (network, reads) = (&mut self.network, &mut self.reads);
         reads.advance(now, network);
         while let Some((id, response)) = network.next_response() {
-            if self.fetcher.handle(network, reads, id, &response) || self.lookups.handle(network, reads, id, &response)
+            if (self.fetcher.subscriptions).handle(network, reads, id, &response, &self.config)
+                || self.fetcher.handle(network, reads, id, &response)
+                || self.lookups.handle(network, reads, id, &response)
             {
                 continue;
             }
@@ -344,7 +349,8 @@ impl Machine for ConsumerMachine {
 
     fn deadline(&self) -> Option<Instant> {
         let group = self.group.as_ref().and_then(Group::deadline);
-        group.into_iter().chain(self.reads.deadline()).min()
+        let heartbeat = self.fetcher.subscriptions.deadline().filter(|_| !self.is_closing);
+        [group, heartbeat, self.reads.deadline()].into_iter().flatten().min()
     }
 
     fn take_news(&mut self) -> bool {

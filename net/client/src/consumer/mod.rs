@@ -1,10 +1,10 @@
 //! Reads records, alone or as a member of a group.
 //!
 //! [`Consumer`] is the handle, and [`ConsumerMachine`] the state machine behind it, which does no I/O.
-//! Inside the machine, `reads` has the partitions and the queue of what was fetched. `fetch` fills that
-//! queue, and `lookups` finds the offsets that seeks stand for. `group` decides which partitions are
-//! read, and commits their offsets. A [`Batch`] is decompressed and parsed by whoever holds it, outside
-//! the machine.
+//! Inside the machine, `reads` has the partitions and the queue of what was fetched. `fetch` and
+//! `subscription` fill that queue, and `lookups` finds the offsets that seeks stand for. `group` decides
+//! which partitions are read, and commits their offsets. A [`Batch`] is decompressed and parsed by
+//! whoever holds it, outside the machine.
 
 mod batch;
 mod config;
@@ -15,10 +15,12 @@ mod group;
 mod handle;
 mod lookups;
 mod machine;
+mod partition_lists;
 mod position;
 mod reads;
 mod record;
 mod shared;
+mod subscription;
 
 pub use batch::Batch;
 pub use config::{ConsumerConfig, Reset};

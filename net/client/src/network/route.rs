@@ -15,14 +15,12 @@ use crate::error::Error;
 pub enum Lane {
     /// Produce and other requests.
     Main,
-    /// Fetches, which wait for records.
+    /// Fetches, which wait for records, and subscriptions.
     Fetch,
     /// Requests to a coordinator.
     Coordinator,
     /// JoinGroup and SyncGroup, which wait for the other members.
     Join,
-    /// A subscription.
-    Push,
     /// A check on a fresh connection while another lane is silent.
     Probe,
     /// Metadata and coordinator look-ups.

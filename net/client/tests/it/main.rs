@@ -9,3 +9,4 @@ mod network;
 mod probe;
 #[cfg(all(feature = "tls", feature = "scram"))]
 mod security;
+mod subscription;

@@ -64,6 +64,13 @@ impl Reads {
         self.take_records(network, key, records, aborted);
     }
 
+    /// Notes that a partition's leader still serves it, though it has nothing new.
+    pub(crate) fn note_alive(&mut self, key: &TopicPartition, token: u64) {
+        if let Some(partition) = self.partitions.get_mut(key).filter(|p| p.token == token) {
+            partition.note_success(self.now);
+        }
+    }
+
     /// Queues the sound batches at the start of `bytes`, and an error for the first that is not.
     fn take_records(&mut self, network: &mut Network, key: &TopicPartition, mut bytes: Bytes, aborted: Aborted) {
         let partition = self.partitions.get_mut(key).expect("it is assigned");

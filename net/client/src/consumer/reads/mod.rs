@@ -169,6 +169,11 @@ impl Reads {
         self.plan = plan;
     }
 
+    /// Changes whenever [`Self::wanted`] does, except for the offsets that records have moved.
+    pub(super) fn revision(&self) -> u64 {
+        self.plan.revision
+    }
+
     /// The leaders from which records are wanted.
     pub(super) fn leaders(&self) -> &[Route] {
         &self.plan.leaders
