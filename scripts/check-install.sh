@@ -9,6 +9,7 @@ usage: scripts/check-install.sh [ARGUMENTS OF CARGO INSTALL…]
 Runs `cargo install --git --locked` on the last commit of this checkout, without a protobuf compiler
 and without the checkout's configuration of cargo. Then makes a Debian package of that program and
 unpacks it. Both go into a temporary folder; the host is not changed. --debug builds faster.
+Last, builds a project that depends on millrace-client by git, without a C compiler for libraries.
 Needs Rust, a C compiler and dpkg-deb.
 HELP
   exit
@@ -58,3 +59,17 @@ takes_and_returns_records cargo-install installed/bin/millrace
 "$checkout/scripts/package-deb.sh" "$work" "$work/installed/bin/millrace"
 dpkg-deb --extract millrace_*.deb package
 takes_and_returns_records debian-package package/usr/bin/millrace --config package/etc/millrace/millrace.toml
+
+mkdir -p user/src
+cp "$checkout/examples/src/bin/hello.rs" user/src/main.rs
+cat >user/Cargo.toml <<MANIFEST
+[package]
+name = "user"
+edition = "2024"
+
+[dependencies]
+millrace-client = { git = "file://$checkout" }
+rkyv = "0.8"
+MANIFEST
+CC=false cargo build --quiet --manifest-path user/Cargo.toml || fail "millrace-client does not build as a git dependency"
+echo "check-install.sh: millrace-client builds as a git dependency"

@@ -27,7 +27,7 @@ TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 WORK="$TARGET/test-tools"
 mkdir -p "$WORK"
 # With what is not built by default.
-PACKAGES=(--workspace --features "millrace-bench/rdkafka,millrace-compat/clients")
+PACKAGES=(--workspace --features "millrace-bench/rdkafka,millrace-compat/clients,millrace-client/tokio,millrace-client/glommio")
 # Rust tests whose subject is a time. Client tests of that kind have the marker `alone`.
 RUST_ALONE=(
   a_busy_task_that_yields_holds_up_neither_timers_nor_sockets
@@ -102,6 +102,9 @@ build() { # PARTS OF test-tools.sh…
   scripts/test-tools.sh "$WORK" "$@" >"$WORK/tools.log" 2>&1 &
   local installing=$! status=0
   linted test "${PACKAGES[@]}" --all-targets --no-run --quiet 2>&1 | tee "$WORK/build.log" || status=$?
+  # They choose other features of rkyv, and have the client as an application gets it by default.
+  linted build --manifest-path examples/Cargo.toml --target-dir "$TARGET" --locked --quiet 2>&1 |
+    tee -a "$WORK/build.log" || status=$?
   wait "$installing" || status=$?
   cat "$WORK/tools.log" >&2
   if grep -q '^warning' "$WORK/build.log"; then
@@ -112,6 +115,7 @@ build() { # PARTS OF test-tools.sh…
 
 lint() {
   check "formatting" cargo fmt --all --check
+  check "formatting of the examples" cargo fmt --manifest-path examples/Cargo.toml --check
   check "licences and banned crates" "$WORK/deny/bin/cargo-deny" --locked check licenses bans sources
   check "ruff, mypy and shellcheck" env PATH="$WORK/lint/bin:$PATH" scripts/lint-scripts.sh
 }

@@ -1,0 +1,101 @@
+"""The programs of examples/, which scripts/test.sh builds beside the broker."""
+
+import re
+import struct
+
+import kafka_tools
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+from conftest import BINARY
+from faults import ROUNDS, Faults, Program, sizes, start_cluster
+from test_readme import ROOT, run
+
+SYMBOLS = ["ACME", "GLOBEX", "INITECH", "UMBRELLA"]
+
+
+def example(cluster, name, *arguments):
+    return Program(cluster, name, "env", f"BOOTSTRAP={cluster.bootstrap}", BINARY.parent / name, *arguments)
+
+
+def create_topics(cluster):
+    cluster.create("ticks", partitions=4, replicas=len(cluster.nodes))
+    cluster.create("bars", partitions=1, replicas=len(cluster.nodes))
+
+
+def latest(totals):
+    """What `totals` has last printed for each symbol: ticks, shares, lowest and highest price."""
+    lines = re.findall(r'"(\w+)": (\d+) ticks, (\d+) shares, (\d+) to (\d+) cents\n', totals.printed())
+    return {symbol: tuple(map(int, numbers)) for symbol, *numbers in lines}
+
+
+def fed(count, times):
+    """The totals after so many runs of `feed COUNT`."""
+    totals = {}
+    for index, symbol in enumerate(SYMBOLS):
+        numbers = range(index, count, len(SYMBOLS))
+        cents = [1_000 + n % 499 for n in numbers]
+        totals[symbol] = (times * len(numbers), times * sum(1 + n % 97 for n in numbers), min(cents), max(cents))
+    return totals
+
+
+def test_the_readme_shows_the_example_that_runs(tmp_path):
+    (shown,) = re.findall(r"```rust\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+    assert shown == (ROOT / "examples/src/bin/hello.rs").read_text()
+    printed = run(tmp_path, f"millrace serve --cores 1 > log 2>&1 &\nlistens 127.0.0.1:9092\n{BINARY.parent / 'hello'}\n")
+    assert printed == "ACME costs 1250 cents\n"
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("nodes", sizes(in_ci=1))
+def test_the_pipeline_counts_each_tick_once_through_kills(make_cluster, nodes):
+    cluster = start_cluster(make_cluster, nodes)
+    create_topics(cluster)
+    faults, aggregate, totals = Faults(cluster), example(cluster, "aggregate"), example(cluster, "totals")
+    count, runs = 20_000, 3 * ROUNDS
+    for number in range(runs):
+        commits = aggregate.printed().count("committed")
+        feed = example(cluster, "feed", count)
+        aggregate.wait("a commit", lambda commits=commits: aggregate.printed().count("committed") > commits)
+        if number % 3 == 1:
+            faults.kill()
+        else:
+            aggregate.close()
+            aggregate.start()
+        feed.finish()
+    totals.wait("the totals", lambda: latest(totals) == fed(count, runs))
+    # Ticks that were read twice would show before these, which follow in every partition.
+    example(cluster, "feed", count).finish()
+    totals.wait("the last totals", lambda: latest(totals) == fed(count, runs + 1))
+
+
+@kafka_tools.needs_java
+def test_java_and_librdkafka_write_and_read_the_same_bytes(make_cluster):
+    cluster = start_cluster(make_cluster, 1)
+    create_topics(cluster)
+
+    def tick(symbol, cents, shares):
+        # rkyv keeps a string of up to eight bytes inline.
+        return struct.pack("<8sQI", symbol, cents, shares)
+
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    producer.produce("ticks", b"no tick", partition=0)
+    producer.produce("ticks", tick(b"RDKAFKA1", 1_000, 3), partition=0)
+    assert producer.flush(30) == 0
+    line = tick(b"FROMJAVA", 65, 66).decode() + "\n"
+    kafka_tools.run(kafka_tools.TOOLS + "ConsoleProducer", "--bootstrap-server", cluster.bootstrap, "--topic", "ticks", stdin=line)
+
+    aggregate, totals = example(cluster, "aggregate"), example(cluster, "totals")
+    totals.wait("the totals", lambda: latest(totals) == {"RDKAFKA1": (1, 3, 1_000, 1_000), "FROMJAVA": (1, 66, 65, 65)})
+    assert re.search(r"skipped: .*offset 0", aggregate.printed()), aggregate.printed()
+
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "g"})
+    consumer.assign([TopicPartition("bars", 0, 0)])
+    bars = {bar.key(): struct.unpack("<4Q", bar.value()) for bar in consumer.consume(2, 30)}
+    consumer.close()
+    assert bars == {b"RDKAFKA1": (1, 3, 1_000, 1_000), b"FROMJAVA": (1, 66, 65, 65)}
+    printed = kafka_tools.run(
+        kafka_tools.TOOLS + "consumer.ConsoleConsumer", "--bootstrap-server", cluster.bootstrap, "--topic", "bars",
+        "--partition", 0, "--offset", "earliest", "--max-messages", 2, "--isolation-level", "read_committed",
+        "--value-deserializer", "org.apache.kafka.common.serialization.BytesDeserializer",
+    )
+    assert "".join(first + r"\x00" * 7 for first in (r"\x01", "B", "A", "A")) in printed
