@@ -36,5 +36,7 @@ while [ "$SECONDS" -lt "$until" ]; do
   cargo run --quiet -p millrace-sim -- --seeds 5000 --from "$from"
   cargo test --quiet -p millrace-engine --test it
   cargo test --quiet -p millrace --test simulation
+  cargo build --quiet
+  MILLRACE_SEEDS=5000 MILLRACE_TEST_SEEDS=20000 cargo test --quiet -p millrace-client --test it -- seeded scripted
   from=$((from + 10000))
 done
