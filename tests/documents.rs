@@ -16,6 +16,7 @@ const PRODUCT: &[&str] = &[
     "net/src",
     "net/wire/src",
     "net/certificates/src",
+    "net/ring/src",
     "net/client/src",
     "net/records/src",
     "net/scram/src",
