@@ -1,12 +1,14 @@
 //! Tests of the client through its public interface, against real brokers and scripted ones.
 
 mod admin;
+mod allocations;
 mod broker;
 mod dependencies;
 mod drivers;
 mod local;
 mod network;
 mod probe;
+mod producer;
 #[cfg(all(feature = "tls", feature = "scram"))]
 mod security;
 mod subscription;

@@ -1,0 +1,43 @@
+//! The producer: its machine against a model of a cluster, and its handles against real brokers.
+
+mod brokers;
+mod model;
+mod pipeline;
+mod scripted;
+mod scripted_transactions;
+mod transactions;
+mod world;
+
+use millrace_client::{Consumer, ConsumerConfig, Producer, ProducerConfig, consumer::Isolation};
+
+use crate::broker::{Cluster, PATIENCE};
+
+/// The seeds of a test: `count` of them, or as many as `MILLRACE_TEST_SEEDS` says.
+fn seeds(count: u64) -> std::ops::Range<u64> {
+    0..std::env::var("MILLRACE_TEST_SEEDS").map_or(count, |text| text.parse().expect("a number"))
+}
+
+fn producer(cluster: &Cluster, config: ProducerConfig) -> Producer {
+    Producer::new(&cluster.config(), config).expect("valid settings")
+}
+
+/// The first `count` committed records of a topic, as the decimal numbers in each partition.
+fn read_numbers(cluster: &Cluster, topic: &str, count: usize) -> Vec<Vec<u32>> {
+    let partitions = cluster
+        .admin()
+        .describe_topic(topic)
+        .expect("it exists")
+        .partitions
+        .len();
+    let config = ConsumerConfig::new().isolation(Isolation::ReadCommitted);
+    let mut consumer: Consumer = Consumer::new(&cluster.config(), config).expect("valid settings");
+    consumer.subscribe([topic]).expect("a valid name");
+    let mut numbers = vec![Vec::new(); partitions];
+    for _ in 0..count {
+        let record = consumer.recv_timeout(PATIENCE).expect("readable");
+        let record = record.unwrap_or_else(|| panic!("only {numbers:?} have come"));
+        let text = str::from_utf8(record.value().expect("a value")).expect("text");
+        numbers[record.partition() as usize].push(text.parse().expect("a number"));
+    }
+    numbers
+}
