@@ -3,6 +3,7 @@
 mod admin;
 mod allocations;
 mod broker;
+mod consumer;
 mod dependencies;
 mod drivers;
 mod local;

@@ -1,0 +1,6 @@
+//! The consumer: its machine against a scripted cluster, and its handle against real brokers.
+
+mod groups;
+mod reading;
+mod script;
+mod seeded;
