@@ -31,6 +31,7 @@ pub mod router;
 pub mod server;
 pub mod shard;
 
+#[cfg(test)]
 pub use millrace_client::requests as client;
 pub use millrace_net::address;
 

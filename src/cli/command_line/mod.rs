@@ -13,6 +13,7 @@ use crate::{
 
 pub mod acl;
 pub mod cert;
+mod client_errors;
 pub mod cluster;
 pub mod config;
 pub mod consume;

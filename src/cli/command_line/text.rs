@@ -136,6 +136,16 @@ impl FromStr for Format {
     }
 }
 
+/// What a format can show of a record.
+pub(super) struct Fields<'a> {
+    pub(super) topic: &'a str,
+    pub(super) partition: i32,
+    pub(super) offset: i64,
+    pub(super) timestamp: i64,
+    pub(super) key: Option<&'a [u8]>,
+    pub(super) value: Option<&'a [u8]>,
+}
+
 impl Format {
     /// Prints a record. Nothing stands for null.
     ///
@@ -149,15 +159,27 @@ impl Format {
         offset: i64,
         record: &Record,
     ) -> io::Result<()> {
+        let fields = Fields {
+            topic,
+            partition,
+            offset,
+            timestamp: record.timestamp,
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+        };
+        self.write_fields(out, &fields)
+    }
+
+    pub(super) fn write_fields(&self, out: &mut impl Write, record: &Fields<'_>) -> io::Result<()> {
         for piece in &self.0 {
             match piece {
                 Piece::Literal(bytes) => out.write_all(bytes)?,
-                Piece::Topic => out.write_all(topic.as_bytes())?,
-                Piece::Partition => write!(out, "{partition}")?,
-                Piece::Offset => write!(out, "{offset}")?,
+                Piece::Topic => out.write_all(record.topic.as_bytes())?,
+                Piece::Partition => write!(out, "{}", record.partition)?,
+                Piece::Offset => write!(out, "{}", record.offset)?,
                 Piece::Timestamp => write!(out, "{}", record.timestamp)?,
-                Piece::Key => out.write_all(record.key.as_deref().unwrap_or_default())?,
-                Piece::Value => out.write_all(record.value.as_deref().unwrap_or_default())?,
+                Piece::Key => out.write_all(record.key.unwrap_or_default())?,
+                Piece::Value => out.write_all(record.value.unwrap_or_default())?,
             }
         }
         Ok(())

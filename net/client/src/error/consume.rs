@@ -66,10 +66,11 @@ pub enum ConsumeError {
         count: usize,
     },
     /// No leader has answered for `stall_timeout`. The consumer keeps trying.
-    #[error("{topic}-{partition} could not be read for {} s: {}", after.as_secs(), because(cause, "it has no leader"))]
+    #[error("{topic}-{partition} could not be read for {} s: {}", after.as_secs(), because(cause, leader.map_or("it has no leader", |_| "its leader is silent")))]
     Stalled {
         topic: String,
         partition: i32,
+        leader: Option<i32>,
         after: Duration,
         cause: Option<Box<Error>>,
     },

@@ -1,15 +1,11 @@
 //! Committed offsets of consumer groups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytestring::ByteString;
-use millrace_wire::kafka::{
-    errors::ResponseError,
-    messages::{
-        OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
-        offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
-        offset_fetch::OffsetFetchRequestTopic,
-    },
+use millrace_wire::kafka::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
+    offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
 };
 
 use super::{cluster::Cluster, error::ClientError};
@@ -22,38 +18,9 @@ pub fn fetch(
     cluster: &mut Cluster,
     group: &ByteString,
 ) -> Result<BTreeMap<ByteString, BTreeMap<i32, i64>>, ClientError> {
-    fetch_some(cluster, group, None)
-}
-
-/// The committed offsets of some partitions, if no open transaction can change them (KIP-447).
-///
-/// # Errors
-/// [`ClientError::UnstableOffsets`], and other [`ClientError`]s.
-pub fn fetch_stable(
-    cluster: &mut Cluster,
-    group: &ByteString,
-    topic: &ByteString,
-    partitions: &BTreeSet<i32>,
-) -> Result<BTreeMap<i32, i64>, ClientError> {
-    let topics = vec![OffsetFetchRequestTopic {
-        name: topic.clone(),
-        partition_indexes: partitions.iter().copied().collect(),
-    }];
-    Ok(fetch_some(cluster, group, Some(topics))?
-        .remove(topic)
-        .unwrap_or_default())
-}
-
-/// All offsets as they are, or the stable ones of some `topics`.
-fn fetch_some(
-    cluster: &mut Cluster,
-    group: &ByteString,
-    topics: Option<Vec<OffsetFetchRequestTopic>>,
-) -> Result<BTreeMap<ByteString, BTreeMap<i32, i64>>, ClientError> {
     let request = OffsetFetchRequest {
         group_id: group.clone(),
-        require_stable: topics.is_some(),
-        topics,
+        topics: None,
         ..Default::default()
     };
     let answer = cluster.ask_coordinator(group, 7, &request, |r| r.error_code)?;
@@ -63,9 +30,6 @@ fn fetch_some(
     for topic in answer.topics {
         let mut offsets = BTreeMap::new();
         for partition in topic.partitions {
-            if partition.error_code == ResponseError::UnstableOffsetCommit.code() {
-                return Err(ClientError::UnstableOffsets(group.clone()));
-            }
             ClientError::check_about(&about, partition.error_code, None)?;
             if partition.committed_offset >= 0 {
                 offsets.insert(partition.partition_index, partition.committed_offset);

@@ -2,7 +2,7 @@
 //!
 //! [`connection`] is one connection, in the versions that both sides know, secured as [`security`]
 //! says; [`cluster`] finds the broker that a request is for. On these stand [`offsets`],
-//! [`committed`], [`transactions`], [`producer`], [`consumer`] and [`member`], which joins a group.
+//! [`committed`], [`transactions`] and [`producer`].
 //! [`records`] does no I/O; [`attempts`] says how often something is tried; [`terminal`] prints for
 //! people.
 //!
@@ -12,9 +12,7 @@ pub mod attempts;
 pub mod cluster;
 pub mod committed;
 pub mod connection;
-pub mod consumer;
 pub mod error;
-pub mod member;
 pub mod offsets;
 pub mod producer;
 pub mod records;

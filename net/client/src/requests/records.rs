@@ -76,7 +76,7 @@ pub fn next_batch_with_header_counts(
 /// The batches of one partition in a fetch, and the aborted transactions among them.
 #[derive(Debug)]
 pub struct Fetched {
-    pub(crate) bytes: Bytes,
+    bytes: Bytes,
     aborted: Aborted,
 }
 

@@ -228,6 +228,7 @@ impl Reads {
                 Error::Consume(ConsumeError::Stalled {
                     topic: key.topic.to_string(),
                     partition: key.partition,
+                    leader: partition.route.map(|route| route.broker),
                     after,
                     cause: partition.route.and_then(failure).cloned().map(Box::new),
                 })

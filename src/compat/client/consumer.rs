@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use millrace_wire::kafka::{
+use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
         FetchRequest, FetchResponse,
@@ -27,9 +27,7 @@ use super::{
     cluster::{Cluster, PATIENCE},
     connection::{Connection, Sent},
     error::{ClientError, explain, is_passing},
-    isolation::{Aborted, Isolation},
     offsets::{self, Place},
-    records::Fetched,
     tell,
 };
 
@@ -54,7 +52,6 @@ pub struct Consumer {
     topic_id: Uuid,
     /// Whether to wait without end for partitions that are offline.
     is_patient: bool,
-    isolation: Isolation,
     reads: BTreeMap<i32, Read>,
     /// Leader and leader epoch of each partition. Without the epoch, a broker that leads no more would
     /// go on to answer, as any replica does.
@@ -98,7 +95,6 @@ impl Consumer {
             topic,
             topic_id: Uuid::nil(),
             is_patient,
-            isolation: Isolation::default(),
             reads: BTreeMap::new(),
             leaders: BTreeMap::new(),
             fetches: BTreeMap::new(),
@@ -107,13 +103,6 @@ impl Consumer {
             is_told: false,
             turn: 0,
         }
-    }
-
-    /// Sets the isolation level, before the first poll. Only [`poll_batches`](Self::poll_batches) leaves
-    /// out aborted transactions.
-    #[must_use]
-    pub fn with_isolation(self, isolation: Isolation) -> Self {
-        Self { isolation, ..self }
     }
 
     /// Reads these partitions from now on, from the given offsets and to those in `ends`.
@@ -175,16 +164,6 @@ impl Consumer {
     /// # Errors
     /// [`ClientError`].
     pub fn poll(&mut self, output: BorrowedFd<'_>) -> Result<Option<Vec<(i32, Bytes)>>, ClientError> {
-        let as_stored = |(partition, fetched): (i32, Fetched)| (partition, fetched.bytes);
-        let found = self.poll_batches(output)?;
-        Ok(found.map(|found| found.into_iter().map(as_stored).collect()))
-    }
-
-    /// As [`poll`](Self::poll), with what it takes to leave out aborted transactions.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub fn poll_batches(&mut self, output: BorrowedFd<'_>) -> Result<Option<Vec<(i32, Fetched)>>, ClientError> {
         let began = Instant::now();
         let mut failed = self.send_fetches()?;
         let waiting: Vec<(i32, &Connection)> = (self.fetches.iter())
@@ -274,7 +253,6 @@ impl Consumer {
                 max_wait_ms: WAIT_MS,
                 min_bytes: 1,
                 max_bytes: BYTES_MAX.0,
-                isolation_level: self.isolation.level(),
                 // No fetch session.
                 session_id: 0,
                 session_epoch: -1,
@@ -308,7 +286,7 @@ impl Consumer {
     fn take(
         &mut self,
         response: FetchResponse,
-        found: &mut Vec<(i32, Fetched)>,
+        found: &mut Vec<(i32, Bytes)>,
     ) -> Result<Option<ClientError>, ClientError> {
         ClientError::check(response.error_code, None)?;
         let mut failed = None;
@@ -316,11 +294,7 @@ impl Consumer {
             let (index, code) = (partition.partition_index, partition.error_code);
             if code == 0 {
                 match partition.records.filter(|r| !r.is_empty()) {
-                    Some(records) => {
-                        let aborted = partition.aborted_transactions.iter().flatten();
-                        let aborted = Aborted::new(aborted.map(|t| (t.producer_id, t.first_offset)));
-                        found.push((index, Fetched::new(records, aborted)));
-                    }
+                    Some(records) => found.push((index, records)),
                     None => self.end_with_log(index, partition.high_watermark)?,
                 }
                 continue;

@@ -1,8 +1,10 @@
 //! What programs outside this crate rely on, and our own code does not use: other paths of
-//! modules, and that each layer dereferences to the one below it.
+//! modules, earlier clients, and that each layer dereferences to the one below it.
 //!
 //! The unit tests are built without this module, so code of the library that uses it fails to
 //! compile there.
+
+pub mod client;
 
 use std::{ops::Deref, rc::Rc};
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_wire::kafka::{
+use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
         HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, Request, SyncGroupRequest,
@@ -292,19 +292,4 @@ fn assignments(
         assignment: assignors::encode(&partitions),
     };
     Ok(shares.into_iter().map(share).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_member_that_the_coordinator_has_forgotten_joins_as_a_new_one() {
-        for error in [ResponseError::UnknownMemberId, ResponseError::GroupIdNotFound] {
-            let mut member = Member::new("group".into(), "topic".into());
-            member.id = "member".into();
-            assert!(!member.stays(error.code()).expect("no failure"), "{error:?}");
-            assert!(member.id.is_empty(), "{error:?}");
-        }
-    }
 }

@@ -1,0 +1,135 @@
+//! `millrace consume`: prints the records of a topic.
+//!
+//! The start is checked with single requests, so that a wrong name or a missing leader fails at once.
+//! [`reading`] then runs the consumer.
+
+mod printer;
+mod reading;
+
+use std::{collections::BTreeSet, time::Duration};
+
+use bytestring::ByteString;
+use millrace_client::{Config, Consumer, ConsumerConfig, consumer::Seek};
+
+use self::{
+    printer::Printer,
+    reading::{Plan, Reading},
+};
+use super::{At, client_errors::explained, signals::stop_on_signals, text::Format};
+use crate::{
+    cli::output::Output,
+    client::{
+        ClientError, Cluster,
+        cluster::PATIENCE,
+        isolation::Isolation,
+        offsets::{self, Place},
+    },
+};
+
+/// Time between looks for new partitions.
+const REFRESH: Duration = Duration::from_secs(30);
+/// Time after which a broker that does not answer is given up. It may pause for 10 s because of a
+/// quota.
+const SILENCE: Duration = Duration::from_secs(12);
+/// How long a rebalance waits for the output to be read.
+const REBALANCE: Duration = Duration::from_secs(45);
+/// However slowly the output is read, a member stays in its group. This is the most that a consumer takes.
+const STAYING: Duration = Duration::from_millis(i32::MAX as u64);
+
+/// `millrace consume`
+#[derive(clap::Args)]
+pub struct Consume {
+    /// Name of the topic.
+    topic: String,
+    /// Join this consumer group, share the partitions with its other members, and commit the offsets
+    /// of what was printed. If members come or go while nobody reads the output for 45 s, others
+    /// print the last records again.
+    #[arg(long, value_name = "GROUP", conflicts_with = "partition")]
+    group: Option<String>,
+    /// End after this many records.
+    #[arg(long, value_name = "N")]
+    max_messages: Option<u64>,
+    /// Where to begin: beginning, end, an offset, or a time such as 2026-01-31T12:00:00Z. A partition
+    /// without that offset begins at the nearest one that it has. With --group it counts where
+    /// nothing is committed.
+    #[arg(long, value_name = "PLACE", default_value = "beginning")]
+    from: Place,
+    /// Only this partition.
+    #[arg(long, value_name = "P", value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+    /// Wait for new records, instead of ending where the partitions ended at the start.
+    #[arg(long)]
+    follow: bool,
+    /// With read_committed, records of aborted transactions are left out, and a partition ends before
+    /// its oldest open transaction. With read_uncommitted all records are printed.
+    #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted")]
+    isolation: Isolation,
+    /// Form of the output. With json each line is an object.
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+    /// Form of a record as text: %t topic, %p partition, %o offset, %T timestamp in ms, %k key, %v
+    /// value, %% a percent sign, and \n, \t and other escapes.
+    #[arg(long, value_name = "FORMAT", default_value = r"%v\n")]
+    format: Format,
+    /// The cluster.
+    #[command(flatten)]
+    at: At,
+}
+
+impl Consume {
+    /// Prints records until all are printed, a signal comes, or nobody reads the output any more.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn run(self) -> Result<(), ClientError> {
+        let stop = stop_on_signals().map_err(|source| ClientError::Stream {
+            stream: "waiting for signals",
+            source,
+        })?;
+        let topic = ByteString::from(self.topic.as_str());
+        let target = self.at.target()?;
+        let mut cluster = Cluster::connect(&target)?;
+        // Before the ends are asked for, so that they are not taken for those of a later topic.
+        let found = cluster.topic(&topic)?;
+        let partitions: BTreeSet<i32> = match self.partition {
+            Some(partition) => [cluster.partition(&topic, partition)?.partition_index].into(),
+            None => found.partitions.iter().map(|p| p.partition_index).collect(),
+        };
+        offsets::refuse_time_as_offset(&mut cluster, &topic, &partitions, self.from)?;
+        let mut resolve = |place| offsets::resolve_isolated(&mut cluster, &topic, &partitions, place, self.isolation);
+        let plan = Plan {
+            ends: (!self.follow).then(|| resolve(Place::End)).transpose()?,
+            starts: self.group.is_none().then(|| resolve(self.from)).transpose()?,
+            is_one_partition: self.partition.is_some(),
+            group: self.group.as_deref().map(ByteString::from),
+            topic_id: found.topic_id,
+            topic,
+        };
+        let config = Config::from(&target).request_timeout(SILENCE).metadata_max_age(REFRESH);
+        let consumer = Consumer::new(&config, self.settings()).map_err(explained)?;
+        let format = (self.output == Output::Text).then_some(self.format);
+        let printer = Printer::new(format, self.max_messages.unwrap_or(u64::MAX))?;
+        Reading::new(plan, consumer, cluster, printer, stop).run()
+    }
+
+    fn settings(&self) -> ConsumerConfig {
+        let start = match self.from {
+            Place::Beginning => Seek::Start,
+            Place::End => Seek::End,
+            Place::Offset(offset) => Seek::Nearest(offset),
+            Place::Time(time) => Seek::Time(time),
+        };
+        let settings = ConsumerConfig::new()
+            .isolation(self.isolation)
+            .start_at(start)
+            .stall_timeout(PATIENCE)
+            .max_poll_interval(STAYING)
+            .rebalance_timeout(REBALANCE)
+            // One response ahead keeps the output busy, and little is fetched that is never printed.
+            .prefetch_bytes(1 << 20);
+        match &self.group {
+            Some(group) => settings.group(group.as_str()),
+            None => settings,
+        }
+    }
+}
