@@ -63,7 +63,7 @@ pub(crate) fn records(mut batches: &[u8]) -> Vec<(Offset, u64)> {
 }
 
 /// No batch is compressed.
-struct NoTimes;
+pub(crate) struct NoTimes;
 
 impl RecordTimes for NoTimes {
     async fn each(&self, _: &BatchInfo, _: Bytes, _: &mut dyn FnMut(i32, i64) -> bool) -> Result<(), BatchError> {

@@ -18,7 +18,8 @@
 //! And in the end: all replicas are in sync and hold the same records, every acknowledged one that
 //! was not deleted among them. No offset of a deleted topic is left, and no healthy broker is fenced.
 //!
-//! `exactly_once` has histories with transactions and compaction on the same cluster.
+//! `exactly_once` has histories with transactions and compaction on the same cluster, and
+//! `real_clients` has histories with the state machines of `millrace-client`.
 //!
 //! `cluster/sim` has the same histories of the state machines alone: hundreds of times as many in
 //! the same time, with consumer groups, idempotent producers and planted bugs.
@@ -36,6 +37,7 @@ mod groups;
 mod network;
 mod node;
 mod peers;
+mod real_clients;
 mod world;
 
 use std::{fmt::Debug, thread};
@@ -46,6 +48,8 @@ use self::world::{Mistake, Outcome, World};
 const SEEDS: u64 = 60;
 /// The same for histories with transactions.
 const EXACTLY_ONCE_SEEDS: u64 = 24;
+/// The same for histories with the real client.
+const REAL_CLIENT_SEEDS: u64 = 8;
 /// The same for histories with `durability=memory`.
 const MEMORY_SEEDS: u64 = 4;
 
@@ -129,6 +133,40 @@ fn a_topic_in_memory_survives_all_kills_and_one_loss_at_a_time() {
     assert!(staged.iter().all(|batches| *batches > 0), "{staged:?}");
 }
 
+fn with_real_clients(seed: u64) -> Result<real_clients::Outcome, String> {
+    real_clients::run(seed, real_clients::Mistake::None)
+}
+
+#[test]
+fn the_real_client_reads_and_copies_each_record_once() {
+    let Some(outcomes) = histories(REAL_CLIENT_SEEDS, with_real_clients) else {
+        return;
+    };
+    let sum = |part: fn(&real_clients::Outcome) -> usize| outcomes.iter().map(part).sum::<usize>();
+    let (committed, aborted, copied) = (sum(|o| o.committed), sum(|o| o.aborted), sum(|o| o.copied));
+    let (acknowledged, cuts, elections) = (sum(|o| o.acknowledged), sum(|o| o.cuts), sum(|o| o.elections));
+    println!(
+        "{acknowledged} records, {committed} committed, {aborted} aborted, {copied} copied, {cuts} connections cut, \
+         {elections} elections"
+    );
+    assert!(committed > 50 && aborted > 30 && copied > 3_000 && cuts > 300 && elections > 80);
+}
+
+#[test]
+fn mistakes_with_the_real_client_are_found() {
+    use real_clients::Mistake::{NoIdempotence, NoRewind, ReadUncommitted};
+    for (mistake, finding) in [
+        // A duplicate or a record out of order, whichever comes first.
+        (NoIdempotence, "of Input-"),
+        (ReadUncommitted, "its transaction is not committed"),
+        (NoRewind, "is not a copy of the next input"),
+    ] {
+        // This seed has no faults of brokers, so that the first finding is of the mistake itself.
+        let found = real_clients::run(4, mistake).expect_err("it is found");
+        assert!(found.contains(finding), "{mistake:?}: {found}");
+    }
+}
+
 #[test]
 fn a_mistake_of_the_controller_is_found() {
     let found = (1..=SEEDS).find_map(|seed| World::run(seed, Mistake::UncleanElections).err());
@@ -147,4 +185,5 @@ fn brokers_without_disk_space_do_not_hand_leaderships_round() {
 fn a_seed_gives_one_history() {
     assert_eq!(history(1, plain), history(1, plain));
     assert_eq!(history(1, exactly_once::run), history(1, exactly_once::run));
+    assert_eq!(history(1, with_real_clients), history(1, with_real_clients));
 }

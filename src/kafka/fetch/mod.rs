@@ -1,7 +1,7 @@
 //! Reading partitions for clients: the [`reads`] of a fetch, the `feed`s of a subscription, a
-//! partition's part of a `response` to either, and the [`times`] of compressed records.
+//! partition's part of a [`response`] to either, and the [`times`] of compressed records.
 
 pub(crate) mod feed;
 pub mod reads;
-pub(crate) mod response;
+pub mod response;
 pub mod times;

@@ -7,7 +7,8 @@ use uuid::Uuid;
 use crate::replication::partition_operations::Given;
 
 /// What a read has returned.
-pub(crate) fn of_read(partition_index: i32, given: Given) -> PartitionData {
+#[must_use]
+pub fn of_read(partition_index: i32, given: Given) -> PartitionData {
     let aborted = given.aborted.iter().map(|a| AbortedTransaction {
         producer_id: a.producer_id,
         first_offset: a.first_offset.0,
@@ -30,7 +31,8 @@ pub(crate) fn of_read(partition_index: i32, given: Given) -> PartitionData {
 }
 
 /// A partition that cannot be read.
-pub(crate) fn of_error(partition_index: i32, error_code: i16) -> PartitionData {
+#[must_use]
+pub fn of_error(partition_index: i32, error_code: i16) -> PartitionData {
     PartitionData {
         partition_index,
         error_code,
@@ -41,7 +43,7 @@ pub(crate) fn of_error(partition_index: i32, error_code: i16) -> PartitionData {
 }
 
 /// Appends a partition. It joins the last topic if that is its own, so a topic may appear twice.
-pub(crate) fn append(topics: &mut Vec<FetchableTopicResponse>, topic_id: Uuid, data: PartitionData) {
+pub fn append(topics: &mut Vec<FetchableTopicResponse>, topic_id: Uuid, data: PartitionData) {
     match topics.last_mut() {
         Some(last) if last.topic_id == topic_id => last.partitions.push(data),
         _ => topics.push(FetchableTopicResponse {

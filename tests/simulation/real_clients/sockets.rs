@@ -1,0 +1,192 @@
+//! The driver of a client's state machine in the simulation: its connections and its clock.
+//!
+//! Bytes arrive in order, after some milliseconds and in pieces of any size. A connection that is cut
+//! loses what is on its way, and the broker still handles what it has received. A killed broker's
+//! connections end; those of a machine without power stay silent.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    io::{self, ErrorKind, IoSlice},
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use bytes::{Buf, Bytes, BytesMut};
+use millrace_client::{
+    Config, Transport,
+    network::{Action, ConnectionId, Endpoint, Machine, Network},
+};
+use millrace_engine::{disk::sim::SimRng, host::Host};
+
+use super::server::{self, FIRST_PORT, HOST};
+use crate::cluster::{Cluster, Life, NODES};
+
+/// What all clients share: the cluster, the time and chance.
+pub(super) struct Surroundings {
+    pub(super) cluster: Rc<Cluster>,
+    pub(super) now: Cell<Instant>,
+    /// Connections are cut, and clients do what is unusual.
+    pub(super) has_faults: Cell<bool>,
+    /// Connections so far, and those of them that were cut.
+    connections: Cell<usize>,
+    pub(super) cuts: Cell<usize>,
+    rng: RefCell<SimRng>,
+}
+
+impl Surroundings {
+    pub(super) fn new(seed: u64, cluster: &Rc<Cluster>) -> Rc<Self> {
+        Rc::new(Self {
+            cluster: Rc::clone(cluster),
+            now: Cell::new(Instant::now()),
+            has_faults: Cell::new(true),
+            connections: Cell::new(0),
+            cuts: Cell::new(0),
+            rng: RefCell::new(SimRng::new(seed)),
+        })
+    }
+
+    pub(super) fn below(&self, n: u64) -> u64 {
+        self.rng.borrow_mut().below(n)
+    }
+
+    pub(super) fn one_in(&self, n: u64) -> bool {
+        self.below(n) == 0
+    }
+
+    /// As [`one_in`](Self::one_in) while there are faults, and false afterwards.
+    pub(super) fn strikes(&self, n: u64) -> bool {
+        self.has_faults.get() && self.one_in(n)
+    }
+
+    /// The network of a new client, with timeouts that fit the brokers'.
+    pub(super) fn network(&self) -> Network {
+        let addresses: Vec<_> = (0..NODES).map(|node| format!("{HOST}:{}", FIRST_PORT + node)).collect();
+        let config = Config::new(addresses.join(","))
+            .transport(Transport::Tcp)
+            .connect_timeout(Duration::from_millis(200))
+            .request_timeout(Duration::from_millis(500))
+            .retry_backoff(Duration::from_millis(5), Duration::from_millis(50));
+        Network::new(&config, self.now.get(), self.below(u64::MAX)).expect("a valid configuration")
+    }
+}
+
+struct Socket {
+    node: usize,
+    /// Sent by the client, and not yet a whole request at the broker.
+    outbound: BytesMut,
+    requests: flume::Sender<Bytes>,
+    responses: flume::Receiver<Bytes>,
+    /// Sent by the broker, and not yet at the client.
+    inbound: BytesMut,
+}
+
+/// A state machine with its connections. Dropping it is the death of its process.
+pub(super) struct Driven<M> {
+    pub(super) machine: M,
+    around: Rc<Surroundings>,
+    sockets: BTreeMap<ConnectionId, Socket>,
+}
+
+impl<M: Machine> Driven<M> {
+    pub(super) fn new(around: &Rc<Surroundings>, machine: M) -> Self {
+        Self {
+            machine,
+            around: Rc::clone(around),
+            sockets: BTreeMap::new(),
+        }
+    }
+
+    /// A millisecond.
+    pub(super) fn step(&mut self) {
+        let (around, network) = (&self.around, self.machine.network());
+        network.set_time(around.now.get());
+        self.sockets.retain(|id, socket| {
+            let moved = socket.transfer(around, *id, network);
+            moved.map_err(|kind| network.failed(*id, io::Error::from(kind))).is_ok()
+        });
+        self.machine.step(self.around.now.get());
+        while let Some(action) = self.machine.network().next_action() {
+            match action {
+                Action::Connect {
+                    connection,
+                    endpoint: Endpoint::Tcp(address),
+                } => self.connect(connection, &address),
+                Action::Close { connection } => drop(self.sockets.remove(&connection)),
+                _ => unreachable!("there are no local sockets and no logins"),
+            }
+        }
+    }
+
+    fn connect(&mut self, id: ConnectionId, address: &str) {
+        let port = address
+            .rsplit_once(':')
+            .and_then(|(_, port)| port.parse::<usize>().ok());
+        let (node, network) = (
+            port.expect("an address with a port") - FIRST_PORT,
+            self.machine.network(),
+        );
+        let member = match self.around.cluster.life(node) {
+            Life::Serving(member) => member,
+            Life::Off => return,
+            _ => return network.failed(id, ErrorKind::ConnectionRefused.into()),
+        };
+        let ((requests, received), (sent, responses)) = (flume::unbounded(), flume::unbounded());
+        self.around.connections.update(|n| n + 1);
+        let name = format!("connection-{}", self.around.connections.get());
+        (member.context.host.clone()).spawn(server::serve(member, name, received, sent));
+        let socket = Socket {
+            node,
+            outbound: BytesMut::new(),
+            requests,
+            responses,
+            inbound: BytesMut::new(),
+        };
+        self.sockets.insert(id, socket);
+        network.connected(id);
+    }
+}
+
+impl Socket {
+    /// Moves some bytes in both directions.
+    fn transfer(&mut self, around: &Surroundings, id: ConnectionId, network: &mut Network) -> Result<(), ErrorKind> {
+        let has_unsent = network.has_unsent(id);
+        self.inbound.extend(self.responses.try_iter());
+        // A response that is lost is what makes a client send a request twice.
+        let is_busy = has_unsent || !self.inbound.is_empty();
+        if around.strikes(if is_busy { 150 } else { 3_000 }) {
+            around.cuts.update(|n| n + 1);
+            return Err(ErrorKind::ConnectionReset);
+        }
+        let some = |len: usize| match around.below(4) {
+            0 => 0,
+            1 => around.below(len as u64 + 1) as usize,
+            _ => len,
+        };
+        if has_unsent {
+            let mut slices = [IoSlice::new(&[]); 16];
+            let count = network.unsent(id, &mut slices);
+            let unsent: Vec<&[u8]> = slices[..count].iter().map(|slice| &**slice).collect();
+            let unsent = unsent.concat();
+            let taken = some(unsent.len());
+            self.outbound.extend_from_slice(&unsent[..taken]);
+            network.sent(id, taken);
+        }
+        while let Some(length) = self
+            .outbound
+            .first_chunk()
+            .map(|prefix| u32::from_be_bytes(*prefix) as usize)
+            && self.outbound.len() >= 4 + length
+        {
+            self.outbound.advance(4);
+            // It fails if the broker has died.
+            let _ = self.requests.send(self.outbound.split_to(length).freeze());
+        }
+        if !self.inbound.is_empty() {
+            network.receive(id, &self.inbound.split_to(some(self.inbound.len())));
+        } else if self.responses.is_disconnected() && !matches!(around.cluster.life(self.node), Life::Off) {
+            return Err(ErrorKind::UnexpectedEof);
+        }
+        Ok(())
+    }
+}
