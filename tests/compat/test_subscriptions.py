@@ -15,11 +15,12 @@ from kafka.protocol.sasl import SaslAuthenticateRequest, SaslHandshakeRequest
 from test_bad_input import answer, connect, is_closed, request
 from test_command_line import run
 from test_core_moves import Cores, alone
+from test_hang_ups import text
 from test_monitoring import samples
 from test_security import ADMIN, AUTHORIZER, client, command_config, start
 from transaction_requests import ABORT, COMMIT, ERRORS, OK, Client, Writer, batch, visible, wait
 
-API_VERSIONS, SUBSCRIBE, GRANT_CREDIT = 18, 10000, 10001
+FETCH, API_VERSIONS, SUBSCRIBE, GRANT_CREDIT = 1, 18, 10000, 10001
 MOST = 2**31 - 1
 # Nothing more is pushed if nothing comes within this time after a round trip.
 QUIET_S = 0.2
@@ -200,6 +201,32 @@ def test_credit_bounds_what_is_pushed_and_partitions_take_turns(server):
         reader.grant(MOST)
         reader.until(lambda: reader.record_bytes() == 20 * size)
         assert reader.grant(MOST) == (OK, MOST)
+
+
+def test_a_push_does_not_wait_behind_a_fetch(server):
+    topic = server.client.create(partitions=2)
+    server.produce(topic, 0, "backlog")
+    with Subscriber(server.broker.port) as reader:
+        assert reader.subscribe(reader.topic_id(topic), {0: 0}, credit=0) == OK
+        # Fetch 4 of the empty partition, which waits for minutes.
+        fetch = struct.pack(">iiiibi", -1, MOST, 1, 1, 0, 1) + text(topic) + struct.pack(">iiqi", 1, 1, 0, 1)
+        reader.socket.sendall(request(GRANT_CREDIT, 0, struct.pack(">bib", 0, MOST, 0)) + request(FETCH, 4, fetch))
+        assert int.from_bytes(answer(reader.socket)[:4]) == 7
+        reader.until(lambda: reader.values)
+        server.produce(topic, 0, "new")
+        reader.until(lambda: reader.values == {0: ["backlog", "new"]})
+
+
+def test_every_read_is_pushed_however_soon_its_subscription_is_replaced(server):
+    topic = server.client.create(partitions=2)
+    for partition in (0, 1):
+        server.produce(topic, partition, "x" * 900_000)
+    with Subscriber(server.broker.port) as reader:
+        topic_id, before = reader.topic_id(topic), server.metric("millrace_reads_total")
+        for n in range(40):
+            assert reader.subscribe(topic_id, {n % 2: 0}) == OK
+        assert reader.subscribe(topic_id, {}) == OK
+        assert server.metric("millrace_reads_total") - before == server.metric("millrace_pushes_total") > 0
 
 
 def test_read_committed_waits_for_the_end_of_a_transaction(server):

@@ -331,7 +331,7 @@ async fn converse(
     let answers = Rc::new(Answers::new(unread));
     let sender = millrace_runtime::spawn(send_answers(Rc::clone(&answers), writer));
     let result = read_requests(service, &mut reader, &answers, &mut peer).await;
-    answers.pushes.end();
+    answers.end_subscription().await;
     answers.closed.set(true);
     answers.changed.wake_all();
     let sent = sender.await;
@@ -418,7 +418,7 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
         let api = request.api;
         if api == ApiKey::Subscribe {
             // No push of the old subscription may follow the response.
-            answers.pushes.end();
+            answers.end_subscription().await;
         }
         let slot = answers.reserve();
         match login.step(service, &request, &peer.access).await {
@@ -483,7 +483,11 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
 /// The connection's sending task. It runs the subscription, too, and does so first: a push is
 /// written in the poll that reads its records.
 async fn send_answers(answers: Rc<Answers>, mut writer: Writer) -> io::Result<()> {
-    let mut sending = pin!(send_in_order(&answers, &mut writer));
+    let mut sending = pin!(async {
+        let sent = send_in_order(&answers, &mut writer).await;
+        answers.end_subscription().await;
+        sent
+    });
     poll_fn(|cx| {
         answers.pushes.poll(cx);
         sending.as_mut().poll(cx)
@@ -512,7 +516,6 @@ async fn send_in_order(answers: &Answers, writer: &mut Writer) -> io::Result<()>
         // Their memory is free in any case, though a request may keep the connection for longer.
         answers.sent(sent);
         if let Err(error) = result {
-            answers.pushes.end();
             answers.closed.set(true);
             answers.changed.wake_all();
             return Err(error);

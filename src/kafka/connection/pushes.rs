@@ -36,11 +36,13 @@ use crate::kafka::{
 /// What a connection may push, and the subscription that does it.
 #[derive(Default)]
 pub(super) struct Pushes {
-    /// It refers to the connection, so [`end`](Self::end) must be called before that can be freed.
+    /// It refers to the connection, which is freed only after [`Answers::end_subscription`].
     running: RefCell<Option<Pin<Box<dyn Future<Output = ()>>>>>,
     /// Bytes of records that may be pushed. The first batch of a push may overdraw it (KIP-74).
     credit_bytes: Cell<i32>,
     queued_bytes: Cell<usize>,
+    /// A push is being read.
+    is_reading: Cell<bool>,
     /// Number of GrantCredit requests. After each, all partitions are read: a leader that is cut off
     /// finds that out only by a read.
     grants: Cell<u64>,
@@ -72,12 +74,6 @@ impl Pushes {
         self.running.borrow().is_some()
     }
 
-    /// Ends the subscription, if there is one. A push that is already queued is still sent.
-    pub(super) fn end(&self) {
-        self.running.take();
-        self.credit_bytes.set(0);
-    }
-
     /// Notes when the client's login expires, if ever.
     pub(super) fn allow_until(&self, expires: Option<Instant>) {
         self.allowed_until.set(expires);
@@ -97,6 +93,27 @@ impl Pushes {
             error_code: error.map_or(0, ResponseError::code),
             credit_bytes: self.credit_bytes.get(),
         }
+    }
+}
+
+impl Answers {
+    /// Ends the subscription, if there is one. A push that is being read is finished and queued first:
+    /// a read on another shard would go on anyway, outside the response memory and the quota.
+    pub(super) async fn end_subscription(&self) {
+        let pushes = &self.pushes;
+        pushes.credit_bytes.set(0);
+        self.changed.wait(|| (!pushes.is_reading.get()).then_some(())).await;
+        pushes.running.take();
+        pushes.credit_bytes.set(0);
+    }
+
+    /// Queues a push ahead of all responses. Behind one that waits, such as that to a Fetch, it would
+    /// hold its memory for as long as the client likes. The response to its Subscribe has been sent.
+    fn queue_push(&self, reply: Reply) {
+        let slot = Rc::default();
+        self.slots.borrow_mut().push_front(Rc::clone(&slot));
+        self.pushes.queued_bytes.set(reply.size());
+        self.fill(&slot, reply);
     }
 }
 
@@ -171,7 +188,10 @@ impl Pusher {
             if matches!(due, Due::All) {
                 seen = answers.pushes.grants.get();
             }
+            answers.pushes.is_reading.set(true);
             self.push(&mut feed, due).await;
+            answers.pushes.is_reading.set(false);
+            answers.changed.wake_all();
             // The sending task writes the push before this one prepares for the next.
             answers.changed.wait(|| (answers.unsent.get() == 0).then_some(())).await;
             drop(turn);
@@ -242,8 +262,7 @@ impl Pusher {
             let reply = Reply::of(service, ApiKey::Subscribe, pieces, |pieces| {
                 Reply::Pieces(pieces, permit)
             });
-            pushes.queued_bytes.set(reply.size());
-            self.answers.fill(&self.answers.reserve(), reply);
+            self.answers.queue_push(reply);
         }
         self.take_pause();
     }
