@@ -263,9 +263,11 @@ define_broker_settings! {
             /// finds the sockets by itself, over a listener without TLS, whose login, ACLs and
             /// limits still apply. The broker does not start if it cannot create them.
             local_socket_dir: Option<PathBuf> = "local.socket.dir", Text, "";
-            /// Who may connect to the local sockets: the broker's user (mode 0600), also its group
-            /// (0660), or all users (0666). Other clients stay on TCP.
-            local_socket_users: LocalSocketUsers = "local.socket.users", OneOf(LocalSocketUsers::WORDS), "group";
+            /// Who may connect to the local sockets: the broker's user (mode 0600), also the files'
+            /// group (0660), or all users (0666). Other clients stay on TCP. Do not add clients to
+            /// the broker's own group, which can read all data: give the folder a group of its own,
+            /// and the setgid bit.
+            local_socket_users: LocalSocketUsers = "local.socket.users", OneOf(LocalSocketUsers::WORDS), "owner";
             /// Gives a local client that asks for it a ring in shared memory, of 516KiB per
             /// connection. Rings take at most 1/32 of `memory`; further connections use the socket.
             local_rings: bool = "local.rings", Bool, "true";

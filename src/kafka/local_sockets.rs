@@ -3,7 +3,10 @@
 use std::{
     fs::{self, Permissions},
     io,
-    os::{fd::AsFd, unix::fs::PermissionsExt},
+    os::{
+        fd::AsFd,
+        unix::fs::{MetadataExt, PermissionsExt},
+    },
     path::{Path, PathBuf},
     rc::Rc,
     sync::Arc,
@@ -27,18 +30,29 @@ const UNGREETED_MAX: u64 = 8;
 /// The sockets of all shards, with their paths; none without `local.socket.dir`.
 pub(crate) struct LocalSockets(Vec<(SocketFile, ByteString)>);
 
-/// Makes the folder if it is missing, and returns its absolute path.
+/// Makes the folder if it is missing, checks who controls it, and returns its absolute path.
 fn prepare_folder(dir: &Path) -> io::Result<PathBuf> {
     if !dir.try_exists()? {
         fs::create_dir_all(dir)?;
         // The sockets' own mode says who may connect.
         fs::set_permissions(dir, Permissions::from_mode(0o755))?;
     }
-    // Writable by all, without the sticky bit that /tmp has.
-    if fs::metadata(dir)?.permissions().mode() & 0o1002 == 0o0002 {
-        return Err(io::Error::other("any user could replace the sockets in this folder"));
+    let dir = dir.canonicalize()?;
+    // Whoever can rename a socket, or a folder above it, can put a relay in its place and read along.
+    for folder in dir.ancestors() {
+        let found = fs::metadata(folder)?;
+        let who = if ![0, rustix::process::geteuid().as_raw()].contains(&found.uid()) {
+            "another user, who owns the folder,"
+        } else if found.mode() & 0o1002 == 0o0002 {
+            // Writable by all, without the sticky bit that /tmp has.
+            "any user"
+        } else {
+            continue;
+        };
+        let reason = format!("{who} could replace the sockets below {}", folder.display());
+        return Err(io::Error::other(reason));
     }
-    dir.canonicalize()
+    Ok(dir)
 }
 
 fn refused(path: &Path, reason: impl std::fmt::Display) -> ListenError {

@@ -239,15 +239,15 @@ def test_socket_files_are_replaced_only_when_stale_and_removed_at_a_stop(make_br
     settings = {"local.socket.dir": sockets, "cores": 1}
     broker = make_broker(settings=settings)
     path = sockets / "millrace-0-0.sock"
-    assert path.stat().st_mode == stat.S_IFSOCK | 0o660
+    assert path.stat().st_mode == stat.S_IFSOCK | 0o600
     assert "another process listens there" in refusal(folder, settings)
     old = offer_over(tcp(broker.port))
     assert greet(old)
     broker.kill()
     assert path.exists()
-    broker.settings["local.socket.users"] = "owner"
+    broker.settings["local.socket.users"] = "group"
     broker.start()
-    assert path.stat().st_mode == stat.S_IFSOCK | 0o600
+    assert path.stat().st_mode == stat.S_IFSOCK | 0o660
     assert greet(old) is None and go_local(broker.port)
     assert broker.stop() == 0 and not list(sockets.iterdir())
 
@@ -255,7 +255,22 @@ def test_socket_files_are_replaced_only_when_stale_and_removed_at_a_stop(make_br
     assert "not a socket" in refusal(folder, settings) and path.read_text() == "of somebody"
     assert "may have 107" in refusal(folder, {"local.socket.dir": folder / ("long" * 25)})
     sockets.chmod(0o777)
-    assert "any user could replace" in refusal(folder, settings)
+    for below in (sockets, sockets / "below"):
+        assert "any user could replace" in refusal(folder, {"local.socket.dir": below})
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a folder away")
+def test_the_folder_may_have_a_group_for_clients_but_no_other_owner(make_broker, folder):
+    os.chown(folder, 0, 4711)
+    folder.chmod(0o2750)
+    make_broker(settings={"local.socket.dir": folder, "local.socket.users": "group", "cores": 1})
+    assert (folder / "millrace-0-0.sock").stat().st_gid == 4711
+    theirs = folder / "theirs"
+    theirs.mkdir()
+    os.chown(theirs, 4711, 4711)
+    theirs.chmod(0o3777)
+    for below in (theirs, theirs / "below"):
+        assert "another user, who owns the folder" in refusal(folder, {"local.socket.dir": below})
 
 
 @pytest.mark.parametrize("more", [{}, {"spin.us": 200}, {"runtime": "glommio", "spin.us": 200}], ids=str)
