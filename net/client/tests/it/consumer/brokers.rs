@@ -19,7 +19,9 @@ const MOMENT: Duration = Duration::from_millis(10);
 /// Writes each number as a value to each partition.
 fn write(producer: &Producer, topic: &str, partitions: i32, numbers: Range<i64>) {
     for (number, partition) in numbers.flat_map(|number| (0..partitions).map(move |partition| (number, partition))) {
-        producer.send(Record::new(topic, &number.to_be_bytes()).partition(partition)).expect("room");
+        producer
+            .send(Record::new(topic, &number.to_be_bytes()).partition(partition))
+            .expect("room");
     }
     producer.flush().expect("written");
 }
@@ -43,7 +45,13 @@ fn number(value: Option<&[u8]>) -> i64 {
 }
 
 fn next(consumer: &mut Consumer) -> i64 {
-    number(consumer.recv_timeout(PATIENCE).expect("no failure").expect("a record").value())
+    number(
+        consumer
+            .recv_timeout(PATIENCE)
+            .expect("no failure")
+            .expect("a record")
+            .value(),
+    )
 }
 
 #[test]
@@ -51,16 +59,35 @@ fn a_record_has_what_was_written() {
     let cluster = Cluster::shared();
     let (topic, producer) = (cluster.topic_with(1, &[("retention.ms", "-1")]), producer(&cluster));
     let headers = [("a", Some(&[7; 200][..])), ("", None), ("a", Some(&[][..]))];
-    producer.send(Record::new(&topic, "value").key("key").timestamp_ms(1234).headers(&headers)).expect("room");
-    producer.send(Record::nullable(&topic, None::<&str>).headers(&headers[1..2])).expect("room");
+    producer
+        .send(
+            Record::new(&topic, "value")
+                .key("key")
+                .timestamp_ms(1234)
+                .headers(&headers),
+        )
+        .expect("room");
+    producer
+        .send(Record::nullable(&topic, None::<&str>).headers(&headers[1..2]))
+        .expect("room");
     producer.flush().expect("written");
     let mut consumer = subscribed(&cluster, &topic, ConsumerConfig::new());
     let record = consumer.recv().expect("a record");
-    assert_eq!((record.topic(), record.partition(), record.offset(), record.timestamp()), (&*topic, 0, 0, 1234));
+    assert_eq!(
+        (record.topic(), record.partition(), record.offset(), record.timestamp()),
+        (&*topic, 0, 0, 1234)
+    );
     assert_eq!((record.key(), record.value()), (Some(&b"key"[..]), Some(&b"value"[..])));
-    assert!(record.headers().eq(headers.map(|(name, value)| (name.as_bytes(), value))));
+    assert!(
+        record
+            .headers()
+            .eq(headers.map(|(name, value)| (name.as_bytes(), value)))
+    );
     let tombstone = consumer.recv().expect("a record");
-    assert_eq!((tombstone.key(), tombstone.value(), tombstone.headers().count()), (None, None, 1));
+    assert_eq!(
+        (tombstone.key(), tombstone.value(), tombstone.headers().count()),
+        (None, None, 1)
+    );
     assert!(consumer.try_recv().expect("no failure").is_none());
 }
 
@@ -132,13 +159,19 @@ impl Members {
                 }
             }
             let all: Vec<_> = self.consumers.iter().flat_map(Consumer::assignment).collect();
-            assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), all.len(), "a partition has two owners");
+            assert_eq!(
+                all.iter().collect::<BTreeSet<_>>().len(),
+                all.len(),
+                "a partition has two owners"
+            );
             holds(self)
         });
     }
 
     fn has_shares(&self, share: usize) -> bool {
-        self.consumers.iter().all(|consumer| consumer.assignment().len() == share)
+        self.consumers
+            .iter()
+            .all(|consumer| consumer.assignment().len() == share)
     }
 }
 
@@ -194,7 +227,11 @@ fn aborted_and_open_transactions_are_not_read() {
     let topic = cluster.topic(1);
     let config = ProducerConfig::default().transactional_id(unique("id"));
     let producer = Producer::new(&cluster.config(), config).expect("a producer");
-    let mut consumer = subscribed(&cluster, &topic, ConsumerConfig::new().isolation(Isolation::ReadCommitted));
+    let mut consumer = subscribed(
+        &cluster,
+        &topic,
+        ConsumerConfig::new().isolation(Isolation::ReadCommitted),
+    );
     for (numbers, commits) in [(0..3, false), (3..4, true), (4..6, false), (6..7, true)] {
         producer.begin().expect("begun");
         write(&producer, &topic, 1, numbers.clone());
@@ -212,7 +249,9 @@ fn aborted_and_open_transactions_are_not_read() {
 fn a_member_reads_everything_once_while_each_broker_is_killed() {
     let mut cluster = Cluster::start(3, &[]);
     let (topic, producer) = (cluster.topic(3), producer(&cluster));
-    let config = member("group").session_timeout(2 * PATIENCE).stall_timeout(2 * PATIENCE);
+    let config = member("group")
+        .session_timeout(2 * PATIENCE)
+        .stall_timeout(2 * PATIENCE);
     let mut consumer = subscribed(&cluster, &topic, config);
     let mut read = [0; 3];
     for round in 0..4 {
@@ -245,14 +284,20 @@ fn a_cancelled_recv_loses_nothing() {
     use futures_lite::future;
     let cluster = Cluster::shared();
     let (topic, producer) = (cluster.topic(1), producer(&cluster));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime");
     let config = (cluster.config(), member(&unique("group")));
     let reading = runtime.spawn(async move {
         let mut consumer =
-            Consumer::<millrace_client::Raw, _>::with_runtime(&config.0, config.1, millrace_client::Tokio).expect("a consumer");
+            Consumer::<millrace_client::Raw, _>::with_runtime(&config.0, config.1, millrace_client::Tokio)
+                .expect("a consumer");
         consumer.subscribe([topic.as_str()]).expect("a topic");
         for expected in 0..50 {
-            producer.send(Record::new(&topic, &i64::to_be_bytes(expected))).expect("room");
+            producer
+                .send(Record::new(&topic, &i64::to_be_bytes(expected)))
+                .expect("room");
             let read = loop {
                 if let Some(record) = future::poll_once(consumer.recv()).await {
                     break number(record.expect("a record").value());
@@ -264,5 +309,8 @@ fn a_cancelled_recv_loses_nothing() {
         consumer.commit().await.expect("a member");
         consumer.close(PATIENCE).await.expect("closed");
     });
-    runtime.block_on(async { tokio::time::timeout(PATIENCE, reading).await }).expect("in time").expect("no panic");
+    runtime
+        .block_on(async { tokio::time::timeout(PATIENCE, reading).await })
+        .expect("in time")
+        .expect("no panic");
 }

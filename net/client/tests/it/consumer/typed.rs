@@ -66,13 +66,21 @@ fn prices(n: u64) -> Prices {
 fn fetched<T>(records: &[(Option<&[u8]>, Option<Fingerprint>)]) -> (Script, Batch<T>) {
     let mut batch = BatchWriter::new(0, 0);
     for (index, (value, fingerprint)) in records.iter().enumerate() {
-        let header = |found: &Fingerprint| (FINGERPRINT_HEADER.into(), Some(Bytes::copy_from_slice(found.as_bytes())));
+        let header = |found: &Fingerprint| {
+            (
+                FINGERPRINT_HEADER.into(),
+                Some(Bytes::copy_from_slice(found.as_bytes())),
+            )
+        };
         let headers: Vec<_> = fingerprint.iter().map(header).collect();
         batch.push(0, Some(&vec![0; index]), value.map(|value| [value]), &headers);
     }
     let mut script = Script::new(1, ConsumerConfig::new().max_depth(10));
     script.logs[0].append(&batch.finish((-1, -1, -1)));
-    script.consumer.assign([(key(0), Seek::Offset(0))]).expect("a partition");
+    script
+        .consumer
+        .assign([(key(0), Seek::Offset(0))])
+        .expect("a partition");
     let Some(Ok(Event::Data(batch))) = script.poll(SECOND) else {
         panic!("no batch");
     };
@@ -100,7 +108,9 @@ fn a_value_is_copied_only_where_its_address_does_not_fit() {
 #[test]
 fn a_wrong_record_is_an_error_with_its_offset_and_the_next_one_follows() {
     let chain = |links| {
-        let chain = (0..links).fold(Chain { next: None }, |next, _| Chain { next: Some(next.into()) });
+        let chain = (0..links).fold(Chain { next: None }, |next, _| Chain {
+            next: Some(next.into()),
+        });
         rkyv::to_bytes::<rancor::Error>(&chain).expect("an archive")
     };
     let (short, long, own) = (chain(9), chain(10), Some(Fingerprint::of::<Chain>()));
@@ -131,7 +141,15 @@ fn a_wrong_record_is_an_error_with_its_offset_and_the_next_one_follows() {
             Err(other) => panic!("{other}"),
         });
     }
-    let expected = ["other type", "invalid", "invalid", "too deep", "0 levels", "10 levels", "10 levels"];
+    let expected = [
+        "other type",
+        "invalid",
+        "invalid",
+        "too deep",
+        "0 levels",
+        "10 levels",
+        "10 levels",
+    ];
     assert_eq!(read, (0..).zip(expected.map(String::from)).collect::<Vec<_>>());
 }
 
@@ -143,7 +161,9 @@ fn a_consumer_lends_values_without_an_allocation_or_a_copy() {
     let producer = Producer::<Packed>::new(&cluster.config(), ProducerConfig::default()).expect("a producer");
     for id in 0..COUNT {
         let payload = [id; 1000];
-        producer.send(Record::new(&topic, &Packed { id, payload })).expect("room");
+        producer
+            .send(Record::new(&topic, &Packed { id, payload }))
+            .expect("room");
     }
     producer.flush().expect("written");
     let mut consumer = Consumer::<Packed>::new(&cluster.config(), ConsumerConfig::new()).expect("a consumer");
@@ -166,7 +186,9 @@ fn without_validation_values_are_still_aligned_and_their_type_is_checked() {
     let topic = cluster.topic(1);
     let typed = Producer::<Prices>::new(&cluster.config(), ProducerConfig::default()).expect("a producer");
     for n in 0..32 {
-        typed.send(Record::new(&topic, &prices(n)).key(&vec![0; n as usize])).expect("room");
+        typed
+            .send(Record::new(&topic, &prices(n)).key(&vec![0; n as usize]))
+            .expect("room");
     }
     typed.flush().expect("written");
     let raw: Producer = Producer::new(&cluster.config(), ProducerConfig::default()).expect("a producer");
@@ -182,5 +204,11 @@ fn without_validation_values_are_still_aligned_and_their_type_is_checked() {
         assert!(cents.as_ptr().is_aligned() && *cents == [n; 3]);
     }
     let foreign = consumer.recv();
-    assert!(matches!(foreign, Err(Error::Consume(ConsumeError::InvalidValue { offset: 32, .. }))), "{foreign:?}");
+    assert!(
+        matches!(
+            foreign,
+            Err(Error::Consume(ConsumeError::InvalidValue { offset: 32, .. }))
+        ),
+        "{foreign:?}"
+    );
 }
