@@ -1,12 +1,12 @@
 //! Reads a value where it lies in the receive buffer.
 
-use std::num::NonZeroUsize;
+use std::{error::Error, fmt, num::NonZeroUsize};
 
 use rkyv::{
     Archived,
     api::high::HighValidator,
     bytecheck::CheckBytes,
-    rancor::{BoxedError, Failure, Source},
+    rancor::{Failure, Source, Trace},
     util::AlignedVec,
     validation::{Validator, archive::ArchiveValidator, shared::SharedValidator},
 };
@@ -71,6 +71,33 @@ pub struct Refusal {
     pub(crate) reason: String,
 }
 
+/// Why validation failed, with the innermost context. rancor's own errors do not show their context, and
+/// only that names the depth limit.
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
+pub struct Fault {
+    text: String,
+    has_context: bool,
+}
+
+impl Source for Fault {
+    fn new<E: Error + Send + Sync + 'static>(source: E) -> Self {
+        Self {
+            text: source.to_string(),
+            has_context: false,
+        }
+    }
+}
+
+impl Trace for Fault {
+    fn trace<C: fmt::Debug + fmt::Display + Send + Sync + 'static>(mut self, context: C) -> Self {
+        if !std::mem::replace(&mut self.has_context, true) {
+            self.text = format!("{context} ({})", self.text);
+        }
+        self
+    }
+}
+
 impl Readable for Raw {
     type View = [u8];
 
@@ -88,7 +115,7 @@ impl Readable for Raw {
 impl<T> Readable for T
 where
     T: Value + 'static,
-    Archived<T>: for<'v> CheckBytes<HighValidator<'v, Failure>> + for<'v> CheckBytes<HighValidator<'v, BoxedError>>,
+    Archived<T>: for<'v> CheckBytes<HighValidator<'v, Failure>> + for<'v> CheckBytes<HighValidator<'v, Fault>>,
 {
     type View = Archived<T>;
 
@@ -128,11 +155,7 @@ where
         {
             return Ok(value);
         }
-        validate::<T, BoxedError>(copy(bytes), checks).map_err(|error| {
-            // The further lines are the path to the fault, one for each level.
-            let text = error.to_string();
-            refusal(false, &text.lines().next().unwrap_or_default())
-        })
+        validate::<T, Fault>(copy(bytes), checks).map_err(|fault| refusal(false, &fault))
     }
 }
 
@@ -141,6 +164,7 @@ fn validate<T: Value, E: Source>(bytes: &[u8], checks: Checks) -> Result<&Archiv
 where
     Archived<T>: for<'v> CheckBytes<HighValidator<'v, E>>,
 {
-    let bounds = ArchiveValidator::with_max_depth(bytes, Some(checks.max_depth));
+    // rkyv refuses the level that it is given.
+    let bounds = ArchiveValidator::with_max_depth(bytes, Some(checks.max_depth.saturating_add(1)));
     rkyv::api::access_with_context::<Archived<T>, _, E>(bytes, &mut Validator::new(bounds, SharedValidator::new()))
 }
