@@ -26,7 +26,8 @@ pub enum Event<D> {
         /// Why.
         cause: Cause,
     },
-    /// Another topic has taken this name. Its partitions are read from their start.
+    /// Another topic has taken this name. Its partitions are read from their start, unless the group has
+    /// read them already.
     TopicRecreated(ByteString),
 }
 

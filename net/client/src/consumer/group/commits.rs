@@ -12,6 +12,7 @@ use millrace_wire::kafka::{
         offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     },
 };
+use uuid::Uuid;
 
 use super::{
     coordinator::Coordinator,
@@ -120,7 +121,9 @@ impl Commits {
         while let Some(commit) = self.pending.front_mut() {
             commit.offsets.retain(|key, position| {
                 let is_deleted = match network.topic(&key.topic) {
-                    Some(Ok(topic)) => !position.topic_id.is_nil() && position.topic_id != topic.id,
+                    Some(Ok(topic)) => {
+                        ![Uuid::nil(), topic.id, reads.topic_id(&key.topic)].contains(&position.topic_id)
+                    }
                     Some(Err(error)) => matches!(error, Error::UnknownTopic { .. }),
                     None => false,
                 };

@@ -33,6 +33,8 @@ const SILENCE: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Watched {
     id: Uuid,
+    /// The id before, and until when it is taken for the view of a broker that lags behind.
+    replaced: Option<(Uuid, Instant)>,
     /// Its number of partitions in the latest metadata that had it.
     count: usize,
     /// The partitions from this index on appeared while the consumer ran.
@@ -80,8 +82,14 @@ impl Reads {
                 }
                 _ => continue,
             };
+            if (watched.replaced).is_some_and(|(id, until)| id == topic.id && self.now < until) {
+                continue;
+            }
             let count = topic.partitions.len();
             let is_another = !watched.id.is_nil() && !topic.id.is_nil() && watched.id != topic.id;
+            if is_another {
+                watched.replaced = Some((watched.id, self.now + self.config.stall_timeout));
+            }
             (watched.id, watched.count) = (topic.id, count);
             watched.first_new = if is_another {
                 Some(0)
@@ -104,6 +112,9 @@ impl Reads {
             let route = known.and_then(|known| known.route(Lane::Fetch));
             let leader_epoch = known.map_or(NO_EPOCH, |known| known.leader_epoch);
             let topic_id = self.topics.get(&key.topic).map_or(partition.topic_id, |topic| topic.id);
+            if topic.is_some_and(|topic| topic.id != topic_id) {
+                continue;
+            }
             if (route, leader_epoch, topic_id) != (partition.route, partition.leader_epoch, partition.topic_id) {
                 (partition.route, partition.leader_epoch, partition.topic_id) = (route, leader_epoch, topic_id);
                 self.revision += 1;
@@ -116,7 +127,7 @@ impl Reads {
         self.metadata_version = Some(network.metadata_version());
     }
 
-    /// Reads a topic that was created again from its start.
+    /// Reads a topic that was created again from its start, or from what the group has committed for it.
     fn start_over(&mut self, name: &ByteString, count: usize) {
         if self.reads_all {
             self.remove(|key| key.topic == *name && usize::try_from(key.partition).is_ok_and(|index| index >= count));
@@ -129,8 +140,15 @@ impl Reads {
             .collect();
         for key in keys {
             let partition = self.renew(&key);
+            // A partition that was never read under the old id may come from a member that has read the
+            // new topic already. Without a commit it starts at the start, too.
+            let from = if partition.high_watermark.is_none() {
+                Seek::Committed
+            } else {
+                Seek::Start
+            };
             (partition.started_at, partition.committed, partition.high_watermark) = (None, None, None);
-            self.seek(&key, Seek::Start);
+            self.seek(&key, from);
         }
         if !(self.notices.iter()).any(|event| matches!(event, Event::TopicRecreated(other) if other == name)) {
             self.announce(Event::TopicRecreated(name.clone()));

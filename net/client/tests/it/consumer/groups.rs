@@ -299,3 +299,24 @@ fn an_empty_subscription_leaves_the_group() {
     assert_eq!(script.story(), ["revoked [0]"]);
     assert_eq!(script.group.member, None);
 }
+
+#[test]
+fn a_member_that_learns_late_of_a_new_topic_keeps_to_the_commits_of_its_group() {
+    let mut script = Script::subscribed(1, 3, member());
+    script.group.share = Some(Vec::new());
+    assert_eq!(script.story(), ["assigned []"]);
+    script.topic_id = Uuid::from_u128(2);
+    script.group.committed.insert(0, (2, 0));
+    (script.group.share, script.group.is_rebalancing) = (Some(vec![0]), true);
+    let story = script.story();
+    assert!(
+        story.ends_with(&["t-0 at 2: Committed", "t-0 [2]"].map(String::from)),
+        "{story:?}"
+    );
+    // A broker that lags behind still names the old topic.
+    for id in [1, 2] {
+        script.topic_id = Uuid::from_u128(id);
+        script.consumer.network().refresh_metadata();
+        assert_eq!(script.story(), [""; 0]);
+    }
+}
