@@ -122,7 +122,8 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
     /// Calls `f`. If that returns `None`, reads what has arrived and calls it again. Never waits.
     pub fn try_now<T>(&self, mut f: impl FnMut(&mut M, Instant) -> Option<T>) -> Option<T> {
         let shared = &*self.handle.shared;
-        let state = &mut *shared.lock();
+        let mut guard = shared.lock();
+        let state = &mut *guard;
         let now = Instant::now();
         state.machine.network().set_time(now);
         let mut found = f(&mut state.machine, now);
@@ -136,6 +137,11 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
             shared.relieve_keeper(state, now);
         }
         self.leave(state, now);
+        drop(guard);
+        // The caller probably polls in a loop, which would keep a broker on the same core from running.
+        if found.is_none() && !self.handle.spin.is_zero() {
+            local::pause(now);
+        }
         found
     }
 
