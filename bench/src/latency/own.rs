@@ -26,7 +26,11 @@ pub(super) fn connect(address: &str, topic: &str, case: Case, is_pushed: bool) -
         topic: topic.to_owned(),
         case,
     };
-    let receiver = Consuming { consumer, case };
+    let receiver = Consuming {
+        consumer,
+        case,
+        is_pushed,
+    };
     Ok((Box::new(sender), Box::new(receiver)))
 }
 
@@ -59,6 +63,7 @@ impl Sender for Producing {
 struct Consuming {
     consumer: Consumer,
     case: Case,
+    is_pushed: bool,
 }
 
 impl Receiver for Consuming {
@@ -71,6 +76,9 @@ impl Receiver for Consuming {
     }
 
     fn check(&mut self) -> Outcome<()> {
+        if self.is_pushed && self.consumer.stats().pushes == 0 {
+            return Err("the broker pushed no records".into());
+        }
         check_transport(&self.consumer.transports(), self.case)
     }
 }

@@ -20,6 +20,8 @@ pub(super) const POLL: Duration = Duration::from_millis(20);
 const CONNECT: Duration = Duration::from_secs(30);
 /// Load before the measured time, in nanoseconds.
 const WARM_UP_NS: u64 = 200_000_000;
+/// Nanoseconds after which a spinning generator offers its core, as the client's own spinning does.
+const YIELD_NS: u64 = 50_000;
 /// Share of its core below which a spinning run is invalid. The disk's interrupts may take a part.
 const CORE_SHARE_MIN: f64 = 0.6;
 
@@ -222,9 +224,16 @@ fn probe(sender: &mut dyn Sender, receiver: &mut dyn Receiver, value: &[u8]) -> 
 fn spin(sending: &mut Sending<'_>, receiving: &mut Receiving<'_>) -> Outcome<Option<String>> {
     let (began, cpu_before) = (Instant::now(), cpu_time());
     let mut now = now_ns();
+    let mut yielded = now;
     while receiving.goes_on(now) {
         match sending.next_due() {
-            Some(due) if due <= now => sending.send(due)?,
+            Some(due) if due <= now => {
+                sending.send(due)?;
+            }
+            _ if now - yielded >= YIELD_NS => {
+                thread::yield_now();
+                yielded = now;
+            }
             // Acknowledgements are read while no record is on its way, so that they delay none.
             _ if receiving.received == sending.sent => sending.sender.poll()?,
             _ => {}
