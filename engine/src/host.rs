@@ -124,7 +124,8 @@ pub trait Host: Clone + 'static {
     fn create_memory_file(&self, _path: &Path, _len: u64) -> impl Future<Output = io::Result<Box<dyn MemoryFile>>> {
         async { Err(io::ErrorKind::Unsupported.into()) }
     }
-    /// Reads such a file, which must have `len` bytes.
+    /// Reads such a file, which must have `len` bytes and be private to this user or to the data
+    /// folder's owner.
     fn read_memory_file(&self, _path: &Path, _len: u64) -> io::Result<Vec<u8>> {
         Err(io::ErrorKind::Unsupported.into())
     }

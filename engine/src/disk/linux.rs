@@ -287,7 +287,12 @@ impl Host for LinuxHost {
     }
 
     fn read_memory_file(&self, path: &Path, len: u64) -> io::Result<Vec<u8>> {
-        tmpfs::read(path, len)
+        // Root may read the data folder of the broker's user.
+        let owners = [
+            rustix::process::geteuid().as_raw(),
+            rustix::fs::fstat(&*self.dir)?.st_uid,
+        ];
+        tmpfs::read(path, len, &owners)
     }
 
     fn remove_memory_file(&self, path: &Path) {

@@ -58,13 +58,17 @@ pub(super) fn create(path: &Path, len: u64) -> io::Result<TmpfsFile> {
     Ok(TmpfsFile { file, len })
 }
 
-/// Reads a file that must have `len` bytes. After a reboot anyone may have put anything at its path.
-pub(super) fn read(path: &Path, len: u64) -> io::Result<Vec<u8>> {
+/// Reads a file that must have `len` bytes, and be private to one of the users in `owners`. After a
+/// reboot anyone may have put anything at its path.
+pub(super) fn read(path: &Path, len: u64, owners: &[u32]) -> io::Result<Vec<u8>> {
     let mut options = OpenOptions::new();
     let file = (options.read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)).open(path)?;
     let found = file.metadata()?;
     if !found.is_file() || found.len() != len {
         return Err(io::Error::other(format!("it is not a file of {len} bytes")));
+    }
+    if !owners.contains(&found.uid()) || found.mode() & 0o077 != 0 {
+        return Err(io::Error::other("it belongs to another user, or others may use it"));
     }
     let mut bytes = Vec::new();
     file.take(len).read_to_end(&mut bytes)?;
@@ -84,6 +88,8 @@ pub(super) fn remove(path: &Path) {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use uuid::Uuid;
 
     use super::*;
@@ -95,8 +101,12 @@ mod tests {
         assert_eq!(fs::metadata(&path)?.mode() & 0o777, 0o600);
         assert!(create(&path, 8192).is_err(), "a file that exists is never used");
         file.write_at([b"ab", b"c"], 4095)?;
-        assert_eq!(read(&path, 8192)?[4094..4099], *b"\0abc\0");
-        assert!(file.is_intact() && read(&path, 4096).is_err());
+        let me = rustix::process::geteuid().as_raw();
+        assert_eq!(read(&path, 8192, &[me])?[4094..4099], *b"\0abc\0");
+        assert!(file.is_intact() && read(&path, 4096, &[me]).is_err());
+        assert!(read(&path, 8192, &[me + 1]).is_err(), "another user's");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o620))?;
+        assert!(read(&path, 8192, &[me]).is_err(), "the group may write it");
         file.file.set_len(0)?;
         assert!(!file.is_intact());
         file.write_at([b"no signal", b""], 8183)?;

@@ -34,7 +34,7 @@ pub(super) const FORMAT: Format = Format {
 /// Whose memory journal a file is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Identity {
-    /// A random id, which only the file and its note in the data folder have.
+    /// A random id, which only the file has.
     pub id: Uuid,
     /// The shard.
     pub shard: ShardId,

@@ -10,6 +10,7 @@ use std::{
 };
 
 use rkyv::{Archive, Deserialize, Serialize, rancor};
+use siphasher::sip128::SipHasher24;
 use uuid::Uuid;
 
 use super::format::{FORMAT, Identity};
@@ -26,13 +27,13 @@ use crate::{
 /// The content of a note.
 #[derive(Archive, Serialize, Deserialize, Debug)]
 pub(crate) struct Note {
-    /// [`Identity::id`].
+    /// The [`digest`] of the file's id.
     pub(crate) id: [u8; 16],
     /// The memory journal's file.
     pub(crate) file: String,
     /// Length of that file.
     pub(crate) file_bytes: u64,
-    /// Ids of the topics. There are none until the file is made.
+    /// Ids of the topics, sorted. There are none until the file is made.
     pub(crate) topics: Vec<[u8; 16]>,
 }
 
@@ -43,6 +44,16 @@ pub struct Lost {
     pub topics: BTreeSet<Uuid>,
     /// A note is damaged, so there may be other topics.
     pub is_incomplete: bool,
+}
+
+/// What a note says of a file's id. The broker's group can read notes, and whoever knows the id can
+/// forge entries in a payload.
+pub(crate) fn digest(id: Uuid) -> Uuid {
+    Uuid::from_bytes(
+        SipHasher24::new_with_key(id.as_bytes())
+            .hash(b"memory journal")
+            .as_bytes(),
+    )
 }
 
 /// Path of a note in the folder of the journals.

@@ -10,7 +10,10 @@ use super::{
 };
 use crate::{
     error::StorageError,
-    format::batch::Batch,
+    format::{
+        batch::Batch,
+        layout::{FileHeader, FileKind},
+    },
     host::Host,
     log::Truncation,
     types::{PartitionMap, ShardId},
@@ -43,10 +46,7 @@ pub(crate) async fn replay<H: Host>(
     let contents = match note::load(host, &path).await {
         Ok(None) => return Ok(None),
         Ok(Some(note)) if note.topics.is_empty() => Contents::default(),
-        Ok(Some(note)) => {
-            let id = Uuid::from_bytes(note.id);
-            read(host, &note, Identity { id, shard, incarnation })?
-        }
+        Ok(Some(note)) => read(host, &note, shard, incarnation)?,
         Err(error) if note::is_damage(&error) => lost(&error),
         Err(error) => return Err(error),
     };
@@ -70,24 +70,32 @@ pub(crate) async fn replay<H: Host>(
     }))
 }
 
-fn read<H: Host>(host: &H, note: &note::Note, identity: Identity) -> Result<Contents, StorageError> {
+fn read<H: Host>(host: &H, note: &note::Note, shard: ShardId, incarnation: u64) -> Result<Contents, StorageError> {
     let path = Path::new(&note.file);
-    let file = host.read_memory_file(path, note.file_bytes);
-    match file.map_err(StorageError::io("read", path)) {
-        Ok(file) => {
-            let mut contents = format::decode(&file.into(), identity, path);
+    let file = (host.read_memory_file(path, note.file_bytes)).map_err(StorageError::io("read", path));
+    let found = file.and_then(|file| Ok((FileHeader::decode(&file, FileKind::MemoryJournal, path)?.id, file)));
+    match found {
+        Ok((id, file)) if note::digest(id).into_bytes() == note.id => {
+            let mut contents = format::decode(&file.into(), Identity { id, shard, incarnation }, path);
             contents.loss = contents.loss.map(|reason| format!("{}: {reason}", note.file));
+            // A note drops a topic once its partitions have left the shard.
+            let is_named = |topic: &Uuid| note.topics.binary_search(topic.as_bytes()).is_ok();
+            contents.staged.retain(|s| is_named(&s.batch.header.key.topic));
             Ok(contents)
         }
+        Ok(_) => Ok(lost(&format!(
+            "{}: it belongs to another data folder or start",
+            note.file
+        ))),
         Err(error) if error.is_shortage() => Err(error),
         Err(error) => Ok(lost(&error)),
     }
 }
 
-fn lost(error: &StorageError) -> Contents {
+fn lost(reason: &impl ToString) -> Contents {
     Contents {
         staged: Vec::new(),
-        loss: Some(error.to_string()),
+        loss: Some(reason.to_string()),
     }
 }
 

@@ -281,7 +281,7 @@ impl<H: Host> Shard<H> {
             self.create_memory_journal(config, Path::new(path)).await?;
         }
         if let Some((_, id)) = staging.journal.file() {
-            self.store_note(config, path, id, &topics).await?;
+            self.store_note(config, path, note::digest(id), &topics).await?;
         }
         if !staging.is_stopped.get() {
             staging.topics.replace(topics);

@@ -269,6 +269,14 @@ fn a_missing_foreign_or_damaged_file_is_reported_until_the_cluster_was_told() {
     assert_eq!(start(&disk.after_kill(), "told"), (0, None));
 }
 
+#[test]
+fn the_data_folder_does_not_tell_the_id_with_which_entries_could_be_forged() {
+    let disk = with_five_staged().after_kill();
+    let file = disk.read_memory_file(&disk.memory_files()[0], 0).expect("there");
+    let note = disk.contents(Path::new("/data/journal/0000-0000000001.memory"));
+    assert!(!note.is_empty() && note.windows(16).all(|bytes| *bytes != file[16..32]));
+}
+
 fn other_file(len: usize) -> Vec<u8> {
     let mut file = format::header(IDENTITY, STATE);
     file.resize(len, 0);
