@@ -37,6 +37,6 @@ while [ "$SECONDS" -lt "$until" ]; do
   cargo test --quiet -p millrace-engine --test it
   cargo test --quiet -p millrace --test simulation
   cargo build --quiet
-  MILLRACE_SEEDS=5000 MILLRACE_TEST_SEEDS=20000 cargo test --quiet -p millrace-client --test it -- seeded scripted
+  MILLRACE_SEEDS=5000 cargo test --quiet -p millrace-client --test it -- seeded scripted
   from=$((from + 10000))
 done

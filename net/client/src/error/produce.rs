@@ -104,9 +104,13 @@ pub enum ProduceError {
         /// What failed in it.
         cause: Box<Error>,
     },
-    /// A newer producer has the same transactional id. If this is the result of `commit`, the
-    /// transaction may have been committed before.
-    #[error("another producer has taken over the transactional id {transactional_id}: stop this one")]
+    /// A newer producer has the same transactional id. Kafka, and any broker in version 1 of the
+    /// protocol, may also say so after a transaction has timed out. If this is the result of `commit`,
+    /// the transaction may have been committed before.
+    #[error(
+        "another producer has taken over the transactional id {transactional_id}, or a transaction has timed out: stop \
+         this producer"
+    )]
     Fenced {
         /// The id.
         transactional_id: String,

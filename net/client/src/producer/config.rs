@@ -82,6 +82,7 @@ pub struct ProducerConfig {
     pub(super) delivery_timeout: Duration,
     pub(super) call_timeout: Duration,
     pub(super) unknown_topic_timeout: Duration,
+    pub(super) create_topics: bool,
     pub(super) stop_on_failure: bool,
     pub(super) transactional_id: Option<String>,
     pub(super) transaction_timeout: Duration,
@@ -102,6 +103,7 @@ impl Default for ProducerConfig {
             delivery_timeout: Duration::from_secs(120),
             call_timeout: Duration::from_secs(60),
             unknown_topic_timeout: Duration::from_secs(5),
+            create_topics: true,
             stop_on_failure: false,
             transactional_id: None,
             transaction_timeout: Duration::from_secs(60),
@@ -181,6 +183,12 @@ impl ProducerConfig {
     pub fn unknown_topic_timeout(mut self, timeout: Duration) -> Self {
         self.unknown_topic_timeout = timeout;
         self
+    }
+
+    /// Whether brokers with `auto.create.topics.enable` create a topic that does not exist, also one
+    /// that is deleted while the producer runs. Default: on, as in Java's client.
+    pub fn create_topics(self, create_topics: bool) -> Self {
+        Self { create_topics, ..self }
     }
 
     /// Whether a record that fails also fails all later ones of its partition, so that the partition

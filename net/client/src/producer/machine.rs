@@ -95,8 +95,9 @@ impl ProducerMachine {
     ///
     /// # Errors
     /// [`Error::Config`] and [`Error::MissingFeature`].
-    pub fn new(network: Network, config: ProducerConfig) -> Result<Self, Error> {
+    pub fn new(mut network: Network, config: ProducerConfig) -> Result<Self, Error> {
         config.check()?;
+        network.allow_topic_creation(config.create_topics);
         Ok(Self {
             mode: match &config.transactional_id {
                 Some(id) => Mode::Transactional(Box::new(Transactions::new(id, &config))),
@@ -135,8 +136,11 @@ impl ProducerMachine {
         self.admit(timestamp, envelope_bytes + known_len.unwrap_or(0))?;
         let topic = self.topics.find(record.topic, &mut self.network)?;
         let chosen = self.topics.choose(topic, record.partition, record.key);
-        // Partitions may have been added.
-        let (slot, is_sticky) = chosen.inspect_err(|_| self.network.refresh_metadata())?;
+        let (slot, is_sticky) = chosen.inspect_err(|_| {
+            // Partitions may have been added. Only a step sends the request.
+            self.network.refresh_metadata();
+            self.must_scan = true;
+        })?;
         let (topic, partition) = (&mut self.topics.list[topic], &mut self.topics.partitions[slot]);
         if partition.is_stopped {
             return Err(ProduceError::Stopped.into());
@@ -323,6 +327,8 @@ impl ProducerMachine {
             partition.give_up_all(cause, &mut self.ledger);
             partition.is_active = false;
         }
+        // Otherwise a commit that has waited for these records would go on without them.
+        self.fail_transaction();
         self.ledger.report()?;
         self.fatal().cloned().or_else(|| self.abort_cause()).map_or(Ok(()), Err)
     }
@@ -526,10 +532,19 @@ impl ProducerMachine {
         has_tried
     }
 
+    /// Aborts the transaction if a record has failed since the last call, and says whether one has.
+    fn fail_transaction(&mut self) -> bool {
+        let (Some(failure), Mode::Transactional(transactions)) = (self.ledger.new_failure.take(), &mut self.mode)
+        else {
+            return false;
+        };
+        transactions.fail(failure);
+        true
+    }
+
     fn scan(&mut self, now: Instant) {
         self.settle(now);
-        if let (Some(failure), Mode::Transactional(transactions)) = (self.ledger.new_failure.take(), &mut self.mode) {
-            transactions.fail(failure);
+        if self.fail_transaction() {
             self.settle(now);
         }
         self.awaits_connection = false;

@@ -432,9 +432,8 @@ impl Transactions {
             return Ok(());
         }
         let is_old_epoch = matches!(code, Some(E::ProducerFenced | E::InvalidProducerEpoch));
-        // The coordinator also raises the epoch when a transaction times out. It then lets this
-        // producer have the new one (KIP-588), which it refuses to one that has a successor.
-        let may_be_over = is_old_epoch || matches!(code, Some(E::InvalidTxnState | E::TransactionAbortable));
+        // The coordinator knows the epoch, and has no open transaction: it may have timed out.
+        let may_be_over = matches!(code, Some(E::InvalidTxnState | E::TransactionAbortable));
         // An id that has expired may have had a successor, which this producer must not fence.
         let is_final = matches!(
             code,
@@ -443,6 +442,7 @@ impl Transactions {
         match (step, self.stage) {
             (Step::End, Stage::Abort) if may_be_over => self.end(Stage::Init, all),
             (Step::End, _) if may_be_over && !self.may_have_committed => self.fail(error),
+            // It must not ask for a new epoch: Kafka would abort the successor's transaction for that.
             (Step::Init | Step::End, _) if is_old_epoch => {
                 let transactional_id = self.id.to_string();
                 return Err(ProduceError::Fenced { transactional_id }.into());

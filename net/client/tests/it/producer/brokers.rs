@@ -16,7 +16,7 @@ use rkyv::rancor::{BoxedError, Source};
 use super::{producer, read_numbers};
 use crate::{
     allocations,
-    broker::{Cluster, PATIENCE, eventually},
+    broker::{Cluster, PATIENCE, eventually, unique},
 };
 
 #[derive(rkyv::Archive, rkyv::Serialize)]
@@ -136,6 +136,21 @@ fn batches_are_split_until_only_the_record_that_is_too_large_fails() {
         read_numbers(&cluster, &topic, 99),
         [Vec::from_iter((0..70).chain(71..100))]
     );
+}
+
+#[test]
+fn a_topic_is_created_unless_that_is_turned_off_and_added_partitions_are_found() {
+    let (cluster, topic) = (Cluster::shared(), unique("topic"));
+    let config = ProducerConfig::new().unknown_topic_timeout(Duration::ZERO);
+    let refusal = producer(&cluster, config.create_topics(false)).partitions(&topic);
+    assert!(matches!(refusal, Err(Error::UnknownTopic { .. })), "{refusal:?}");
+
+    let producer = producer(&cluster, ProducerConfig::new().unknown_topic_timeout(PATIENCE));
+    let count = producer.partitions(&topic).expect("it is created") as i32;
+    cluster.admin().add_partitions(&topic, count + 1).expect("added");
+    let record = Record::new(&topic, "0").partition(count);
+    eventually("the partition is found", || producer.send(record).is_ok());
+    producer.close(PATIENCE).expect("acknowledged");
 }
 
 #[test]

@@ -12,9 +12,11 @@ use millrace_client::{Consumer, ConsumerConfig, Producer, ProducerConfig, consum
 
 use crate::broker::{Cluster, PATIENCE};
 
-/// The seeds of a test: `count` of them, or as many as `MILLRACE_TEST_SEEDS` says.
+/// The seeds of a test: `count` of them, or `MILLRACE_SEEDS`, from 0 or `MILLRACE_SEEDS_FROM`.
 fn seeds(count: u64) -> std::ops::Range<u64> {
-    0..std::env::var("MILLRACE_TEST_SEEDS").map_or(count, |text| text.parse().expect("a number"))
+    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
+    let from = number("MILLRACE_SEEDS_FROM", 0);
+    from..from + number("MILLRACE_SEEDS", count)
 }
 
 fn producer(cluster: &Cluster, config: ProducerConfig) -> Producer {

@@ -278,6 +278,10 @@ impl Model {
         if known.is_none() || known == Some(coordinator.epoch) {
             coordinator.fence(known);
         } else if known != coordinator.previous {
+            // As in Kafka, which aborts an open transaction before it looks at the epoch.
+            if coordinator.open.is_some() {
+                coordinator.fence(None);
+            }
             return Err(E::ProducerFenced);
         }
         Ok((0, coordinator.epoch))
