@@ -87,7 +87,7 @@ pub(super) struct Transactions {
     failure: Option<Error>,
     /// The last transaction was committed, and no other has begun.
     has_committed: bool,
-    /// An EndTxn that commits may have reached the coordinator.
+    /// An EndTxn that commits has ended without a clear answer.
     may_have_committed: bool,
     /// It has records or offsets, so the coordinator may know of it.
     pub(super) is_used: bool,
@@ -172,7 +172,7 @@ impl Transactions {
                 self.failure = None;
                 return Some(Ok(()));
             }
-            Stage::Commit if self.may_have_committed => {}
+            Stage::Commit if self.may_have_committed || matches!(self.request, Some((_, Step::End))) => {}
             Stage::Open | Stage::Commit => self.stage = Stage::Abort,
             Stage::Abort | Stage::Init => {}
         }
@@ -320,9 +320,7 @@ impl Transactions {
                     producer_epoch: epoch,
                     committed: self.stage == Stage::Commit,
                 };
-                let sent = send(network, route, highest, &request);
-                self.may_have_committed |= request.committed && sent.is_ok();
-                sent
+                send(network, route, highest, &request)
             }
             (Step::AddGroup | Step::CommitOffsets, None) => unreachable!("these steps are chosen for offsets"),
         };
@@ -337,12 +335,14 @@ impl Transactions {
         partitions: &mut [Partition],
     ) -> Result<(), Error> {
         let (_, step) = self.request.take().expect("all other requests are Produce");
-        let may_have_acted = response.is_err() || self.retry.error.is_some();
         match response.and_then(|response| self.read(step, &response, partitions)) {
             Ok(()) => (self.retry, self.failing_since) = (Retry::default(), None),
             Err(error) => {
-                // The only attempt was refused, so the transaction is not committed.
-                self.may_have_committed &= may_have_acted || error.is_retriable();
+                let is_refused = match error.code() {
+                    Some(ResponseError::ConcurrentTransactions | ResponseError::CoordinatorLoadInProgress) => true,
+                    code => code.is_some() && !error.is_retriable(),
+                };
+                self.may_have_committed |= step == Step::End && self.stage == Stage::Commit && !is_refused;
                 return self.failed(step, error, network, partitions);
             }
         }

@@ -205,6 +205,19 @@ fn a_commit_that_may_have_happened_is_never_reported_as_an_abort() {
 }
 
 #[test]
+fn a_commit_that_meets_the_abort_after_a_timeout_is_not_fatal() {
+    let mut world = begun(2, 1);
+    world.send(1, 0);
+    world.flush().expect("acknowledged");
+    let coordinator = &mut world.model.coordinator;
+    coordinator.fence(Some(coordinator.epoch));
+    let markers_are_written = Fault::Before(E::ConcurrentTransactions);
+    world.script.push_back((EndTxn, Some(markers_are_written)));
+    assert_eq!(recovery(world.until(ProducerMachine::poll_commit)), Recovery::Abort);
+    abort_and_go_on(&mut world);
+}
+
+#[test]
 fn calls_in_the_wrong_order_change_nothing() {
     let mut world = begun(2, 1);
     let is_wrong = |error| matches!(error, Error::Produce(ProduceError::WrongState { .. }));
