@@ -2,5 +2,6 @@
 
 pub mod consumer;
 pub mod member;
+pub mod producer;
 
 pub use millrace_client::requests::*;

@@ -2,7 +2,7 @@
 //!
 //! [`connection`] is one connection, in the versions that both sides know, secured as [`security`]
 //! says; [`cluster`] finds the broker that a request is for. On these stand [`offsets`],
-//! [`committed`], [`transactions`] and [`producer`].
+//! [`committed`] and [`transactions`].
 //! [`records`] does no I/O; [`attempts`] says how often something is tried; [`terminal`] prints for
 //! people.
 //!
@@ -14,7 +14,6 @@ pub mod committed;
 pub mod connection;
 pub mod error;
 pub mod offsets;
-pub mod producer;
 pub mod records;
 mod stream;
 pub mod terminal;

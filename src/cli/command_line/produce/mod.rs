@@ -1,5 +1,7 @@
 //! `millrace produce`: a record for each line of standard input.
 
+mod writing;
+
 use std::{
     io::{self, IsTerminal},
     sync::{
@@ -8,12 +10,14 @@ use std::{
         mpsc::{self, Receiver, RecvTimeoutError, SyncSender},
     },
     thread,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use millrace_client::producer::Record;
 
+use self::writing::Writing;
 use super::{
     At,
     lines::{Block, Lines},
@@ -21,14 +25,10 @@ use super::{
     signals::stop_on_signals,
     text::unescape,
 };
-use crate::client::{ClientError, Cluster, producer::Producer, records::Record, tell};
+use crate::client::{ClientError, Cluster, tell};
 
 /// Blocks that are read ahead.
 const BLOCKS: usize = 16;
-/// Bytes that are written before the next ones are taken.
-const ROUND_BYTES: usize = 4 << 20;
-/// How long the first line of a round waits for more.
-const LINGER: Duration = Duration::from_millis(5);
 /// Time between two looks whether a signal has come.
 const LOOK: Duration = Duration::from_millis(100);
 
@@ -74,24 +74,23 @@ impl Produce {
     /// [`ClientError`]; lines before the failure may have been written.
     pub fn run(self) -> Result<(), ClientError> {
         let topic = ByteString::from(self.topic.as_str());
-        let mut cluster = Cluster::connect(&self.at.target()?)?;
-        if let Some(partition) = self.partition {
-            cluster.partition(&topic, partition)?;
+        let target = self.at.target()?;
+        // The producer would wait for a cluster or a topic that is not there.
+        let mut cluster = Cluster::connect(&target)?;
+        match self.partition {
+            Some(partition) => drop(cluster.partition(&topic, partition)?),
+            None => drop(cluster.topic(&topic)?),
         }
-        let mut producer = Producer::new(cluster, topic)?;
+        drop(cluster);
+        let mut writing = Writing::new(&target, &topic)?;
         let (sender, blocks) = mpsc::sync_channel(BLOCKS);
         // It may wait for input when this command ends.
         let stop = stop_on_signals().map_err(failed)?;
         let (is_stopped, input) = (Arc::clone(&stop), Lines::new(io::stdin(), self.raw));
         let reading = thread::spawn(move || read_blocks(input, &sender, &is_stopped));
         let mut has_keys = false;
-        let written = self.write_all(&mut producer, &blocks, &stop, &mut has_keys);
-        // Each line is a record.
-        let written = written.map_err(|error| match producer.refused() {
-            Some(line) => ClientError::Refused(format!("line {line} is refused: {error}")),
-            None => error,
-        });
-        let count = producer.acknowledged();
+        let written = self.write_all(&mut writing, &blocks, &stop, &mut has_keys);
+        let count = writing.acknowledged();
         match written {
             Err(error) if count > 0 => Err(ClientError::Refused(format!(
                 "{error}; {count} records were acknowledged before"
@@ -120,58 +119,46 @@ impl Produce {
     /// Sets `has_keys` at the first record with a key.
     fn write_all(
         &self,
-        producer: &mut Producer,
+        writing: &mut Writing,
         blocks: &Receiver<Block>,
         stop: &AtomicBool,
         has_keys: &mut bool,
     ) -> Result<bool, ClientError> {
-        let headers: Vec<(Bytes, Option<Bytes>)> = (self.headers.iter().cloned())
-            .map(|(name, value)| (name.into(), Some(value.into())))
+        let headers: Vec<(&str, Option<&[u8]>)> = (self.headers.iter())
+            .map(|(name, value)| (name.as_str(), Some(value.as_bytes())))
             .collect();
         loop {
-            let first = match blocks.recv_timeout(LOOK) {
-                Ok(first) => first,
+            writing.check()?;
+            let block = match blocks.recv_timeout(LOOK) {
+                Ok(block) => block,
                 Err(RecvTimeoutError::Timeout) if !stop.load(Ordering::Relaxed) => continue,
-                Err(error) => return Ok(error == RecvTimeoutError::Disconnected),
+                Err(error) => return writing.finish().map(|()| error == RecvTimeoutError::Disconnected),
             };
-            let until = Instant::now() + LINGER;
-            let (mut records, mut size, mut next) = (Vec::new(), 0, Some(first));
-            while let Some(block) = next {
-                size += block.bytes.len();
-                self.add_records(&block, &headers, &mut records);
-                if let Some(error) = block.error {
-                    producer.write(records, self.partition)?;
-                    return Err(ClientError::Refused(error.to_string()));
-                }
-                next = None;
-                if size < ROUND_BYTES {
-                    next = blocks
-                        .recv_timeout(until.saturating_duration_since(Instant::now()))
-                        .ok();
-                }
+            let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            for line in block.lines() {
+                let (key, value) = self.key_and_value(line);
+                *has_keys |= key.is_some();
+                let mut record = Record::nullable(&self.topic, value).headers(&headers);
+                record = key.map_or(record, |key| record.key(key));
+                record = self.partition.map_or(record, |partition| record.partition(partition));
+                writing.write(record.timestamp_ms(since_1970.as_millis() as i64))?;
             }
-            *has_keys |= records.iter().any(|record| record.key.is_some());
-            producer.write(records, self.partition)?;
+            if let Some(error) = block.error {
+                writing.finish()?;
+                return Err(ClientError::Refused(error.to_string()));
+            }
         }
     }
 
-    fn add_records(&self, block: &Block, headers: &[(Bytes, Option<Bytes>)], records: &mut Vec<Record>) {
-        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        records.extend(block.lines().map(|line| {
-            let separator = self.key_separator.as_deref();
-            let found = separator.and_then(|s| Some((line.windows(s.len()).position(|part| part == s)?, s.len())));
-            let (key, value) = match found {
-                Some((at, len)) => (Some(block.bytes.slice_ref(&line[..at])), &line[at + len..]),
-                None => (None, line),
-            };
-            let is_null = self.null_as.as_ref().is_some_and(|null| null.as_bytes() == value);
-            Record {
-                timestamp: since_1970.as_millis() as i64,
-                key,
-                value: (!is_null).then(|| block.bytes.slice_ref(value)),
-                headers: headers.to_vec(),
-            }
-        }));
+    fn key_and_value<'a>(&self, line: &'a [u8]) -> (Option<&'a [u8]>, Option<&'a [u8]>) {
+        let separator = self.key_separator.as_deref();
+        let found = separator.and_then(|s| Some((line.windows(s.len()).position(|part| part == s)?, s.len())));
+        let (key, value) = match found {
+            Some((at, len)) => (Some(&line[..at]), &line[at + len..]),
+            None => (None, line),
+        };
+        let is_null = self.null_as.as_ref().is_some_and(|null| null.as_bytes() == value);
+        (key, (!is_null).then_some(value))
     }
 }
 

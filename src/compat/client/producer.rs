@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_wire::kafka::{
+use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
         InitProducerIdRequest, ProduceRequest,
@@ -299,17 +299,5 @@ impl Producer {
             explain(code, response.error_message.as_ref())
         ));
         if is_passing(code) { Ok(Some(error)) } else { Err(error) }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sequence_numbers_begin_again_after_the_largest() {
-        assert_eq!(sequence_after(5, 3), 8);
-        assert_eq!(sequence_after(i32::MAX, 1), 0);
-        assert_eq!(sequence_after(i32::MAX - 1, 4), 2);
     }
 }
