@@ -266,6 +266,7 @@ pub struct RecordRef<'a> {
 }
 
 /// A zigzag number of at most `width` bits.
+#[inline]
 fn number(buf: &mut &[u8], width: u32) -> Result<i64, BatchError> {
     let mut value = 0_u64;
     for shift in (0..width).step_by(7) {
@@ -287,14 +288,17 @@ fn number(buf: &mut &[u8], width: u32) -> Result<i64, BatchError> {
     })
 }
 
+#[inline]
 fn varint(buf: &mut &[u8]) -> Result<i64, BatchError> {
     number(buf, 32)
 }
 
+#[inline]
 fn varlong(buf: &mut &[u8]) -> Result<i64, BatchError> {
     number(buf, 64)
 }
 
+#[inline]
 fn take<'a>(buf: &mut &'a [u8], len: i64) -> Result<&'a [u8], BatchError> {
     let len = usize::try_from(len)
         .ok()
@@ -307,6 +311,7 @@ fn take<'a>(buf: &mut &'a [u8], len: i64) -> Result<&'a [u8], BatchError> {
     Ok(head)
 }
 
+#[inline]
 fn take_nullable<'a>(buf: &mut &'a [u8]) -> Result<Option<&'a [u8]>, BatchError> {
     match varint(buf)? {
         -1 => Ok(None),
