@@ -89,32 +89,23 @@ impl Loss {
     }
 }
 
-/// After a loss this node may lack records of the topics that are not flushed with each record.
-/// Others that `answer` have them.
-fn doubt(
-    context: &Context<impl Host>,
-    loss: &Loss,
-    image: &Image,
-    answer: impl Fn(NodeId) -> bool,
-) -> Vec<MetadataRecord> {
-    let may_lack = |topic: &TopicImage| {
-        let resource = ConfigResource::Topic(topic.name.clone());
-        let settings = context
-            .shared
-            .static_settings
-            .topic(|name| image.config(&resource, name));
-        let has_own = || {
-            ["flush.messages", DURABILITY]
-                .iter()
-                .any(|name| image.config(&resource, name).is_some())
-        };
-        let level = Level::of(&topic.name, &settings);
-        let by_power = |power: PowerLoss| level != Level::Flushed || power.was_unflushed && !has_own();
-        // The topic's setting may have changed while this node was down.
-        let by_memory = |lost: &Lost| lost.topics.contains(&topic.id) || lost.is_incomplete && level == Level::Memory;
-        loss.power.is_some_and(by_power) || loss.memory.as_ref().is_some_and(by_memory)
+/// Whether this node may lack records of a topic after a loss.
+fn may_lack(context: &Context<impl Host>, loss: &Loss, image: &Image, topic: &TopicImage) -> bool {
+    let resource = ConfigResource::Topic(topic.name.clone());
+    let settings = context
+        .shared
+        .static_settings
+        .topic(|name| image.config(&resource, name));
+    let has_own = || {
+        ["flush.messages", DURABILITY]
+            .iter()
+            .any(|name| image.config(&resource, name).is_some())
     };
-    failed_replicas::doubt(image, context.shared.node_id, may_lack, answer)
+    let level = Level::of(&topic.name, &settings);
+    let by_power = |power: PowerLoss| level != Level::Flushed || power.was_unflushed && !has_own();
+    // The topic's setting may have changed while this node was down.
+    let by_memory = |lost: &Lost| lost.topics.contains(&topic.id) || lost.is_incomplete && level == Level::Memory;
+    loss.power.is_some_and(by_power) || loss.memory.as_ref().is_some_and(by_memory)
 }
 
 /// Waits until the quorum answers and this node has all metadata. What its data folder held may lack
@@ -153,7 +144,7 @@ async fn answering<P: NodePlatform>(node: &Rc<Node<P>>) -> BTreeSet<NodeId> {
 enum Progress {
     /// The node is not trusted with topics of which it may lack records.
     Doubted,
-    /// Nothing: others that may have these records take part, and do not answer.
+    /// Nothing: others may have these records, and cannot lead yet.
     Waits,
     /// It is registered; `is_part` says that more follows from that.
     Registered { is_part: bool },
@@ -291,13 +282,14 @@ async fn register_once<P: NodePlatform>(
         let decided = is_known.and_then(|()| brokers::register(image, registration));
         let decided = decided.and_then(|mut records| {
             if let Some((loss, answering)) = answering {
-                let mut doubted = doubt(&node.context, loss, image, |n| answering.contains(&n));
+                let may_lack = |topic: &TopicImage| may_lack(&node.context, loss, image, topic);
+                let mut doubted = failed_replicas::doubt(image, shared.node_id, may_lack, |n| answering.contains(&n));
                 if !doubted.is_empty() {
                     // Before others may choose this node. The next change has the rest.
                     _ = size::take_part(&mut doubted);
                     return Ok((doubted, Progress::Doubted));
                 }
-                if is_patient && !doubt(&node.context, loss, image, |_| true).is_empty() {
+                if is_patient && failed_replicas::has_better_replica(image, shared.node_id, may_lack) {
                     return Ok((Vec::new(), Progress::Waits));
                 }
             }

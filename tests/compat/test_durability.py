@@ -3,11 +3,14 @@
 import os
 import pathlib
 import shutil
+import signal
 import subprocess
 import tempfile
+import time
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import NewTopic
 from test_command_line import run, shown, wait
 
 PREVIOUS = os.environ.get("MILLRACE_TEST_PREVIOUS")
@@ -93,3 +96,49 @@ def test_without_a_tmpfs_records_wait_for_their_writes(make_broker, tmpfs):
     broker.kill()
     assert read(broker.start())[0] == {0: b"kept"}
     assert "memory journal is lost" not in broker.log_text()
+
+
+def test_a_leader_that_has_lost_its_tmpfs_copies_the_records_from_another_replica(make_cluster, tmpfs):
+    cluster = make_cluster(start=False, settings={"broker.session.timeout.ms": 10_000})
+    for node in cluster.nodes:
+        (tmpfs / str(node.number)).mkdir()
+        node.settings = {**node.settings, "memory.journal.dir": tmpfs / str(node.number)}
+    cluster.start_all()
+    # Node 1 also leads the quorum. Its successor will fence the follower, which starts later.
+    admin, (leader, follower, _) = cluster.admin(), cluster.nodes
+    topic = NewTopic("ticks", 1, replica_assignment=[[1, 2]], config={"durability": "memory"})
+    admin.create_topics([topic])["ticks"].result(20)
+    ring, acknowledged = tmpfs / "1", {}
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "linger.ms": 0})
+
+    def note(error, message):
+        assert error is None
+        acknowledged[message.offset()] = message.value()
+        if message.value() == b"last":
+            # Before the leader writes it, and both at once, so that no quorum is left to change the ISR.
+            for node in (leader, follower):
+                node.signal(signal.SIGSTOP)
+
+    def produce(value):
+        producer.produce("ticks", value, on_delivery=note)
+        assert producer.flush(60) == 0
+        return value
+
+    wait("the memory journal is in use", lambda: any(produce(b"probe") in f.read_bytes() for f in ring.iterdir()))
+    time.sleep(0.1)
+    produce(b"last")
+    for node in (leader, follower):
+        node.kill()
+        node.is_paused = False
+    (file,) = ring.iterdir()
+    file.unlink()
+
+    # The leader registers first, and would lead again if it did not report its loss.
+    leader.launch()
+    time.sleep(2)
+    follower.launch()
+    for node in (leader, follower):
+        node.wait_ready()
+    cluster.wait_in_sync("ticks", 2)
+    assert "memory journal is lost" in leader.log_text()
+    assert read(cluster)[0] == acknowledged, cluster.logs()

@@ -38,6 +38,15 @@ pub fn doubt(
     })
 }
 
+/// Whether a broker is still in sync where it may lack records, although another replica may have
+/// them. That includes a fenced one, which may be just about to start.
+#[must_use]
+pub fn has_better_replica(image: &Image, node: NodeId, may_lack: impl Fn(&TopicImage) -> bool) -> bool {
+    image
+        .partitions()
+        .any(|(topic, _, p)| p.isr.contains(&node) && p.isr.iter().chain(&p.elr).any(|n| *n != node) && may_lack(topic))
+}
+
 /// Partitions whose acknowledged records only this broker is sure to have.
 #[must_use]
 pub fn only_copies(image: &Image, node: NodeId) -> usize {
