@@ -134,7 +134,7 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
             found = shared.check(state, now, &mut f);
         }
         if is_waiting {
-            shared.relieve_keeper(state, now);
+            shared.relieve_keeper(state, now, state.machine.is_held_up());
         }
         self.leave(state, now);
         drop(guard);
@@ -149,8 +149,9 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
     fn leave(&self, state: &mut State<M>, now: Instant) {
         let shared = &*self.handle.shared;
         // A caller that neither spins nor waits may stay away for long, so the keeper keeps watching.
-        if !self.handle.spin.is_zero() {
-            shared.relieve_keeper(state, now);
+        let is_held_up = state.machine.is_held_up();
+        if !self.handle.spin.is_zero() || is_held_up && state.relieved_until.is_some() {
+            shared.relieve_keeper(state, now, is_held_up);
         }
         // While the keeper is relieved, even a caller that never has to wait must take the responses.
         if state.relieved_until.is_some() && now >= state.last_read + READ_INTERVAL && shared.read(state, now) {
@@ -187,7 +188,7 @@ impl<M: Machine> Driver<M, Blocking> {
                 }
                 return found;
             }
-            shared.relieve_keeper(&mut state, now);
+            shared.relieve_keeper(&mut state, now, false);
             shared.settle(&mut state, now);
             has_waited = true;
             if state.has_sleeper {
@@ -216,7 +217,7 @@ impl<M: Machine> Driver<M, Blocking> {
                 state = shared.lock();
                 now = Instant::now();
                 state.has_sleeper = false;
-                shared.relieve_keeper(&mut state, now);
+                shared.relieve_keeper(&mut state, now, false);
                 shared.handle(&mut state, now, events);
                 shared.turn(&mut state, now);
             }

@@ -18,6 +18,8 @@ use super::poller::{NO_EVENTS, Poller, Timer};
 /// time, which a spinning caller should notice less often than its 99th percentile.
 const GRACE: Duration = Duration::from_millis(2);
 const GRACE_SPINNING: Duration = Duration::from_millis(10);
+/// The same while the machine is held up: records would otherwise wait for a response that has come.
+const GRACE_HELD_UP: Duration = Duration::from_micros(100);
 
 pub(super) struct Relief {
     poller: Poller,
@@ -40,15 +42,16 @@ impl Relief {
         self.poller.events(&mut room, true);
     }
 
-    /// Starts or prolongs the relief.
-    pub(super) fn extend(&self, sockets: &Poller, until: &mut Option<Instant>, now: Instant) {
+    /// Starts or prolongs the relief, or shortens it for a machine that is held up.
+    pub(super) fn extend(&self, sockets: &Poller, until: &mut Option<Instant>, now: Instant, is_held_up: bool) {
+        let grace = if is_held_up { GRACE_HELD_UP } else { self.grace };
         match *until {
-            Some(until) if until > now + self.grace / 2 => return,
+            Some(until) if until > now + grace / 2 && until <= now + grace => return,
             Some(_) => {}
             None => self.poller.remove(sockets),
         }
-        self.timer.set(Some(self.grace));
-        *until = Some(now + self.grace);
+        self.timer.set(Some(grace));
+        *until = Some(now + grace);
     }
 
     /// Ends the relief if its time is over. Returns whether the keeper watches the sockets.
@@ -74,5 +77,22 @@ impl Relief {
             Err(_) => self.timer.set(Some(self.grace)),
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_keeper_returns_soon_to_a_machine_that_is_held_up() -> io::Result<()> {
+        let sockets = Poller::new()?;
+        let (relief, mut until, now) = (Relief::new(&sockets, true)?, None, Instant::now());
+        let soon = now + GRACE_HELD_UP;
+        relief.extend(&sockets, &mut until, now, false);
+        assert!(!relief.try_end(&sockets, &mut until, false, soon));
+        relief.extend(&sockets, &mut until, now, true);
+        assert!(relief.try_end(&sockets, &mut until, false, soon));
+        Ok(())
     }
 }

@@ -228,9 +228,9 @@ impl<M: Machine> Shared<M> {
     }
 
     /// Notes that a blocking caller does the I/O, so that the keeper stays out of its way.
-    pub(super) fn relieve_keeper(&self, state: &mut State<M>, now: Instant) {
+    pub(super) fn relieve_keeper(&self, state: &mut State<M>, now: Instant, is_held_up: bool) {
         if let Some(relief) = &self.relief {
-            relief.extend(&self.poller, &mut state.relieved_until, now);
+            relief.extend(&self.poller, &mut state.relieved_until, now, is_held_up);
         }
     }
 

@@ -62,6 +62,12 @@ pub trait Machine: Send + 'static {
         true
     }
 
+    /// Whether urgent work waits for a response. A caller that leaves then hands over to the keeper
+    /// sooner.
+    fn is_held_up(&self) -> bool {
+        false
+    }
+
     /// The application has dropped its last handle.
     fn abandon(&mut self, _now: Instant) {}
 

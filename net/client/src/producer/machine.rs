@@ -85,6 +85,8 @@ pub struct ProducerMachine {
     must_scan: bool,
     scan_at: Option<Instant>,
     awaits_connection: bool,
+    /// A batch could be sent, but its connection has too many requests in flight.
+    awaits_room: bool,
     records_since_step: u32,
     /// [`Error::Closed`], or the fatal error.
     end: Option<Error>,
@@ -114,6 +116,7 @@ impl ProducerMachine {
             must_scan: false,
             scan_at: None,
             awaits_connection: false,
+            awaits_room: false,
             records_since_step: 0,
             end: None,
             network,
@@ -404,10 +407,12 @@ impl ProducerMachine {
             let lingers = !self.config.linger.is_zero();
             let is_ready = !lingers || partition.queue.len() > 1 || partition.queue.iter().any(|it| !it.is_open);
             // Without room, a response will cause the scan.
-            self.must_scan |= is_ready
-                && partition
-                    .route
-                    .is_none_or(|it| self.requests.has_room(it, &self.config));
+            let has_room = || (partition.route).is_none_or(|it| self.requests.has_room(it, &self.config));
+            if is_ready && has_room() {
+                self.must_scan = true;
+            } else {
+                self.awaits_room |= is_ready;
+            }
             let wait = if lingers {
                 self.config.linger
             } else {
@@ -499,10 +504,12 @@ impl ProducerMachine {
     /// Sends one request on each connection that has room. True if it has tried any.
     fn send_candidates(&mut self) -> bool {
         let mut has_tried = false;
+        self.awaits_room = false;
         self.candidates.sort_unstable();
         for group in self.candidates.chunk_by_mut(|a, b| a.route == b.route) {
             let route = group[0].route;
             if !self.requests.has_room(route, &self.config) {
+                self.awaits_room = true;
                 continue;
             }
             if !self.network.ready(route) {
@@ -604,6 +611,11 @@ impl Machine for ProducerMachine {
 
     fn take_news(&mut self) -> bool {
         mem::take(&mut self.ledger.has_news)
+    }
+
+    fn is_held_up(&self) -> bool {
+        // An application that lets records linger prefers less CPU time.
+        self.awaits_room && self.config.linger.is_zero()
     }
 
     fn abandon(&mut self, _now: Instant) {

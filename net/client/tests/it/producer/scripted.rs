@@ -367,3 +367,17 @@ fn deliveries_tell_of_a_producer_that_was_dropped_before_it_had_finished() {
     assert!(matches!(failure(&sent), (true, Error::Closed)));
     assert!(matches!(failure(&waiting), (false, Error::Closed)));
 }
+
+#[test]
+fn a_producer_is_held_up_while_a_batch_waits_for_a_response() {
+    let mut world = started(ProducerConfig::new().in_flight_max(1));
+    world.is_paused = true;
+    for (number, is_held_up) in [(1, false), (2, true)] {
+        world.send(number, 0);
+        world.run_for(SECOND);
+        assert_eq!(world.producer.is_held_up(), is_held_up, "record {number}");
+    }
+    world.is_paused = false;
+    world.flush().expect("acknowledged");
+    assert!(!world.producer.is_held_up());
+}
