@@ -234,8 +234,9 @@ fn spin(sending: &mut Sending<'_>, receiving: &mut Receiving<'_>) -> Outcome<Opt
                 thread::yield_now();
                 yielded = now;
             }
-            // Acknowledgements are read while no record is on its way, so that they delay none.
-            _ if receiving.received == sending.sent => sending.sender.poll()?,
+            // Acknowledgements are read while no record is on its way, so that they delay none, and
+            // while several are, since the later ones may be waiting for them.
+            _ if sending.sent - receiving.received != 1 => sending.sender.poll()?,
             _ => {}
         }
         receiving.receive()?;
