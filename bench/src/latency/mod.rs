@@ -52,9 +52,6 @@ pub(crate) struct Options {
     /// Seconds of heavy load after each start of Millrace or NATS, so that its memory is in use.
     #[arg(long, default_value_t = 2)]
     warm_up: u64,
-    /// Core of a spinning client, which the servers of those cases then keep off [default: the last]
-    #[arg(long, value_name = "CORE")]
-    client_core: Option<usize>,
     /// The millrace binary [default: the one beside this program]
     #[arg(long)]
     millrace: Option<PathBuf>,
@@ -76,15 +73,9 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Outcome<()> {
     let mut cases = cases::select(&options.only, options.nats.is_some())?;
     let allowed = sched_getaffinity(None)?;
-    let mut cores: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).collect();
+    let cores: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).collect();
     if cores.len() < 2 && cases.iter().any(|case| case.spins) {
         return Err("spinning cases need two cores; use --only sleeping".into());
-    }
-    if let Some(core) = options.client_core {
-        if !cores.contains(&core) {
-            return Err(format!("--client-core {core} is not among this process's cores, {cores:?}").into());
-        }
-        cores.sort_by_key(|other| *other == core);
     }
     fs::create_dir_all(&options.dir)?;
     let mut rounds = Rounds {
@@ -168,12 +159,7 @@ impl Rounds<'_> {
                 spin_on: case.spins.then(|| self.cores[0]),
             },
         };
-        let reserved = usize::from(case.spins && self.options.client_core.is_some());
-        // A process inherits the cores of the thread that starts it.
-        keep_on(&self.cores[..self.cores.len() - reserved])?;
-        let running = target.start(&self.folder());
-        keep_on(&self.cores)?;
-        let running = running?;
+        let running = target.start(&self.folder())?;
         let broker = running.broker(target.protocol());
         if case.server != Server::Relay {
             let warm_up = Workload {
@@ -263,11 +249,7 @@ fn pin(core: usize) -> Outcome<()> {
     if core >= CpuSet::MAX_CPU {
         return Err(format!("there is no core {core}").into());
     }
-    keep_on(&[core])
-}
-
-fn keep_on(cores: &[usize]) -> Outcome<()> {
     let mut set = CpuSet::new();
-    cores.iter().for_each(|core| set.set(*core));
+    set.set(core);
     Ok(sched_setaffinity(None, &set)?)
 }
