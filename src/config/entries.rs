@@ -270,7 +270,7 @@ define_broker_settings! {
             local_socket_users: LocalSocketUsers = "local.socket.users", OneOf(LocalSocketUsers::WORDS), "owner";
             /// Gives a local client that asks for it a ring in shared memory, of 516KiB per
             /// connection. Rings take at most 1/32 of `memory`; further connections use the socket.
-            local_rings: bool = "local.rings", Bool, "true";
+            local_rings: bool = "local.rings", Bool, "false";
             /// Maximum number of client connections. Further ones are closed at once. The limit is
             /// lower if `ulimit -Hn` does not allow that many open files.
             max_connections: usize = "max.connections", Int(1, INT), "10000";

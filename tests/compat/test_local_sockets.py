@@ -195,6 +195,7 @@ def test_a_socket_takes_only_the_tickets_of_its_own_process(make_broker, folder)
 def guarded(folder):
     """A broker with SASL and ACLs, and a second listener with TLS at `tls_port`."""
     broker = Broker(settings={
+        "local.rings": "true",
         "local.socket.dir": folder, "sasl.plain.without.tls": "true", "ssl.keystore.location": Pki(folder).self_signed("broker"),
         "authorizer.class.name": AUTHORIZER, "super.users": "User:admin", "audit.log.path": folder / "audit.jsonl",
         "max.connections.per.ip.overrides": "127.0.0.4:1",
@@ -276,7 +277,7 @@ def test_the_folder_may_have_a_group_for_clients_but_no_other_owner(make_broker,
 @pytest.mark.parametrize("more", [{}, {"spin.us": 200}, {"runtime": "glommio", "spin.us": 200}], ids=str)
 def test_a_client_that_breaks_its_ring_or_dies_loses_only_its_own_connection(make_broker, folder, more):
     admin = free_port()
-    settings = {"local.socket.dir": folder, "cores": 1, "memory": "64MiB", "admin.listen": f"127.0.0.1:{admin}"}
+    settings = {"local.socket.dir": folder, "local.rings": "true", "cores": 1, "memory": "64MiB", "admin.listen": f"127.0.0.1:{admin}"}
     broker = make_broker(settings={**settings, **more})
     run(broker, "topic", "create", "t", "--partitions", 1)
 

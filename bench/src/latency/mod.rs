@@ -177,7 +177,11 @@ impl Rounds<'_> {
     /// A broker with one shard.
     fn millrace(&self, spins: bool) -> Outcome<Target> {
         let sockets = self.sockets.path().display();
-        let mut settings = vec!["cores=1".to_owned(), format!("local.socket.dir={sockets}")];
+        let mut settings = vec![
+            "cores=1".to_owned(),
+            format!("local.socket.dir={sockets}"),
+            "local.rings=true".to_owned(),
+        ];
         if spins {
             // Longer than the gap between two records.
             let spin_us = 1000 + 2_000_000 / self.options.load.rate;

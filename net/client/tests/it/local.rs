@@ -21,7 +21,12 @@ fn start(nodes: usize, spin_us: &str) -> (Cluster, TempDir) {
     // Not below $TMPDIR, which may be too long for a socket's path.
     let sockets = TempDir::new_in("/tmp").expect("a folder");
     let dir = sockets.path().to_str().expect("UTF-8");
-    let settings = [("cores", "2"), ("local.socket.dir", dir), ("spin.us", spin_us)];
+    let settings = [
+        ("cores", "2"),
+        ("local.socket.dir", dir),
+        ("local.rings", "true"),
+        ("spin.us", spin_us),
+    ];
     (Cluster::start(nodes, &settings), sockets)
 }
 
