@@ -13,7 +13,7 @@ pytestmark = pytest.mark.skipif(not BENCH.exists(), reason="the workspace's bina
 
 
 def bench(*args):
-    return subprocess.run([BENCH, *args, "--millrace", BINARY], capture_output=True, text=True, timeout=300)
+    return subprocess.run([BENCH, *args, "--millrace", BINARY], check=False, capture_output=True, text=True, timeout=300)
 
 
 @pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="spinning cases need two cores")
