@@ -1,4 +1,5 @@
-use millrace_client::{Config, Consumer, ConsumerConfig, Producer, ProducerConfig, Value, producer::Record};
+use millrace_client::producer::Record;
+use millrace_client::{Config, Consumer, ConsumerConfig, Producer, ProducerConfig, Value};
 
 #[derive(rkyv::Archive, rkyv::Serialize)]
 struct Quote {
