@@ -68,13 +68,14 @@ fn cores(transports: Vec<(Route, Transport)>, expected: Transport) -> BTreeSet<(
 
 #[test]
 fn records_of_any_size_pass_over_each_transport_and_go_to_their_core() {
-    let (cluster, _sockets) = start(1, "100");
     for (wanted, spin_us, expected, expected_cores) in [
         (Transport::Tcp, 100, Transport::Tcp, &[(1, 0)][..]),
         (Transport::Auto, 0, Transport::UnixSocket, &[(1, 0), (1, 1)]),
         (Transport::Auto, 100, Transport::SharedMemory, &[(1, 0), (1, 1)]),
         (Transport::SharedMemory, 0, Transport::SharedMemory, &[(1, 0), (1, 1)]),
     ] {
+        // A shard has room for seven rings, and dropped clients keep theirs for a moment.
+        let (cluster, _sockets) = start(1, "100");
         let config = patient(&cluster).transport(wanted).spin(Duration::from_micros(spin_us));
         let topic = cluster.topic(4);
         let (producer, mut consumer) = (producer(&config), consumer(&config, &topic));
