@@ -66,7 +66,9 @@ pub(super) fn next_step(image: &Image, current: &ConfState, me: u64, known: impl
         change(ConfChangeType::AddLearnerNode, *id);
     }
     let mut left: BTreeSet<u64> = current.voters.iter().copied().collect();
-    let may_vote = |id: &u64| known(*id).alive && known(*id).caught_up;
+    // Raft counts a member as alive for an election timeout after its death, and fencing is faster.
+    let is_fenced = |id: u64| image.broker(node_of(id)).is_some_and(|broker| broker.fenced);
+    let may_vote = |id: &u64| known(*id).alive && known(*id).caught_up && !is_fenced(*id);
     for id in (current.learners.iter()).filter(|id| voters.contains(id) && may_vote(id)) {
         change(ConfChangeType::AddNode, *id);
         left.insert(*id);
