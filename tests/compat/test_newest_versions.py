@@ -73,7 +73,8 @@ def test_add_raft_voter_waits_for_the_new_voter_only_if_asked_to(make_cluster):
     second = Node(2, cluster.dir / "2", port, cluster_port, f"{cluster.peers},2@127.0.0.1:{cluster_port}", first.settings, 1)
     cluster.nodes.append(second)
     second.launch().wait_ready().kill()
-    cluster.wait("node 2 is fenced", lambda: " down " in cluster.command("status"))
+    # The status shows a node as down as soon as it is suspected.
+    cluster.wait("node 2 is fenced", lambda: "fencing a broker" in first.log_text() and " down " in cluster.command("status"))
 
     def add(waits):
         body = compact(None) + struct.pack(">ii", 200, 2) + bytes(16) + b"\1" + bytes([waits])
