@@ -30,6 +30,7 @@ pub mod replication;
 pub mod router;
 pub mod server;
 pub mod shard;
+pub mod share;
 
 #[cfg(test)]
 pub use millrace_client::requests as client;

@@ -23,7 +23,15 @@ const BASE: &[&str] = &[
 
 /// The layers, from the lowest to the highest. Modules that are not named here, such as `server`,
 /// may use all.
-const LAYERS: &[&str] = &["shard", "replication", "compaction", "peers", "coordinator", "kafka"];
+const LAYERS: &[&str] = &[
+    "shard",
+    "replication",
+    "compaction",
+    "peers",
+    "coordinator",
+    "share",
+    "kafka",
+];
 
 /// Folders of sources in which cycles are looked for.
 const SOURCES: &[&str] = &["src", "engine", "net", "cluster", "bench"];

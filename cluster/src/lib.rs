@@ -15,4 +15,5 @@ pub mod metadata;
 pub mod peer;
 pub mod raft;
 pub mod replica;
+pub mod share;
 pub mod transaction;

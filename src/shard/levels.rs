@@ -1,6 +1,8 @@
 //! What each feature level enables, in words for operators.
 
-use millrace_cluster::metadata::{ACCESS_LEVEL, COMPACTION_LEVEL, DURABILITY_LEVEL, TRANSACTIONS_LEVEL};
+use millrace_cluster::metadata::{
+    ACCESS_LEVEL, COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, DURABILITY_LEVEL, SHARE_GROUPS_LEVEL, TRANSACTIONS_LEVEL,
+};
 
 /// Each level above the first, with what it enables.
 const CAPABILITIES: &[(u16, &str)] = &[
@@ -8,6 +10,8 @@ const CAPABILITIES: &[(u16, &str)] = &[
     (TRANSACTIONS_LEVEL, "transactions"),
     (COMPACTION_LEVEL, "compaction"),
     (DURABILITY_LEVEL, "the topic setting durability"),
+    (CONSUMER_GROUPS_LEVEL, "the consumer group protocol"),
+    (SHARE_GROUPS_LEVEL, "share groups"),
 ];
 
 /// Maximum number of topics that a message names.

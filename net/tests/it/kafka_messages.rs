@@ -108,6 +108,15 @@ fn response_written_again(api: ApiKey, version: i16, body: &[u8]) -> Bytes {
         ApiKey::DescribeUserScramCredentials => written_again::<DescribeUserScramCredentialsRequest>(version, body),
         ApiKey::AlterUserScramCredentials => written_again::<AlterUserScramCredentialsRequest>(version, body),
         ApiKey::RemoveRaftVoter => written_again::<RemoveRaftVoterRequest>(version, body),
+        ApiKey::ConsumerGroupHeartbeat => written_again::<ConsumerGroupHeartbeatRequest>(version, body),
+        ApiKey::ConsumerGroupDescribe => written_again::<ConsumerGroupDescribeRequest>(version, body),
+        ApiKey::ShareGroupHeartbeat => written_again::<ShareGroupHeartbeatRequest>(version, body),
+        ApiKey::ShareGroupDescribe => written_again::<ShareGroupDescribeRequest>(version, body),
+        ApiKey::ShareFetch => written_again::<ShareFetchRequest>(version, body),
+        ApiKey::ShareAcknowledge => written_again::<ShareAcknowledgeRequest>(version, body),
+        ApiKey::DescribeShareGroupOffsets => written_again::<DescribeShareGroupOffsetsRequest>(version, body),
+        ApiKey::AlterShareGroupOffsets => written_again::<AlterShareGroupOffsetsRequest>(version, body),
+        ApiKey::DeleteShareGroupOffsets => written_again::<DeleteShareGroupOffsetsRequest>(version, body),
         ApiKey::Subscribe | ApiKey::GrantCredit => panic!("Kafka has no {api:?}"),
     }
 }

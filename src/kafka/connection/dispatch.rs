@@ -87,6 +87,7 @@ async fn respond(service: &Rc<Service>, request: ClientRequest, held: RequestPer
             produce(service, version, id, prepared, held).await
         }
         RequestBody::Fetch(r) => h::fetch::handle(service, version, id, peer, held, r).await,
+        RequestBody::ShareFetch(_) | RequestBody::ShareAcknowledge(_) => Reply::Close,
         RequestBody::ListOffsets(mut r) => answer!(r, h::list_offsets::handle(service, version, r).await),
         RequestBody::Metadata(mut r) => answer!(r, h::metadata::handle(service, version, peer, r).await),
         RequestBody::OffsetCommit(mut r) => answer!(
@@ -104,6 +105,8 @@ async fn respond(service: &Rc<Service>, request: ClientRequest, held: RequestPer
         RequestBody::Heartbeat(mut r) => answer!(r, h::heartbeat::handle(service, r).await),
         RequestBody::LeaveGroup(mut r) => answer!(r, h::leave_group::handle(service, version, r).await),
         RequestBody::SyncGroup(mut r) => answer!(r, h::sync_group::handle(service, peer, held, r).await),
+        RequestBody::ConsumerGroupHeartbeat(_) | RequestBody::ConsumerGroupDescribe(_) => Reply::Close,
+        RequestBody::ShareGroupHeartbeat(_) | RequestBody::ShareGroupDescribe(_) => Reply::Close,
         RequestBody::DescribeGroups(mut r) => answer!(r, h::describe_groups::handle(service, version, r).await),
         RequestBody::ListGroups(mut r) => answer!(r, h::list_groups::handle(service, version, r, peer).await),
         RequestBody::ApiVersions(mut r) => answer!(
@@ -159,6 +162,9 @@ async fn respond(service: &Rc<Service>, request: ClientRequest, held: RequestPer
         }
         RequestBody::DeleteGroups(mut r) => answer!(r, h::delete_groups::handle(service, r).await),
         RequestBody::OffsetDelete(mut r) => answer!(r, h::offset_delete::handle(service, r).await),
+        RequestBody::DescribeShareGroupOffsets(_)
+        | RequestBody::AlterShareGroupOffsets(_)
+        | RequestBody::DeleteShareGroupOffsets(_) => Reply::Close,
         RequestBody::DescribeCluster(mut r) => answer!(r, h::describe_cluster::handle(service, version, peer, &r)),
         RequestBody::DescribeProducers(mut r) => answer!(r, h::describe_producers::handle(service, r).await),
         RequestBody::ElectLeaders(mut r) => answer!(r, h::elect_leaders::handle(service, version, r).await),

@@ -13,14 +13,18 @@ pub mod alter_client_quotas;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
+pub mod alter_share_group_offsets;
 pub mod alter_user_scram_credentials;
 pub mod api_versions;
+pub mod consumer_group_describe;
+pub mod consumer_group_heartbeat;
 pub mod create_acls;
 pub mod create_partitions;
 pub mod create_topics;
 pub mod delete_acls;
 pub mod delete_groups;
 pub mod delete_records;
+pub mod delete_share_group_offsets;
 pub mod delete_topics;
 pub mod describe_acls;
 pub mod describe_client_quotas;
@@ -30,6 +34,7 @@ pub mod describe_groups;
 pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;
+pub mod describe_share_group_offsets;
 pub mod describe_topic_partitions;
 pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
@@ -57,6 +62,10 @@ pub mod produce;
 pub mod remove_raft_voter;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
+pub mod share_acknowledge;
+pub mod share_fetch;
+pub mod share_group_describe;
+pub mod share_group_heartbeat;
 pub mod subscribe;
 pub mod sync_group;
 pub mod txn_offset_commit;
@@ -71,14 +80,18 @@ pub use alter_client_quotas::{AlterClientQuotasRequest, AlterClientQuotasRespons
 pub use alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
 pub use alter_partition_reassignments::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 pub use alter_replica_log_dirs::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
+pub use alter_share_group_offsets::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 pub use alter_user_scram_credentials::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 pub use api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+pub use consumer_group_describe::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
+pub use consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 pub use create_acls::{CreateAclsRequest, CreateAclsResponse};
 pub use create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse};
 pub use create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 pub use delete_acls::{DeleteAclsRequest, DeleteAclsResponse};
 pub use delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
 pub use delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
+pub use delete_share_group_offsets::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 pub use delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 pub use describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 pub use describe_client_quotas::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
@@ -88,6 +101,7 @@ pub use describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
 pub use describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 pub use describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
 pub use describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
+pub use describe_share_group_offsets::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 pub use describe_topic_partitions::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 pub use describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 pub use describe_user_scram_credentials::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
@@ -115,6 +129,10 @@ pub use produce::{ProduceRequest, ProduceResponse};
 pub use remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 pub use sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 pub use sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
+pub use share_acknowledge::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+pub use share_fetch::{ShareFetchRequest, ShareFetchResponse};
+pub use share_group_describe::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+pub use share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 pub use subscribe::{SubscribeRequest, SubscribeResponse};
 pub use sync_group::{SyncGroupRequest, SyncGroupResponse};
 pub use txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
@@ -189,10 +207,19 @@ pub enum RequestBody {
     UnregisterBroker(UnregisterBrokerRequest),
     DescribeTransactions(DescribeTransactionsRequest),
     ListTransactions(ListTransactionsRequest),
+    ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest),
+    ConsumerGroupDescribe(ConsumerGroupDescribeRequest),
     ListConfigResources(ListConfigResourcesRequest),
     DescribeTopicPartitions(DescribeTopicPartitionsRequest),
+    ShareGroupHeartbeat(ShareGroupHeartbeatRequest),
+    ShareGroupDescribe(ShareGroupDescribeRequest),
+    ShareFetch(ShareFetchRequest),
+    ShareAcknowledge(ShareAcknowledgeRequest),
     AddRaftVoter(AddRaftVoterRequest),
     RemoveRaftVoter(RemoveRaftVoterRequest),
+    DescribeShareGroupOffsets(DescribeShareGroupOffsetsRequest),
+    AlterShareGroupOffsets(AlterShareGroupOffsetsRequest),
+    DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest),
     Subscribe(SubscribeRequest),
     GrantCredit(GrantCreditRequest),
 }
@@ -251,10 +278,19 @@ impl RequestBody {
             ApiKey::UnregisterBroker => Self::UnregisterBroker(r.read()?),
             ApiKey::DescribeTransactions => Self::DescribeTransactions(r.read()?),
             ApiKey::ListTransactions => Self::ListTransactions(r.read()?),
+            ApiKey::ConsumerGroupHeartbeat => Self::ConsumerGroupHeartbeat(r.read()?),
+            ApiKey::ConsumerGroupDescribe => Self::ConsumerGroupDescribe(r.read()?),
             ApiKey::ListConfigResources => Self::ListConfigResources(r.read()?),
             ApiKey::DescribeTopicPartitions => Self::DescribeTopicPartitions(r.read()?),
+            ApiKey::ShareGroupHeartbeat => Self::ShareGroupHeartbeat(r.read()?),
+            ApiKey::ShareGroupDescribe => Self::ShareGroupDescribe(r.read()?),
+            ApiKey::ShareFetch => Self::ShareFetch(r.read()?),
+            ApiKey::ShareAcknowledge => Self::ShareAcknowledge(r.read()?),
             ApiKey::AddRaftVoter => Self::AddRaftVoter(r.read()?),
             ApiKey::RemoveRaftVoter => Self::RemoveRaftVoter(r.read()?),
+            ApiKey::DescribeShareGroupOffsets => Self::DescribeShareGroupOffsets(r.read()?),
+            ApiKey::AlterShareGroupOffsets => Self::AlterShareGroupOffsets(r.read()?),
+            ApiKey::DeleteShareGroupOffsets => Self::DeleteShareGroupOffsets(r.read()?),
             ApiKey::Subscribe => Self::Subscribe(r.read()?),
             ApiKey::GrantCredit => Self::GrantCredit(r.read()?),
         })
@@ -314,10 +350,19 @@ impl RequestBody {
             Self::UnregisterBroker(r) => r,
             Self::DescribeTransactions(r) => r,
             Self::ListTransactions(r) => r,
+            Self::ConsumerGroupHeartbeat(r) => r,
+            Self::ConsumerGroupDescribe(r) => r,
             Self::ListConfigResources(r) => r,
             Self::DescribeTopicPartitions(r) => r,
+            Self::ShareGroupHeartbeat(r) => r,
+            Self::ShareGroupDescribe(r) => r,
+            Self::ShareFetch(r) => r,
+            Self::ShareAcknowledge(r) => r,
             Self::AddRaftVoter(r) => r,
             Self::RemoveRaftVoter(r) => r,
+            Self::DescribeShareGroupOffsets(r) => r,
+            Self::AlterShareGroupOffsets(r) => r,
+            Self::DeleteShareGroupOffsets(r) => r,
             Self::Subscribe(r) => r,
             Self::GrantCredit(r) => r,
         }

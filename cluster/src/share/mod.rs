@@ -1,0 +1,1 @@
+//! Share partitions: which records of a partition a share group has locked, acknowledged or archived.

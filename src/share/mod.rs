@@ -1,0 +1,1 @@
+//! Share partitions on the shards that lead them.
