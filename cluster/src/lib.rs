@@ -14,6 +14,7 @@ pub mod lease;
 pub mod metadata;
 pub mod peer;
 pub mod raft;
+mod record_fields;
 pub mod replica;
 pub mod share;
 pub mod transaction;

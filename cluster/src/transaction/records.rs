@@ -12,6 +12,7 @@ use millrace_engine::PartitionKey;
 use uuid::Uuid;
 
 use super::{Partitions, Producer, Transaction, TransactionState};
+use crate::record_fields::{for_each_tagged, put_tagged, put_varint, varint};
 
 const KEY_VERSION: i16 = 0;
 const VALUE_VERSION: i16 = 1;
@@ -137,32 +138,4 @@ fn decode_partitions(from: &mut &[u8]) -> Option<Partitions> {
         }
     }
     Some(partitions)
-}
-
-/// Kafka's unsigned varints are those of Protocol Buffers.
-fn put_varint(out: &mut Vec<u8>, n: usize) {
-    prost::encode_length_delimiter(n, out).expect("a vector has room");
-}
-
-fn varint(from: &mut &[u8]) -> Option<usize> {
-    prost::decode_length_delimiter(from).ok()
-}
-
-/// Writes the fields that have a value. Their tags must rise.
-fn put_tagged(out: &mut Vec<u8>, fields: &[(usize, Option<Vec<u8>>)]) {
-    let present = fields.iter().filter_map(|(tag, field)| Some((*tag, field.as_ref()?)));
-    put_varint(out, present.clone().count());
-    for (tag, field) in present {
-        put_varint(out, tag);
-        put_varint(out, field.len());
-        out.put_slice(field);
-    }
-}
-
-fn for_each_tagged(from: &mut &[u8], mut visit: impl FnMut(usize, &[u8]) -> Option<()>) -> Option<()> {
-    for _ in 0..varint(from)? {
-        let (tag, len) = (varint(from)?, varint(from)?);
-        visit(tag, from.split_off(..len)?)?;
-    }
-    Some(())
 }
