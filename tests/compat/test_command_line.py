@@ -6,6 +6,7 @@ import json
 import signal
 import socket
 import subprocess
+import sys
 import threading
 import time
 
@@ -298,13 +299,38 @@ def test_a_silent_leader_is_given_up_for_the_next_one(make_cluster):
     assert run(cluster, "consume", "t") == "before\nafter\n"
 
 
+STOPS_POLLING = """
+import sys
+from confluent_kafka import Consumer
+bootstrap, topic, group = sys.argv[1:]
+timeouts = {"heartbeat.interval.ms": 500, "session.timeout.ms": 6000, "max.poll.interval.ms": 6000}
+consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "enable.auto.commit": False, **timeouts})
+consumer.subscribe([topic])
+while not consumer.assignment():
+    consumer.poll(0.1)
+print("assigned", flush=True)
+sys.stdin.read()
+"""
+
+
+@contextlib.contextmanager
+def member_that_stops_polling(broker, topic, group):
+    """It has a process of its own, because librdkafka can block for ever when it closes such a member."""
+    command = [sys.executable, "-c", STOPS_POLLING, broker.bootstrap, topic, group]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as member:
+        try:
+            assert member.stdout.readline() == "assigned\n"
+            yield
+        finally:
+            member.kill()
+
+
 def test_a_member_that_joins_leaves_a_silent_coordinator_for_the_next_one(make_cluster):
     cluster = make_cluster()
     cluster.create("t", 3)
     run(cluster, "produce", "t", "--partition", 0, input="x\n")
     admin = cluster.admin()
-    with consumer(cluster, "t", "g", **{"max.poll.interval.ms": 6000}) as other:
-        wait("its assignment", lambda: other.poll(0.1) is None and other.assignment())
+    with member_that_stops_polling(cluster, "t", "g"):
         coordinator = admin.describe_consumer_groups(["g"])["g"].result(20).coordinator.id
         # The coordinator waits for the other member, which does not poll.
         process = start(cluster, "consume", "t", "--group", "g", "--follow")
