@@ -21,7 +21,7 @@ if [[ ${1:-} =~ ^(help|-h|--help)$ ]]; then
 fi
 if [ "${1:-}" = programs ] && [[ ${2:-5} =~ ^[1-9][0-9]*$ ]]; then
   export MILLRACE_TEST_SOAK=${2:-5}
-  exec scripts/test.sh clients -m soak --timeout $((600 * MILLRACE_TEST_SOAK)) "${@:3}"
+  exec scripts/test.sh clients -m soak "${@:3}"
 fi
 if [ $# -gt 1 ] || [[ ! "${1:-60}" =~ ^[0-9]+$ ]]; then
   usage >&2

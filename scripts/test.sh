@@ -130,8 +130,11 @@ rust() {
 }
 
 run_pytest() { # ARGUMENTS…
-  # Exit code 5: the arguments select no test of this part.
-  "$WORK/venv/bin/python" -m pytest -q -W ignore -rfEs --color=no --strict-markers --timeout 400 \
+  local timeout=$((${MILLRACE_TEST_SOAK:-0} > 0 ? 600 * MILLRACE_TEST_SOAK : 300))
+  # The timeout's signal cannot interrupt a client library's native code, so faulthandler ends the
+  # process a little later. Exit code 5: the arguments select no test of this part.
+  "$WORK/venv/bin/python" -m pytest -q -W ignore -rfEs --color=no --strict-markers --timeout "$timeout" \
+    -o "faulthandler_timeout=$((timeout + 30))" -o faulthandler_exit_on_timeout=true \
     -o "cache_dir=$WORK/pytest" tests/compat "$@" || [ $? = 5 ]
 }
 
