@@ -32,6 +32,12 @@ pub enum CallKind {
     Marker,
     /// From a replica to its leader: how far it has compacted its log.
     Cleaned,
+    /// To a share coordinator: read or change the state of share partitions.
+    ShareState,
+    /// To a partition that share groups consume: drop cached state, or tell the end offset.
+    ShareLeader,
+    /// To a partition of a dead-letter topic: append a batch.
+    DeadLetters,
 }
 
 /// What precedes a request.

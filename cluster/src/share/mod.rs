@@ -1,1 +1,4 @@
 //! Share partitions: which records of a partition a share group has locked, acknowledged or archived.
+
+pub mod dead_letters;
+pub mod state;

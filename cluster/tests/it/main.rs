@@ -6,4 +6,5 @@ mod group_transactions;
 mod images;
 mod quorum;
 mod replica;
+mod share_state;
 mod transaction;

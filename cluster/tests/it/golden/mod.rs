@@ -8,6 +8,7 @@ mod frames;
 mod groups;
 mod metadata;
 mod quorum;
+mod share_state;
 mod transactions;
 
 use std::{fmt::Debug, fs, path::Path};

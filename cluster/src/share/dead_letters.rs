@@ -1,0 +1,176 @@
+//! Dead letters (KIP-1191): records that tell another topic what a share group has given up on.
+
+#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
+
+use bytes::Bytes;
+use millrace_engine::kafka_batch::{BATCH_HEADER_LEN, BatchWriter};
+use rkyv::{Archive, Deserialize, Serialize};
+use thiserror::Error;
+
+/// The topic setting by which a topic accepts dead letters.
+pub const ACCEPTS: &str = "errors.deadletterqueue.group.enable";
+
+/// Bytes of a record without its key, value and headers, at most.
+const RECORD_BYTES: usize = 32;
+/// Bytes of a header without its name and value, at most.
+const HEADER_BYTES: usize = 4;
+
+/// Why a group has given up on a record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cause {
+    /// A worker has rejected it.
+    Rejected,
+    /// It was delivered as often as the group allows.
+    DeliveryLimit,
+}
+
+/// Consecutive records that each get a dead letter.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Undelivered {
+    /// First offset.
+    pub first_offset: i64,
+    /// Last offset, inclusive.
+    pub last_offset: i64,
+    /// How often each was delivered.
+    pub delivery_count: i16,
+    /// Why they are not delivered again.
+    pub cause: Cause,
+}
+
+/// Why dead letters were not written. It is sent between nodes, so new variants go last.
+#[derive(Archive, Serialize, Deserialize, Error, Clone, PartialEq, Eq, Debug)]
+pub enum DeadLetterError {
+    /// The group's setting was removed after the records were given up.
+    #[error("the group has no errors.deadletterqueue.topic.name")]
+    NoTopic,
+    /// The topic's name is not allowed.
+    #[error(
+        "the dead-letter topic {topic} must begin with {prefix:?} (errors.deadletterqueue.topic.name.prefix), and not with \"__\""
+    )]
+    Name { topic: String, prefix: String },
+    /// The topic is the one that the records come from.
+    #[error("the dead-letter topic {topic} is the one that the records come from: choose another")]
+    Source { topic: String },
+    /// The topic does not exist.
+    #[error(
+        "the dead-letter topic {topic} does not exist: create it with {ACCEPTS}=true, or set errors.deadletterqueue.auto.create.topics.enable"
+    )]
+    Missing { topic: String },
+    /// The topic has not opted in.
+    #[error("the topic {topic} takes no dead letters: set its {ACCEPTS} to true")]
+    NotAccepted { topic: String },
+    /// The topic would refuse these records from a producer, too.
+    #[error("the dead-letter topic refuses the records: {reason}")]
+    Refused { reason: String },
+    /// This shard no longer leads the partition that the records come from. Its next leader writes
+    /// the letters.
+    #[error("the partition has a new leader")]
+    NotLeader,
+    /// The topic takes no records for now, for example because its disk is full.
+    #[error("the dead-letter topic is not available: {reason}")]
+    Unavailable { reason: String },
+}
+
+/// The response to a call whose request is a batch of dead letters.
+pub type Appended = Result<(), DeadLetterError>;
+
+/// Checks the name of the topic that gets the dead letters of the topic `source`.
+///
+/// # Errors
+/// It is internal, lacks the broker's `prefix`, or is the source: each letter there would be
+/// delivered to the group, and could cause the next.
+pub fn check_name(topic: &str, prefix: &str, source: &str) -> Result<(), DeadLetterError> {
+    if topic.starts_with("__") || !topic.starts_with(prefix) {
+        let (topic, prefix) = (topic.to_owned(), prefix.to_owned());
+        return Err(DeadLetterError::Name { topic, prefix });
+    }
+    match topic == source {
+        true => Err(DeadLetterError::Source { topic: topic.into() }),
+        false => Ok(()),
+    }
+}
+
+/// Key and value of the record that a letter is about.
+pub type Content<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
+
+/// A batch of dead letters from one share partition.
+pub struct Letters {
+    batch: BatchWriter,
+    /// The values of the headers that all letters share: topic, partition and group.
+    origin: [Bytes; 3],
+    now_ms: i64,
+    bytes_max: usize,
+    without_copy: usize,
+}
+
+impl Letters {
+    /// Begins a batch of at most `bytes_max`, whose records have the timestamp `now_ms`.
+    #[must_use]
+    pub fn new(group: &str, (topic, partition): (&str, u32), now_ms: i64, bytes_max: usize) -> Self {
+        Self {
+            batch: BatchWriter::new(now_ms, 0),
+            origin: [topic.to_owned(), partition.to_string(), group.to_owned()].map(Bytes::from),
+            now_ms,
+            bytes_max,
+            without_copy: 0,
+        }
+    }
+
+    /// Adds the letter for an offset of a run; false if it has to go into the next batch. Content
+    /// that no batch has room for is left out, since the headers still say where the record is.
+    #[must_use]
+    pub fn push(&mut self, offset: i64, run: &Undelivered, content: Content<'_>) -> bool {
+        let headers = self.headers(offset, run);
+        let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
+        let header_bytes = headers
+            .iter()
+            .map(|(name, value)| HEADER_BYTES + name.len() + len(value.as_deref()));
+        let alone = BATCH_HEADER_LEN + RECORD_BYTES + header_bytes.sum::<usize>();
+        let content_bytes = len(content.0) + len(content.1);
+        let is_copied = alone + content_bytes <= self.bytes_max || content_bytes == 0;
+        let ((key, value), bytes) = match is_copied {
+            true => (content, alone + content_bytes),
+            false => ((None, None), alone),
+        };
+        if !self.is_empty() && self.batch.records().len() + bytes > self.bytes_max {
+            return false;
+        }
+        self.without_copy += usize::from(!is_copied);
+        self.batch.push(self.now_ms, key, value.map(|value| [value]), &headers);
+        true
+    }
+
+    /// Names and values are those of Kafka 4.4.
+    fn headers(&self, offset: i64, run: &Undelivered) -> [(Bytes, Option<Bytes>); 6] {
+        let [topic, partition, group] = self.origin.clone();
+        let message = match run.cause {
+            Cause::Rejected => "Offset rejected by client.",
+            Cause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
+        };
+        let headers = [
+            ("__dlq.errors.topic", topic),
+            ("__dlq.errors.partition", partition),
+            ("__dlq.errors.offset", offset.to_string().into()),
+            ("__dlq.errors.group", group),
+            ("__dlq.errors.delivery.count", run.delivery_count.to_string().into()),
+            ("__dlq.errors.message", message.into()),
+        ];
+        headers.map(|(name, value)| (name.into(), Some(value)))
+    }
+
+    fn is_empty(&self) -> bool {
+        self.batch.records().is_empty()
+    }
+
+    /// Number of letters whose content was too large.
+    #[must_use]
+    pub fn without_copy(&self) -> usize {
+        self.without_copy
+    }
+
+    /// The batch, as a producer would send it. It must have a letter.
+    #[must_use]
+    pub fn finish(self) -> Bytes {
+        self.batch.finish((-1, -1, -1))
+    }
+}

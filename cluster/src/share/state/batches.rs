@@ -1,0 +1,119 @@
+//! Runs of offsets with one delivery state, and how two lists of them merge.
+//!
+//! For each offset the state that is further on wins. So the order of writes does not matter, and a
+//! late or repeated one cannot bring back a record that was acknowledged.
+
+#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
+
+use rkyv::{Archive, Deserialize, Serialize};
+
+/// Most batches of one state or write. They fit a call, and hold the 10,000 unfinished records that a
+/// share partition may have with finished ones between all of them.
+pub const BATCHES_MAX: usize = 32_768;
+/// Batches above which a state stops telling its finished records apart.
+const DETAILED_MAX: usize = 1024;
+
+/// What has become of a record, from the least to the most final. Locks are not stored.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum DeliveryState {
+    /// It may be delivered again.
+    Available,
+    /// It is not delivered again, and its dead letter is due (KIP-1191).
+    Archiving,
+    /// It was rejected, has reached the delivery limit, or is no record for workers.
+    Archived,
+    /// A worker has processed it.
+    Acknowledged,
+}
+
+/// Consecutive offsets with the same state and delivery count.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StateBatch {
+    /// First offset.
+    pub first_offset: i64,
+    /// Last offset, inclusive.
+    pub last_offset: i64,
+    /// Their state.
+    pub state: DeliveryState,
+    /// How often each was delivered.
+    pub delivery_count: i16,
+}
+
+/// The progress of an offset that is in no batch.
+const UNTOUCHED: (DeliveryState, i16) = (DeliveryState::Available, 0);
+
+impl StateBatch {
+    fn is_complete(&self) -> bool {
+        self.state >= DeliveryState::Archived
+    }
+
+    fn progress(&self) -> (DeliveryState, i16) {
+        (self.state, self.delivery_count)
+    }
+}
+
+/// Whether batches are sorted and disjoint, and have numbers that [`merge`] can work with.
+pub(super) fn are_valid(batches: &[StateBatch]) -> bool {
+    let is_valid = |b: &StateBatch| {
+        0 <= b.first_offset && (b.first_offset..i64::MAX).contains(&b.last_offset) && b.delivery_count >= 0
+    };
+    batches.iter().all(is_valid) && batches.is_sorted_by(|a, b| a.last_offset < b.first_offset)
+}
+
+/// The fewest batches that say what two valid lists say of the offsets from `start` on.
+pub(super) fn merge(mut lists: [&[StateBatch]; 2], start: i64) -> Vec<StateBatch> {
+    let mut merged: Vec<StateBatch> = Vec::with_capacity(lists[0].len() + lists[1].len());
+    let mut first_offset = start;
+    loop {
+        // Up to `end` neither list changes its state.
+        let (mut progress, mut end) = (UNTOUCHED, None::<i64>);
+        for list in &mut lists {
+            while list.first().is_some_and(|batch| batch.last_offset < first_offset) {
+                *list = &list[1..];
+            }
+            let change = match list.first() {
+                None => continue,
+                Some(batch) if batch.first_offset > first_offset => batch.first_offset,
+                Some(batch) => {
+                    progress = progress.max(batch.progress());
+                    batch.last_offset + 1
+                }
+            };
+            end = Some(end.map_or(change, |end| end.min(change)));
+        }
+        let Some(end) = end else { return merged };
+        match merged.last_mut() {
+            _ if progress == UNTOUCHED => {}
+            Some(last) if last.last_offset + 1 == first_offset && last.progress() == progress => {
+                last.last_offset = end - 1
+            }
+            _ => merged.push(StateBatch {
+                first_offset,
+                last_offset: end - 1,
+                state: progress.0,
+                delivery_count: progress.1,
+            }),
+        }
+        first_offset = end;
+    }
+}
+
+/// Joins the adjacent finished batches of a long list into archived ones. Behind one record that is
+/// not finished, they could otherwise grow without a limit.
+pub(super) fn condense(batches: &mut Vec<StateBatch>) {
+    if batches.len() > DETAILED_MAX {
+        batches.dedup_by(|next, kept| {
+            let joins = kept.is_complete() && next.is_complete() && kept.last_offset + 1 == next.first_offset;
+            if joins {
+                (kept.last_offset, kept.state) = (next.last_offset, DeliveryState::Archived);
+            }
+            joins
+        });
+    }
+}
+
+/// Number of offsets whose delivery is complete.
+pub(super) fn complete_count(batches: &[StateBatch]) -> i64 {
+    let complete = batches.iter().filter(|batch| batch.is_complete());
+    complete.map(|batch| batch.last_offset - batch.first_offset + 1).sum()
+}

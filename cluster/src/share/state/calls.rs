@@ -1,0 +1,128 @@
+//! What shards ask the share coordinator, and what they ask a partition's leader about its share
+//! groups. Every call is safe to repeat.
+
+#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
+
+use rkyv::{Archive, Deserialize, Serialize};
+
+use super::{StateBatch, StateError};
+use crate::replica::message::Key;
+
+/// Operations on a group's states that one partition of `__share_group_state` has. No two name the
+/// same partition.
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct Request {
+    /// Id of the group.
+    pub group: String,
+    /// Each with the partition that the group consumes.
+    pub operations: Vec<(Key, Operation)>,
+}
+
+/// A result for each operation of a [`Request`], or an error for all.
+pub type Response = Result<Vec<Result<Answer, StateError>>, StateError>;
+
+/// What is done to one state.
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub enum Operation {
+    /// Returns the state, and fences the partition's earlier leaders.
+    Read { leader_epoch: i32 },
+    /// Merges changes into the state.
+    Write(Update),
+    /// Returns its [`Summary`].
+    Summarize,
+    /// Creates the state unless it exists.
+    Initialize { start_offset: Option<i64> },
+    /// Replaces the state if it still has `state_epoch`, or creates it if that is `None`. So a late
+    /// repetition cannot undo what workers have done since.
+    Reset {
+        state_epoch: Option<i32>,
+        start_offset: i64,
+    },
+    /// Removes the state if it still has `state_epoch`.
+    Delete { state_epoch: Option<i32> },
+}
+
+impl Operation {
+    /// Whether it may create, replace or remove a state. Those do not commute, unlike the others.
+    #[must_use]
+    pub fn is_exclusive(&self) -> bool {
+        matches!(self, Self::Initialize { .. } | Self::Reset { .. } | Self::Delete { .. })
+    }
+}
+
+/// The result of an [`Operation`].
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub enum Answer {
+    /// The change is committed.
+    Done,
+    /// For [`Operation::Read`].
+    Stored(Stored),
+    /// For [`Operation::Summarize`]; `None` if there is no state.
+    Summary(Option<Summary>),
+}
+
+/// The durable state of a share partition.
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct Stored {
+    /// Differs after every reset or deletion. Compare it only for equality.
+    pub state_epoch: i32,
+    /// Everything below is done. `None` until the first write, whose leader chooses it.
+    pub start_offset: Option<i64>,
+    /// Sorted, disjoint and not below the start offset. Other offsets were never delivered.
+    pub batches: Vec<StateBatch>,
+}
+
+/// What has changed in a share partition since its leader's last write.
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct Update {
+    /// That of the leader's read.
+    pub state_epoch: i32,
+    /// The partition's leader epoch, as in the read.
+    pub leader_epoch: i32,
+    /// Everything below is done. The stored one never goes back.
+    pub start_offset: i64,
+    /// Sorted and disjoint; at most [`BATCHES_MAX`](super::BATCHES_MAX).
+    pub batches: Vec<StateBatch>,
+}
+
+/// How far a share group has come in a partition.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Summary {
+    /// As in [`Stored`].
+    pub state_epoch: i32,
+    /// Epoch of the latest leader that has read the state; -1 before the first.
+    pub leader_epoch: i32,
+    /// As in [`Stored`].
+    pub start_offset: Option<i64>,
+    /// Offsets from the start offset on that are acknowledged or archived (KIP-1226).
+    pub delivery_complete_count: i64,
+}
+
+impl Summary {
+    /// Offsets below `end_offset` that are not done yet; `None` without a start offset.
+    #[must_use]
+    pub fn lag(&self, end_offset: i64) -> Option<i64> {
+        let offsets = end_offset.saturating_sub(self.start_offset?);
+        Some(offsets.saturating_sub(self.delivery_complete_count).max(0))
+    }
+}
+
+/// What the leader of a consumed partition is asked.
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub enum LeaderRequest {
+    /// Drops what it has cached of a group's state.
+    Forget { group: String },
+    /// Tells its high watermark.
+    EndOffset,
+}
+
+/// The response to a [`LeaderRequest`].
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub enum LeaderResponse {
+    /// For [`LeaderRequest::Forget`].
+    Forgotten,
+    /// For [`LeaderRequest::EndOffset`].
+    EndOffset(i64),
+    /// The request has to be sent again. The text says why.
+    Failed(String),
+}

@@ -1,0 +1,323 @@
+//! The share partitions of one partition of `__share_group_state`.
+
+use std::{cell::Cell, collections::BTreeMap, rc::Rc};
+
+use millrace_engine::{Offset, PartitionKey};
+use uuid::Uuid;
+
+use super::{
+    BATCHES_MAX, ShareKey, StateBatch, StateError, Stored, Summary, Update, batches,
+    calls::{Answer, Operation},
+    records::{Change, Fields, GROUP_BYTES_MAX},
+};
+
+/// Memory of a state without its group's id and its batches: its entry in a half-full tree.
+const STATE_BYTES: usize = 192;
+
+struct State {
+    state_epoch: i32,
+    leader_epoch: i32,
+    start_offset: Option<i64>,
+    batches: Box<[StateBatch]>,
+    created_ms: i64,
+}
+
+/// What an operation needs.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Step {
+    /// Nothing: this is its answer.
+    Respond(Answer),
+    /// A record.
+    Write(Change),
+}
+
+/// Holds only what is committed.
+///
+/// Call order for an operation: [`decide`](Self::decide); once its record is committed,
+/// [`apply`](Self::apply) in the order of the log, and then [`answer`](Self::answer). Any number of
+/// operations may be between these steps, but [exclusive](Operation::is_exclusive) ones only if they
+/// were decided together. Loading is `apply` for each record.
+pub struct Coordinator {
+    states: BTreeMap<ShareKey, State>,
+    /// Memory of the states of this coordinator and its siblings.
+    bytes: Rc<Cell<usize>>,
+    bytes_max: usize,
+}
+
+fn bytes_of(key: &ShareKey, batches: &[StateBatch]) -> usize {
+    STATE_BYTES + key.group.len() + size_of_val(batches)
+}
+
+/// The count as a record holds it.
+fn recorded_count(batches: &[StateBatch]) -> i32 {
+    i32::try_from(batches::complete_count(batches)).unwrap_or(i32::MAX)
+}
+
+impl State {
+    /// The start offset and the batches after an update.
+    fn merged(&self, start_offset: Option<i64>, batches: &[StateBatch]) -> (Option<i64>, Vec<StateBatch>) {
+        let start_offset = self.start_offset.max(start_offset);
+        let mut merged = batches::merge([&self.batches, batches], start_offset.unwrap_or(0));
+        batches::condense(&mut merged);
+        (start_offset, merged)
+    }
+
+    fn summary(&self) -> Summary {
+        Summary {
+            state_epoch: self.state_epoch,
+            leader_epoch: self.leader_epoch,
+            start_offset: self.start_offset,
+            delivery_complete_count: batches::complete_count(&self.batches),
+        }
+    }
+}
+
+impl Coordinator {
+    /// A coordinator without states, which may take `bytes_max` together with its siblings. New
+    /// states get only half of that, so that those in use can still grow.
+    #[must_use]
+    pub fn new(bytes_max: usize) -> Self {
+        Self {
+            states: BTreeMap::new(),
+            bytes: Rc::default(),
+            bytes_max,
+        }
+    }
+
+    /// A coordinator without states that shares this one's memory.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self {
+            states: BTreeMap::new(),
+            bytes: Rc::clone(&self.bytes),
+            bytes_max: self.bytes_max,
+        }
+    }
+
+    /// Memory of the states of all siblings.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
+    /// Drops all states.
+    pub fn clear(&mut self) {
+        let states = std::mem::take(&mut self.states);
+        let freed: usize = states.iter().map(|(key, state)| bytes_of(key, &state.batches)).sum();
+        self.bytes.set(self.bytes.get() - freed);
+    }
+
+    /// Decides on an operation. `log_end` is that of the coordinator's own log, and `now_ms` the
+    /// wall clock.
+    ///
+    /// # Errors
+    /// [`StateError`].
+    pub fn decide(
+        &self,
+        key: &ShareKey,
+        operation: &Operation,
+        log_end: Offset,
+        now_ms: i64,
+    ) -> Result<Step, StateError> {
+        if !(1..=GROUP_BYTES_MAX).contains(&key.group.len()) {
+            return Err(StateError::invalid("a group's id has 1 to 32,767 bytes"));
+        }
+        let current = self.states.get(key).map(|state| state.state_epoch);
+        let change = match *operation {
+            Operation::Read { leader_epoch } => self.fence(key, leader_epoch)?,
+            Operation::Write(ref update) => Some(self.update(key, update)?),
+            Operation::Summarize => None,
+            Operation::Initialize { .. } if current.is_some() => None,
+            Operation::Initialize { start_offset } => Some(self.replacement(key, start_offset, log_end, now_ms)?),
+            Operation::Delete { .. } if current.is_none() => None,
+            Operation::Reset { state_epoch, .. } | Operation::Delete { state_epoch } if state_epoch != current => {
+                return Err(StateError::FencedStateEpoch);
+            }
+            Operation::Reset { start_offset, .. } => {
+                Some(self.replacement(key, Some(start_offset), log_end, now_ms)?)
+            }
+            Operation::Delete { .. } => Some(Change::Removal),
+        };
+        match change {
+            Some(change) => Ok(Step::Write(change)),
+            None => self.answer(key, operation).map(Step::Respond),
+        }
+    }
+
+    /// The answer to an operation whose record has been applied. A read or write is checked again: a
+    /// reset or a new leader's read may have been committed just before it.
+    ///
+    /// # Errors
+    /// [`StateError`].
+    pub fn answer(&self, key: &ShareKey, operation: &Operation) -> Result<Answer, StateError> {
+        match operation {
+            Operation::Read { leader_epoch } => {
+                let state = self.state_for(key, *leader_epoch)?;
+                if state.leader_epoch != *leader_epoch {
+                    return Err(StateError::unavailable("the state was reset while it was read"));
+                }
+                Ok(Answer::Stored(Stored {
+                    state_epoch: state.state_epoch,
+                    start_offset: state.start_offset,
+                    batches: state.batches.to_vec(),
+                }))
+            }
+            Operation::Write(update) => self.state_of(key, update).map(|_| Answer::Done),
+            Operation::Summarize => Ok(Answer::Summary(self.states.get(key).map(State::summary))),
+            Operation::Initialize { .. } | Operation::Reset { .. } | Operation::Delete { .. } => Ok(Answer::Done),
+        }
+    }
+
+    /// The state, unless the leader of this epoch is fenced.
+    fn state_for(&self, key: &ShareKey, leader_epoch: i32) -> Result<&State, StateError> {
+        match self.states.get(key) {
+            None => Err(StateError::NotInitialized),
+            Some(state) if state.leader_epoch > leader_epoch => Err(StateError::FencedLeaderEpoch),
+            Some(state) => Ok(state),
+        }
+    }
+
+    /// The state that an update is meant for.
+    fn state_of(&self, key: &ShareKey, update: &Update) -> Result<&State, StateError> {
+        let state = self.state_for(key, update.leader_epoch)?;
+        (state.state_epoch == update.state_epoch)
+            .then_some(state)
+            .ok_or(StateError::FencedStateEpoch)
+    }
+
+    /// The record that fences earlier leaders, unless they are fenced already.
+    fn fence(&self, key: &ShareKey, leader_epoch: i32) -> Result<Option<Change>, StateError> {
+        let state = self.state_for(key, leader_epoch)?;
+        Ok((state.leader_epoch < leader_epoch).then(|| {
+            Change::Update(Fields {
+                state_epoch: state.state_epoch,
+                leader_epoch,
+                start_offset: None,
+                delivery_complete_count: recorded_count(&state.batches),
+                batches: Vec::new(),
+            })
+        }))
+    }
+
+    fn update(&self, key: &ShareKey, update: &Update) -> Result<Change, StateError> {
+        if update.start_offset < 0 || update.batches.len() > BATCHES_MAX || !batches::are_valid(&update.batches) {
+            let reason = format_args!("a write has at most {BATCHES_MAX} sorted batches, and no negative number");
+            return Err(StateError::invalid(reason));
+        }
+        let state = self.state_of(key, update)?;
+        let (_, merged) = state.merged(Some(update.start_offset), &update.batches);
+        let growth = size_of_val(&merged[..]).saturating_sub(size_of_val(&*state.batches));
+        if growth > 0 && (merged.len() > BATCHES_MAX || self.bytes() + growth > self.bytes_max) {
+            return Err(StateError::NoRoom);
+        }
+        Ok(Change::Update(Fields {
+            state_epoch: update.state_epoch,
+            leader_epoch: update.leader_epoch,
+            start_offset: Some(update.start_offset),
+            delivery_complete_count: recorded_count(&merged),
+            batches: update.batches.clone(),
+        }))
+    }
+
+    fn replacement(
+        &self,
+        key: &ShareKey,
+        start_offset: Option<i64>,
+        log_end: Offset,
+        now_ms: i64,
+    ) -> Result<Change, StateError> {
+        if start_offset.is_some_and(|offset| offset < 0) {
+            return Err(StateError::invalid("a start offset cannot be negative"));
+        }
+        let leader_epoch = match self.states.get(key) {
+            Some(state) => state.leader_epoch,
+            None if self.bytes() + bytes_of(key, &[]) > self.bytes_max / 2 => return Err(StateError::NoRoom),
+            None => -1,
+        };
+        let fields = Fields {
+            // Unlike a counter in the state, the log's end goes on after a deletion. So a leader that
+            // has cached a deleted state cannot write to its successor.
+            state_epoch: log_end.0 as i32 & i32::MAX,
+            leader_epoch,
+            start_offset,
+            delivery_complete_count: if start_offset.is_some() { 0 } else { -1 },
+            batches: Vec::new(),
+        };
+        Ok(Change::Snapshot {
+            fields,
+            created_ms: now_ms,
+            written_ms: now_ms,
+        })
+    }
+
+    /// Takes in a committed record.
+    pub fn apply(&mut self, key: &ShareKey, change: Change) {
+        let charge = |state: Option<&State>| state.map_or(0, |state| bytes_of(key, &state.batches));
+        let before = charge(self.states.get(key));
+        match change {
+            Change::Snapshot { fields, created_ms, .. } => {
+                let state = State {
+                    state_epoch: fields.state_epoch,
+                    leader_epoch: fields.leader_epoch,
+                    start_offset: fields.start_offset,
+                    batches: fields.batches.into(),
+                    created_ms,
+                };
+                self.states.insert(key.clone(), state);
+            }
+            // An earlier leader's update counts, too. It was confirmed if the record that fences that
+            // leader failed, and such a record may stay in the log.
+            Change::Update(fields) => {
+                if let Some(state) = (self.states.get_mut(key)).filter(|state| state.state_epoch == fields.state_epoch)
+                {
+                    let (start_offset, batches) = state.merged(fields.start_offset, &fields.batches);
+                    (state.start_offset, state.batches) = (start_offset, batches.into());
+                    state.leader_epoch = state.leader_epoch.max(fields.leader_epoch);
+                }
+            }
+            Change::Removal => drop(self.states.remove(key)),
+        }
+        self.bytes.set(self.bytes.get() + charge(self.states.get(key)) - before);
+    }
+
+    /// The one record that restores a state, whatever the log has before it.
+    #[must_use]
+    pub fn snapshot(&self, key: &ShareKey, now_ms: i64) -> Option<Change> {
+        let state = self.states.get(key)?;
+        let fields = Fields {
+            state_epoch: state.state_epoch,
+            leader_epoch: state.leader_epoch,
+            start_offset: state.start_offset,
+            delivery_complete_count: state.start_offset.map_or(-1, |_| recorded_count(&state.batches)),
+            batches: state.batches.to_vec(),
+        };
+        Some(Change::Snapshot {
+            fields,
+            created_ms: state.created_ms,
+            written_ms: now_ms,
+        })
+    }
+
+    /// All states.
+    pub fn summaries(&self) -> impl Iterator<Item = (&ShareKey, Summary)> {
+        self.states.iter().map(|(key, state)| (key, state.summary()))
+    }
+
+    /// The topics that have states, each once.
+    pub fn topics(&self) -> impl Iterator<Item = Uuid> {
+        let first_from = |topic| self.starting_at(topic).next().map(|(key, _)| key.partition.topic);
+        let next = move |topic: &Uuid| first_from(Uuid::from_u128(topic.as_u128().checked_add(1)?));
+        std::iter::successors(first_from(Uuid::nil()), next)
+    }
+
+    /// The states of a topic, with their state epochs.
+    pub fn of_topic(&self, topic: Uuid) -> impl Iterator<Item = (&ShareKey, i32)> {
+        let states = self.starting_at(topic).map(|(key, state)| (key, state.state_epoch));
+        states.take_while(move |(key, _)| key.partition.topic == topic)
+    }
+
+    fn starting_at(&self, topic: Uuid) -> impl Iterator<Item = (&ShareKey, &State)> {
+        self.states
+            .range(ShareKey::new("", PartitionKey { topic, partition: 0 })..)
+    }
+}

@@ -1,0 +1,20 @@
+//! The share coordinator, without I/O: the durable state of share partitions (KIP-932, KIP-1226).
+//!
+//! The [`Coordinator`] holds the states of one partition of `__share_group_state`, whose format is
+//! in [`records`]. `key.rs` says which partition has a state, `batches.rs` merges what is known of
+//! offsets, and [`calls`] has what other shards ask.
+
+mod batches;
+pub mod calls;
+mod coordinator;
+mod error;
+mod key;
+pub mod records;
+
+pub use self::{
+    batches::{BATCHES_MAX, DeliveryState, StateBatch},
+    calls::{Stored, Summary, Update},
+    coordinator::{Coordinator, Step},
+    error::StateError,
+    key::{InvalidKey, ShareKey},
+};
