@@ -1,9 +1,11 @@
 //! What several nodes decide: stories, models and random histories of the state machines.
 
+mod assignors;
 mod golden;
 mod group;
 mod group_transactions;
 mod images;
+mod patterns;
 mod quorum;
 mod replica;
 mod share_state;
