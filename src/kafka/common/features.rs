@@ -1,10 +1,13 @@
 //! The cluster's feature level, as ApiVersions and UpdateFeatures name it (KIP-584), and Kafka's
 //! features that follow from it. Clients choose their protocols by those.
 
-use millrace_cluster::metadata::TRANSACTIONS_LEVEL;
+use millrace_cluster::metadata::{CONSUMER_GROUPS_LEVEL, SHARE_GROUPS_LEVEL, TRANSACTIONS_LEVEL};
 
 /// Name of the feature.
 pub const LEVEL: &str = "millrace.version";
+
+/// Kafka's feature for share groups. Version 2 adds dead letters to version 1.
+const SHARE_VERSION: &str = "share.version";
 
 /// A feature of Kafka that goes from 0 to one version at a feature level.
 #[derive(Debug)]
@@ -18,11 +21,23 @@ pub struct Derived {
 }
 
 /// All of Kafka's features that Millrace has.
-pub const DERIVED: &[Derived] = &[Derived {
-    name: "transaction.version",
-    version: 2,
-    level: TRANSACTIONS_LEVEL,
-}];
+pub const DERIVED: &[Derived] = &[
+    Derived {
+        name: "transaction.version",
+        version: 2,
+        level: TRANSACTIONS_LEVEL,
+    },
+    Derived {
+        name: "group.version",
+        version: 1,
+        level: CONSUMER_GROUPS_LEVEL,
+    },
+    Derived {
+        name: SHARE_VERSION,
+        version: 2,
+        level: SHARE_GROUPS_LEVEL,
+    },
+];
 
 /// The feature level that gives `feature` this `version`, in a cluster of level `current`.
 ///
@@ -38,6 +53,7 @@ pub fn level_for(feature: &str, version: i16, current: u16) -> Result<u16, Strin
     };
     match version {
         _ if version == derived.version => Ok(current.max(derived.level)),
+        1 if feature == SHARE_VERSION => Ok(current.max(derived.level)),
         0 if current < derived.level => Ok(current),
         _ => Err(format!(
             "{feature} is 0 below {LEVEL} {}, and {} from there on; it does not go down",
@@ -60,6 +76,10 @@ mod tests {
             ("transaction.version", 0, 3, None),
             ("transaction.version", 1, 2, None),
             ("transaction.version", 3, 2, None),
+            ("group.version", 1, 2, Some(6)),
+            ("group.version", 0, 6, None),
+            ("share.version", 1, 6, Some(7)),
+            ("share.version", 2, 2, Some(7)),
             ("metadata.version", 2, 2, None),
         ] {
             let found = level_for(feature, version, current).ok();
