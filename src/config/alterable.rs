@@ -3,7 +3,7 @@
 use millrace_cluster::controller::{ControllerError, configs::Registry};
 
 use super::{
-    registry::{find_broker_setting, find_topic_setting},
+    registry::{find_broker_setting, find_group_setting, find_topic_setting},
     suggestions,
 };
 
@@ -41,6 +41,11 @@ impl Registry for Alterable {
                 "{name} cannot be changed while the broker runs: restart it with --set {name}={value}"
             )));
         }
+        entry.check(value).map_err(invalid)
+    }
+
+    fn read_group(&self, name: &str, value: &str) -> Result<String, ControllerError> {
+        let entry = find_group_setting(name).ok_or_else(|| unknown("group", name, suggestions::for_group(name)))?;
         entry.check(value).map_err(invalid)
     }
 

@@ -1,4 +1,4 @@
-//! The table of all settings. It makes the registry, [`BrokerSettings`], [`TopicSettings`],
+//! The table of broker and topic settings. It makes the registry, [`BrokerSettings`], [`TopicSettings`],
 //! `docs/configuration.md` and the answers of DescribeConfigs.
 //!
 //! Descriptions are for users who know Kafka: what the setting does, and what happens when its
@@ -19,7 +19,7 @@ pub const MEMORY_MIN: u64 = 64 << 20;
 /// No upper bound.
 const MAX: i64 = i64::MAX;
 /// The largest 32-bit integer.
-const INT: i64 = i32::MAX as i64;
+pub(super) const INT: i64 = i32::MAX as i64;
 
 words! {
     /// The replica that consumers read from (KIP-392).
@@ -194,6 +194,30 @@ words! {
         Written = "written",
         /// After the append, with a copy in the memory journal.
         Memory = "memory",
+    }
+}
+
+words! {
+    /// A server-side assignor of consumer groups.
+    pub enum GroupAssignor {
+        /// Equal numbers of partitions.
+        Uniform = "uniform",
+        /// A range of each topic.
+        Range = "range",
+    }
+}
+
+words! {
+    /// The directions in which a group with members may change its protocol.
+    pub enum GroupMigration {
+        /// Both.
+        Bidirectional = "bidirectional",
+        /// From classic to consumer.
+        Upgrade = "upgrade",
+        /// From consumer to classic.
+        Downgrade = "downgrade",
+        /// Neither.
+        Disabled = "disabled",
     }
 }
 
@@ -509,6 +533,119 @@ define_broker_settings! {
             offsets_topic_segment_bytes: ByteSize =
                 "offsets.topic.segment.bytes", Int(1 << 14, INT), "104857600";
         }
+        "Groups with the consumer protocol" {
+            /// Assignors that members can name in `group.remote.assignor`. The first is the default.
+            /// Others are rejected with UNSUPPORTED_ASSIGNOR.
+            group_consumer_assignors: Vec<GroupAssignor> =
+                "group.consumer.assignors", ListOf(GroupAssignor::WORDS), "uniform,range";
+            /// Whether a group with members can change from the classic protocol to the consumer
+            /// protocol (`upgrade`), and back (`downgrade`). An empty group always can.
+            group_consumer_migration_policy: GroupMigration =
+                "group.consumer.migration.policy", OneOf(GroupMigration::WORDS), "bidirectional";
+            /// Maximum number of members of a group. Further ones are rejected with
+            /// GROUP_MAX_SIZE_REACHED.
+            group_consumer_max_size: usize = "group.consumer.max.size", Int(1, INT), "2147483647";
+            /// How often regular expressions are matched again, even if no topic or ACL has changed.
+            group_consumer_regex_refresh_interval_ms: i32 =
+                "group.consumer.regex.refresh.interval.ms", Int(10_000, INT), "600000";
+            /// Default of the group setting `consumer.session.timeout.ms`.
+            group_consumer_session_timeout_ms: i32 = "group.consumer.session.timeout.ms", Int(1, INT), "45000";
+            /// Minimum of the group setting `consumer.session.timeout.ms`.
+            group_consumer_min_session_timeout_ms: i32 = "group.consumer.min.session.timeout.ms", Int(1, INT), "45000";
+            /// Maximum of the group setting `consumer.session.timeout.ms`.
+            group_consumer_max_session_timeout_ms: i32 = "group.consumer.max.session.timeout.ms", Int(1, INT), "60000";
+            /// Default of the group setting `consumer.heartbeat.interval.ms`.
+            group_consumer_heartbeat_interval_ms: i32 = "group.consumer.heartbeat.interval.ms", Int(1, INT), "5000";
+            /// Minimum of the group setting `consumer.heartbeat.interval.ms`.
+            group_consumer_min_heartbeat_interval_ms: i32 =
+                "group.consumer.min.heartbeat.interval.ms", Int(1, INT), "5000";
+            /// Maximum of the group setting `consumer.heartbeat.interval.ms`.
+            group_consumer_max_heartbeat_interval_ms: i32 =
+                "group.consumer.max.heartbeat.interval.ms", Int(1, INT), "15000";
+            /// Default of the group setting `consumer.assignment.interval.ms`.
+            group_consumer_assignment_interval_ms: i32 =
+                "group.consumer.assignment.interval.ms", Int(0, INT), "1000", dynamic;
+            /// Minimum of the group setting `consumer.assignment.interval.ms`.
+            group_consumer_min_assignment_interval_ms: i32 =
+                "group.consumer.min.assignment.interval.ms", Int(0, INT), "0";
+            /// Maximum of the group setting `consumer.assignment.interval.ms`.
+            group_consumer_max_assignment_interval_ms: i32 =
+                "group.consumer.max.assignment.interval.ms", Int(0, INT), "15000";
+        }
+        "Share groups" {
+            /// Maximum number of members of a share group. Further ones are rejected with
+            /// GROUP_MAX_SIZE_REACHED.
+            group_share_max_size: usize = "group.share.max.size", Int(1, 1_000), "200";
+            /// Maximum number of share sessions on this broker. Further ones are rejected with
+            /// SHARE_SESSION_LIMIT_REACHED.
+            group_share_max_share_sessions: usize = "group.share.max.share.sessions", Int(1, INT), "2000";
+            /// Default of the group setting `share.session.timeout.ms`.
+            group_share_session_timeout_ms: i32 = "group.share.session.timeout.ms", Int(1, INT), "45000";
+            /// Minimum of the group setting `share.session.timeout.ms`.
+            group_share_min_session_timeout_ms: i32 = "group.share.min.session.timeout.ms", Int(1, INT), "45000";
+            /// Maximum of the group setting `share.session.timeout.ms`.
+            group_share_max_session_timeout_ms: i32 = "group.share.max.session.timeout.ms", Int(1, INT), "60000";
+            /// Default of the group setting `share.heartbeat.interval.ms`.
+            group_share_heartbeat_interval_ms: i32 = "group.share.heartbeat.interval.ms", Int(1, INT), "5000";
+            /// Minimum of the group setting `share.heartbeat.interval.ms`.
+            group_share_min_heartbeat_interval_ms: i32 = "group.share.min.heartbeat.interval.ms", Int(1, INT), "5000";
+            /// Maximum of the group setting `share.heartbeat.interval.ms`.
+            group_share_max_heartbeat_interval_ms: i32 = "group.share.max.heartbeat.interval.ms", Int(1, INT), "15000";
+            /// Default of the group setting `share.assignment.interval.ms`.
+            group_share_assignment_interval_ms: i32 =
+                "group.share.assignment.interval.ms", Int(0, INT), "1000", dynamic;
+            /// Minimum of the group setting `share.assignment.interval.ms`.
+            group_share_min_assignment_interval_ms: i32 = "group.share.min.assignment.interval.ms", Int(0, INT), "0";
+            /// Maximum of the group setting `share.assignment.interval.ms`.
+            group_share_max_assignment_interval_ms: i32 =
+                "group.share.max.assignment.interval.ms", Int(0, INT), "15000";
+            /// Default of the group setting `share.record.lock.duration.ms`.
+            group_share_record_lock_duration_ms: i32 =
+                "group.share.record.lock.duration.ms", Int(1_000, 3_600_000), "30000";
+            /// Minimum of the group setting `share.record.lock.duration.ms`.
+            group_share_min_record_lock_duration_ms: i32 =
+                "group.share.min.record.lock.duration.ms", Int(1_000, 30_000), "15000";
+            /// Maximum of the group setting `share.record.lock.duration.ms`.
+            group_share_max_record_lock_duration_ms: i32 =
+                "group.share.max.record.lock.duration.ms", Int(30_000, 3_600_000), "60000";
+            /// Default of the group setting `share.delivery.count.limit`.
+            group_share_delivery_count_limit: i32 = "group.share.delivery.count.limit", Int(2, 10), "5";
+            /// Minimum of the group setting `share.delivery.count.limit`.
+            group_share_min_delivery_count_limit: i32 = "group.share.min.delivery.count.limit", Int(2, 5), "2";
+            /// Maximum of the group setting `share.delivery.count.limit`.
+            group_share_max_delivery_count_limit: i32 = "group.share.max.delivery.count.limit", Int(5, 25), "10";
+            /// Default of the group setting `share.partition.max.record.locks`.
+            group_share_partition_max_record_locks: i32 =
+                "group.share.partition.max.record.locks", Int(100, 10_000), "2000";
+            /// Minimum of the group setting `share.partition.max.record.locks`.
+            group_share_min_partition_max_record_locks: i32 =
+                "group.share.min.partition.max.record.locks", Int(100, 2_000), "100";
+            /// Maximum of the group setting `share.partition.max.record.locks`.
+            group_share_max_partition_max_record_locks: i32 =
+                "group.share.max.partition.max.record.locks", Int(2_000, 10_000), "4000";
+            /// Creates the dead-letter topic of a share group if it does not exist.
+            errors_deadletterqueue_auto_create_topics_enable: bool =
+                "errors.deadletterqueue.auto.create.topics.enable", Bool, "false";
+            /// Prefix that the names of dead-letter topics must have. If empty, any name is allowed.
+            errors_deadletterqueue_topic_name_prefix: String =
+                "errors.deadletterqueue.topic.name.prefix", Text, "dlq.";
+            /// Number of partitions of `__share_group_state`. It cannot change once the topic
+            /// exists.
+            share_coordinator_state_topic_num_partitions: i32 =
+                "share.coordinator.state.topic.num.partitions", Int(1, 10_000), "50";
+            /// Replication factor of `__share_group_state`. In a smaller cluster every broker has a
+            /// replica, and missing replicas are added when brokers join.
+            share_coordinator_state_topic_replication_factor: i16 =
+                "share.coordinator.state.topic.replication.factor", Int(1, 32767), "3";
+            /// `min.insync.replicas` of `__share_group_state`, applied when the topic is created. A
+            /// partition with fewer replicas needs all of them.
+            share_coordinator_state_topic_min_isr: usize = "share.coordinator.state.topic.min.isr", Int(1, INT), "2";
+            /// `segment.bytes` of `__share_group_state`, applied when the topic is created.
+            share_coordinator_state_topic_segment_bytes: ByteSize =
+                "share.coordinator.state.topic.segment.bytes", Int(1 << 14, INT), "104857600";
+            /// Time for which a write of a share partition's state is tried before it fails.
+            share_coordinator_write_timeout: Duration = "share.coordinator.write.timeout.ms", Int(1, INT), "5000";
+        }
         "Transactions" {
             /// Maximum `transaction.timeout.ms` that a producer can use. Higher ones are rejected
             /// with INVALID_TRANSACTION_TIMEOUT.
@@ -670,6 +807,10 @@ define_topic_settings! {
             compression_zstd_level: i32 =
                 "compression.zstd.level", Int(-131_072, 22), "3", default in "compression.zstd.level";
         }
+        "Share groups" {
+            /// Allows share groups to write their dead letters to this topic.
+            errors_deadletterqueue_group_enable: bool = "errors.deadletterqueue.group.enable", Bool, "false";
+        }
     }
     others {
         "Leader election" {
@@ -684,8 +825,6 @@ define_topic_settings! {
             "index.interval.bytes", Int(0, INT), "4096";
             /// The journal is always preallocated.
             "preallocate", Bool, "false";
-            /// For share groups, which are not supported yet.
-            "errors.deadletterqueue.group.enable", Bool, "false";
             /// For tiered storage, which is not supported yet.
             "remote.copy.lag.ms", Long(-1, MAX), "0";
             /// For tiered storage, which is not supported yet.

@@ -111,9 +111,18 @@ pub(super) fn meaning(name: &str) -> Option<Meaning> {
 }
 
 /// Whether an invalid value of this setting of ours is ignored, with a warning. Releases without
-/// transactions and compaction start with any value, and their configuration files must still work.
+/// transactions, compaction and the newer groups start with any value, and their configuration files
+/// must still work.
 pub(super) fn tolerates_invalid(name: &str) -> bool {
-    name.starts_with("transaction") || name.starts_with("log.cleaner.")
+    let prefixes = [
+        "errors.deadletterqueue.",
+        "group.consumer.",
+        "group.share.",
+        "log.cleaner.",
+        "share.",
+        "transaction",
+    ];
+    prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// The listener and the setting in `listener.name.LISTENER.SETTING`.
@@ -197,7 +206,7 @@ pub(super) fn elements(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|e| !e.is_empty())
 }
 
-/// Prefixes of names without effect: log-ins of brokers and by Kerberos, newer group protocols,
+/// Prefixes of names without effect: log-ins of brokers and by Kerberos, and streams groups,
 /// which are not supported yet; ZooKeeper; threads, buffers and timers that Millrace does not have.
 /// A name that is a setting of ours has its effect.
 const IGNORED_PREFIXES: &[&str] = &[

@@ -1,9 +1,10 @@
-//! Settings of brokers and topics.
+//! Settings of brokers, topics and groups.
 //!
 //! One table, `entries.rs`, makes the registry that text is checked against, the typed structs that
 //! the broker's code reads, and the reference for users. [`Sources`] collects what file,
 //! environment and command line say; [`StaticSettings`] is what counts of it. Names are Kafka's
-//! where Kafka has the setting; its other names are in `kafka_names.rs`.
+//! where Kafka has the setting; its other names are in `kafka_names.rs`. `group_entries.rs` is the
+//! table of group settings, and [`GroupSources`] combines them with the broker's.
 //!
 //! `sources.rs` reads `files.rs` (TOML, and Java's properties), `value.rs` parses and
 //! `suggestions.rs` finds the name that was meant. `listeners.rs` understands Kafka's `listeners`,
@@ -15,6 +16,8 @@ mod alterable;
 mod entries;
 mod errors;
 mod files;
+mod group_entries;
+mod groups;
 mod kafka_names;
 mod listener_settings;
 mod listeners;
@@ -29,12 +32,14 @@ mod value;
 
 pub use alterable::Alterable;
 pub use entries::{
-    AdminProtocol, AuthorizerClass, BrokerSettings, CleanupPolicy, CompressionType, Durability, LocalSocketUsers,
-    LogFormat, MEMORY_MIN, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth,
-    TimestampType, TlsVersion, TopicSettings,
+    AdminProtocol, AuthorizerClass, BrokerSettings, CleanupPolicy, CompressionType, Durability, GroupAssignor,
+    GroupMigration, LocalSocketUsers, LogFormat, MEMORY_MIN, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol,
+    ShardPlacement, SslClientAuth, TimestampType, TlsVersion, TopicSettings,
 };
 pub use errors::{ConfigError, Origin};
 pub use files::read_properties;
+pub use group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
+pub use groups::GroupSources;
 pub use millrace_net::settings::stores::StoreError;
 pub use reference::{as_toml, for_terminal};
 pub use sources::Sources;

@@ -6,8 +6,9 @@ use std::fmt::Write;
 use textwrap::Options;
 
 use super::{
+    group_entries::bounds_of,
     kafka_names,
-    registry::{Entry, Scope, broker_settings, topic_settings},
+    registry::{Entry, Scope, broker_settings, group_settings, topic_settings},
     value::{ByteSize, Kind, Unit},
 };
 
@@ -76,7 +77,9 @@ fn as_markdown() -> String {
         .to_owned();
     let introduction = "Settings have Kafka's names where Kafka has them. [Operations](operations.md#settings) says \
                         where broker settings are given; topic settings are set with the topic, or later with Kafka's \
-                        admin tools. Kafka's other broker settings are accepted without effect, and a broker logs \
+                        admin tools. Group settings are set with `millrace config set group`, also before the group \
+                        exists, and stay when it is deleted. \
+                        Kafka's other broker settings are accepted without effect, and a broker logs \
                         their names when it starts; a value that would restrict or identify clients stops the start.";
     _ = writeln!(out, "{}", textwrap::fill(introduction, COLUMNS));
     for (title, entries) in sections() {
@@ -103,10 +106,11 @@ fn as_markdown() -> String {
     out
 }
 
-fn sections() -> [(&'static str, Vec<&'static Entry>); 2] {
+fn sections() -> [(&'static str, Vec<&'static Entry>); 3] {
     [
         ("broker settings", broker_settings().collect()),
         ("topic settings", topic_settings().collect()),
+        ("group settings", group_settings().collect()),
     ]
 }
 
@@ -114,18 +118,21 @@ const DEFAULT: &str = "Default";
 
 /// What the registry knows of a setting beside its description, each with a label.
 fn facts(entry: &Entry) -> impl Iterator<Item = (&'static str, String)> {
-    let (is_dynamic, broker_setting) = match entry.scope {
-        Scope::Broker { dynamic } => (dynamic, None),
-        Scope::Topic { broker } => (false, broker),
+    let (is_dynamic, of_topics, of_groups) = match entry.scope {
+        Scope::Broker { dynamic } => (dynamic, None, None),
+        Scope::Topic { broker } => (false, broker, None),
+        Scope::Group { broker } => (false, None, broker),
     };
     let aliases: Vec<&str> = match entry.scope {
         Scope::Broker { .. } => kafka_names::aliases_of(entry.name).collect(),
-        Scope::Topic { .. } => Vec::new(),
+        Scope::Topic { .. } | Scope::Group { .. } => Vec::new(),
     };
     [
         ("Type", type_of(entry)),
         (DEFAULT, explained(entry)),
-        ("For all topics", broker_setting.map(Into::into)),
+        ("For all topics", of_topics.map(Into::into)),
+        ("For all groups", of_groups.map(Into::into)),
+        ("Bounds", bounds_of(entry).map(|names| names.join(", "))),
         ("Other names", (!aliases.is_empty()).then(|| aliases.join(", "))),
         ("Dynamic", is_dynamic.then(|| "can change while the broker runs".into())),
     ]
@@ -230,7 +237,7 @@ mod tests {
 
     #[test]
     fn every_default_is_valid_and_in_canonical_form() {
-        for entry in broker_settings().chain(topic_settings()) {
+        for entry in broker_settings().chain(topic_settings()).chain(group_settings()) {
             assert_eq!(
                 entry.check(entry.default).as_deref(),
                 Ok(entry.default),

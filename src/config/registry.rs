@@ -3,6 +3,7 @@
 
 use super::{
     entries::{BROKER, TOPIC},
+    group_entries::{GROUP, check_text},
     value::Kind,
 };
 
@@ -16,6 +17,11 @@ pub enum Scope {
     },
     /// A topic.
     Topic {
+        /// The broker setting that has its default.
+        broker: Option<&'static str>,
+    },
+    /// A group.
+    Group {
         /// The broker setting that has its default.
         broker: Option<&'static str>,
     },
@@ -52,7 +58,13 @@ impl Entry {
     /// # Errors
     /// What the setting allows instead, for users.
     pub fn check(&self, value: &str) -> Result<String, String> {
-        let checked = self.kind.check(self.name, value)?;
+        let name = self.name;
+        let checked = match name {
+            // The only word that Kafka takes in any case.
+            "group.consumer.migration.policy" => self.kind.check(name, &value.to_ascii_lowercase())?,
+            _ => self.kind.check(name, value)?,
+        };
+        check_text(name, &checked).map_err(|why| format!("Invalid value {value} for configuration {name}: {why}"))?;
         let refused = UNSUPPORTED
             .iter()
             .find(|(name, value, _)| *name == self.name && checked.split(',').any(|element| element == *value));
@@ -74,6 +86,17 @@ pub fn broker_settings() -> impl Iterator<Item = &'static Entry> {
 /// All topic settings.
 pub fn topic_settings() -> impl Iterator<Item = &'static Entry> {
     TOPIC.iter().filter(|e| !is_of_broker(e))
+}
+
+/// All group settings.
+pub fn group_settings() -> impl Iterator<Item = &'static Entry> {
+    GROUP.iter()
+}
+
+/// A group setting.
+#[must_use]
+pub fn find_group_setting(name: &str) -> Option<&'static Entry> {
+    group_settings().find(|e| e.name == name)
 }
 
 fn is_of_broker(entry: &Entry) -> bool {

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap, fmt, path::Path};
 
 use super::{
     errors::{ConfigError, Origin},
-    files,
+    files, groups,
     kafka_names::{Meaning, elements, meaning, names_other_nodes, of_listener, tolerates_invalid},
     listener_settings::{ADVERTISED, LISTENERS, check_names, read_listeners, settings_of},
     listeners::Addresses,
@@ -197,7 +197,9 @@ impl Sources {
         let is_served = |listener: &str| listeners.iter().any(|(name, _)| name.eq_ignore_ascii_case(listener));
         let of_others = |name: &&String| of_listener(name).is_some_and(|(listener, _)| !is_served(listener));
         ignored.extend(of_kafka.keys().filter(of_others).cloned());
-        let settings = StaticSettings::new(set, ignored, listeners).with_invalid(self.invalid);
+        let settings = StaticSettings::new(set, ignored, listeners);
+        self.invalid.extend(groups::invalid_defaults(&settings));
+        let settings = settings.with_invalid(self.invalid);
         check_other_nodes(&settings, &of_kafka)?;
         Ok(settings)
     }

@@ -174,7 +174,7 @@ impl StaticSettings {
         })
     }
 
-    fn in_force<'a>(&'a self, name: &str, dynamic: impl Fn(&str) -> Option<&'a str>) -> &'a str {
+    pub(super) fn in_force<'a>(&'a self, name: &str, dynamic: impl Fn(&str) -> Option<&'a str>) -> &'a str {
         let of_run_time = dynamic(name).filter(|value| entry(name).is_dynamic() && entry(name).check(value).is_ok());
         of_run_time.unwrap_or_else(|| self.value(name))
     }

@@ -2,7 +2,7 @@
 
 use super::{
     kafka_names::{ALIASES, IGNORED, LISTENERS},
-    registry::{Scope, broker_settings, find_topic_setting, topic_settings},
+    registry::{Scope, broker_settings, find_topic_setting, group_settings, topic_settings},
 };
 
 /// A broker setting, or one of Kafka's, with a name similar to this unknown one.
@@ -27,6 +27,11 @@ pub(super) fn for_broker(name: &str) -> Option<&'static str> {
 /// A topic setting with a name similar to this unknown one.
 pub(super) fn for_topic(name: &str) -> Option<&'static str> {
     nearest(name, topic_settings().map(|e| e.name))
+}
+
+/// A group setting with a name similar to this unknown one.
+pub(super) fn for_group(name: &str) -> Option<&'static str> {
+    nearest(name, group_settings().map(|e| e.name))
 }
 
 /// The known name with the smallest edit distance, if at most a fifth of the letters differ.

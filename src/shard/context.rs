@@ -19,7 +19,7 @@ use millrace_cluster::{
 use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::WaitList};
 use uuid::Uuid;
 
-use super::{cleaner_stats::CleanerStats, durability, view::View};
+use super::{cleaner_stats::CleanerStats, durability, settings::KnownGroups, view::View};
 use crate::config::{BrokerSettings, StaticSettings, TopicSettings};
 
 /// What all shards of this node share. Only the flags change.
@@ -91,6 +91,8 @@ pub struct Context<H: Host = LinuxHost> {
     pub(super) topic_settings: RefCell<HashMap<Uuid, Rc<TopicSettings>>>,
     /// Settings of topics without a configuration of their own.
     pub(super) topic_defaults: RefCell<Rc<TopicSettings>>,
+    /// Settings of the groups that were used since they changed.
+    pub(super) group_settings: RefCell<KnownGroups>,
 }
 
 impl<H: Host> Context<H> {
@@ -120,6 +122,7 @@ impl<H: Host> Context<H> {
             settings: RefCell::new(settings),
             topic_settings: RefCell::default(),
             topic_defaults: RefCell::new(topic_defaults),
+            group_settings: RefCell::default(),
         })
     }
 

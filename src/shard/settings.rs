@@ -1,8 +1,16 @@
-//! Typed settings of the broker and of topics, as the latest metadata has them.
+//! Typed settings of the broker, of topics and of groups, as the latest metadata has them.
 
-use std::{collections::BTreeSet, rc::Rc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
-use millrace_cluster::metadata::{ConfigResource, Image, TopicImage};
+use millrace_cluster::{
+    group::settings::GroupSettings,
+    metadata::{ConfigResource, Entries, Image, TopicImage},
+};
 use millrace_engine::{PartitionKey, host::Host, log::LogConfig};
 
 use super::{
@@ -10,7 +18,16 @@ use super::{
     durability,
     topics::{InternalTopic, is_internal},
 };
-use crate::config::{BrokerSettings, CleanupPolicy, TopicSettings};
+use crate::config::{BrokerSettings, CleanupPolicy, GroupSources, TopicSettings};
+
+/// Typed settings of groups. Only groups with settings in the metadata have an entry, so its limit
+/// bounds this too.
+#[derive(Default)]
+pub(super) struct KnownGroups {
+    defaults: Option<Arc<GroupSettings>>,
+    /// By group id, each with what it was read from.
+    configured: BTreeMap<String, (Arc<Entries>, Arc<GroupSettings>)>,
+}
 
 impl<H: Host> Context<H> {
     /// Settings of this broker. Read them when they are used: dynamic ones change.
@@ -38,6 +55,30 @@ impl<H: Host> Context<H> {
         if view.image.topic_by_id(&topic.id).is_some() {
             self.topic_settings.borrow_mut().insert(topic.id, Rc::clone(&settings));
         }
+        settings
+    }
+
+    /// Settings of a group, which need not exist. As long as they do not change this is the same `Arc`.
+    #[must_use]
+    pub fn group_settings(&self, group: &str) -> Arc<GroupSettings> {
+        let (view, mut known) = (self.view.borrow(), self.group_settings.borrow_mut());
+        let read = |own| {
+            let sources = GroupSources {
+                given: &self.shared.static_settings,
+                image: &view.image,
+                node: self.shared.node_id,
+                own,
+            };
+            Arc::new(sources.settings())
+        };
+        let Some(own) = view.image.group_configs(group) else {
+            return Arc::clone(known.defaults.get_or_insert_with(|| read(None)));
+        };
+        if let Some((_, settings)) = known.configured.get(group) {
+            return Arc::clone(settings);
+        }
+        let settings = read(Some(own));
+        (known.configured).insert(group.to_owned(), (Arc::clone(own), Arc::clone(&settings)));
         settings
     }
 
@@ -90,6 +131,10 @@ impl<H: Host> Context<H> {
             Some(changed) => changed.iter().for_each(|key| drop(known.remove(&key.topic))),
             None => known.clear(),
         }
+        if !old.shares_group_configs(new) {
+            let groups = &mut self.group_settings.borrow_mut().configured;
+            groups.retain(|id, (own, _)| new.group_configs(id).is_some_and(|now| Arc::ptr_eq(now, own)));
+        }
         let resources = [
             ConfigResource::Broker(Some(self.shared.node_id)),
             ConfigResource::Broker(None),
@@ -101,6 +146,7 @@ impl<H: Host> Context<H> {
             *self.settings.borrow_mut() = Rc::new(given.broker(dynamic));
             *self.topic_defaults.borrow_mut() = Rc::new(given.topic_with_defaults(|_| None, dynamic));
             known.clear();
+            self.group_settings.take();
         }
     }
 }

@@ -1,9 +1,11 @@
-//! Configurations of topics and brokers.
+//! Configurations of topics, brokers and groups.
 
 use std::{collections::HashSet, fmt};
 
 use super::{ControllerError, brokers, size};
-use crate::metadata::{ConfigResource, DURABILITY_LEVEL, Image, MetadataRecord};
+use crate::metadata::{
+    CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, Image, MetadataRecord, SHARE_GROUPS_LEVEL,
+};
 
 /// The topic setting that says when a record is acknowledged.
 pub const DURABILITY: &str = "durability";
@@ -21,6 +23,15 @@ pub trait Registry {
     /// [`ControllerError::InvalidConfig`] for a name or value that cannot be changed on a running
     /// broker.
     fn read_broker(&self, name: &str, value: &str) -> Result<String, ControllerError>;
+    /// A value as it is kept.
+    ///
+    /// # Errors
+    /// [`ControllerError::InvalidConfig`] for a name or value that a group cannot have.
+    fn read_group(&self, name: &str, _value: &str) -> Result<String, ControllerError> {
+        Err(ControllerError::InvalidConfig {
+            reason: format!("Unknown group config name: {name}"),
+        })
+    }
     /// The default of an entry that is a list; `None` if it is not one.
     fn topic_list_default(&self, name: &str) -> Option<String>;
 }
@@ -65,19 +76,25 @@ pub(super) fn read_value(
     value: &str,
 ) -> Result<String, ControllerError> {
     size::check_value(name, value)?;
-    match resource {
-        ConfigResource::Topic(_) if name == DURABILITY && image.feature_level < DURABILITY_LEVEL => {
-            Err(ControllerError::InvalidConfig {
-                reason: format!(
-                    "{DURABILITY} needs feature level {DURABILITY_LEVEL}, and the cluster has {}: upgrade all \
-                     brokers, and raise millrace.version with `millrace cluster upgrade`",
-                    image.feature_level
-                ),
-            })
+    let (value, level) = match resource {
+        ConfigResource::Topic(_) if name == DURABILITY => (registry.read_topic(name, value)?, DURABILITY_LEVEL),
+        ConfigResource::Topic(_) => return registry.read_topic(name, value),
+        ConfigResource::Broker(_) => return registry.read_broker(name, value),
+        ConfigResource::Group(_) if name.starts_with("consumer.") => {
+            (registry.read_group(name, value)?, CONSUMER_GROUPS_LEVEL)
         }
-        ConfigResource::Topic(_) => registry.read_topic(name, value),
-        ConfigResource::Broker(_) => registry.read_broker(name, value),
+        ConfigResource::Group(_) => (registry.read_group(name, value)?, SHARE_GROUPS_LEVEL),
+    };
+    if image.feature_level >= level {
+        return Ok(value);
     }
+    Err(ControllerError::InvalidConfig {
+        reason: format!(
+            "{name} needs feature level {level}, and the cluster has {}: upgrade all brokers, and raise \
+             millrace.version with `millrace cluster upgrade`",
+            image.feature_level
+        ),
+    })
 }
 
 /// The record of an entry; none takes back what is not there, whatever its name.

@@ -30,7 +30,7 @@ fn bytes(record: &MetadataRecord) -> usize {
         MetadataRecord::Partition { state, .. } => replicas(state),
         MetadataRecord::Config { resource, name, value } => {
             let of = match resource {
-                ConfigResource::Topic(name) => name.len(),
+                ConfigResource::Topic(name) | ConfigResource::Group(name) => name.len(),
                 ConfigResource::Broker(_) => 0,
             };
             of + name.len() + value.as_ref().map_or(0, String::len)
@@ -113,8 +113,9 @@ pub fn check_configs(image: &Image, records: &[MetadataRecord]) -> Result<(), Co
     let (mut more, mut less) = (0, 0);
     for record in records {
         if let MetadataRecord::Config { resource, name, value } = record {
-            more += value.as_ref().map_or(0, |value| entry_bytes(name, value));
-            less += image.config(resource, name).map_or(0, |value| entry_bytes(name, value));
+            let bytes = |value: &str| entry_bytes(name, value) + resource.bytes_per_entry();
+            more += value.as_deref().map_or(0, bytes);
+            less += image.config(resource, name).map_or(0, bytes);
         }
     }
     if more <= less || image.config_bytes() + more - less <= CONFIGS_BYTES_MAX {
@@ -122,8 +123,8 @@ pub fn check_configs(image: &Image, records: &[MetadataRecord]) -> Result<(), Co
     }
     Err(ControllerError::PolicyViolation {
         reason: format!(
-            "The settings of all topics and brokers would take more than {CONFIGS_BYTES_MAX} bytes: remove long ones, \
-             such as those for throttled replicas, first."
+            "The settings of all topics, brokers and groups would take more than {CONFIGS_BYTES_MAX} bytes: first remove \
+             those of unused groups, or long ones such as those for throttled replicas."
         ),
     })
 }
@@ -160,6 +161,23 @@ pub fn check_value(name: &str, value: &str) -> Result<(), ControllerError> {
 mod tests {
     use super::*;
     use crate::metadata::record;
+
+    #[test]
+    fn the_ids_of_groups_count_as_settings() {
+        let of_group = |n: usize, value: Option<&str>| MetadataRecord::Config {
+            resource: ConfigResource::Group(format!("{n:032000}")),
+            name: "a".into(),
+            value: value.map(Into::into),
+        };
+        let (mut image, mut count) = (Image::default(), 0);
+        while count < 3_000 && check_configs(&image, &[of_group(count, Some("b"))]).is_ok() {
+            image.extend(&[of_group(count, Some("b"))]);
+            count += 1;
+        }
+        assert!((2_000..=CONFIGS_BYTES_MAX / 32_000).contains(&count), "{count}");
+        (0..count).for_each(|n| image.extend(&[of_group(n, None)]));
+        assert_eq!(image, Image::default());
+    }
 
     fn partition(n: u32) -> MetadataRecord {
         MetadataRecord::Partition {

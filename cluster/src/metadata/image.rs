@@ -86,8 +86,10 @@ pub struct Image {
     /// Number of partitions of all topics.
     partition_count: usize,
     by_id: SharedMap<Uuid, Arc<TopicImage>>,
-    /// Configuration by resource. No map in it is empty.
-    configs: OrdMap<Arc<ConfigResource>, Arc<BTreeMap<String, String>>>,
+    /// Configuration of topics and brokers. No map in it is empty.
+    configs: OrdMap<Arc<ConfigResource>, Arc<Entries>>,
+    /// That of groups, apart so that a heartbeat finds it without an allocation.
+    group_configs: OrdMap<Arc<str>, Arc<Entries>>,
     /// Bytes of all configuration entries, about.
     config_bytes: usize,
     /// Producer ids below it are reserved.
@@ -103,6 +105,20 @@ pub struct Image {
 #[must_use]
 pub fn entry_bytes(name: &str, value: &str) -> usize {
     64 + name.len() + value.len()
+}
+
+/// Configuration values by name.
+pub type Entries = BTreeMap<String, String>;
+
+impl ConfigResource {
+    /// Bytes that each of its entries counts beside [`entry_bytes`]. Groups, unlike topics and
+    /// brokers, have no other limit: clients choose their number and the length of their ids.
+    pub(crate) fn bytes_per_entry(&self) -> usize {
+        match self {
+            Self::Group(id) => 512 + id.len(),
+            Self::Topic(_) | Self::Broker(_) => 0,
+        }
+    }
 }
 
 impl Image {
@@ -201,7 +217,32 @@ impl Image {
     /// A configuration entry as it was set, without defaults.
     #[must_use]
     pub fn config(&self, resource: &ConfigResource, name: &str) -> Option<&str> {
-        self.configs.get(resource)?.get(name).map(String::as_str)
+        self.entries(resource)?.get(name).map(String::as_str)
+    }
+
+    fn entries(&self, resource: &ConfigResource) -> Option<&Arc<Entries>> {
+        match resource {
+            ConfigResource::Group(id) => self.group_configs(id),
+            ConfigResource::Topic(_) | ConfigResource::Broker(_) => self.configs.get(resource),
+        }
+    }
+
+    /// The configuration of a group, if it has any. As long as it does not change this is the same
+    /// `Arc`.
+    #[must_use]
+    pub fn group_configs(&self, id: &str) -> Option<&Arc<Entries>> {
+        self.group_configs.get(id)
+    }
+
+    /// Ids of the groups that have a configuration, in order.
+    pub fn configured_groups(&self) -> impl Iterator<Item = &str> {
+        self.group_configs.keys().map(|id| &**id)
+    }
+
+    /// Whether two images are known to have the same configuration of groups. It takes constant time.
+    #[must_use]
+    pub fn shares_group_configs(&self, other: &Self) -> bool {
+        self.group_configs.ptr_eq(&other.group_configs)
     }
 
     /// Bytes of all configuration entries, about.
@@ -212,8 +253,7 @@ impl Image {
 
     /// All configuration entries of a resource.
     pub fn configs(&self, resource: &ConfigResource) -> impl Iterator<Item = (&str, &str)> {
-        self.configs
-            .get(resource)
+        self.entries(resource)
             .into_iter()
             .flat_map(|entries| entries.iter().map(|(k, v)| (k.as_str(), v.as_str())))
     }
@@ -401,18 +441,21 @@ impl Image {
     }
 
     fn set_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&String>) {
-        let mut entries = self.configs.get(resource).cloned().unwrap_or_default();
+        let bytes = |value: &str| entry_bytes(name, value) + resource.bytes_per_entry();
+        let mut entries = self.entries(resource).cloned().unwrap_or_default();
         let before = match value {
             Some(value) => {
-                self.config_bytes += entry_bytes(name, value);
+                self.config_bytes += bytes(value);
                 Arc::make_mut(&mut entries).insert(name.to_owned(), value.clone())
             }
             None => Arc::make_mut(&mut entries).remove(name),
         };
-        self.config_bytes -= before.map_or(0, |value| entry_bytes(name, &value));
-        match entries.is_empty() {
-            true => self.configs.remove(resource),
-            false => self.configs.insert(Arc::new(resource.clone()), entries),
+        self.config_bytes -= before.map_or(0, |value| bytes(&value));
+        match (resource, entries.is_empty()) {
+            (ConfigResource::Group(id), true) => self.group_configs.remove(id.as_str()),
+            (ConfigResource::Group(id), false) => self.group_configs.insert(id.as_str().into(), entries),
+            (_, true) => self.configs.remove(resource),
+            (_, false) => self.configs.insert(Arc::new(resource.clone()), entries),
         };
     }
 
@@ -485,10 +528,12 @@ impl Image {
                 });
             }
         }
-        for (resource, entries) in &self.configs {
+        let of_groups = (self.group_configs.iter()).map(|(id, all)| (ConfigResource::Group(id.to_string()), all));
+        let of_others = (self.configs.iter()).map(|(resource, all)| (ConfigResource::clone(resource), all));
+        for (resource, entries) in of_others.chain(of_groups) {
             for (name, value) in entries.iter() {
                 records.push(MetadataRecord::Config {
-                    resource: ConfigResource::clone(resource),
+                    resource: resource.clone(),
                     name: name.clone(),
                     value: Some(value.clone()),
                 });
@@ -576,6 +621,11 @@ mod tests {
             name: "retention.ms".into(),
             value: Some("5".into()),
         });
+        records.push(MetadataRecord::Config {
+            resource: ConfigResource::Group("t2".into()),
+            name: "share.auto.offset.reset".into(),
+            value: Some("earliest".into()),
+        });
         records.push(MetadataRecord::RemoveTopic { id: [2; 16] });
         records.push(MetadataRecord::ProducerIds { next: 2000 });
         let image = Image::default().apply(&records);
@@ -584,6 +634,7 @@ mod tests {
             .apply(&topic(9, 1))
             .apply(&decode::<Vec<MetadataRecord>>(&bytes).expect("decodes"));
         assert_eq!(again.snapshot(), image.snapshot());
+        assert_eq!(again.configured_groups().collect::<Vec<_>>(), ["t2"]);
         assert_eq!(again.topic("t1").expect("kept").partitions.len(), 3);
         assert!(again.topic("t9").is_none() && again.topic("t2").is_none());
     }

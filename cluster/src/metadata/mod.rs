@@ -7,7 +7,7 @@ mod node_id;
 pub mod record;
 
 pub use delta::Delta;
-pub use image::{Broker, Image, PartitionOf, SharedMap, TopicImage, entry_bytes};
+pub use image::{Broker, Entries, Image, PartitionOf, SharedMap, TopicImage, entry_bytes};
 pub use node_id::NodeId;
 pub use record::{
     Address, ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Proposal, Registration, Snapshot,

@@ -29,6 +29,9 @@ pub enum ConfigResource {
     Topic(String),
     /// A broker, by node id; `None` is the default of all.
     Broker(Option<NodeId>),
+    /// A group, by id. It need not exist. This needs
+    /// [`CONSUMER_GROUPS_LEVEL`](super::CONSUMER_GROUPS_LEVEL).
+    Group(String),
 }
 
 /// How to reach one socket.
@@ -161,7 +164,7 @@ pub enum MetadataRecord {
     },
     /// Sets a configuration entry, or removes it.
     Config {
-        /// The topic or broker that the entry belongs to.
+        /// The topic, broker or group that the entry belongs to.
         resource: ConfigResource,
         /// Name of the setting.
         name: String,

@@ -1,4 +1,4 @@
-//! `millrace config`: settings of topics and brokers that can be changed while they serve.
+//! `millrace config`: settings of topics, brokers and groups that can be changed while they serve.
 
 use std::collections::BTreeMap;
 
@@ -23,11 +23,11 @@ use crate::{
 /// `millrace config …`
 #[derive(Subcommand)]
 pub enum Config {
-    /// Shows the settings of a topic or a broker.
+    /// Shows the settings of a topic, broker or group.
     Get {
         /// What the settings are of.
         kind: Kind,
-        /// Name of the topic, or id of the broker.
+        /// Name of the topic or group, or id of the broker.
         name: String,
         /// Form of the output.
         #[arg(long, value_enum, default_value_t)]
@@ -36,11 +36,11 @@ pub enum Config {
         #[command(flatten)]
         at: At,
     },
-    /// Changes settings of a topic or a broker, all or none of them.
+    /// Changes settings of a topic, broker or group, all or none of them.
     Set {
         /// What the settings are of.
         kind: Kind,
-        /// Name of the topic, or id of the broker.
+        /// Name of the topic or group, or id of the broker.
         name: String,
         /// The settings with their values.
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = name_and_value)]
@@ -49,13 +49,13 @@ pub enum Config {
         #[command(flatten)]
         at: At,
     },
-    /// Shows the settings that differ between two topics or two brokers.
+    /// Shows the settings that differ between two topics, brokers or groups.
     Diff {
         /// What the settings are of.
         kind: Kind,
-        /// Name of a topic, or id of a broker.
+        /// Name of a topic or group, or id of a broker.
         name: String,
-        /// Name of the other topic, or id of the other broker.
+        /// Name of the other topic or group, or id of the other broker.
         other: String,
         /// Form of the output.
         #[arg(long, value_enum, default_value_t)]
@@ -64,11 +64,11 @@ pub enum Config {
         #[command(flatten)]
         at: At,
     },
-    /// Returns settings of a topic or a broker to their defaults.
+    /// Returns settings of a topic, broker or group to their defaults.
     Unset {
         /// What the settings are of.
         kind: Kind,
-        /// Name of the topic, or id of the broker.
+        /// Name of the topic or group, or id of the broker.
         name: String,
         /// Names of the settings.
         #[arg(required = true, value_name = "KEY")]
@@ -86,6 +86,8 @@ pub enum Kind {
     Topic = 2,
     /// A broker.
     Broker = 4,
+    /// A consumer group or share group, which need not exist yet.
+    Group = 32,
 }
 
 /// A setting with its current value.
@@ -94,8 +96,8 @@ pub(super) struct Setting {
     pub(super) name: String,
     /// `None` if it is secret or has none.
     pub(super) value: Option<String>,
-    /// Where it was set: `topic`, `dynamic` for brokers that serve, `static` at their start, or
-    /// `default`.
+    /// Where it was set: `topic`, `group`, `dynamic` for brokers that serve, `static` at their
+    /// start, or `default`.
     source: &'static str,
     read_only: bool,
 }
@@ -198,7 +200,7 @@ impl Config {
     }
 }
 
-/// Fails if the answer about a topic or a broker has an error code.
+/// Fails if the answer about a topic, broker or group has an error code.
 fn check(kind: Kind, name: &str, code: i16, message: Option<&ByteString>) -> Result<(), ClientError> {
     if kind == Kind::Topic && code == ResponseError::UnknownTopicOrPartition.code() {
         return Err(ClientError::UnknownTopic(ByteString::from(name)));
@@ -206,9 +208,9 @@ fn check(kind: Kind, name: &str, code: i16, message: Option<&ByteString>) -> Res
     ClientError::check_about(name, code, message)
 }
 
-/// The broker that knows the settings: each knows its own, and all know those of topics.
+/// The broker that knows the settings: each knows its own, and all know those of topics and groups.
 fn connection<'a>(cluster: &'a mut Cluster, kind: Kind, name: &str) -> Result<&'a mut Connection, ClientError> {
-    if kind == Kind::Topic {
+    if kind != Kind::Broker {
         return Ok(cluster.any());
     }
     let id = name.parse();
@@ -217,7 +219,7 @@ fn connection<'a>(cluster: &'a mut Cluster, kind: Kind, name: &str) -> Result<&'
     cluster.broker(id)
 }
 
-/// All settings of a topic or a broker.
+/// All settings of a topic, broker or group.
 pub(super) fn describe(cluster: &mut Cluster, kind: Kind, name: &str) -> Result<Vec<Setting>, ClientError> {
     let resource = DescribeConfigsResource {
         resource_type: kind as i8,
@@ -240,6 +242,7 @@ pub(super) fn describe(cluster: &mut Cluster, kind: Kind, name: &str) -> Result<
                 1 => "topic",
                 2 | 3 => "dynamic",
                 4 => "static",
+                8 => "group",
                 _ => "default",
             },
             read_only: config.read_only,

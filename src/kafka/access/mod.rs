@@ -5,6 +5,7 @@
 //! [`cluster`] have those of their subjects. The rights are those that Kafka asks for.
 
 pub mod cluster;
+mod configs;
 pub mod groups;
 pub mod topics;
 mod transactions;

@@ -5,22 +5,19 @@ use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
-        AlterConfigsRequest, AlterConfigsResponse, CreatePartitionsRequest, CreatePartitionsResponse,
-        CreateTopicsRequest, CreateTopicsResponse, DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest,
-        DeleteTopicsResponse, DescribeConfigsRequest, DescribeConfigsResponse, DescribeProducersRequest,
-        DescribeProducersResponse, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, FetchRequest,
-        FetchResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListOffsetsRequest,
-        ListOffsetsResponse, MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest,
-        OffsetForLeaderEpochResponse, ProduceRequest, ProduceResponse, SubscribeRequest, alter_configs,
+        CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+        DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
+        DescribeProducersRequest, DescribeProducersResponse, DescribeTopicPartitionsRequest,
+        DescribeTopicPartitionsResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+        MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProduceRequest,
+        ProduceResponse, SubscribeRequest,
         create_partitions::CreatePartitionsTopicResult,
         create_topics::CreatableTopicResult,
         delete_records::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult},
         delete_topics::DeletableTopicResult,
-        describe_configs::DescribeConfigsResult,
         describe_producers::{PartitionResponse, TopicResponse},
         describe_topic_partitions::{DescribeTopicPartitionsResponseTopic, TopicRequest},
         fetch::{FetchTopic, FetchableTopicResponse, PartitionData},
-        incremental_alter_configs,
         list_offsets::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse},
         metadata::MetadataResponseTopic,
         offset_for_leader_epoch::{EpochEndOffset, OffsetForLeaderTopicResult},
@@ -29,13 +26,8 @@ use millrace_net::kafka::{
 };
 use uuid::Uuid;
 
-use super::{
-    Ask, CLUSTER_DENIED, Guard, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, message, take_denied, take_refused,
-};
-use crate::kafka::common::{
-    configs::{BROKER, BROKER_LOGGER, TOPIC},
-    operations::{OF_CLUSTERS, OF_TOPICS},
-};
+use super::{Ask, Guard, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, message, take_denied, take_refused};
+use crate::kafka::common::operations::{OF_CLUSTERS, OF_TOPICS};
 
 impl Guarded for ProduceRequest {
     fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
@@ -368,74 +360,6 @@ impl Guarded for CreatePartitionsRequest {
                 error_code: TOPIC_DENIED.code(),
                 error_message: message(TOPIC_DENIED),
             });
-        })
-    }
-}
-
-/// Whether the client may do this to the settings of a resource. Unknown types are left to the
-/// handler.
-fn may_configure(ask: &Ask, wanted: Operation, kind: i8, name: &str) -> bool {
-    match kind {
-        TOPIC => ask.topic(wanted, name),
-        BROKER | BROKER_LOGGER => ask.cluster(wanted),
-        _ => true,
-    }
-}
-
-fn denied_kind(kind: i8) -> ResponseError {
-    if kind == TOPIC { TOPIC_DENIED } else { CLUSTER_DENIED }
-}
-
-impl Guarded for DescribeConfigsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DescribeConfigsResponse> {
-        let denied = take_denied(&mut self.resources, |r| {
-            may_configure(ask, Operation::DescribeConfigs, r.resource_type, &r.resource_name)
-        });
-        Guard::without(denied, |response: &mut DescribeConfigsResponse, resource| {
-            let error = denied_kind(resource.resource_type);
-            response.results.push(DescribeConfigsResult {
-                error_code: error.code(),
-                error_message: message(error),
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name,
-                ..Default::default()
-            });
-        })
-    }
-}
-
-impl Guarded for AlterConfigsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<AlterConfigsResponse> {
-        let denied = take_denied(&mut self.resources, |r| {
-            may_configure(ask, Operation::AlterConfigs, r.resource_type, &r.resource_name)
-        });
-        Guard::without(denied, |response: &mut AlterConfigsResponse, resource| {
-            let error = denied_kind(resource.resource_type);
-            response.responses.push(alter_configs::AlterConfigsResourceResponse {
-                error_code: error.code(),
-                error_message: message(error),
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name,
-            });
-        })
-    }
-}
-
-impl Guarded for IncrementalAlterConfigsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<IncrementalAlterConfigsResponse> {
-        let denied = take_denied(&mut self.resources, |r| {
-            may_configure(ask, Operation::AlterConfigs, r.resource_type, &r.resource_name)
-        });
-        Guard::without(denied, |response: &mut IncrementalAlterConfigsResponse, resource| {
-            let error = denied_kind(resource.resource_type);
-            response
-                .responses
-                .push(incremental_alter_configs::AlterConfigsResourceResponse {
-                    error_code: error.code(),
-                    error_message: message(error),
-                    resource_type: resource.resource_type,
-                    resource_name: resource.resource_name,
-                });
         })
     }
 }

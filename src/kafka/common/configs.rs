@@ -1,23 +1,27 @@
 //! Settings as the admin APIs present them.
 
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
 use bytestring::ByteString;
-use millrace_cluster::metadata::{ConfigResource, Image, MetadataRecord, NodeId};
+use millrace_cluster::{
+    controller::ControllerError,
+    metadata::{ConfigResource, Image, MetadataRecord, NodeId},
+};
 use millrace_net::kafka::errors::ResponseError;
 
 use super::repeats::{self, Repeats};
 use crate::{
     address,
     config::{
-        Kind, StaticSettings,
-        registry::{Entry, Scope, broker_settings, topic_settings},
+        GroupSources, Kind, StaticSettings,
+        registry::{Entry, Scope, broker_settings, group_settings, topic_settings},
     },
     coordinator::controller::propose_each,
     kafka::{
         errors::Failure,
         service::{Service, endpoints::node_of},
     },
+    shard::context::Shared,
 };
 
 /// Resource type of topics.
@@ -28,7 +32,7 @@ pub const BROKER: i8 = 4;
 pub const BROKER_LOGGER: i8 = 8;
 /// Resource type of the metrics that clients send: there are none.
 pub const CLIENT_METRICS: i8 = 16;
-/// Resource type of groups, which have no settings.
+/// Resource type of groups.
 pub const GROUP: i8 = 32;
 
 /// Settings of one topic or broker, about.
@@ -44,6 +48,11 @@ pub const SOURCE_DYNAMIC_DEFAULT: i8 = 3;
 pub const SOURCE_STATIC: i8 = 4;
 /// Source: default.
 pub const SOURCE_DEFAULT: i8 = 5;
+/// Source: set on the group.
+pub const SOURCE_GROUP: i8 = 8;
+
+/// Maximum length of a group id: records store it with a 16-bit length.
+const GROUP_ID_BYTES_MAX: usize = i16::MAX as usize;
 
 /// The effective value of a setting.
 #[derive(Clone, Debug)]
@@ -84,31 +93,59 @@ pub fn topic_entries_on(
     resource: &ConfigResource,
     node: Option<NodeId>,
 ) -> Vec<Effective> {
-    topic_settings()
-        .map(|entry| {
-            let mut synonyms = Vec::new();
-            if let Some(value) = image.config(resource, entry.name) {
-                synonyms.push((entry.name, value.to_owned(), SOURCE_TOPIC));
-            }
-            if let Scope::Topic { broker: Some(broker) } = entry.scope {
-                synonyms.extend(dynamic_values(image, node, broker));
-                if settings.is_set(broker) {
-                    synonyms.push((broker, settings.get(broker).to_owned(), SOURCE_STATIC));
-                }
-                synonyms.push((broker, entry.default.to_owned(), SOURCE_DEFAULT));
-            }
-            let (value, source) = match synonyms.first() {
-                Some((_, value, source)) => (value.clone(), *source),
-                None => (entry.default.to_owned(), SOURCE_DEFAULT),
-            };
-            Effective {
-                entry,
-                value,
-                source,
-                synonyms,
-            }
-        })
-        .collect()
+    let effective = |entry: &'static Entry| {
+        let own = image.config(resource, entry.name);
+        inherited(settings, image, node, entry, own.map(|v| (v.to_owned(), SOURCE_TOPIC)))
+    };
+    topic_settings().map(effective).collect()
+}
+
+/// All settings of a group.
+#[must_use]
+pub fn group_entries(shared: &Shared, image: &Image, group: &str) -> Vec<Effective> {
+    let sources = group_sources(shared, image, group);
+    let effective = |entry: &'static Entry| {
+        let own = sources.own_value(entry).map(|value| (value, SOURCE_GROUP));
+        inherited(sources.given, image, Some(sources.node), entry, own)
+    };
+    group_settings().map(effective).collect()
+}
+
+fn group_sources<'a>(shared: &'a Shared, image: &'a Image, group: &str) -> GroupSources<'a> {
+    GroupSources {
+        given: &shared.static_settings,
+        image,
+        node: shared.node_id,
+        own: image.group_configs(group).map(|own| &**own),
+    }
+}
+
+/// A setting of a topic or group, given its own value with its source.
+fn inherited(
+    settings: &StaticSettings,
+    image: &Image,
+    node: Option<NodeId>,
+    entry: &'static Entry,
+    own: Option<(String, i8)>,
+) -> Effective {
+    let mut synonyms = Vec::from_iter(own.map(|(value, source)| (entry.name, value, source)));
+    if let Scope::Topic { broker: Some(broker) } | Scope::Group { broker: Some(broker) } = entry.scope {
+        synonyms.extend(dynamic_values(image, node, broker));
+        if settings.is_set(broker) {
+            synonyms.push((broker, settings.get(broker).to_owned(), SOURCE_STATIC));
+        }
+        synonyms.push((broker, entry.default.to_owned(), SOURCE_DEFAULT));
+    }
+    let (value, source) = match synonyms.first() {
+        Some((_, value, source)) => (value.clone(), *source),
+        None => (entry.default.to_owned(), SOURCE_DEFAULT),
+    };
+    Effective {
+        entry,
+        value,
+        source,
+        synonyms,
+    }
 }
 
 /// Settings that Kafka's tools look for, which Millrace has under other names.
@@ -218,18 +255,33 @@ where
         )),
     });
     let items: Vec<_> = resources.zip(changes).collect();
+    let shared = Arc::clone(&service.context.shared);
     let decide = move |_: &_, image: &_, (resource, change): &(Result<_, Failure>, C)| {
-        let records = decide(image, resource.as_ref().map_err(Failure::clone)?, change)?;
+        let resource = resource.as_ref().map_err(Failure::clone)?;
+        let records = decide(image, resource, change)?;
+        if let ConfigResource::Group(group) = resource {
+            check_group(&shared, image, group, &records)?;
+        }
         Ok::<_, Failure>((records, ()))
     };
     let changed = propose_each(&service.node, items, validate_only, decide).await;
     names.into_iter().zip(changed).collect()
 }
 
+/// Checks the settings that a group has after these records against the broker's bounds.
+fn check_group(shared: &Shared, image: &Image, group: &str, records: &[MetadataRecord]) -> Result<(), ControllerError> {
+    let changed = records.iter().filter_map(|record| match record {
+        MetadataRecord::Config { name, .. } => Some(name.as_str()),
+        _ => None,
+    });
+    let checked = group_sources(shared, &image.apply(records), group).check(&changed.collect::<Vec<_>>());
+    checked.map_err(|reason| ControllerError::InvalidConfig { reason })
+}
+
 /// The resource that a request names.
 ///
 /// # Errors
-/// INVALID_REQUEST for an unknown type or broker.
+/// INVALID_REQUEST for an unknown type or broker, or an invalid group id.
 pub fn resource(kind: i8, name: &ByteString, service: &Service) -> Result<ConfigResource, Failure> {
     let invalid = |reason: String| Failure::new(ResponseError::InvalidRequest, reason);
     let is_known = |id: NodeId| service.context.view().image.broker(id).is_some();
@@ -239,6 +291,11 @@ pub fn resource(kind: i8, name: &ByteString, service: &Service) -> Result<Config
             millrace_cluster::controller::topics::check_name(name)?;
             Ok(ConfigResource::Topic(name.to_string()))
         }
+        GROUP if name.is_empty() => Err(invalid("Default group resources are not allowed.".into())),
+        GROUP if name.len() > GROUP_ID_BYTES_MAX => {
+            Err(invalid(format!("A group id has at most {GROUP_ID_BYTES_MAX} bytes.")))
+        }
+        GROUP => Ok(ConfigResource::Group(name.to_string())),
         BROKER if name.is_empty() => Ok(ConfigResource::Broker(None)),
         BROKER | BROKER_LOGGER => match name.parse::<i32>() {
             // The broker id of a core stands for its node, which has the settings.

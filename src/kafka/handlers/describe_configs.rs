@@ -1,4 +1,4 @@
-//! DescribeConfigs, versions 1 to 4, for topics and brokers.
+//! DescribeConfigs, versions 1 to 4, for topics, brokers and groups. A group need not exist.
 
 use std::{collections::HashSet, rc::Rc};
 
@@ -19,8 +19,8 @@ use crate::{
     kafka::{
         common::{
             configs::{
-                self, BROKER_LOGGER, CLIENT_METRICS, Effective, GROUP, SETTINGS_OF_ONE, SOURCE_DEFAULT,
-                SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT,
+                self, BROKER_LOGGER, CLIENT_METRICS, Effective, SETTINGS_OF_ONE, SOURCE_DEFAULT, SOURCE_DYNAMIC_BROKER,
+                SOURCE_DYNAMIC_DEFAULT,
             },
             repeats,
         },
@@ -78,7 +78,7 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: &DescribeConfi
 
 fn entries(service: &Service, resource: &DescribeConfigsResource) -> Result<Vec<Effective>, Failure> {
     let context = &service.context;
-    if [CLIENT_METRICS, GROUP].contains(&resource.resource_type) {
+    if resource.resource_type == CLIENT_METRICS {
         return Ok(Vec::new());
     }
     let named = configs::resource(resource.resource_type, &resource.resource_name, service)?;
@@ -93,6 +93,7 @@ fn entries(service: &Service, resource: &DescribeConfigsResource) -> Result<Vec<
                 Some(context.shared.node_id),
             ))
         }
+        ConfigResource::Group(id) => Ok(configs::group_entries(&context.shared, &view.image, id)),
         ConfigResource::Broker(_) if resource.resource_type == BROKER_LOGGER => Ok(Vec::new()),
         // Of the cluster-wide defaults and of other brokers only what was set dynamically is known
         // here.

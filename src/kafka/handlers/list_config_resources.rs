@@ -1,5 +1,5 @@
 //! ListConfigResources, versions 0 to 1 (KIP-1142). Version 0 lists client metrics, and there are
-//! none; nor have groups settings.
+//! none. Groups are listed if they have settings, whether they exist or not.
 
 use std::rc::Rc;
 
@@ -40,6 +40,9 @@ pub fn handle(
         };
         if wanted(TOPIC) {
             view.image.topics().for_each(|t| add(TOPIC, t.name.clone()));
+        }
+        if wanted(GROUP) {
+            view.image.configured_groups().for_each(|id| add(GROUP, id.to_owned()));
         }
         for kind in [BROKER, BROKER_LOGGER] {
             if wanted(kind) {

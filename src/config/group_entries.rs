@@ -1,0 +1,100 @@
+//! The table of the settings that a group can have.
+
+use millrace_cluster::{controller::topics::check_name, group::settings::OffsetReset};
+
+use super::{
+    entries::INT,
+    registry::{Entry, Scope, optional},
+    value::Kind::{Bool, Int, OneOf, Text},
+};
+
+/// The group setting that names its dead-letter topic.
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The group setting with which dead letters have their records' keys and values.
+pub const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
+pub(super) const OFFSET_RESET: &str = "share.auto.offset.reset";
+
+/// Each row has a description, name, type and default, and at its end the broker setting that can
+/// replace the default.
+macro_rules! entries {
+    ($($group:literal {$(
+        $(#[doc = $doc:literal])+
+        $name:literal, $kind:expr, $default:literal $(, default in $broker:literal)?;
+    )+})+) => {
+        &[$($(Entry {
+            name: $name,
+            kind: $kind,
+            default: $default,
+            scope: Scope::Group { broker: optional!($($broker)?) },
+            group: $group,
+            doc: concat!($($doc),+).trim_ascii(),
+        },)+)+]
+    };
+}
+
+pub(super) const GROUP: &[Entry] = entries! {
+    "Consumer protocol (feature level 6)" {
+        /// A member that sends no heartbeat for this long is removed.
+        "consumer.session.timeout.ms", Int(1, INT), "45000", default in "group.consumer.session.timeout.ms";
+        /// Time between heartbeats. It must be less than the session timeout. While the group
+        /// changes, members are told to send them more often.
+        "consumer.heartbeat.interval.ms", Int(1, INT), "5000", default in "group.consumer.heartbeat.interval.ms";
+        /// Minimum time between two assignments of the group. Changes in between are assigned
+        /// together.
+        "consumer.assignment.interval.ms", Int(0, INT), "1000", default in "group.consumer.assignment.interval.ms";
+    }
+    "Share groups (feature level 7)" {
+        /// Where the group begins to read a topic: `latest`, `earliest`, or an age such as
+        /// `by_duration:P1DT12H` (ISO 8601).
+        "share.auto.offset.reset", Text, "latest";
+        /// With `read_committed`, records of open and aborted transactions are not delivered.
+        "share.isolation.level", OneOf(&["read_committed", "read_uncommitted"]), "read_uncommitted";
+        /// Time that a member has to acknowledge a record. Then the record is delivered again.
+        "share.record.lock.duration.ms", Int(1_000, INT), "30000", default in "group.share.record.lock.duration.ms";
+        /// Allows members to renew the locks of their records.
+        "share.renew.acknowledge.enable", Bool, "true";
+        /// Maximum number of deliveries of a record. Then it is archived.
+        "share.delivery.count.limit", Int(2, INT), "5", default in "group.share.delivery.count.limit";
+        /// Maximum number of unfinished records of one partition. At the limit, no new ones are
+        /// delivered.
+        "share.partition.max.record.locks", Int(100, INT), "2000", default in "group.share.partition.max.record.locks";
+        /// Topic that gets a dead letter for each record that is rejected or reaches the delivery
+        /// limit; none if empty. The topic needs `errors.deadletterqueue.group.enable`, and its name
+        /// the broker's `errors.deadletterqueue.topic.name.prefix`. Setting it needs Write on the
+        /// topic, and Create if it does not exist.
+        "errors.deadletterqueue.topic.name", Text, "";
+        /// Copies the record's key and value into its dead letter. Setting it needs Read on all
+        /// topics, because the group may read any of them.
+        "errors.deadletterqueue.copy.record.enable", Bool, "false";
+        /// A member that sends no heartbeat for this long is removed.
+        "share.session.timeout.ms", Int(1, INT), "45000", default in "group.share.session.timeout.ms";
+        /// Time between heartbeats. It must be less than the session timeout. While the group
+        /// changes, members are told to send them more often.
+        "share.heartbeat.interval.ms", Int(1, INT), "5000", default in "group.share.heartbeat.interval.ms";
+        /// Minimum time between two assignments of the group. Changes in between are assigned
+        /// together.
+        "share.assignment.interval.ms", Int(0, INT), "1000", default in "group.share.assignment.interval.ms";
+    }
+};
+
+/// The broker settings with the minimum and the maximum of a group setting, if it has them.
+pub(super) fn bounds_of(entry: &Entry) -> Option<[String; 2]> {
+    let Scope::Group { broker: Some(_) } = entry.scope else {
+        return None;
+    };
+    let (group_type, rest) = entry.name.split_once('.')?;
+    Some(["min", "max"].map(|bound| format!("group.{group_type}.{bound}.{rest}")))
+}
+
+/// Fails with what is expected if a value breaks a rule that the setting's type cannot express.
+pub(super) fn check_text(name: &str, value: &str) -> Result<(), String> {
+    match name {
+        OFFSET_RESET if OffsetReset::parse(value).is_none() => {
+            Err("expected latest, earliest or by_duration:PnDTnHnMn.nS".into())
+        }
+        DEAD_LETTER_TOPIC if value.starts_with("__") => Err("names that begin with __ are for internal topics".into()),
+        DEAD_LETTER_TOPIC if !value.is_empty() => check_name(value).map_err(|error| error.to_string()),
+        "group.consumer.assignors" if value.is_empty() => Err("at least one assignor is needed".into()),
+        _ => Ok(()),
+    }
+}

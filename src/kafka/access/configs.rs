@@ -1,0 +1,160 @@
+//! Rights of the APIs for settings.
+//!
+//! Brokers write dead letters without a principal. So whoever directs them needs the rights for what
+//! they do, which Kafka does not ask for.
+
+use std::cell::OnceCell;
+
+use bytestring::ByteString;
+use millrace_cluster::access::acl::{Operation, ResourceType};
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{
+        AlterConfigsRequest, AlterConfigsResponse, DescribeConfigsRequest, DescribeConfigsResponse,
+        IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs,
+        describe_configs::DescribeConfigsResult, incremental_alter_configs,
+    },
+};
+
+use super::{Ask, CLUSTER_DENIED, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, message};
+use crate::{
+    config::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC},
+    kafka::common::configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC},
+};
+
+/// An error code with its message.
+type Denial = (ResponseError, Option<ByteString>);
+
+/// Checks that the client may do this to the settings of a resource. Unknown types are left to the
+/// handler.
+fn check(ask: &Ask, wanted: Operation, kind: i8, name: &str) -> Result<(), Denial> {
+    let denied = match kind {
+        TOPIC if !ask.topic(wanted, name) => TOPIC_DENIED,
+        GROUP if !ask.group(wanted, name) => GROUP_DENIED,
+        BROKER | BROKER_LOGGER if !ask.cluster(wanted) => CLUSTER_DENIED,
+        _ => return Ok(()),
+    };
+    Err((denied, message(denied)))
+}
+
+/// Takes out the resources that fail the check.
+fn take_failing<T>(resources: &mut Vec<T>, check: impl Fn(&T) -> Result<(), Denial>) -> Vec<(T, Denial)> {
+    let mut denied = Vec::new();
+    for resource in std::mem::take(resources) {
+        match check(&resource) {
+            Ok(()) => resources.push(resource),
+            Err(denial) => denied.push((resource, denial)),
+        }
+    }
+    denied
+}
+
+/// Judges the changes of one request.
+struct Changes<'a> {
+    ask: &'a Ask,
+    /// Finding out takes a look at every topic.
+    reads_all_topics: OnceCell<bool>,
+}
+
+impl<'a> Changes<'a> {
+    fn new(ask: &'a Ask) -> Self {
+        let reads_all_topics = OnceCell::new();
+        Self { ask, reads_all_topics }
+    }
+
+    /// `new` gives the value that a setting gets, which is empty if it is removed.
+    fn check<'v>(&self, kind: i8, name: &str, new: impl Fn(&str) -> Option<&'v str>) -> Result<(), Denial> {
+        let ask = self.ask;
+        check(ask, Operation::AlterConfigs, kind, name)?;
+        if kind != GROUP || !ask.service.clients.authorizer.is_on {
+            return Ok(());
+        }
+        let view = ask.service.context.view();
+        let own = view.image.group_configs(name);
+        let [(topic, is_new_topic), (copy, is_new_copy)] = [DEAD_LETTER_TOPIC, DEAD_LETTER_COPY].map(|setting| {
+            let old = own.and_then(|own| own.get(setting)).map_or("", String::as_str);
+            let value = new(setting).map_or(old, str::trim);
+            (value, value != old)
+        });
+        let denied = |text: &'static str| Err((TOPIC_DENIED, Some(ByteString::from_static(text))));
+        let may_write = || {
+            ask.topic(Operation::Write, topic)
+                && (view.image.topic(topic).is_some() || ask.topic_or_cluster(Operation::Create, topic))
+        };
+        if is_new_topic && !topic.is_empty() && !may_write() {
+            return denied("Naming a dead-letter topic needs Write on it, and Create if it does not exist.");
+        }
+        // Also without a topic, which another request may be setting right now.
+        let starts_copying = copy.eq_ignore_ascii_case("true") && (is_new_copy || is_new_topic && !topic.is_empty());
+        let reads_all = || {
+            let reads = |name: &str| ask.would(Operation::Read, ResourceType::Topic, name);
+            ask.topic(Operation::Read, "*") && view.image.topics().all(|topic| reads(&topic.name))
+        };
+        if starts_copying && !self.reads_all_topics.get_or_init(reads_all) {
+            return denied("Copying records to a dead-letter topic needs Read on all topics.");
+        }
+        Ok(())
+    }
+}
+
+impl Guarded for DescribeConfigsRequest {
+    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DescribeConfigsResponse> {
+        let denied = take_failing(&mut self.resources, |r| {
+            check(ask, Operation::DescribeConfigs, r.resource_type, &r.resource_name)
+        });
+        Guard::without(denied, |response: &mut DescribeConfigsResponse, (resource, denial)| {
+            response.results.push(DescribeConfigsResult {
+                error_code: denial.0.code(),
+                error_message: denial.1,
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name,
+                ..Default::default()
+            });
+        })
+    }
+}
+
+impl Guarded for AlterConfigsRequest {
+    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<AlterConfigsResponse> {
+        let changes = Changes::new(ask);
+        let denied = take_failing(&mut self.resources, |r| {
+            changes.check(r.resource_type, &r.resource_name, |name| {
+                let named = r.configs.iter().find(|config| config.name == name);
+                Some(named.and_then(|config| config.value.as_deref()).unwrap_or_default())
+            })
+        });
+        Guard::without(denied, |response: &mut AlterConfigsResponse, (resource, denial)| {
+            response.responses.push(alter_configs::AlterConfigsResourceResponse {
+                error_code: denial.0.code(),
+                error_message: denial.1,
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name,
+            });
+        })
+    }
+}
+
+impl Guarded for IncrementalAlterConfigsRequest {
+    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<IncrementalAlterConfigsResponse> {
+        const DELETE: i8 = 1;
+        let changes = Changes::new(ask);
+        let denied = take_failing(&mut self.resources, |r| {
+            changes.check(r.resource_type, &r.resource_name, |name| {
+                let config = r.configs.iter().find(|config| config.name == name)?;
+                let value = config.value.as_deref().filter(|_| config.config_operation != DELETE);
+                Some(value.unwrap_or_default())
+            })
+        });
+        Guard::without(
+            denied,
+            |response: &mut IncrementalAlterConfigsResponse, (resource, denial)| {
+                (response.responses).push(incremental_alter_configs::AlterConfigsResourceResponse {
+                    error_code: denial.0.code(),
+                    error_message: denial.1,
+                    resource_type: resource.resource_type,
+                    resource_name: resource.resource_name,
+                });
+            },
+        )
+    }
+}
