@@ -21,8 +21,10 @@ use uuid::Uuid;
 
 use crate::{host::leftovers, logging::end_soon};
 
-/// Version of the folder's layout. A broker refuses any other.
+/// Version of a new folder's layout.
 const LAYOUT: i64 = 1;
+/// The same layout, with settings of groups in the metadata log. A broker refuses any other.
+const LAYOUT_WITH_GROUPS: i64 = 2;
 /// Name of the identity file.
 const FILE: &str = "millrace.identity";
 /// Name of the identity file while it is written.
@@ -60,7 +62,8 @@ pub enum IdentityError {
     },
     /// The folder has the layout of another version.
     #[error(
-        "{path}: the data folder has layout {found}, this build uses {LAYOUT}; use the release that wrote it",
+        "{path}: the data folder has layout {found}, this build knows up to {LAYOUT_WITH_GROUPS}; use the release that \
+         wrote it",
         path = path.display()
     )]
     Layout {
@@ -267,7 +270,7 @@ pub fn open(dir: &Path, node_id: Option<NodeId>) -> Result<(Identity, Undo), Ide
             .ok_or_else(|| damaged(&format!("{name} is missing")))
     };
     let found = number("layout")?;
-    if found != LAYOUT {
+    if ![LAYOUT, LAYOUT_WITH_GROUPS].contains(&found) {
         return Err(IdentityError::Layout { path, found });
     }
     let stored = number("node_id")?;
@@ -388,6 +391,18 @@ fn is_at(path: &Path, id: (u64, u64)) -> bool {
     match fs::symlink_metadata(path) {
         Ok(found) => file_id(&found) == id,
         Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
+}
+
+/// Makes builds that do not know the settings of groups refuse a data folder at once. They would take
+/// its metadata log for damaged.
+pub(crate) fn require_groups(dir: &Path) -> io::Result<()> {
+    let path = dir.join(FILE);
+    let text = fs::read_to_string(&path)?;
+    let [old, new] = [LAYOUT, LAYOUT_WITH_GROUPS].map(|layout| format!("\nlayout = {layout}\n"));
+    match text.contains(&old) {
+        true => write_durably(dir, &path, &text.replacen(&old, &new, 1)),
+        false => Ok(()),
     }
 }
 

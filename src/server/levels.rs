@@ -1,11 +1,18 @@
-//! Logs what waits for a higher feature level, and when the level is raised.
+//! Logs what waits for a higher feature level, and when the level is raised. Marks the data
+//! folder once older builds cannot read it.
 
-use millrace_cluster::metadata::{COMPACTION_LEVEL, FEATURE_LEVELS};
+use std::cell::Cell;
 
-use crate::shard::{context::Context, levels};
+use millrace_cluster::metadata::{COMPACTION_LEVEL, FEATURE_LEVELS, Image};
+
+use crate::{
+    data_dir::identity,
+    shard::{context::Context, levels},
+};
 
 /// Call it on one shard, once it has its first view.
 pub(super) fn announce(context: &Context) {
+    mark_folder(context);
     context.on_new_view(|before, after| {
         let (from, to) = (before.image.feature_level, after.image.feature_level);
         if to > from {
@@ -26,4 +33,20 @@ pub(super) fn announce(context: &Context) {
     if level < COMPACTION_LEVEL && !compact.is_empty() {
         tracing::warn!("{}", levels::compaction_warning(&compact));
     }
+}
+
+/// The mark only gives a clear message. An older build never serves such a folder: it cannot register
+/// at the cluster's feature level.
+fn mark_folder(context: &Context) {
+    let (dir, is_tried) = (context.shared.data_dir.clone(), Cell::new(false));
+    let mark = move |image: &Image| {
+        if image.configured_groups().next().is_some()
+            && !is_tried.replace(true)
+            && let Err(error) = identity::require_groups(&dir)
+        {
+            tracing::warn!(%error, "cannot note in the data folder that groups have settings; the next start does");
+        }
+    };
+    mark(&context.view().image);
+    context.on_new_view(move |_, after| mark(&after.image));
 }
