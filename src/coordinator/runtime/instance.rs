@@ -27,6 +27,8 @@ use crate::{
 
 /// Pause before a log that could not be read is loaded again.
 const LOAD_RETRY: Duration = Duration::from_secs(1);
+/// Pause between two looks whether a partition that the view gives this shard has taken its role.
+const ROLE_POLL: Duration = Duration::from_millis(2);
 /// Longest sleep of the clock, ms.
 const TICK_MS_MAX: i64 = 60_000;
 
@@ -180,6 +182,24 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         self.state.borrow_mut().unload();
         self.is_tick_due.set();
         self.are_outputs_due.set();
+    }
+
+    /// Whether it has nothing more to do.
+    pub fn is_over(&self) -> bool {
+        self.check_active() == Err(Unavailable::NotCoordinator) || self.context().is_stopping()
+    }
+
+    /// Waits until the partition leads in this epoch, which it does only after the view has changed.
+    /// False if the leadership is over before.
+    pub async fn wait_for_role(&self) -> bool {
+        let leads = || (self.replication.slot(&self.key)).is_some_and(|slot| slot.check_leads(self.epoch).is_ok());
+        while !leads() {
+            if self.is_over() {
+                return false;
+            }
+            self.context().sleep(ROLE_POLL).await;
+        }
+        true
     }
 
     /// Loads the log, then keeps the state machine's clock until it is unloaded. `prepare` sees the

@@ -111,11 +111,11 @@ impl<P: Platform> Transactions<P> {
         let context = &self.replication.context;
         let changed = ids.look(|machine| Rc::clone(&machine.changed));
         let next_deadline = || ids.look(|machine| machine.state.next_deadline()).unwrap_or(i64::MAX);
-        while !self.is_over(ids) {
+        while !ids.is_over() {
             let (now, deadline) = (context.monotonic_ms(), next_deadline());
             if deadline > now {
                 let wait_ms = deadline.saturating_sub(now).min(SLEEP_MS_MAX);
-                let earlier = changed.wait(|| (next_deadline() < now + wait_ms || self.is_over(ids)).then_some(()));
+                let earlier = changed.wait(|| (next_deadline() < now + wait_ms || ids.is_over()).then_some(()));
                 future::or(earlier, context.sleep(Duration::from_millis(wait_ms.unsigned_abs()))).await;
                 continue;
             }

@@ -83,7 +83,7 @@ impl<P: Platform> Transactions<P> {
     async fn complete(&self, ids: &Ids<P>, id: &str, marker: Marker, mut missing: Vec<PartitionKey>) {
         let host = &self.replication.context.host;
         let (call, began, mut pause) = (Bytes::from(encode(&Mark::from(marker))), host.uptime(), PAUSE_MIN);
-        while !self.is_over(ids) {
+        while !ids.is_over() {
             let sent = concurrently(AT_ONCE, missing.iter().map(|key| self.send(*key, call.clone()))).await;
             let failed = missing.into_iter().zip(sent);
             let failed: Vec<(PartitionKey, String)> = failed.filter_map(|(key, r)| Some((key, r.err()?))).collect();

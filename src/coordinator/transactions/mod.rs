@@ -10,7 +10,7 @@ mod changes;
 mod machine;
 mod markers;
 
-use std::{cell::OnceCell, rc::Rc, time::Duration};
+use std::{cell::OnceCell, rc::Rc};
 
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
@@ -23,7 +23,7 @@ pub use self::admission::{Admission, Writer};
 use self::{admission::Gates, machine::Machine};
 use super::{
     groups::partition_of,
-    runtime::{Instance, Runtime, Unavailable},
+    runtime::{Instance, Runtime},
 };
 use crate::{
     error::BrokerError,
@@ -40,8 +40,6 @@ use crate::{
 const MEMORY_DIVISOR: usize = 8;
 /// Ids that are listed before other tasks run.
 const LISTED_AT_ONCE: usize = 1024;
-/// Pause between two looks whether a partition that the view gives this shard has taken its role.
-const ROLE_POLL: Duration = Duration::from_millis(2);
 
 /// The transactional ids of one partition.
 type Ids<P> = Rc<Instance<Machine, P>>;
@@ -141,23 +139,12 @@ impl<P: Platform> Transactions<P> {
         for ids in self.runtime.follow(&self.replication, empty) {
             let this = Rc::clone(self);
             self.replication.context.host.spawn(async move {
-                // Partitions take their roles after the view has changed.
-                let leads = || (this.replication.slot(&ids.key())).is_some_and(|s| s.check_leads(ids.epoch()).is_ok());
-                while !leads() {
-                    if this.is_over(&ids) {
-                        return;
-                    }
-                    this.replication.context.sleep(ROLE_POLL).await;
+                if ids.wait_for_role().await {
+                    let resume = async |_: &_| |machine: &mut Machine| this.resume(&ids, machine);
+                    ids.run(resume).await;
                 }
-                let resume = async |_: &_| |machine: &mut Machine| this.resume(&ids, machine);
-                ids.run(resume).await;
             });
         }
-    }
-
-    /// Whether an instance has nothing more to do.
-    fn is_over(&self, ids: &Ids<P>) -> bool {
-        ids.check_active() == Err(Unavailable::NotCoordinator) || self.replication.context.is_stopping()
     }
 
     /// The instance that has an id.
