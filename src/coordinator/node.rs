@@ -23,6 +23,7 @@ use super::{
     groups::{GroupsDriver, Metadata},
     producer_ids::ProducerIds,
     services::{NodePlatform, Surroundings},
+    share::ShareCoordinator,
     transactions::{FirstShard, Transactions},
 };
 use crate::{
@@ -35,6 +36,10 @@ use crate::{
     },
     router::Router,
     shard::{context::Context, view::registered_anew},
+    share::{
+        dead_letters::DeadLetters,
+        store::{Store, TopicCreator},
+    },
 };
 
 /// One shard of this node. The coordinator runs on the first one, and the others reach it through
@@ -48,6 +53,12 @@ pub struct Node<P: NodePlatform = LinuxQuic> {
     pub peers: Rc<P::Peers>,
     /// Transactions on this shard.
     pub transactions: Rc<Transactions<P>>,
+    /// The share coordinator of this shard.
+    pub share_coordinator: Rc<ShareCoordinator<P>>,
+    /// The way to all share coordinators.
+    pub share_store: Rc<Store<P>>,
+    /// Writes and takes dead letters.
+    pub dead_letters: Rc<DeadLetters<P>>,
     /// Runs work on other shards.
     pub router: Router<Self>,
     /// On the first shard, once it is a member of the metadata quorum.
@@ -83,15 +94,24 @@ impl<P: NodePlatform> Node<P> {
     /// As [`new`](Node::new), on any platform.
     #[must_use]
     pub fn on_platform(peers: Rc<P::Peers>, router: Router<Self>) -> Rc<Self> {
-        let node = Rc::new(Self {
-            context: Rc::clone(&peers.replication().context),
-            replication: Rc::clone(peers.replication()),
-            transactions: Transactions::new(peers.replication()),
-            peers,
-            router,
-            coordinator: RefCell::default(),
-            suspects: RefCell::default(),
-            registrations: WaitList::default(),
+        let replication = Rc::clone(peers.replication());
+        let node = Rc::new_cyclic(|node| {
+            let handle = || Handle(Weak::clone(node));
+            let share_store = Store::new(&replication, handle());
+            let dead_letters = DeadLetters::new(&replication, handle());
+            Self {
+                context: Rc::clone(&replication.context),
+                transactions: Transactions::new(&replication),
+                share_coordinator: ShareCoordinator::new(&replication, handle()),
+                share_store,
+                dead_letters,
+                replication,
+                peers,
+                router,
+                coordinator: RefCell::default(),
+                suspects: RefCell::default(),
+                registrations: WaitList::default(),
+            }
         });
         node.replication.controlled_by(Handle(Rc::downgrade(&node)));
         calls::start(&node.replication, Handle(Rc::downgrade(&node)));
@@ -202,6 +222,12 @@ impl<P: NodePlatform> Metadata for Handle<P> {
     fn create_internal(&self, topic: NewTopic) -> BoxedLocal<Result<(), BrokerError>> {
         let node = self.node();
         Box::pin(async move { controller::create_internal(&node, topic).await })
+    }
+}
+
+impl<P: NodePlatform> TopicCreator for Handle<P> {
+    fn create(&self, topic: NewTopic) -> BoxedLocal<Result<(), BrokerError>> {
+        self.create_internal(topic)
     }
 }
 

@@ -2,7 +2,8 @@
 
 use bytestring::ByteString;
 use millrace_cluster::{
-    controller::ControllerError, group::GroupError, raft::QuorumError, transaction::TransactionError,
+    controller::ControllerError, group::GroupError, raft::QuorumError, share::state::StateError,
+    transaction::TransactionError,
 };
 use millrace_engine::{AppendError, BatchError, ReadError, StorageError};
 use millrace_net::kafka::errors::ResponseError;
@@ -96,6 +97,21 @@ impl<E: Into<BrokerError>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error = error.into();
         Self::new(broker_code(&error), error.to_string())
+    }
+}
+
+impl From<StateError> for Failure {
+    fn from(error: StateError) -> Self {
+        let code = match error {
+            StateError::NotEnabled => ResponseError::UnsupportedVersion,
+            StateError::NotInitialized | StateError::UnknownPartition => ResponseError::UnknownTopicOrPartition,
+            StateError::FencedStateEpoch => ResponseError::FencedStateEpoch,
+            StateError::FencedLeaderEpoch => ResponseError::FencedLeaderEpoch,
+            StateError::NoRoom => ResponseError::PolicyViolation,
+            StateError::Invalid { .. } => ResponseError::InvalidRequest,
+            StateError::Unavailable { .. } => ResponseError::CoordinatorNotAvailable,
+        };
+        Self::new(code, error.to_string())
     }
 }
 

@@ -35,6 +35,7 @@ use crate::{
     },
     data_dir::identity::Identity,
     kafka::{
+        common::dead_letters,
         connection::slow_requests,
         listen::{self, Bound},
         local_sockets::LocalSockets,
@@ -164,6 +165,7 @@ fn new_service(
     millrace_runtime::spawn(router::run(mailboxes.node, Rc::clone(&node))).detach();
     let clients = Arc::clone(&setup.clients);
     let service = Service::new(node, setup.services.on(shard), clients, setup.sizes.buffers);
+    dead_letters::validate_with(&service);
     millrace_runtime::spawn(router::run(mailboxes.service, Rc::clone(&service))).detach();
     let s = Rc::clone(&service);
     service

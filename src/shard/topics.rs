@@ -2,7 +2,7 @@
 
 use millrace_cluster::{
     controller::{leadership::MIN_INSYNC, topics::NewTopic},
-    metadata::{FEATURE_LEVELS, TRANSACTIONS_LEVEL},
+    metadata::{FEATURE_LEVELS, SHARE_GROUPS_LEVEL, TRANSACTIONS_LEVEL},
 };
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
@@ -13,6 +13,8 @@ use crate::config::{BrokerSettings, ByteSize};
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Topic of the transaction coordinators.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+/// Topic of the share coordinators.
+pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
 /// A coordinator's topic.
 ///
@@ -61,8 +63,20 @@ pub const TRANSACTIONS: InternalTopic = InternalTopic {
     },
 };
 
+/// The entry of [`SHARE_STATE_TOPIC`].
+pub const SHARE_STATE: InternalTopic = InternalTopic {
+    name: SHARE_STATE_TOPIC,
+    level: SHARE_GROUPS_LEVEL,
+    shape: |settings| Shape {
+        partitions: settings.share_coordinator_state_topic_num_partitions,
+        replication_factor: settings.share_coordinator_state_topic_replication_factor,
+        segment_bytes: settings.share_coordinator_state_topic_segment_bytes,
+        min_insync: Some(settings.share_coordinator_state_topic_min_isr),
+    },
+};
+
 /// The topics of all coordinators.
-pub const INTERNAL_TOPICS: &[InternalTopic] = &[OFFSETS, TRANSACTIONS];
+pub const INTERNAL_TOPICS: &[InternalTopic] = &[OFFSETS, TRANSACTIONS, SHARE_STATE];
 
 impl InternalTopic {
     /// The coordinator's topic of this name.
@@ -97,10 +111,10 @@ impl InternalTopic {
     }
 }
 
-/// Whether only brokers write to this topic: a coordinator's, or that of Kafka's share groups.
+/// Whether only brokers write to this topic.
 #[must_use]
 pub fn is_internal(name: &str) -> bool {
-    InternalTopic::find(name).is_some() || name == "__share_group_state"
+    InternalTopic::find(name).is_some()
 }
 
 /// Topic id of the metadata log, as Kafka's `__cluster_metadata`.

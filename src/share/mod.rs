@@ -1,1 +1,4 @@
 //! Share partitions on the shards that lead them.
+
+pub mod dead_letters;
+pub mod store;

@@ -66,8 +66,9 @@ pub enum DeadLetterError {
     /// the letters.
     #[error("the partition has a new leader")]
     NotLeader,
-    /// The topic takes no records for now, for example because its disk is full.
-    #[error("the dead-letter topic is not available: {reason}")]
+    /// The topic takes no records for now, for example because its disk is full, or the records to copy
+    /// cannot be read yet.
+    #[error("dead letters cannot be written now: {reason}")]
     Unavailable { reason: String },
 }
 

@@ -187,10 +187,14 @@ impl Guarded for FindCoordinatorRequest {
         let (resource, error) = match self.key_type {
             0 => (ResourceType::Group, GROUP_DENIED),
             1 => (ResourceType::TransactionalId, TRANSACTION_DENIED),
+            2 if version >= 6 => (ResourceType::Cluster, super::CLUSTER_DENIED),
             // The handler refuses these.
             _ => return Guard::Open,
         };
-        let may = |key: &ByteString| ask.may(Operation::Describe, resource, key);
+        let may = |key: &ByteString| match resource {
+            ResourceType::Cluster => ask.cluster(Operation::ClusterAction),
+            _ => ask.may(Operation::Describe, resource, key),
+        };
         if version < 4 {
             return Guard::whole(may(&self.key), || FindCoordinatorResponse {
                 node_id: -1,

@@ -5,6 +5,7 @@ pub mod check;
 pub mod configs;
 pub mod core_dirs;
 pub mod create;
+pub mod dead_letters;
 pub mod features;
 pub mod operations;
 pub mod quota_entities;

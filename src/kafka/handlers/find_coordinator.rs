@@ -1,10 +1,10 @@
-//! FindCoordinator, versions 0 to 6. A group or a transactional id belongs to one partition of an
-//! internal topic, whose leader coordinates it. Coordinators of share groups (type 2) are refused
-//! with a message.
+//! FindCoordinator, versions 0 to 6. A group, a transactional id or, from version 6 on, a share
+//! partition (KIP-932) belongs to one partition of an internal topic, whose leader coordinates it.
 
 use std::rc::Rc;
 
 use bytestring::ByteString;
+use millrace_cluster::share::state::{InvalidKey, ShareKey};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{FindCoordinatorRequest, FindCoordinatorResponse, find_coordinator::Coordinator},
@@ -18,11 +18,12 @@ use crate::{
         errors::Failure,
         service::{Peer, Service, endpoints::Endpoint},
     },
-    shard::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC},
+    shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC},
+    share::store,
 };
 
 /// The topic of a type of coordinator.
-async fn topic_of(service: &Rc<Service>, key_type: i8) -> Result<&'static str, Failure> {
+async fn topic_of(service: &Rc<Service>, version: i16, key_type: i8) -> Result<&'static str, Failure> {
     match key_type {
         0 => Ok(OFFSETS_TOPIC),
         1 => {
@@ -31,14 +32,19 @@ async fn topic_of(service: &Rc<Service>, key_type: i8) -> Result<&'static str, F
             check_enabled(&view.image)?;
             Ok(TRANSACTIONS_TOPIC)
         }
+        2 if version >= 6 => {
+            let view = view_for(service, [(SHARE_STATE_TOPIC, Uuid::nil())].into_iter()).await;
+            store::check_enabled(&view.image)?;
+            Ok(SHARE_STATE_TOPIC)
+        }
         _ => Err(Failure::new(
             ResponseError::InvalidRequest,
-            format!("coordinators of type {key_type} are not supported by Millrace yet"),
+            format!("version {version} of FindCoordinator has no coordinators of type {key_type}"),
         )),
     }
 }
 
-/// The coordinator of a group or transactional id. Creates its topic if that does not exist.
+/// The coordinator of a key. Creates its topic if that does not exist.
 async fn coordinator(
     service: &Rc<Service>,
     peer: &Peer,
@@ -46,10 +52,16 @@ async fn coordinator(
     key: &str,
 ) -> Result<Endpoint, Failure> {
     let topic = topic?;
+    let share_key = (topic == SHARE_STATE_TOPIC)
+        .then(|| key.parse::<ShareKey>())
+        .transpose();
+    let share_key =
+        share_key.map_err(|error: InvalidKey| Failure::new(ResponseError::InvalidRequest, error.to_string()))?;
     (create::internal_topic(service, topic).await).map_err(|_| Failure::coordinator_not_available())?;
     let view = service.context.view();
     let found = view.image.topic(topic).and_then(|topic| {
-        let partition = partition_of(key, topic.partitions.len());
+        let partitions = topic.partitions.len();
+        let partition = share_key.map_or_else(|| partition_of(key, partitions), |key| key.place(partitions));
         let leader = topic.partitions[partition as usize].leader?;
         if service.node.suspects.borrow().contains(&leader) {
             return None;
@@ -66,7 +78,7 @@ pub async fn handle(
     peer: &Peer,
     mut request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    let topic = topic_of(service, request.key_type).await;
+    let topic = topic_of(service, version, request.key_type).await;
     if version >= 4 {
         repeats::leave_out(&mut request.coordinator_keys, Clone::clone);
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());

@@ -1,0 +1,157 @@
+//! The share coordinator on one shard: keeps the state of share partitions in the partitions of
+//! `__share_group_state` that the shard leads, and serves the calls of [`share::store`](crate::share::store).
+//!
+//! `machine.rs` adapts `cluster::share::state` to the [`runtime`](super::runtime), `operations.rs`
+//! commits what calls ask for, and `deleted_topics.rs` removes the state of deleted topics.
+
+mod deleted_topics;
+mod machine;
+mod operations;
+
+use std::{cell::Cell, rc::Rc};
+
+use bytes::Bytes;
+use millrace_cluster::{
+    metadata::record::{decode, encode},
+    share::state::{
+        Coordinator, ShareKey, StateError, Summary,
+        calls::{Request, Response},
+    },
+};
+use millrace_engine::{PartitionKey, host::Host};
+
+use self::machine::Machine;
+use super::{
+    groups::Metadata,
+    runtime::{Instance, Runtime},
+};
+use crate::{
+    error::BrokerError,
+    log_rate_limiter::LogRateLimiter,
+    replication::{
+        Replication,
+        calls::CallKind,
+        services::{LinuxQuic, Platform},
+    },
+    share::store::check_enabled,
+};
+
+/// The state of share partitions may take this part of a shard's memory.
+const MEMORY_DIVISOR: usize = 16;
+
+/// The states of one partition.
+type States<P> = Rc<Instance<Machine, P>>;
+
+/// The share coordinator of a shard.
+pub struct ShareCoordinator<P: Platform = LinuxQuic> {
+    replication: Rc<Replication<P>>,
+    runtime: Runtime<Machine, P>,
+    /// Has no states. Those of all partitions are its siblings, and share its memory.
+    empty: Coordinator,
+    metadata: Box<dyn Metadata>,
+    /// A task will look for deleted topics.
+    is_sweep_due: Cell<bool>,
+    no_room: LogRateLimiter,
+}
+
+impl<P: Platform> ShareCoordinator<P> {
+    /// Follows the shard's view and serves its calls from now on.
+    #[must_use]
+    pub fn new(replication: &Rc<Replication<P>>, metadata: impl Metadata + 'static) -> Rc<Self> {
+        let context = &replication.context;
+        let coordinator = Rc::new(Self {
+            replication: Rc::clone(replication),
+            runtime: Runtime::default(),
+            empty: Coordinator::new(context.settings().memory.as_usize() / context.shared.shards / MEMORY_DIVISOR),
+            metadata: Box::new(metadata),
+            is_sweep_due: Cell::new(false),
+            no_room: LogRateLimiter::default(),
+        });
+        let weak = Rc::downgrade(&coordinator);
+        context.on_new_view(move |_, view| {
+            if let (Some(coordinator), Ok(())) = (weak.upgrade(), check_enabled(&view.image)) {
+                coordinator.follow();
+                coordinator.sweep_soon();
+            }
+        });
+        let weak = Rc::downgrade(&coordinator);
+        (replication.calls).serve(CallKind::ShareState, move |key, call| {
+            let coordinator = weak.upgrade();
+            async move {
+                let response = match coordinator {
+                    Some(coordinator) => coordinator.serve(key, &call).await,
+                    None => Err(StateError::unavailable(BrokerError::Stopping)),
+                };
+                encode(&response).into()
+            }
+        });
+        coordinator
+    }
+
+    /// Loads the partitions that the shard has begun to lead, and drops those of others.
+    fn follow(self: &Rc<Self>) {
+        for states in self
+            .runtime
+            .follow(&self.replication, || Machine::new(self.empty.sibling()))
+        {
+            let this = Rc::clone(self);
+            self.replication.context.host.spawn(async move {
+                if states.wait_for_role().await {
+                    // The previous coordinator may have missed a deletion.
+                    states.run(async |_: &_| |_: &mut Machine| this.sweep_soon()).await;
+                }
+            });
+        }
+    }
+
+    async fn serve(self: &Rc<Self>, partition: PartitionKey, call: &Bytes) -> Response {
+        let Request { group, operations } = decode(call).map_err(StateError::invalid)?;
+        let states = self.runtime.get(&self.replication, partition.partition).await?;
+        let operations: Vec<_> = (operations.into_iter())
+            .map(|(key, operation)| (ShareKey::new(&group, key.into()), operation))
+            .collect();
+        let may_create = operations.iter().any(|(_, operation)| operation.is_exclusive());
+        let answers = self.carry_out(&states, operations).await?;
+        if may_create {
+            // The topic may have been deleted meanwhile.
+            self.sweep_soon();
+        }
+        if answers.contains(&Err(StateError::NoRoom))
+            && let Some(before) = self.no_room.note()
+        {
+            tracing::warn!(group = ?group, before, "refused the state of a share partition: {}", StateError::NoRoom);
+        }
+        Ok(answers)
+    }
+
+    /// Group, partition and summary of the states that this shard coordinates, for metrics.
+    #[must_use]
+    pub fn summaries(&self) -> Vec<(String, PartitionKey, Summary)> {
+        let mut all = Vec::new();
+        for states in self
+            .runtime
+            .instances()
+            .iter()
+            .filter(|states| states.check_active().is_ok())
+        {
+            states.look(|machine| {
+                let summaries = machine.state.summaries();
+                all.extend(summaries.map(|(key, summary)| (key.group.clone(), key.partition, summary)));
+            });
+        }
+        all
+    }
+
+    /// Memory of the states that this shard coordinates.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.empty.bytes()
+    }
+
+    /// Replaces the logs of all partitions that this shard leads by snapshots.
+    pub async fn snapshot(&self) {
+        for states in self.runtime.instances() {
+            states.snapshot().await;
+        }
+    }
+}

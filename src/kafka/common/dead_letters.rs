@@ -1,0 +1,30 @@
+//! Validates dead letters as [`check`] does a client's batches.
+
+use std::rc::{Rc, Weak};
+
+use bytes::Bytes;
+use futures_lite::future::BoxedLocal;
+use millrace_engine::kafka_batch::BatchInfo;
+
+use super::check;
+use crate::{config::TopicSettings, error::BrokerError, kafka::service::Service, share::dead_letters::Validator};
+
+/// Has a shard's service validate the dead letters for its partitions.
+pub fn validate_with(service: &Rc<Service>) {
+    service.node.dead_letters.validated_by(Rc::downgrade(service));
+}
+
+impl Validator for Weak<Service> {
+    fn validate(
+        &self,
+        (info, batch): (BatchInfo, Bytes),
+        topic: Rc<TopicSettings>,
+    ) -> BoxedLocal<Result<(BatchInfo, Bytes), String>> {
+        let service = self.upgrade();
+        Box::pin(async move {
+            let service = service.ok_or_else(|| BrokerError::Stopping.to_string())?;
+            let checked = check::batch(&service, info, batch, &topic, service.context.wall_ms()).await;
+            checked.map_err(|refused| refused.failure.message.to_string())
+        })
+    }
+}

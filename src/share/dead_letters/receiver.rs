@@ -1,0 +1,105 @@
+//! Appends a batch of dead letters on the shard that leads the receiving partition.
+
+use std::{rc::Rc, time::Duration};
+
+use bytes::Bytes;
+use futures_lite::future::BoxedLocal;
+use millrace_cluster::{
+    controller::leadership,
+    metadata::{TopicImage, record::encode},
+    share::dead_letters::{Appended, DeadLetterError},
+};
+use millrace_engine::{
+    PartitionKey,
+    kafka_batch::{self, BatchInfo},
+};
+
+use super::{DeadLetters, refused, unavailable};
+use crate::{
+    config::TopicSettings,
+    error::BrokerError,
+    replication::{
+        partition_operations::{self, Append},
+        services::Platform,
+    },
+    shard::topics::is_internal,
+};
+
+/// Longest wait for room in the queue and for the followers. It is below the timeout of a call.
+const APPEND_PATIENCE: Duration = Duration::from_secs(4);
+
+/// What Produce does to a client's batch.
+pub trait Validator {
+    /// Checks a batch and adapts it to a topic's settings. The error says why it is refused.
+    fn validate(
+        &self,
+        batch: (BatchInfo, Bytes),
+        topic: Rc<TopicSettings>,
+    ) -> BoxedLocal<Result<(BatchInfo, Bytes), String>>;
+}
+
+/// Answers a call.
+pub(super) async fn serve<P: Platform>(this: Option<Rc<DeadLetters<P>>>, key: PartitionKey, batch: Bytes) -> Bytes {
+    let appended = match this {
+        Some(this) => this.append(key, batch).await,
+        None => Err(unavailable(BrokerError::Stopping)),
+    };
+    encode(&appended).into()
+}
+
+impl<P: Platform> DeadLetters<P> {
+    /// Sets what validates the batches. Without one, as in the simulation, only their format is checked.
+    ///
+    /// # Panics
+    /// At the second time.
+    pub fn validated_by(&self, validator: impl Validator + 'static) {
+        let first = self.validator.set(Box::new(validator));
+        assert!(first.is_ok(), "there is one validator");
+    }
+
+    /// The settings of a topic, if it takes dead letters.
+    pub(super) fn accepting(&self, topic: &TopicImage) -> Result<Rc<TopicSettings>, DeadLetterError> {
+        let settings = self.replication.context.topic_settings(topic);
+        match settings.errors_deadletterqueue_group_enable && !is_internal(&topic.name) {
+            true => Ok(settings),
+            false => Err(DeadLetterError::NotAccepted {
+                topic: topic.name.clone(),
+            }),
+        }
+    }
+
+    async fn append(&self, key: PartitionKey, batch: Bytes) -> Appended {
+        let (context, view) = (&self.replication.context, self.replication.context.view());
+        let found = view.image.find(&key.topic, key.partition);
+        let (topic, partition) = found.ok_or_else(|| unavailable(BrokerError::UnknownPartition))?;
+        let settings = self.accepting(topic)?;
+        let (epoch, min_insync) = (
+            partition.leader_epoch,
+            leadership::min_insync(&view.image, topic, partition),
+        );
+        drop(view);
+        let (info, len) = kafka_batch::parse(&batch).map_err(refused)?;
+        if len != batch.len() || info.producer_id >= 0 {
+            return Err(refused("dead letters come in one batch, without a producer"));
+        }
+        let batch = match self.validator.get() {
+            Some(validator) => validator.validate((info, batch), settings).await.map_err(refused)?,
+            None => (info, batch),
+        };
+        let append = Append {
+            key,
+            epoch,
+            batches: vec![batch],
+            min_insync,
+        };
+        let committed = async {
+            let appended = partition_operations::append_if(&self.replication, append, || Ok(())).await?;
+            appended.committed().await
+        };
+        let late = async {
+            context.sleep(APPEND_PATIENCE).await;
+            Err(BrokerError::AcknowledgementTimeout)
+        };
+        futures_lite::future::or(committed, late).await.map_err(unavailable)
+    }
+}
