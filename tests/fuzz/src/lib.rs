@@ -9,6 +9,7 @@
 pub mod answers;
 mod calls;
 mod memory_journal;
+mod share_state;
 mod stored;
 mod transaction_record;
 
@@ -145,6 +146,11 @@ pub const TARGETS: &[Target] = &[
         name: "transaction_record",
         run: transaction_record::run,
         seeds: transaction_record::seeds,
+    },
+    Target {
+        name: "share_state",
+        run: share_state::run,
+        seeds: share_state::seeds,
     },
     Target {
         name: "stored",
