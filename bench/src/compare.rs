@@ -67,6 +67,9 @@ pub(crate) struct Options {
     /// as Kafka does, slows down the others.
     #[arg(long)]
     together: bool,
+    /// Measure the bare disk and network for a moment only, which is too short for reliable figures.
+    #[arg(long)]
+    brief_floor: bool,
 }
 
 /// Pause between two targets, after `sync`.
@@ -162,6 +165,10 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
     if runs.exists() {
         fs::remove_dir_all(&runs)?;
     }
+    let extent = match options.brief_floor {
+        true => floor::Extent::BRIEF,
+        false => floor::Extent::full(3000),
+    };
     let circumstances = Circumstances {
         command: std::env::args()
             .enumerate()
@@ -193,7 +200,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         pairs: (entrants::pairs(&options.choice).into_iter())
             .filter(|(ours, theirs, _)| is_run(ours) && is_run(theirs))
             .collect(),
-        floor: floor::run(&options.dir, 1024, 3000)?.lines(),
+        floor: floor::run(&options.dir, 1024, extent)?.lines(),
         warm_up: options.warm_up,
         rounds: options.rounds,
     };

@@ -23,15 +23,40 @@ pub(crate) const O_DIRECT: i32 = 0o40000;
 pub(crate) const RWF_DSYNC: i32 = 2;
 /// Bytes written before measuring, and over and over while measuring.
 pub(crate) const FILE_BYTES: usize = 16 << 20;
-/// Bytes that are read around and around: more than a disk's own cache.
-const READ_FILE_BYTES: u64 = 1 << 30;
 /// What readers do: for people, bytes of one read, reads in flight.
 const READS: [(&str, usize, usize); 2] = [
     ("1 MiB, 4 in flight", 1 << 20, 4),
     ("128 KiB, 1 in flight", 128 << 10, 1),
 ];
-/// How long a reader reads alone, and at most beside writes.
-const READ_TIME: Duration = Duration::from_secs(4);
+
+/// How much is measured.
+#[derive(Clone, Copy)]
+pub(crate) struct Extent {
+    /// Writes of each kind, and messages.
+    count: usize,
+    /// Bytes that are read around and around, a multiple of [`FILE_BYTES`].
+    read_file_bytes: u64,
+    /// How long a reader reads alone, and at most beside writes.
+    read_time: Duration,
+}
+
+impl Extent {
+    /// Enough to show that every measurement works. Reads may come from the disk's own cache.
+    pub(crate) const BRIEF: Self = Self {
+        count: 100,
+        read_file_bytes: FILE_BYTES as u64,
+        read_time: Duration::from_millis(100),
+    };
+
+    /// With more to read than a disk's own cache holds.
+    pub(crate) fn full(count: usize) -> Self {
+        Self {
+            count,
+            read_file_bytes: 1 << 30,
+            read_time: Duration::from_secs(4),
+        }
+    }
+}
 
 /// Memory for direct I/O.
 pub(crate) struct Aligned {
@@ -98,22 +123,22 @@ impl Floor {
 }
 
 /// Measures.
-pub(crate) fn run(dir: &Path, size: usize, count: usize) -> Outcome<Floor> {
+pub(crate) fn run(dir: &Path, size: usize, extent: Extent) -> Outcome<Floor> {
     let len = size.div_ceil(BLOCK) * BLOCK;
     let written = Scratch::new(dir, ".millrace-bench-floor")?;
-    let mut parts: Vec<_> = (measure(&written.0, len, count)?.into_iter())
+    let mut parts: Vec<_> = (measure(&written.0, len, extent.count)?.into_iter())
         .map(|(name, h)| (name.to_owned(), h))
         .collect();
     let read = Scratch::new(dir, ".millrace-bench-floor-read")?;
-    prewrite(&read.0)?;
+    prewrite(&read.0, extent.read_file_bytes)?;
     let mut reads = Vec::new();
     for (name, bytes, in_flight) in READS {
-        let mut reader = Reader::new(&read.0, bytes, in_flight)?;
-        let alone = reader.read(|began| began.elapsed() >= READ_TIME)?;
+        let mut reader = Reader::new(&read.0, extent.read_file_bytes, bytes, in_flight)?;
+        let alone = reader.read(|began| began.elapsed() >= extent.read_time)?;
         let done = AtomicBool::new(false);
         let (beside, latencies) = thread::scope(|scope| -> Outcome<_> {
             let reading = scope.spawn(|| reader.read(|_| done.load(Ordering::Acquire)).map_err(|e| e.to_string()));
-            let measured = durable_writes(&written.0, len, count);
+            let measured = durable_writes(&written.0, len, extent);
             done.store(true, Ordering::Release);
             let rate = reading.join().map_err(|_| "the reader's thread panicked")??;
             Ok((rate, measured?))
@@ -122,16 +147,16 @@ pub(crate) fn run(dir: &Path, size: usize, count: usize) -> Outcome<Floor> {
         reads.push((format!("direct reads of {name}"), alone));
         reads.push((format!("direct reads of {name}, beside those writes"), beside));
     }
-    parts.push(("echo over loopback".to_owned(), echo(size, count)?));
+    parts.push(("echo over loopback".to_owned(), echo(size, extent.count)?));
     Ok(Floor { parts, reads })
 }
 
 /// Writes the file that is read.
-fn prewrite(file: &File) -> Outcome<()> {
+fn prewrite(file: &File, file_bytes: u64) -> Outcome<()> {
     let buffer = Aligned::new(FILE_BYTES)?;
     let mut ring = IoUring::new(1)?;
     let fd = types::Fd(file.as_raw_fd());
-    for at in (0..READ_FILE_BYTES).step_by(FILE_BYTES) {
+    for at in (0..file_bytes).step_by(FILE_BYTES) {
         let entry = opcode::Write::new(fd, buffer.start, FILE_BYTES as u32).offset(at);
         submit(&mut ring, &[entry.build()])?;
     }
@@ -165,6 +190,7 @@ impl Drop for Scratch {
 /// Reads a file from front to back and around.
 struct Reader<'a> {
     file: &'a File,
+    file_bytes: u64,
     ring: IoUring,
     buffers: Aligned,
     /// Of one read.
@@ -177,9 +203,10 @@ struct Reader<'a> {
 unsafe impl Send for Reader<'_> {}
 
 impl<'a> Reader<'a> {
-    fn new(file: &'a File, bytes: usize, in_flight: usize) -> Outcome<Self> {
+    fn new(file: &'a File, file_bytes: u64, bytes: usize, in_flight: usize) -> Outcome<Self> {
         Ok(Self {
             file,
+            file_bytes,
             ring: IoUring::new(in_flight as u32)?,
             buffers: Aligned::new(in_flight * bytes)?,
             bytes,
@@ -203,7 +230,7 @@ impl<'a> Reader<'a> {
                     // SAFETY: nothing else uses this piece, and all reads are waited for before
                     // this returns.
                     unsafe { self.ring.submission().push(&entry.build().user_data(buffer as u64)) }?;
-                    self.at = (self.at + self.bytes as u64) % READ_FILE_BYTES;
+                    self.at = (self.at + self.bytes as u64) % self.file_bytes;
                     in_flight += 1;
                 }
             }
@@ -327,13 +354,13 @@ fn measure(file: &File, len: usize, count: usize) -> Outcome<Vec<(&'static str, 
     ])
 }
 
-/// One durable write after the other, `count` or what fits into [`READ_TIME`].
-fn durable_writes(file: &File, len: usize, count: usize) -> Outcome<Histogram<u64>> {
+/// One durable write after the other, the extent's count or what fits into its time.
+fn durable_writes(file: &File, len: usize, extent: Extent) -> Outcome<Histogram<u64>> {
     let mut file = Prewritten::new(file.try_clone()?)?;
     let record = vec![0; len];
     let mut histogram = Histogram::<u64>::new(3)?;
     let all = Instant::now();
-    while histogram.len() < count as u64 && all.elapsed() < READ_TIME {
+    while histogram.len() < extent.count as u64 && all.elapsed() < extent.read_time {
         let began = Instant::now();
         file.append(&record, true)?;
         histogram.record(began.elapsed().as_nanos() as u64)?;

@@ -159,7 +159,7 @@ fn main() -> ExitCode {
         Command::Report { dir, before } => report::write(&dir, before.as_deref()),
         Command::FloorServer { dir, event_loop } => floor_server::run(&dir, event_loop),
         Command::Floor { dir, size, count } => {
-            floor::run(&dir, size, count).map(|floor| println!("{}", floor.lines().join("\n")))
+            floor::run(&dir, size, floor::Extent::full(count)).map(|floor| println!("{}", floor.lines().join("\n")))
         }
     };
     match result {

@@ -7,16 +7,25 @@ import pathlib
 import subprocess
 
 import pytest
-from conftest import BINARY
+from conftest import BINARY, ROOT
 
 BENCH = BINARY.with_name("millrace-bench")
+
+
+def short_workloads(folder, warm_up):
+    """The standard workloads with another warm-up."""
+    text = (ROOT / "bench/workloads/standard.toml").read_text()
+    path = folder / "workloads.toml"
+    path.write_text(text.replace("[[workload]]\n", f"[[workload]]\nwarm_up = {warm_up}\n"))
+    return path
 
 
 @pytest.mark.skipif(not BENCH.exists(), reason="the workspace's binaries are not built")
 def test_compare_writes_results_and_a_report(disk_path):
     done = subprocess.run(
         [BENCH, "compare", "--no-kafka", "--millrace", BINARY, "--dir", disk_path, "--rounds", "1", "--seconds", "1",
-         "--warm-up", "0", "--memory", "256m", "--only", "end-to-end", "--only", "full-1k-16k"],
+         "--warm-up", "0", "--memory", "256m", "--only", "end-to-end", "--only", "full-1k-16k", "--brief-floor",
+         "--file", short_workloads(disk_path, warm_up=0)],
         capture_output=True, text=True, timeout=300, env={**os.environ, "NO_COLOR": "1"},
     )
     assert done.returncode == 0, done.stdout + done.stderr
@@ -46,7 +55,8 @@ def test_compare_writes_results_and_a_report(disk_path):
 def test_compare_with_three_nodes_counts_all_of_them(disk_path):
     done = subprocess.run(
         [BENCH, "compare", "--nodes", "3", "--no-kafka", "--millrace", BINARY, "--dir", disk_path, "--rounds", "1",
-         "--seconds", "1", "--warm-up", "1", "--memory", "256m", "--only", "full-1k-16k"],
+         "--seconds", "1", "--warm-up", "1", "--memory", "256m", "--only", "full-1k-16k", "--brief-floor",
+         "--file", short_workloads(disk_path, warm_up=1)],
         capture_output=True, text=True, timeout=300, env={**os.environ, "NO_COLOR": "1"},
     )
     assert done.returncode == 0, done.stdout + done.stderr
