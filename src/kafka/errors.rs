@@ -281,6 +281,13 @@ fn group_code(e: GroupError) -> ResponseError {
         GroupError::SubscribedToTopic => ResponseError::GroupSubscribedToTopic,
         GroupError::MetadataTooLarge => ResponseError::OffsetMetadataTooLarge,
         GroupError::CommitTooLarge => ResponseError::InvalidCommitOffsetSize,
+        GroupError::FencedMemberEpoch => ResponseError::FencedMemberEpoch,
+        GroupError::StaleMemberEpoch => ResponseError::StaleMemberEpoch,
+        GroupError::UnreleasedInstance => ResponseError::UnreleasedInstanceId,
+        GroupError::CommitVersion | GroupError::ConsumerGroupsNotEnabled | GroupError::ShareGroupsNotEnabled => {
+            ResponseError::UnsupportedVersion
+        }
+        GroupError::HasShareState => ResponseError::CoordinatorNotAvailable,
         GroupError::NotCoordinator => ResponseError::NotCoordinator,
         GroupError::Loading => ResponseError::CoordinatorLoadInProgress,
     }
@@ -617,6 +624,13 @@ mod tests {
             (GroupError::SubscribedToTopic, ResponseError::GroupSubscribedToTopic),
             (GroupError::MetadataTooLarge, ResponseError::OffsetMetadataTooLarge),
             (GroupError::CommitTooLarge, ResponseError::InvalidCommitOffsetSize),
+            (GroupError::FencedMemberEpoch, ResponseError::FencedMemberEpoch),
+            (GroupError::StaleMemberEpoch, ResponseError::StaleMemberEpoch),
+            (GroupError::UnreleasedInstance, ResponseError::UnreleasedInstanceId),
+            (GroupError::CommitVersion, ResponseError::UnsupportedVersion),
+            (GroupError::ConsumerGroupsNotEnabled, ResponseError::UnsupportedVersion),
+            (GroupError::ShareGroupsNotEnabled, ResponseError::UnsupportedVersion),
+            (GroupError::HasShareState, ResponseError::CoordinatorNotAvailable),
             (GroupError::NotCoordinator, ResponseError::NotCoordinator),
             (GroupError::Loading, ResponseError::CoordinatorLoadInProgress),
         ] {

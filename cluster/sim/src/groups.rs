@@ -232,6 +232,7 @@ impl World {
                 }
                 Some(Output::Joined(_, reply, answer)) => self.joined(reply, answer),
                 Some(Output::Synced(_, reply, answer)) => self.synced(reply, answer),
+                Some(Output::Heartbeat(..)) => unreachable!("its consumers are classic"),
             }
         }
     }

@@ -12,7 +12,9 @@ use std::collections::{HashMap, HashSet};
 use bytes::Buf;
 
 use super::{
+    error::GroupError,
     member::{Member, Members, Protocols},
+    modern::{GroupType, ModernGroup},
     offsets::Offsets,
     pending::PendingOffsets,
 };
@@ -48,10 +50,11 @@ pub(super) fn group_bytes(id: &str) -> usize {
     size_of::<Group>() + 4 * (size_of::<String>() + id.len())
 }
 
-/// One group.
+/// One group of any type, with its offsets. The members of a consumer or share group are in its
+/// [`modern`](Self::modern) part, and its `state` is `Stable` while there are any.
 ///
-/// Invariants: `leader` is a member or none; in `Stable` and `CompletingRebalance` a protocol is
-/// chosen; `Empty` has no members.
+/// Invariants of a classic group: `leader` is a member or none; in `Stable` and `CompletingRebalance` a
+/// protocol is chosen; `Empty` has no members.
 #[derive(Clone, Debug)]
 pub struct Group {
     /// Group id.
@@ -88,6 +91,7 @@ pub struct Group {
     pub offsets: Offsets,
     /// Offsets of open transactions.
     pub pending_offsets: PendingOffsets,
+    pub(super) modern: Option<Box<ModernGroup>>,
 }
 
 impl Group {
@@ -112,14 +116,49 @@ impl Group {
             sync_deadline: i64::MAX,
             offsets: Offsets::default(),
             pending_offsets: PendingOffsets::default(),
+            modern: None,
         }
+    }
+
+    /// The members and assignments of a consumer or share group.
+    #[must_use]
+    pub fn modern(&self) -> Option<&ModernGroup> {
+        self.modern.as_deref()
+    }
+
+    /// The protocol that it uses.
+    #[must_use]
+    pub fn group_type(&self) -> GroupType {
+        self.modern().map_or(GroupType::Classic, ModernGroup::group_type)
+    }
+
+    /// Its state as Kafka's tools spell it, for all types.
+    #[must_use]
+    pub fn state_name(&self) -> &'static str {
+        self.modern().map_or(self.state.name(), ModernGroup::state_name)
+    }
+
+    /// Number of its members, for all types.
+    #[must_use]
+    pub fn member_count(&self) -> usize {
+        self.modern().map_or(self.members.len(), ModernGroup::member_count)
+    }
+
+    /// Whether a caller may fetch its offsets. Only a consumer group checks a member that is named.
+    ///
+    /// # Errors
+    /// [`GroupError::UnknownMember`], [`GroupError::StaleMemberEpoch`], or for a classic member
+    /// [`GroupError::IllegalGeneration`]; [`GroupError::GroupNotFound`] for a share group.
+    pub fn check_fetch(&self, member_id: Option<&str>, member_epoch: i32) -> Result<(), GroupError> {
+        self.modern()
+            .map_or(Ok(()), |modern| modern.check_fetch(member_id, member_epoch))
     }
 
     /// Memory that the group takes because of its members. Without members it is 0, since offsets
     /// are kept for as long as `offsets.retention.minutes` says.
     #[must_use]
     pub fn members_bytes(&self) -> usize {
-        if self.members.is_empty() && self.pending.is_empty() && self.has_offsets() {
+        if self.member_count() == 0 && self.pending.is_empty() && self.has_offsets() {
             return 0;
         }
         let pending = self.pending.keys().map(|id| size_of::<(String, i64)>() + id.len());
@@ -128,25 +167,34 @@ impl Group {
             + protocols.iter().sum::<usize>()
             + pending.sum::<usize>()
             + self.members.iter().map(Member::bytes).sum::<usize>()
+            + self.modern().map_or(0, ModernGroup::members_bytes)
     }
 
     /// Memory that the group takes because of its offsets; all of it if there are no members.
     #[must_use]
     pub fn offsets_bytes(&self) -> usize {
         match self.members_bytes() {
-            0 => group_bytes(&self.id) + self.stored_offsets_bytes(),
+            0 => {
+                group_bytes(&self.id)
+                    + self.modern().map_or(0, ModernGroup::members_bytes)
+                    + self.stored_offsets_bytes()
+            }
             _ => self.stored_offsets_bytes(),
         }
     }
 
-    /// Memory of its committed and pending offsets alone, bytes.
+    /// Memory of its committed and pending offsets alone, or of its topics with share state, bytes.
     pub(super) fn stored_offsets_bytes(&self) -> usize {
-        self.offsets.bytes() + self.pending_offsets.bytes(&self.id)
+        self.offsets.bytes() + self.pending_offsets.bytes(&self.id) + self.share_bytes()
     }
 
-    /// Whether it has a committed or a pending offset.
+    pub(super) fn share_bytes(&self) -> usize {
+        self.modern().map_or(0, ModernGroup::share_bytes)
+    }
+
+    /// Whether it has a committed or a pending offset, or share state.
     pub(super) fn has_offsets(&self) -> bool {
-        !self.offsets.is_empty() || !self.pending_offsets.is_empty()
+        !self.offsets.is_empty() || !self.pending_offsets.is_empty() || self.share_bytes() > 0
     }
 
     /// Removes the committed and pending offsets of a partition, as its tombstone does. Returns
@@ -189,9 +237,12 @@ impl Group {
     }
 
     /// Topics that members subscribe to. `None` if it is no consumer group, or if a subscription
-    /// cannot be parsed.
+    /// cannot be parsed or is not resolved yet.
     #[must_use]
     pub fn subscribed_topics(&self) -> Option<HashSet<String>> {
+        if let Some(modern) = self.modern() {
+            return modern.subscribed_topics();
+        }
         if self.protocol_type.as_deref() != Some("consumer") {
             return None;
         }

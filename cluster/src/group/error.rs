@@ -58,6 +58,30 @@ pub enum GroupError {
     /// A commit whose records are longer than the log takes in one batch.
     #[error("the commit's records are over max.message.bytes of __consumer_offsets: commit fewer partitions at once")]
     CommitTooLarge,
+    /// A heartbeat with an epoch that the member cannot have. It has to join again.
+    #[error("not the member's epoch: give up all partitions and join again")]
+    FencedMemberEpoch,
+    /// A commit or fetch of offsets with another epoch than the member's.
+    #[error("not the member's current epoch: try again after the next heartbeat")]
+    StaleMemberEpoch,
+    /// A static member joins while the member with its instance id has not left.
+    #[error("another member has this group.instance.id: stop it, or wait until its session has ended")]
+    UnreleasedInstance,
+    /// A member of the consumer protocol commits with a version that has no member epoch.
+    #[error("members of the consumer protocol must commit with OffsetCommit version 9 or later")]
+    CommitVersion,
+    /// A share group cannot be deleted before its share state.
+    #[error("the share group still has state, which has to be deleted first")]
+    HasShareState,
+    /// The cluster's feature level is too low for the consumer protocol.
+    #[error(
+        "the consumer group protocol needs feature level 6: run `millrace cluster upgrade` once all brokers have this \
+         build, or set group.protocol=classic"
+    )]
+    ConsumerGroupsNotEnabled,
+    /// The cluster's feature level is too low for share groups.
+    #[error("share groups need feature level 7: run `millrace cluster upgrade` once all brokers have this build")]
+    ShareGroupsNotEnabled,
     /// Another broker coordinates the group.
     #[error("another broker coordinates the group")]
     NotCoordinator,

@@ -70,13 +70,23 @@ impl Protocols {
         found.map(|(_, subscription)| subscription.clone()).unwrap_or_default()
     }
 
+    /// Names and subscriptions, preferred first.
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &(String, Bytes)> {
+        self.listed.iter()
+    }
+
+    /// Their memory, bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Names, preferred first.
-    fn names(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.listed.iter().map(|(name, _)| name.as_str())
     }
 
     /// Names without repetitions.
-    fn distinct(&self) -> HashSet<&str> {
+    pub(super) fn distinct(&self) -> HashSet<&str> {
         self.names().collect()
     }
 }

@@ -55,7 +55,7 @@ pub enum GroupRecord {
 }
 
 /// Requests are held to the length that this format can express when they are decoded.
-fn put_string(out: &mut BytesMut, s: &str) {
+pub(super) fn put_string(out: &mut BytesMut, s: &str) {
     out.put_i16(i16::try_from(s.len()).expect("a string of a request has at most 32,767 bytes"));
     out.put_slice(s.as_bytes());
 }
@@ -152,19 +152,19 @@ pub fn group_value(group: &Group) -> Bytes {
     out.freeze()
 }
 
-struct Reader<'a>(&'a [u8]);
+pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl Reader<'_> {
     fn need(&self, n: usize) -> Option<()> {
         (self.0.len() >= n).then_some(())
     }
 
-    fn i16(&mut self) -> Option<i16> {
+    pub(super) fn i16(&mut self) -> Option<i16> {
         self.need(2)?;
         Some(self.0.get_i16())
     }
 
-    fn i32(&mut self) -> Option<i32> {
+    pub(super) fn i32(&mut self) -> Option<i32> {
         self.need(4)?;
         Some(self.0.get_i32())
     }
@@ -179,7 +179,7 @@ impl Reader<'_> {
         Some(self.0.copy_to_bytes(len))
     }
 
-    fn nullable(&mut self) -> Option<Option<String>> {
+    pub(super) fn nullable(&mut self) -> Option<Option<String>> {
         match self.i16()? {
             -1 => Some(None),
             len => {
@@ -189,7 +189,7 @@ impl Reader<'_> {
         }
     }
 
-    fn string(&mut self) -> Option<String> {
+    pub(super) fn string(&mut self) -> Option<String> {
         self.nullable()?
     }
 
@@ -199,8 +199,8 @@ impl Reader<'_> {
     }
 }
 
-/// Decodes a record. `None` if it does not decode, or is of a type that only newer versions of
-/// Kafka have.
+/// Decodes a record. `None` if it does not decode, or is of another type, such as those of consumer
+/// and share groups.
 #[must_use]
 pub fn decode(key: &[u8], value: Option<&[u8]>, now: i64) -> Option<GroupRecord> {
     let mut key = Reader(key);

@@ -76,6 +76,7 @@ impl Story {
                 Output::Joined(_, reply, answer) => {
                     assert!(self.joined.insert(reply, answer).is_none(), "answered twice");
                 }
+                Output::Heartbeat(..) => unreachable!("these stories have classic members only"),
                 Output::Synced(_, reply, answer) => {
                     assert!(self.synced.insert(reply, answer).is_none(), "answered twice");
                 }

@@ -74,6 +74,7 @@ impl StateMachine for Coordinator {
             }
             group::Output::Joined(group, reply, answer) => (group, reply, Response::Joined(answer)),
             group::Output::Synced(group, reply, answer) => (group, reply, Response::Synced(answer)),
+            group::Output::Heartbeat(..) => unreachable!("the driver has no such request"),
         };
         Some(Output::Response { entry, reply, response })
     }

@@ -12,6 +12,7 @@ use super::{
         classic::{Group, GroupState, group_bytes, parse_subscription},
         error::GroupError,
         member::{Member, member_bytes},
+        modern::GroupType,
     },
     Caller, Coordinator, Join, Joined, Output, Purpose, ReplyId, Synced, persist,
 };
@@ -50,6 +51,16 @@ impl Coordinator {
         }
         if join.protocol_type.is_empty() || join.protocols.is_empty() {
             return refuse(GroupError::InconsistentProtocol);
+        }
+        match self
+            .modern(&join.group)
+            .map(|modern| (modern.group_type(), modern.is_empty()))
+        {
+            Some((GroupType::Share, _)) => return refuse(GroupError::InconsistentProtocol),
+            Some((_, false)) => return self.join_consumer_group(reply, join, now),
+            Some(_) if !join.member_id.is_empty() => return refuse(GroupError::UnknownMember),
+            Some(_) => self.downgrade(&join.group, now),
+            None => {}
         }
         if !self.groups.contains_key(&join.group) {
             if !join.member_id.is_empty() {
@@ -111,6 +122,22 @@ impl Coordinator {
             return refuse(GroupError::NoRoom);
         }
         self.rejoin(reply, join, now);
+        Ok(())
+    }
+
+    fn join_consumer_group(
+        &mut self,
+        reply: ReplyId,
+        join: Join,
+        now: i64,
+    ) -> Result<(), (GroupError, Option<String>)> {
+        let id = join.group.clone();
+        let joined = self.change(&id, now, |modern, step| modern.classic_join(step, join));
+        let joined = joined.expect("it is a consumer group")?;
+        if self.is_unwritten(&id) {
+            return Err((GroupError::Loading, None));
+        }
+        self.outputs.push_back(Output::Joined(id, reply, Ok(joined)));
         Ok(())
     }
 
@@ -178,22 +205,10 @@ impl Coordinator {
             group.instances.insert(instance.clone(), id.clone());
             group.has_unwritten_static_id = true;
         }
-        group.members.insert(Member {
-            id,
-            instance_id: join.instance_id,
-            client_id: join.client_id,
-            client_host: join.client_host,
-            session_timeout_ms: join.session_timeout_ms,
-            rebalance_timeout_ms: join.rebalance_timeout_ms,
-            protocols: join.protocols,
-            assignment: Bytes::new(),
-            awaiting_join: Some(reply),
-            awaiting_sync: None,
-            has_hung_up: false,
-            session_deadline: now + i64::from(join.session_timeout_ms),
-        });
+        let group_id = join.group.clone();
+        group.members.insert(join.into_member(id, Some(reply), now));
         group.joined_during_delay = true;
-        self.prepare_rebalance(&join.group, now);
+        self.prepare_rebalance(&group_id, now);
     }
 
     /// Gives a static member that has returned a new member id (KIP-345). If it subscribes to the
@@ -430,6 +445,17 @@ impl Coordinator {
         if id.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
+        let named = (protocol_type, protocol);
+        if let Some(synced) = self.change(id, now, |modern, step| modern.classic_sync(step, caller, named)) {
+            // Clients do not expect `Loading` from SyncGroup.
+            if self.is_unwritten(id) {
+                return Err(GroupError::NotCoordinator);
+            }
+            self.outputs
+                .push_back(Output::Synced(id.to_owned(), reply, Ok(synced?)));
+            self.downgrade_if_due(id, now);
+            return Ok(());
+        }
         self.check_member(id, caller)?;
         let group = self.groups.get_mut(id).ok_or(GroupError::UnknownMember)?;
         let differs = |given: Option<&str>, held: &Option<String>| given.is_some_and(|g| Some(g) != held.as_deref());
@@ -510,6 +536,14 @@ impl Coordinator {
         if id.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
+        if let Some(modern) = self.groups.get_mut(id).and_then(|group| group.modern.as_mut()) {
+            let answer = modern.classic_heartbeat(&self.modern.around, caller, now);
+            if answer == Err(GroupError::RebalanceInProgress) {
+                // The time to join has begun. If the driver sleeps longer, the member has more.
+                self.arm(id);
+            }
+            return answer;
+        }
         self.check_member(id, caller)?;
         let group = self.groups.get_mut(id).ok_or(GroupError::UnknownMember)?;
         if let Some(member) = group.members.get_mut(caller.member_id) {
@@ -527,6 +561,12 @@ impl Coordinator {
     /// # Errors
     /// [`GroupError`].
     pub fn leave(&mut self, id: &str, member_id: &str, instance_id: Option<&str>, now: i64) -> Result<(), GroupError> {
+        if let Some(left) = self.change(id, now, |modern, step| {
+            modern.classic_leave(step, member_id, instance_id)
+        }) {
+            self.downgrade_if_due(id, now);
+            return left;
+        }
         let group = self.groups.get_mut(id).ok_or(GroupError::UnknownMember)?;
         let member_id = match instance_id {
             Some(instance) => {
@@ -557,18 +597,12 @@ impl Coordinator {
         if let Some(instance) = &member.instance_id {
             group.instances.remove(instance);
         }
-        if let Some(waiting) = member.awaiting_join {
-            let answer = Err((GroupError::UnknownMember, member_id.to_owned()));
-            self.outputs.push_back(Output::Joined(id.to_owned(), waiting, answer));
-        }
-        if let Some(waiting) = member.awaiting_sync {
-            let answer = Err(GroupError::UnknownMember);
-            self.outputs.push_back(Output::Synced(id.to_owned(), waiting, answer));
-        }
         if group.leader.as_deref() == Some(member_id) {
             group.leader = group.members.iter().next().map(|m| m.id.clone());
         }
-        match group.state {
+        let state = group.state;
+        self.refuse_waiting(id, &member, GroupError::UnknownMember);
+        match state {
             GroupState::Empty => {}
             GroupState::PreparingRebalance => self.try_complete_join(id, now),
             GroupState::CompletingRebalance | GroupState::Stable => self.prepare_rebalance(id, now),

@@ -7,6 +7,7 @@
 
 mod members;
 mod memory;
+mod modern;
 mod offsets;
 mod transactions;
 
@@ -17,13 +18,17 @@ use std::{
 
 use bytes::Bytes;
 
-use self::memory::{Accounts, Purpose};
 pub use self::transactions::TransactionRecords;
+use self::{
+    memory::{Accounts, Purpose},
+    modern::Modern,
+};
 pub use super::member::ReplyId;
 use super::{
     classic::{Group, GroupState},
     error::GroupError,
-    member::Protocols,
+    member::{Member, Protocols},
+    modern::{HeartbeatResult, ModernGroup},
     offsets::Committed,
     records::{self, GroupRecord},
 };
@@ -78,6 +83,26 @@ pub struct Join {
     pub new_member_id: String,
 }
 
+impl Join {
+    /// The member that it asks to be.
+    pub(super) fn into_member(self, id: String, awaiting_join: Option<ReplyId>, now: i64) -> Member {
+        Member {
+            id,
+            instance_id: self.instance_id,
+            client_id: self.client_id,
+            client_host: self.client_host,
+            session_timeout_ms: self.session_timeout_ms,
+            rebalance_timeout_ms: self.rebalance_timeout_ms,
+            protocols: self.protocols,
+            assignment: Bytes::new(),
+            awaiting_join,
+            awaiting_sync: None,
+            has_hung_up: false,
+            session_deadline: now + i64::from(self.session_timeout_ms),
+        }
+    }
+}
+
 /// The response to a JoinGroup request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Joined {
@@ -118,14 +143,17 @@ pub enum Output {
         group: String,
         /// Key and value of each record.
         records: Vec<(Bytes, Option<Bytes>)>,
-        /// Whether they have a member id of a static member that the log lacks. If they cannot be
-        /// written, [`Coordinator::static_id_refused`] has to be called.
+        /// Whether they have a member id of a static member that the log lacks, or a change of a
+        /// consumer or share group. If they cannot be written,
+        /// [`Coordinator::static_id_refused`] has to be called.
         has_new_static_id: bool,
     },
     /// Send the response to a JoinGroup request of a group; after an error with a member id.
     Joined(String, ReplyId, Result<Joined, (GroupError, String)>),
     /// Send the response to a SyncGroup request of a group.
     Synced(String, ReplyId, Result<Synced, GroupError>),
+    /// Send the response to a heartbeat of a consumer or share group.
+    Heartbeat(String, ReplyId, HeartbeatResult),
 }
 
 impl Output {
@@ -133,7 +161,10 @@ impl Output {
     #[must_use]
     pub fn group(&self) -> &str {
         match self {
-            Self::Persist { group, .. } | Self::Joined(group, ..) | Self::Synced(group, ..) => group,
+            Self::Persist { group, .. }
+            | Self::Joined(group, ..)
+            | Self::Synced(group, ..)
+            | Self::Heartbeat(group, ..) => group,
         }
     }
 
@@ -143,6 +174,7 @@ impl Output {
         match self {
             Self::Joined(_, _, answer) => revoke_join(answer),
             Self::Synced(_, _, answer) => revoke_sync(answer),
+            Self::Heartbeat(_, _, answer) => revoke_heartbeat(answer),
             Self::Persist { .. } => {}
         }
     }
@@ -163,6 +195,13 @@ pub fn revoke_sync(answer: &mut Result<Synced, GroupError>) {
     }
 }
 
+/// [`Output::revoke`] for the response to a heartbeat of a consumer or share group.
+pub fn revoke_heartbeat(answer: &mut HeartbeatResult) {
+    if answer.is_ok() {
+        *answer = Err(GroupError::NotCoordinator.into());
+    }
+}
+
 /// The member that a request names.
 #[derive(Clone, Copy, Debug)]
 pub struct Caller<'a> {
@@ -170,7 +209,7 @@ pub struct Caller<'a> {
     pub member_id: &'a str,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<&'a str>,
-    /// Generation that the member knows.
+    /// Generation or member epoch that the member knows.
     pub generation: i32,
 }
 
@@ -206,6 +245,7 @@ pub struct Coordinator {
     transactions: BTreeSet<(i64, String)>,
     accounts: Accounts,
     outputs: VecDeque<Output>,
+    modern: Modern,
 }
 
 impl Coordinator {
@@ -220,6 +260,7 @@ impl Coordinator {
             transactions: BTreeSet::new(),
             accounts: Accounts::default(),
             outputs: VecDeque::new(),
+            modern: Modern::default(),
         }
     }
 
@@ -229,6 +270,7 @@ impl Coordinator {
     pub fn sibling(&self) -> Self {
         Self {
             accounts: self.accounts.sibling(),
+            modern: self.modern.sibling(),
             ..Self::new(self.config.clone())
         }
     }
@@ -260,10 +302,15 @@ impl Coordinator {
 
     /// The log did not take a new member id of a static member of this group. Told an id that the
     /// next coordinator does not know, the member would be fenced for good: whoever waits for a
-    /// response is asked to try again.
+    /// response is asked to try again. So it is after a change of a consumer or share group, which is
+    /// then written whole before any member is told something new.
     pub fn static_id_refused(&mut self, id: &str) {
         if let Some(group) = self.groups.get_mut(id) {
             group.has_unwritten_static_id = true;
+            if let Some(modern) = &mut group.modern {
+                modern.refused();
+                self.arm(id);
+            }
         }
         let answers = self.outputs.iter_mut().filter(|output| output.group() == id);
         answers.for_each(Output::revoke);
@@ -369,6 +416,7 @@ impl Coordinator {
     pub fn unload(&mut self, of: impl Fn(&str) -> bool) {
         let gone: Vec<Group> = self.groups.extract_if(.., |id, _| of(id)).map(|(_, g)| g).collect();
         self.transactions.retain(|(_, id)| !of(id));
+        self.modern.drop_partial(&of);
         // The next coordinator does not know what they wanted persisted; nor may anyone else.
         self.outputs
             .retain(|output| !matches!(output, Output::Persist { group, .. } if of(group)));
@@ -377,15 +425,19 @@ impl Coordinator {
         for group in gone {
             self.count(&group.id);
             for member in group.members.iter() {
-                if let Some(reply) = member.awaiting_join {
-                    let answer = Err((GroupError::NotCoordinator, member.id.clone()));
-                    self.outputs.push_back(Output::Joined(group.id.clone(), reply, answer));
-                }
-                if let Some(reply) = member.awaiting_sync {
-                    let answer = Err(GroupError::NotCoordinator);
-                    self.outputs.push_back(Output::Synced(group.id.clone(), reply, answer));
-                }
+                self.refuse_waiting(&group.id, member, GroupError::NotCoordinator);
             }
+        }
+    }
+
+    /// Answers the JoinGroup and SyncGroup requests that a member waits in.
+    fn refuse_waiting(&mut self, id: &str, member: &Member, error: GroupError) {
+        if let Some(reply) = member.awaiting_join {
+            let answer = Err((error, member.id.clone()));
+            self.outputs.push_back(Output::Joined(id.to_owned(), reply, answer));
+        }
+        if let Some(reply) = member.awaiting_sync {
+            self.outputs.push_back(Output::Synced(id.to_owned(), reply, Err(error)));
         }
     }
 
@@ -393,7 +445,9 @@ impl Coordinator {
     /// groups that were written during one.
     pub fn loaded(&mut self, of: impl Fn(&str) -> bool, now: i64) {
         let ids: Vec<String> = self.groups.keys().filter(|id| of(id)).cloned().collect();
+        self.modern.drop_partial(&of);
         for id in ids {
+            self.modern_loaded(&id, now);
             if let Some(group) = self.groups.get_mut(&id) {
                 for member in group.members.iter_mut() {
                     member.session_deadline = now + i64::from(member.session_timeout_ms);
@@ -412,7 +466,9 @@ impl Coordinator {
     pub fn snapshot(&self, ids: &[String]) -> Vec<(Bytes, Option<Bytes>)> {
         let mut out = Vec::new();
         for group in ids.iter().filter_map(|id| self.groups.get(id)) {
-            if group.protocol_type.is_some() {
+            if let Some(modern) = group.modern() {
+                modern.write_whole(&mut out);
+            } else if group.protocol_type.is_some() {
                 out.push((records::group_key(&group.id), Some(records::group_value(group))));
             }
             for (topic, partition, committed) in group.offsets.iter() {
@@ -459,7 +515,7 @@ impl Coordinator {
     fn arm(&mut self, id: &str) {
         self.count(id);
         let Some(group) = self.groups.get(id) else { return };
-        let mut next = i64::MAX;
+        let mut next = group.modern().map_or(i64::MAX, ModernGroup::next_deadline);
         match group.state {
             GroupState::PreparingRebalance => {
                 next = next.min(group.initial_delay_until.unwrap_or(group.rebalance_deadline));
@@ -493,6 +549,9 @@ impl Coordinator {
     }
 
     fn tick_group(&mut self, id: &str, now: i64) {
+        if self.change(id, now, ModernGroup::tick).is_some() {
+            return self.downgrade_if_due(id, now);
+        }
         let Some(group) = self.groups.get_mut(id) else { return };
         group.pending.retain(|_, lapse| *lapse > now);
         let late_to_sync = group.state == GroupState::CompletingRebalance && group.sync_deadline <= now;

@@ -8,6 +8,7 @@ use super::{
     super::{
         classic::{Group, GroupState},
         error::GroupError,
+        modern::{GroupType, ModernGroup},
         offsets::{Committed, TopicIds},
         records,
     },
@@ -31,6 +32,9 @@ impl Coordinator {
                 _ => Err(GroupError::GroupNotFound),
             };
         };
+        if let Some(modern) = group.modern() {
+            return modern.check_commit(caller, true, None);
+        }
         if caller.generation < 0 && group.state == GroupState::Empty {
             return Ok(());
         }
@@ -43,6 +47,26 @@ impl Coordinator {
             member.session_deadline = now + i64::from(member.session_timeout_ms);
         }
         Ok(())
+    }
+
+    /// As [`check_commit`](Self::check_commit), for these offsets. A member of a consumer group may then
+    /// state an earlier epoch if it has held all their partitions since (KIP-1251). `knows_epochs` says
+    /// that the request has version 9 or later.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub fn check_commit_of(
+        &mut self,
+        id: &str,
+        caller: Caller<'_>,
+        knows_epochs: bool,
+        offsets: &[(String, i32, Committed)],
+        now: i64,
+    ) -> Result<(), GroupError> {
+        match self.modern(id) {
+            Some(modern) => modern.check_commit(caller, knows_epochs, Some(offsets)),
+            None => self.check_commit(id, caller, now),
+        }
     }
 
     /// Whether the metadata of a commit is within `offset.metadata.max.bytes`.
@@ -106,11 +130,15 @@ impl Coordinator {
     /// Deletes a group without members, and its offsets.
     ///
     /// # Errors
-    /// [`GroupError::NonEmptyGroup`], [`GroupError::GroupNotFound`].
+    /// [`GroupError::NonEmptyGroup`], [`GroupError::GroupNotFound`]; [`GroupError::HasShareState`] until a
+    /// [change](Self::begin_share_change) has deleted that.
     pub fn delete(&mut self, id: &str) -> Result<(), GroupError> {
         let group = self.groups.get(id).ok_or(GroupError::GroupNotFound)?;
         if group.state != GroupState::Empty {
             return Err(GroupError::NonEmptyGroup);
+        }
+        if group.share_bytes() > 0 {
+            return Err(GroupError::HasShareState);
         }
         self.remove_group(id);
         Ok(())
@@ -125,7 +153,7 @@ impl Coordinator {
             .chain(only_pending)
             .map(|(topic, partition)| (records::offset_key(id, topic, partition), None))
             .collect();
-        tombstones.push((records::group_key(id), None));
+        tombstones.push((group.modern()).map_or_else(|| (records::group_key(id), None), ModernGroup::tombstone));
         self.outputs.push_back(Output::Persist {
             group: id.to_owned(),
             records: tombstones,
@@ -145,7 +173,11 @@ impl Coordinator {
         if id.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
-        let group = self.groups.get_mut(id).ok_or(GroupError::GroupNotFound)?;
+        let group = self
+            .groups
+            .get_mut(id)
+            .filter(|group| group.group_type() != GroupType::Share);
+        let group = group.ok_or(GroupError::GroupNotFound)?;
         let subscribed = group.subscribed_topics();
         if group.state != GroupState::Empty && subscribed.is_none() {
             return Err(GroupError::NonEmptyGroup);
@@ -198,6 +230,7 @@ impl Coordinator {
         if topics.is_empty() {
             return;
         }
+        self.modern.around.names_changed();
         let mut changed = Vec::new();
         let groups = self.groups.values_mut().filter(|group| of(&group.id));
         for group in groups.filter(|group| group.offsets.are_of_any(topics) || !group.pending_offsets.is_empty()) {

@@ -9,6 +9,7 @@ use super::{
     super::{
         classic::{Group, GroupState},
         error::GroupError,
+        modern,
         offsets::Committed,
         pending::{Producer, TRANSACTION_BYTES},
         records::{self, GroupRecord},
@@ -28,11 +29,41 @@ impl Coordinator {
     /// [`GroupError`]; [`GroupError::GroupNotFound`] if a generation is stated of a group that is
     /// not there.
     pub fn check_transactional_commit(&self, id: &str, caller: Caller<'_>) -> Result<(), GroupError> {
+        self.check_producer(id, caller, None)
+    }
+
+    /// As [`check_transactional_commit`](Self::check_transactional_commit), for these offsets: see
+    /// [`check_commit_of`](Self::check_commit_of).
+    ///
+    /// # Errors
+    /// [`GroupError`]. A stale member epoch is [`GroupError::IllegalGeneration`], which producers know.
+    pub fn check_transactional_commit_of(
+        &self,
+        id: &str,
+        caller: Caller<'_>,
+        offsets: &[(String, i32, Committed)],
+    ) -> Result<(), GroupError> {
+        self.check_producer(id, caller, Some(offsets))
+    }
+
+    fn check_producer(
+        &self,
+        id: &str,
+        caller: Caller<'_>,
+        offsets: Option<&[(String, i32, Committed)]>,
+    ) -> Result<(), GroupError> {
         if id.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
         let has_generation = caller.generation >= 0;
         let is_named = !caller.member_id.is_empty() || caller.instance_id.is_some();
+        if let Some(modern) = self.modern(id) {
+            return match modern.check_commit(caller, true, offsets) {
+                Err(GroupError::UnknownMember) if !has_generation && !is_named => Ok(()),
+                Err(GroupError::StaleMemberEpoch) => Err(GroupError::IllegalGeneration),
+                checked => checked,
+            };
+        }
         match self.groups.get(id) {
             None if has_generation => Err(GroupError::GroupNotFound),
             Some(group) if has_generation || (is_named && group.state != GroupState::Empty) => {
@@ -130,7 +161,8 @@ impl Coordinator {
     #[must_use]
     pub fn load_stored(&mut self, producer: Option<Producer>, key: &[u8], value: Option<&[u8]>, now: i64) -> bool {
         let Some(record) = records::decode(key, value, now) else {
-            return false;
+            let record = modern::records::decode(key, value).filter(|_| producer.is_none());
+            return (record.map(|(id, group_type, entry)| self.load_modern(id, group_type, entry, now))).is_some();
         };
         match record {
             GroupRecord::Offset {

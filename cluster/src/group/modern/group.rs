@@ -1,0 +1,253 @@
+//! The state of one consumer or share group, and what time and offset requests do with it.
+
+use std::{cmp::Reverse, collections::HashSet, sync::Arc};
+
+use super::{
+    GroupType, LONG_AGO, ModernMember, Step, records::Keys, roster::Roster, share::ShareTopics, storage::Written,
+    target::Planning,
+};
+use crate::group::{
+    GroupError,
+    assignors::{Assignor, SIMPLE},
+    coordinator::Caller,
+    offsets::Committed,
+    settings::GroupSettings,
+};
+
+/// The members and assignments of a consumer or share group.
+///
+/// Invariants: member epochs ≤ `assignment_epoch` ≤ `epoch`; without members the last two are equal. In a
+/// consumer group a partition is in at most one member's assignment, and is given to a member only while no
+/// other has it or still has to revoke it.
+#[derive(Clone, Debug)]
+pub struct ModernGroup {
+    pub(super) keys: Keys,
+    /// Tells it from earlier groups with its id, whose jobs may still run.
+    pub(super) incarnation: u64,
+    pub(super) settings: Arc<GroupSettings>,
+    pub(super) epoch: i32,
+    pub(super) assignment_epoch: i32,
+    /// When the target was set, ms. For a group without members that is when the last one left.
+    pub(super) assigned_ms: i64,
+    /// Of the subscribed topics and their numbers of partitions, as of `epoch`.
+    pub(super) topics_hash: i64,
+    /// When the epoch or a member's assignment last changed, ms.
+    pub(super) changed_ms: i64,
+    pub(super) roster: Roster,
+    pub(super) planning: Planning,
+    pub(super) share: ShareTopics,
+    pub(super) written: Written,
+}
+
+impl ModernGroup {
+    /// A group without members. Its epochs begin at 1, since a member that states 0 is joining.
+    pub(crate) fn new(id: &str, group_type: GroupType, incarnation: u64, now: i64) -> Self {
+        Self {
+            keys: Keys::new(id, group_type),
+            incarnation,
+            settings: Arc::default(),
+            epoch: 1,
+            assignment_epoch: 1,
+            assigned_ms: now,
+            topics_hash: 0,
+            changed_ms: LONG_AGO,
+            roster: Roster::new(group_type == GroupType::Consumer),
+            planning: Planning::default(),
+            share: ShareTopics::default(),
+            written: Written::default(),
+        }
+    }
+
+    /// The group epoch. It grows when members, subscriptions or topics change.
+    #[must_use]
+    pub fn epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    /// The group epoch that the target assignment was computed for.
+    #[must_use]
+    pub fn assignment_epoch(&self) -> i32 {
+        self.assignment_epoch
+    }
+
+    /// Name of the assignor that computes the next target.
+    #[must_use]
+    pub fn assignor_name(&self) -> &'static str {
+        self.assignor().map_or(SIMPLE, Assignor::name)
+    }
+
+    /// Its members, by id.
+    pub fn members(&self) -> impl Iterator<Item = &ModernMember> {
+        self.roster.iter()
+    }
+
+    /// A member by its id.
+    #[must_use]
+    pub fn member(&self, id: &str) -> Option<&ModernMember> {
+        self.roster.get(id)
+    }
+
+    pub(crate) fn group_type(&self) -> GroupType {
+        self.keys.group_type()
+    }
+
+    pub(super) fn is_share(&self) -> bool {
+        self.group_type() == GroupType::Share
+    }
+
+    pub(crate) fn member_count(&self) -> usize {
+        self.roster.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.roster.len() == 0
+    }
+
+    pub(crate) fn assigned_ms(&self) -> i64 {
+        self.assigned_ms
+    }
+
+    pub(crate) fn state_name(&self) -> &'static str {
+        if self.is_empty() {
+            "Empty"
+        } else if self.is_share() || self.is_stable() {
+            "Stable"
+        } else if self.epoch > self.assignment_epoch {
+            "Assigning"
+        } else {
+            "Reconciling"
+        }
+    }
+
+    /// Whether every member has its part of the latest target.
+    pub(super) fn is_stable(&self) -> bool {
+        self.roster.are_all_stable_at(self.epoch)
+    }
+
+    /// The assignor that most members prefer, or the first of the settings; `None` in a share group.
+    pub(super) fn assignor(&self) -> Option<Assignor> {
+        let supported = self.settings.consumer.assignors.iter().copied();
+        let preferred = supported.min_by_key(|assignor| Reverse(self.roster.votes_for(*assignor)));
+        (!self.is_share()).then(|| preferred.unwrap_or(Assignor::Uniform))
+    }
+
+    pub(crate) fn set_settings(&mut self, settings: &Arc<GroupSettings>) {
+        if !Arc::ptr_eq(&self.settings, settings) {
+            self.settings = Arc::clone(settings);
+        }
+    }
+
+    pub(super) fn session_timeout_ms(&self, member: &ModernMember) -> i64 {
+        i64::from(match &member.profile.classic {
+            Some(classic) => classic.session_timeout_ms,
+            None if self.is_share() => self.settings.share.session_timeout_ms,
+            None => self.settings.consumer.session_timeout_ms,
+        })
+    }
+
+    pub(super) fn prolong_session(&mut self, id: &str, now: i64) {
+        if let Some(member) = self.roster.get(id) {
+            let deadline = now + self.session_timeout_ms(member);
+            self.roster.touch(id, |member| member.session_deadline = deadline);
+        }
+    }
+
+    /// Memory of the group and its members, bytes.
+    pub(crate) fn members_bytes(&self) -> usize {
+        size_of::<Self>() + self.keys.group().len() + self.roster.bytes()
+    }
+
+    /// The topics that members subscribe to; `None` while a pattern is not resolved.
+    pub(crate) fn subscribed_topics(&self) -> Option<HashSet<String>> {
+        let subscriptions = &self.roster.subscriptions;
+        let is_known = subscriptions.patterns().all(|(_, matches)| matches.found.is_some());
+        is_known.then(|| subscriptions.topic_names().into_iter().map(str::to_owned).collect())
+    }
+
+    /// Begins a new epoch. If a partition may lack an owner, its target `is_urgent`.
+    pub(super) fn bump_epoch(&mut self, step: &mut Step<'_>, is_urgent: bool) {
+        self.epoch = self.epoch.saturating_add(1);
+        self.changed_ms = step.now;
+        self.planning.is_urgent |= is_urgent;
+        step.effects.has_group_record = true;
+    }
+
+    pub(super) fn remove_member(&mut self, step: &mut Step<'_>, id: &str) {
+        self.roster.remove(id);
+        step.effects.records.extend(self.keys.member_tombstones(id));
+        self.bump_epoch(step, true);
+        if self.is_empty() {
+            // No heartbeat will come that could compute it.
+            self.set_assignment_epoch(step, self.epoch);
+        }
+    }
+
+    pub(crate) fn next_deadline(&self) -> i64 {
+        (self.roster.next_deadline())
+            .min(self.share.retry_ms())
+            .min(self.rewrite_deadline())
+    }
+
+    /// Removes the members whose session or rebalance has timed out.
+    pub(crate) fn tick(&mut self, step: &mut Step<'_>) {
+        while let Some(id) = self.roster.next_expired(step.now) {
+            let is_silent = self.member(&id).is_some_and(|m| m.session_deadline <= step.now);
+            let timeout = if is_silent { "session" } else { "rebalance" };
+            let group = self.keys.group();
+            tracing::info!(group, member = id, "removed a member: its {timeout} timeout has passed");
+            self.remove_member(step, &id);
+        }
+        self.share.tick(step.now);
+    }
+
+    /// Whether a caller may commit offsets. Without `offsets` only its current epoch passes.
+    pub(crate) fn check_commit(
+        &self,
+        caller: Caller<'_>,
+        knows_epochs: bool,
+        offsets: Option<&[(String, i32, Committed)]>,
+    ) -> Result<(), GroupError> {
+        if self.is_share() {
+            return Err(GroupError::GroupNotFound);
+        }
+        let epoch = caller.generation;
+        if epoch < 0 && self.is_empty() {
+            return Ok(());
+        }
+        let member = self.member(caller.member_id).ok_or(GroupError::UnknownMember)?;
+        if !knows_epochs && !member.is_classic() {
+            return Err(GroupError::CommitVersion);
+        }
+        // The commit may have crossed a heartbeat. Nobody else has had the partition since (KIP-1251).
+        let is_held = |(_, index, offset): &(String, i32, Committed)| {
+            let since = offset.topic_id.and_then(|topic| member.held_since(&(topic, *index)));
+            since.is_some_and(|since| since <= epoch)
+        };
+        let is_behind = !member.is_classic() && (1..member.epoch).contains(&epoch);
+        if is_behind && offsets.is_some_and(|offsets| offsets.iter().all(is_held)) {
+            return Ok(());
+        }
+        check_epoch(member, epoch)
+    }
+
+    pub(crate) fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), GroupError> {
+        match member_id.filter(|id| !id.is_empty()) {
+            _ if self.is_share() => Err(GroupError::GroupNotFound),
+            None if epoch < 0 => Ok(()),
+            id => check_epoch(
+                id.and_then(|id| self.member(id)).ok_or(GroupError::UnknownMember)?,
+                epoch,
+            ),
+        }
+    }
+}
+
+pub(super) fn check_epoch(member: &ModernMember, epoch: i32) -> Result<(), GroupError> {
+    if epoch >= 0 && epoch == member.epoch {
+        Ok(())
+    } else if member.is_classic() {
+        Err(GroupError::IllegalGeneration)
+    } else {
+        Err(GroupError::StaleMemberEpoch)
+    }
+}

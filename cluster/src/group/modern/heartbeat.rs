@@ -1,0 +1,250 @@
+//! What a heartbeat does: it admits the member, takes in its profile, lets the group catch up with its
+//! topics, and moves the member towards the target. Only the third step looks at other members.
+
+use std::collections::BTreeSet;
+
+use super::{
+    Heartbeat, HeartbeatError, HeartbeatResponse, HeartbeatResult, MayDescribe, ModernGroup, ModernMember, Need,
+    Profile, Step, Surroundings,
+    member::{AWAY, PARTITION_BYTES, Partition, Phase},
+    subscriptions::list_bytes,
+};
+use crate::group::{GroupError, pattern::Pattern};
+
+type Owned<'a> = Option<&'a BTreeSet<Partition>>;
+
+impl ModernGroup {
+    /// Answers a heartbeat that changes nothing and is told nothing new, so that it need not wait for the
+    /// log. No deadline comes earlier through it.
+    pub(crate) fn quick_heartbeat(
+        &mut self,
+        around: &Surroundings,
+        heartbeat: &Heartbeat,
+        now: i64,
+    ) -> Option<HeartbeatResponse> {
+        self.set_settings(&heartbeat.settings);
+        let id = heartbeat.member_id.as_str();
+        let member = self.roster.find(id, heartbeat.instance_id.as_deref()).ok()?;
+        let owned = heartbeat.owned_partitions();
+        let knows_assignment = || {
+            let is_assigned = |owned: &BTreeSet<Partition>| owned.iter().eq(member.assigned.keys());
+            member.is_told && (!heartbeat.is_full() || owned.as_ref().is_some_and(is_assigned))
+        };
+        // While the log takes no records, the group's work is no reason to refuse a member that has none.
+        let has_work = || !self.is_unwritten() && self.has_work(around, member, now);
+        let is_quick = heartbeat.member_epoch > 0
+            && heartbeat.member_epoch == member.epoch
+            && now + self.session_timeout_ms(member) >= member.armed
+            && knows_assignment()
+            && member.profile.updated(heartbeat) == *member.profile
+            && !self.can_reconcile(member, owned.as_ref())
+            && !has_work();
+        is_quick.then(|| self.respond(around, heartbeat, heartbeat.is_full(), now))
+    }
+
+    fn has_work(&self, around: &Surroundings, member: &ModernMember, now: i64) -> bool {
+        self.is_behind(around, now) || self.share.wants_work() || self.due_pattern(around, member, now).is_some()
+    }
+
+    /// Handles any heartbeat that has passed its own checks. After an error the group is unchanged.
+    pub(crate) fn heartbeat(
+        &mut self,
+        step: &mut Step<'_>,
+        heartbeat: &Heartbeat,
+        may_describe: &MayDescribe,
+    ) -> HeartbeatResult {
+        self.set_settings(&heartbeat.settings);
+        let (id, epoch) = (heartbeat.member_id.as_str(), heartbeat.member_epoch);
+        if epoch < 0 {
+            return Ok(self.leave(step, heartbeat)?);
+        }
+        let owned = heartbeat.owned_partitions();
+        let (before, profile) = match epoch {
+            0 => (self.admit(heartbeat)?, Profile::default().updated(heartbeat)),
+            _ => {
+                let member = self.find_speaker(heartbeat)?;
+                if !member.accepts_epoch(epoch, owned.as_ref()) {
+                    return Err(GroupError::FencedMemberEpoch.into());
+                }
+                (Some(member), member.profile.updated(heartbeat))
+            }
+        };
+        if let Some(text) = &profile.pattern
+            && self.roster.subscriptions.pattern(text).is_none()
+        {
+            Pattern::check(text)?;
+        }
+        let before = before.map(|member| member.id.clone());
+        self.place(step, before.as_deref(), id, profile)?;
+        self.resolve_if_due(step, id, may_describe);
+        self.catch_up(step);
+        let has_advanced = self.reconcile(step, id, epoch, owned.as_ref());
+        let is_informed = self.member(id).is_some_and(|m| m.is_told && m.epoch == epoch);
+        let tells_assignment = has_advanced || !is_informed || heartbeat.is_full();
+        Ok(self.respond(step.around, heartbeat, tells_assignment, step.now))
+    }
+
+    /// The member that sends a heartbeat other than a join.
+    fn find_speaker(&self, heartbeat: &Heartbeat) -> Result<&ModernMember, GroupError> {
+        let member = (self.roster).find(&heartbeat.member_id, heartbeat.instance_id.as_deref())?;
+        (!member.is_classic())
+            .then_some(member)
+            .ok_or(GroupError::UnknownMember)
+    }
+
+    /// The member that a join continues: the same after it was fenced, or an earlier one of its instance.
+    fn admit(&self, heartbeat: &Heartbeat) -> Result<Option<&ModernMember>, HeartbeatError> {
+        if self.share.is_changing() {
+            return Err(GroupError::Loading.into());
+        }
+        if let Some(same) = self.member(&heartbeat.member_id) {
+            let reason = "the member id is in use with another instance id";
+            let has_same_instance = same.profile.instance_id == heartbeat.instance_id;
+            return has_same_instance
+                .then_some(Some(same))
+                .ok_or(HeartbeatError::Invalid { reason });
+        }
+        let earlier = (heartbeat.instance_id.as_ref()).and_then(|instance| self.roster.of_instance(instance));
+        // A classic member does not say that it leaves.
+        if earlier.is_some_and(|member| member.epoch != AWAY && !member.is_classic()) {
+            return Err(GroupError::UnreleasedInstance.into());
+        }
+        Ok(earlier)
+    }
+
+    /// Gives the member `id` a profile. It is new, or continues the member `before`.
+    pub(super) fn place(
+        &mut self,
+        step: &mut Step<'_>,
+        before: Option<&str>,
+        id: &str,
+        profile: Profile,
+    ) -> Result<(), GroupError> {
+        let earlier = before.and_then(|before| self.member(before));
+        if earlier.is_some_and(|member| member.id == id && *member.profile == profile) {
+            return Ok(());
+        }
+        self.check_room(step, earlier, id, &profile)?;
+        let subscriptions = &self.roster.subscriptions;
+        let is_known = subscriptions.has_list(&profile.topics)
+            && (profile.pattern.as_ref()).is_none_or(|text| subscriptions.pattern(text).is_some());
+        let resubscribes =
+            earlier.is_some_and(|m| m.profile.topics != profile.topics || m.profile.pattern != profile.pattern);
+        let (is_new, is_classic, assignor) = (earlier.is_none(), profile.classic.is_some(), self.assignor());
+
+        let replaced = before.filter(|before| *before != id);
+        if let Some(replaced) = replaced {
+            self.roster.rename(replaced, id);
+            (self.roster).update(id, |member, _| (member.epoch, member.previous_epoch) = (0, 0));
+            self.planning.void_job();
+        }
+        step.effects.records.push(self.keys.profile(id, &profile));
+        self.roster.set_profile(id, profile);
+        if let (Some(replaced), Some(member)) = (replaced, self.member(id)) {
+            step.effects.records.push(self.keys.target(id, &member.target));
+            step.effects.records.push(self.keys.progress(member));
+            step.effects.records.extend(self.keys.member_tombstones(replaced));
+        }
+        if is_new || resubscribes || self.assignor() != assignor {
+            // A classic member would have to join a second time for a target that comes later.
+            self.bump_epoch(step, resubscribes || !is_known || is_classic);
+        }
+        Ok(())
+    }
+
+    fn check_room(
+        &self,
+        step: &Step<'_>,
+        earlier: Option<&ModernMember>,
+        id: &str,
+        profile: &Profile,
+    ) -> Result<(), GroupError> {
+        let max_size = match self.is_share() {
+            true => self.settings.share.max_size,
+            false => self.settings.consumer.max_size,
+        };
+        if earlier.is_none() && self.member_count() >= max_size {
+            return Err(GroupError::GroupFull);
+        }
+        let mut more = (profile.bytes(id)).saturating_sub(earlier.map_or(0, |m| m.profile.bytes(&m.id)));
+        if !self.roster.subscriptions.has_list(&profile.topics) {
+            let topics = profile.topics.iter().filter_map(|name| step.around.image.topic(name));
+            let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
+            more += list_bytes(&profile.topics);
+            more += partitions.saturating_sub(self.roster.target_partitions()) * PARTITION_BYTES;
+        }
+        let need = earlier.map_or(Need::NewMember, |_| Need::Growth);
+        (step.has_room)(need, more).then_some(()).ok_or(GroupError::NoRoom)
+    }
+
+    pub(super) fn can_reconcile(&self, member: &ModernMember, owned: Owned<'_>) -> bool {
+        member.can_advance(self.assignment_epoch, owned, |p| self.roster.holders().is_free(p))
+    }
+
+    /// Moves a member, which has stated `epoch`, towards the target. Returns whether it has moved.
+    pub(super) fn reconcile(&mut self, step: &mut Step<'_>, id: &str, epoch: i32, owned: Owned<'_>) -> bool {
+        if !self.member(id).is_some_and(|member| self.can_reconcile(member, owned)) {
+            return false;
+        }
+        self.roster.update(id, |member, others| {
+            member.advance(self.assignment_epoch, owned, |partition| others.is_free(partition));
+            if member.epoch != epoch {
+                member.previous_epoch = epoch;
+            }
+            match member.phase {
+                Phase::Unrevoked => member.begin_rebalance(step.now),
+                Phase::Stable | Phase::Unreleased => member.rebalance_deadline = i64::MAX,
+            }
+            step.effects.records.push(self.keys.progress(member));
+        });
+        self.changed_ms = step.now;
+        true
+    }
+
+    fn respond(
+        &mut self,
+        around: &Surroundings,
+        heartbeat: &Heartbeat,
+        tells_assignment: bool,
+        now: i64,
+    ) -> HeartbeatResponse {
+        let id = &heartbeat.member_id;
+        self.prolong_session(id, now);
+        self.roster.touch(id, |member| member.is_told |= tells_assignment);
+        let member = self.member(id).expect("it was found or placed");
+        let pattern = (member.profile.pattern.as_ref()).and_then(|text| self.roster.subscriptions.pattern(text));
+        let expects_news = !self.is_stable() || self.share.is_pending() || pattern.is_some_and(|p| p.is_resolving);
+        let calm_ms = if expects_news { 0 } else { now - self.changed_ms };
+        let configured_ms = match self.is_share() {
+            true => self.settings.share.heartbeat_interval_ms,
+            false => self.settings.consumer.heartbeat_interval_ms,
+        };
+        HeartbeatResponse {
+            member_id: id.clone(),
+            member_epoch: member.epoch,
+            interval_ms: around.pace.interval_ms(calm_ms, configured_ms, now),
+            assignment: tells_assignment.then(|| member.assignment()),
+        }
+    }
+
+    fn leave(&mut self, step: &mut Step<'_>, heartbeat: &Heartbeat) -> Result<HeartbeatResponse, GroupError> {
+        let id = &heartbeat.member_id;
+        let is_away = self.find_speaker(heartbeat)?.epoch == AWAY;
+        if heartbeat.member_epoch != AWAY {
+            self.remove_member(step, id);
+        } else if !is_away {
+            self.roster.update(id, |member, _| {
+                member.take_unwanted();
+                member.revoking.clear();
+                (member.epoch, member.phase, member.rebalance_deadline) = (AWAY, Phase::Stable, i64::MAX);
+                step.effects.records.push(self.keys.progress(member));
+            });
+        }
+        Ok(HeartbeatResponse {
+            member_id: id.clone(),
+            member_epoch: heartbeat.member_epoch,
+            interval_ms: 0,
+            assignment: None,
+        })
+    }
+}

@@ -1,0 +1,271 @@
+//! One member of a consumer or share group, and its way to the target assignment.
+//!
+//! ```text
+//!              must give partitions up               has done so
+//!  Stable ─────────────────────────────► Unrevoked ──────────────► Unreleased ──► Stable
+//!  (its epoch is the target's)           (keeps its epoch)         (has the target's epoch, and waits
+//!                                                                   for partitions that others hold)
+//! ```
+//! A step with nothing to do is skipped.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use uuid::Uuid;
+
+use super::{Assignment, Heartbeat};
+use crate::group::{assignors::Assignor, member::Protocols};
+
+/// The epoch of a static member that has left, and keeps its partitions until its session ends.
+pub(super) const AWAY: i32 = -2;
+
+/// Memory of a member without names and partitions, bytes. The nodes of a map may be half empty, and its
+/// own three maps begin with a node each.
+const MEMBER_BYTES: usize = 2 * size_of::<(String, ModernMember)>() + size_of::<Profile>() + 1024;
+/// Memory of a partition in a member's assignment, its target and the index of holders, bytes.
+pub(super) const PARTITION_BYTES: usize = 128;
+
+/// Topic id and partition index.
+pub(super) type Partition = (Uuid, i32);
+/// Partitions, each with the member epoch at which it was assigned (KIP-1251).
+pub(super) type Held = BTreeMap<Partition, i32>;
+
+pub(super) fn partitions_of(assignment: &Assignment) -> impl Iterator<Item = Partition> {
+    (assignment.iter()).flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index)))
+}
+
+/// The partitions must be in order.
+pub(super) fn assignment_of(partitions: impl IntoIterator<Item = Partition>) -> Assignment {
+    let mut assignment = Assignment::new();
+    for (topic, index) in partitions {
+        assignment.entry(topic).or_default().push(index);
+    }
+    assignment
+}
+
+/// What a member has said about itself.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Profile {
+    /// `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+    /// `client.rack` of the client.
+    pub rack: Option<String>,
+    /// `client.id` of the client.
+    pub client_id: String,
+    /// Address that the client connects from.
+    pub client_host: String,
+    /// Names of the topics that it subscribes to, sorted.
+    pub topics: Arc<[String]>,
+    /// The regular expression that it subscribes to.
+    pub pattern: Option<String>,
+    /// Time that it has to revoke partitions, ms.
+    pub rebalance_timeout_ms: i32,
+    /// The assignor that it prefers.
+    pub assignor: Option<Assignor>,
+    pub(super) classic: Option<Classic>,
+}
+
+/// What a member of a consumer group has said in JoinGroup.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Classic {
+    pub(super) session_timeout_ms: i32,
+    pub(super) protocols: Protocols,
+}
+
+/// A subscription in the form in which two are compared.
+pub(super) fn sorted(mut topics: Vec<String>) -> Arc<[String]> {
+    topics.sort_unstable();
+    topics.dedup();
+    topics.into()
+}
+
+impl Profile {
+    /// This profile with what a heartbeat states. A member cannot become static later.
+    pub(super) fn updated(&self, heartbeat: &Heartbeat) -> Self {
+        let pattern = heartbeat.pattern.as_ref().or(self.pattern.as_ref());
+        let instance_id = match heartbeat.member_epoch {
+            0 => &heartbeat.instance_id,
+            _ => &self.instance_id,
+        };
+        Self {
+            instance_id: instance_id.clone(),
+            rack: heartbeat.rack.as_ref().or(self.rack.as_ref()).cloned(),
+            client_id: heartbeat.client_id.clone(),
+            client_host: heartbeat.client_host.clone(),
+            topics: (heartbeat.topics.clone()).map_or_else(|| Arc::clone(&self.topics), sorted),
+            pattern: pattern.filter(|text| !text.is_empty()).cloned(),
+            rebalance_timeout_ms: heartbeat.rebalance_timeout_ms.unwrap_or(self.rebalance_timeout_ms),
+            assignor: (heartbeat.assignor.as_deref().and_then(Assignor::from_name)).or(self.assignor),
+            classic: None,
+        }
+    }
+
+    /// Memory of a member with this profile and id, bytes, without its topics and partitions.
+    pub(super) fn bytes(&self, id: &str) -> usize {
+        let optional = [&self.instance_id, &self.rack, &self.pattern];
+        let names = optional.into_iter().flatten().map(String::len).sum::<usize>();
+        let protocols = self.classic.as_ref().map_or(0, |classic| classic.protocols.bytes());
+        // The ids are in maps, too.
+        MEMBER_BYTES + 4 * id.len() + 2 * names + self.client_id.len() + self.client_host.len() + protocols
+    }
+}
+
+/// How far a member is on its way to the target.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Phase {
+    #[default]
+    Stable,
+    Unrevoked,
+    Unreleased,
+}
+
+/// A member of a consumer or share group.
+///
+/// Invariants: `assigned` and `revoking` are disjoint; `revoking` is empty unless the phase is
+/// `Unrevoked`.
+#[derive(Clone, Debug)]
+pub struct ModernMember {
+    /// Member id.
+    pub id: String,
+    /// Member epoch; -2 while a static member is away.
+    pub epoch: i32,
+    /// What it has said about itself.
+    pub profile: Arc<Profile>,
+    /// The epoch that it stated when it was given `epoch`. It repeats that if the response was lost.
+    pub(super) previous_epoch: i32,
+    pub(super) phase: Phase,
+    pub(super) assigned: Held,
+    pub(super) revoking: Held,
+    pub(super) target: Arc<Assignment>,
+    /// Whether this coordinator has sent it its assignment.
+    pub(super) is_told: bool,
+    pub(super) session_deadline: i64,
+    /// When it is removed unless it has revoked its partitions or, as a classic member, joined or synced.
+    pub(super) rebalance_deadline: i64,
+    /// The time of its entry among the roster's timers. It is not after either deadline.
+    pub(super) armed: i64,
+}
+
+impl ModernMember {
+    pub(super) fn new(id: String, profile: Profile) -> Self {
+        Self {
+            id,
+            epoch: 0,
+            profile: Arc::new(profile),
+            previous_epoch: 0,
+            phase: Phase::Stable,
+            assigned: Held::new(),
+            revoking: Held::new(),
+            target: Arc::default(),
+            is_told: false,
+            session_deadline: i64::MAX,
+            rebalance_deadline: i64::MAX,
+            armed: i64::MAX,
+        }
+    }
+
+    /// The partitions that it may use.
+    #[must_use]
+    pub fn assignment(&self) -> Assignment {
+        assignment_of(self.assigned.keys().copied())
+    }
+
+    /// The partitions that it is to get.
+    #[must_use]
+    pub fn target(&self) -> &Assignment {
+        &self.target
+    }
+
+    /// Whether it uses JoinGroup and SyncGroup.
+    #[must_use]
+    pub fn is_classic(&self) -> bool {
+        self.profile.classic.is_some()
+    }
+
+    pub(super) fn deadline(&self) -> i64 {
+        self.session_deadline.min(self.rebalance_deadline)
+    }
+
+    pub(super) fn begin_rebalance(&mut self, now: i64) {
+        self.rebalance_deadline = now + i64::from(self.profile.rebalance_timeout_ms.max(1));
+    }
+
+    /// The partitions that nobody else may be given.
+    pub(super) fn held(&self) -> impl Iterator<Item = &Partition> {
+        self.assigned.keys().chain(self.revoking.keys())
+    }
+
+    /// The epoch since which it has held a partition.
+    pub(super) fn held_since(&self, partition: &Partition) -> Option<i32> {
+        self.assigned.get(partition).or(self.revoking.get(partition)).copied()
+    }
+
+    pub(super) fn target_len(&self) -> usize {
+        self.target.values().map(Vec::len).sum()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        let partitions = self.target_len().max(self.assigned.len() + self.revoking.len());
+        self.profile.bytes(&self.id) + partitions * PARTITION_BYTES
+    }
+
+    /// Whether a heartbeat states the member's epoch, or the one before a lost response.
+    pub(super) fn accepts_epoch(&self, epoch: i32, owned: Option<&BTreeSet<Partition>>) -> bool {
+        let owns_no_more = |owned: &BTreeSet<Partition>| owned.iter().all(|p| self.held_since(p).is_some());
+        epoch == self.epoch || (epoch < self.epoch && epoch == self.previous_epoch && owned.is_some_and(owns_no_more))
+    }
+
+    fn has_revoked(&self, owned: Option<&BTreeSet<Partition>>) -> bool {
+        (self.revoking.keys()).all(|partition| owned.is_some_and(|owned| !owned.contains(partition)))
+    }
+
+    /// Whether [`advance`](Self::advance) would change it.
+    pub(super) fn can_advance(
+        &self,
+        target_epoch: i32,
+        owned: Option<&BTreeSet<Partition>>,
+        is_free: impl Fn(&Partition) -> bool,
+    ) -> bool {
+        match self.phase {
+            Phase::Unrevoked => self.has_revoked(owned),
+            _ if self.epoch != target_epoch => true,
+            Phase::Unreleased => partitions_of(&self.target).any(|partition| is_free(&partition)),
+            Phase::Stable => false,
+        }
+    }
+
+    /// Goes as far towards the target as it safely can. What it had to revoke counts as revoked.
+    pub(super) fn advance(
+        &mut self,
+        target_epoch: i32,
+        owned: Option<&BTreeSet<Partition>>,
+        is_free: impl Fn(&Partition) -> bool,
+    ) {
+        self.revoking = self.take_unwanted();
+        if !self.has_revoked(owned) {
+            self.phase = Phase::Unrevoked;
+            return;
+        }
+        self.revoking.clear();
+        (self.epoch, self.phase) = (target_epoch, Phase::Stable);
+        for partition in partitions_of(&self.target) {
+            if is_free(&partition) {
+                self.assigned.entry(partition).or_insert(target_epoch);
+            } else if !self.assigned.contains_key(&partition) {
+                self.phase = Phase::Unreleased;
+            }
+        }
+    }
+
+    /// Takes the partitions that are not in the target out of its assignment.
+    pub(super) fn take_unwanted(&mut self) -> Held {
+        let is_wanted = |(topic, index): &Partition| {
+            (self.target.get(topic)).is_some_and(|indexes| indexes.binary_search(index).is_ok())
+        };
+        self.assigned
+            .extract_if(.., |partition, _| !is_wanted(partition))
+            .collect()
+    }
+}

@@ -1,0 +1,271 @@
+//! Classic members of a consumer group, and the conversions between the two types.
+//!
+//! Such a member's generation is its member epoch. It reconciles in JoinGroup, which is answered at once and
+//! names no leader, and fetches the result with SyncGroup. Heartbeat asks it to join when it can advance.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{
+    GroupType, ModernGroup, ModernMember, Profile, Step, Surroundings,
+    embedded::{self, Subscription},
+    group::check_epoch,
+    member::{Classic, Partition, Phase, assignment_of, sorted},
+};
+use crate::{
+    group::{
+        GroupError,
+        classic::Group,
+        coordinator::{Caller, Join, Joined, Synced},
+        member::{Member, Protocols},
+        settings::GroupSettings,
+    },
+    metadata::Image,
+};
+
+/// The subscription under a member's preferred protocol.
+fn preferred(protocols: &Protocols, image: &Image) -> Option<Subscription> {
+    embedded::subscription(&protocols.iter().next()?.1, image)
+}
+
+/// The profile of a classic member, and the partitions that it says it owns.
+fn profile_of(member: &Member, image: &Image) -> Option<(Profile, BTreeSet<Partition>)> {
+    let subscription = preferred(&member.protocols, image)?;
+    let profile = Profile {
+        instance_id: member.instance_id.clone(),
+        rack: subscription.rack,
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        topics: sorted(subscription.topics),
+        pattern: None,
+        rebalance_timeout_ms: member.rebalance_timeout_ms,
+        assignor: None,
+        classic: Some(Classic {
+            session_timeout_ms: member.session_timeout_ms,
+            protocols: member.protocols.clone(),
+        }),
+    };
+    Some((profile, subscription.owned))
+}
+
+impl ModernGroup {
+    /// Takes over the members of a classic group, with every partition that they may still be using.
+    ///
+    /// # Errors
+    /// Why the group has to stay classic.
+    pub(crate) fn upgrade(
+        &mut self,
+        classic: &Group,
+        settings: &Arc<GroupSettings>,
+        image: &Image,
+        now: i64,
+    ) -> Result<(), &'static str> {
+        const UNREADABLE: &str = "a member's subscription or assignment is not in the format of consumers";
+        self.set_settings(settings);
+        let generation = classic.generation;
+        (self.epoch, self.assignment_epoch) = (generation.max(1), generation.max(1));
+        if classic.members.is_empty() {
+            return Ok(());
+        }
+        if !settings.consumer.migration_policy.allows_upgrade() {
+            return Err("group.consumer.migration.policy does not allow it; stop the classic members first");
+        }
+        if classic.protocol_type.as_deref() != Some(GroupType::Consumer.name()) {
+            return Err("its members are not consumers; use another group.id");
+        }
+        if classic.members.len() > settings.consumer.max_size {
+            return Err("it has more members than group.consumer.max.size");
+        }
+        for member in classic.members.iter() {
+            let (profile, mut held) = profile_of(member, image).ok_or(UNREADABLE)?;
+            let (assigned, has_user_data) = embedded::assignment(&member.assignment, image).ok_or(UNREADABLE)?;
+            if has_user_data {
+                return Err("its members use a custom assignor; change them to a standard one first");
+            }
+            held.extend(assigned);
+            self.roster.set_profile(&member.id, profile);
+            self.roster.update(&member.id, |member, _| {
+                (member.epoch, member.previous_epoch) = (generation, generation);
+                member.assigned = held.iter().map(|partition| (*partition, generation)).collect();
+                member.target = Arc::new(assignment_of(held));
+            });
+        }
+        self.roster.revoke_contested();
+        self.begin_sessions(now);
+        // Also if the new member only takes the place of a static one: a rebalance may have been under way.
+        self.epoch = self.epoch.saturating_add(1);
+        self.planning.is_urgent = true;
+        Ok(())
+    }
+
+    /// Whether only classic members are left, and the group may become classic. It waits until they have
+    /// one epoch: that is the generation, and a member with another would lose its partitions.
+    pub(crate) fn should_downgrade(&self, classic_max_size: usize) -> bool {
+        (1..=classic_max_size).contains(&self.member_count())
+            && self.roster.are_all_classic()
+            && self.roster.are_all_stable_at(self.assignment_epoch)
+            && self.settings.consumer.migration_policy.allows_downgrade()
+    }
+
+    /// Gives a classic group this one's epoch and classic members.
+    pub(crate) fn downgrade(&self, group: &mut Group, image: &Image) {
+        group.generation = self.assignment_epoch;
+        for member in self.members() {
+            let profile = &member.profile;
+            let Some(classic) = &profile.classic else { continue };
+            if let Some(instance) = &profile.instance_id {
+                group.instances.insert(instance.clone(), member.id.clone());
+            }
+            group.members.insert(Member {
+                id: member.id.clone(),
+                instance_id: profile.instance_id.clone(),
+                client_id: profile.client_id.clone(),
+                client_host: profile.client_host.clone(),
+                session_timeout_ms: classic.session_timeout_ms,
+                rebalance_timeout_ms: profile.rebalance_timeout_ms,
+                protocols: classic.protocols.clone(),
+                assignment: synced(member, image).assignment,
+                awaiting_join: None,
+                awaiting_sync: None,
+                has_hung_up: false,
+                session_deadline: member.session_deadline,
+            });
+        }
+        group.protocol = group.members.vote();
+        group.leader = self.members().next().map(|member| member.id.clone());
+    }
+
+    /// Handles JoinGroup. An error may come with the member id to use.
+    pub(crate) fn classic_join(
+        &mut self,
+        step: &mut Step<'_>,
+        join: Join,
+    ) -> Result<Joined, (GroupError, Option<String>)> {
+        let refuse = |error| (error, None);
+        let is_unnamed = join.member_id.is_empty();
+        let before = match &join.instance_id {
+            Some(instance) if is_unnamed => self.roster.of_instance(instance),
+            Some(instance) => Some(self.roster.find(&join.member_id, Some(instance)).map_err(refuse)?),
+            None => self.member(&join.member_id),
+        };
+        if !is_unnamed && before.is_some_and(|m| !m.is_classic() || m.profile.instance_id != join.instance_id) {
+            return Err(refuse(GroupError::UnknownMember));
+        }
+        if join.protocol_type != GroupType::Consumer.name() || !self.roster.share_a_protocol(&join.protocols, before) {
+            return Err(refuse(GroupError::InconsistentProtocol));
+        }
+        let (before, epoch) = (before.map(|m| m.id.clone()), before.map_or(0, |m| m.epoch.max(0)));
+        let asks_for_id = is_unnamed && join.instance_id.is_none() && join.require_member_id;
+        let id = if is_unnamed {
+            &join.new_member_id
+        } else {
+            &join.member_id
+        }
+        .clone();
+        let member = join.into_member(id, None, step.now);
+        let (profile, owned) =
+            profile_of(&member, &step.around.image).ok_or(refuse(GroupError::InconsistentProtocol))?;
+        let id = member.id;
+        if asks_for_id {
+            return Err((GroupError::MemberIdRequired, Some(id)));
+        }
+        self.place(step, before.as_deref(), &id, profile).map_err(refuse)?;
+        self.catch_up(step);
+        self.reconcile(step, &id, epoch, Some(&owned));
+        self.prolong_session(&id, step.now);
+        // The time for its SyncGroup request.
+        self.roster.touch(&id, |member| member.begin_rebalance(step.now));
+        Ok(Joined {
+            generation: self.member(&id).map_or(0, |member| member.epoch),
+            protocol_type: Some(GroupType::Consumer.name().to_owned()),
+            protocol: member.protocols.names().next().map(str::to_owned),
+            leader: String::new(),
+            member_id: id,
+            members: Vec::new(),
+            skip_assignment: false,
+        })
+    }
+
+    fn find_classic(&self, caller: Caller<'_>) -> Result<&ModernMember, GroupError> {
+        let member = self.roster.find(caller.member_id, caller.instance_id)?;
+        if !member.is_classic() {
+            return Err(GroupError::UnknownMember);
+        }
+        check_epoch(member, caller.generation).map(|()| member)
+    }
+
+    fn ask_to_join(&mut self, id: &str, now: i64) -> GroupError {
+        self.roster.touch(id, |member| {
+            if member.rebalance_deadline == i64::MAX {
+                member.begin_rebalance(now);
+            }
+        });
+        GroupError::RebalanceInProgress
+    }
+
+    /// Handles SyncGroup.
+    pub(crate) fn classic_sync(
+        &mut self,
+        step: &Step<'_>,
+        caller: Caller<'_>,
+        (protocol_type, protocol): (Option<&str>, Option<&str>),
+    ) -> Result<Synced, GroupError> {
+        let member = self.find_classic(caller)?;
+        // A member that has to revoke partitions keeps its epoch until it has.
+        if member.epoch < self.assignment_epoch && member.phase != Phase::Unrevoked {
+            return Err(self.ask_to_join(caller.member_id, step.now));
+        }
+        let mut answer = synced(member, &step.around.image);
+        // Before an upgrade it may have been told any of its protocols.
+        let supports = |name: &str| (member.profile.classic.iter()).any(|c| c.protocols.names().any(|own| own == name));
+        if protocol_type.is_some_and(|given| given != GroupType::Consumer.name()) || !protocol.is_none_or(supports) {
+            return Err(GroupError::InconsistentProtocol);
+        }
+        answer.protocol = protocol.map(str::to_owned).or(answer.protocol);
+        self.prolong_session(caller.member_id, step.now);
+        (self.roster).touch(caller.member_id, |member| member.rebalance_deadline = i64::MAX);
+        Ok(answer)
+    }
+
+    /// Handles Heartbeat, which writes nothing: what is due happens when the member joins.
+    pub(crate) fn classic_heartbeat(
+        &mut self,
+        around: &Surroundings,
+        caller: Caller<'_>,
+        now: i64,
+    ) -> Result<(), GroupError> {
+        let member = self.find_classic(caller)?;
+        let can_advance = member.phase == Phase::Unrevoked || self.can_reconcile(member, None);
+        self.prolong_session(caller.member_id, now);
+        if can_advance || self.has_other_topics(around) || self.is_target_due(now) {
+            return Err(self.ask_to_join(caller.member_id, now));
+        }
+        Ok(())
+    }
+
+    /// Handles LeaveGroup, with which an operator may also remove a member of the consumer protocol.
+    pub(crate) fn classic_leave(
+        &mut self,
+        step: &mut Step<'_>,
+        id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<(), GroupError> {
+        let member = match instance_id {
+            _ if self.is_share() => None,
+            Some(instance) if id.is_empty() => self.roster.of_instance(instance),
+            _ => Some(self.roster.find(id, instance_id)?),
+        };
+        let id = member.ok_or(GroupError::UnknownMember)?.id.clone();
+        self.remove_member(step, &id);
+        Ok(())
+    }
+}
+
+fn synced(member: &ModernMember, image: &Image) -> Synced {
+    let preferred = (member.profile.classic.as_ref()).and_then(|classic| classic.protocols.iter().next());
+    let subscription = preferred.map_or(&[][..], |(_, subscription)| subscription);
+    Synced {
+        protocol_type: Some(GroupType::Consumer.name().to_owned()),
+        protocol: preferred.map(|(name, _)| name.clone()),
+        assignment: embedded::encode_assignment(&member.assignment(), subscription, image),
+    }
+}

@@ -1,0 +1,71 @@
+//! Consumer groups (KIP-848) and share groups (KIP-932), which Kafka calls modern: the coordinator
+//! computes a target assignment, and each member moves towards its part of it, heartbeat by heartbeat.
+//!
+//! `group` holds the state and `roster` its members. `heartbeat` admits a member and reconciles it,
+//! `target` computes assignments, `subscriptions` and `patterns` say which topics count, and `share`
+//! tracks which partitions have share state. `migration` serves classic members of a consumer group.
+//! `records` is the format in `__consumer_offsets`, and `storage` writes and loads a group.
+
+mod embedded;
+mod group;
+mod heartbeat;
+mod member;
+mod migration;
+mod pace;
+mod patterns;
+pub(super) mod records;
+mod request;
+mod roster;
+mod share;
+mod step;
+mod storage;
+mod subscriptions;
+mod target;
+
+pub(super) use self::step::{Effects, Need, Step, Surroundings};
+pub use self::{
+    group::ModernGroup,
+    member::{ModernMember, Profile},
+    patterns::{MayDescribe, ResolveJob, Resolved},
+    request::{Heartbeat, HeartbeatError, HeartbeatResponse, HeartbeatResult},
+    share::{ShareChange, ShareWork},
+    target::{AssignJob, Assigned},
+};
+pub use super::assignors::Assignment;
+
+/// The protocol of a group. An id has one type at a time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum GroupType {
+    /// JoinGroup and SyncGroup, or offsets alone.
+    Classic,
+    /// ConsumerGroupHeartbeat.
+    Consumer,
+    /// ShareGroupHeartbeat.
+    Share,
+}
+
+impl GroupType {
+    /// As ListGroups spells it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+        }
+    }
+}
+
+/// Work that the driver does for a group. Each job must be reported back, since its group waits for it.
+#[derive(Debug)]
+pub enum Job {
+    /// A large target assignment.
+    Assign(AssignJob),
+    /// The topics that a pattern matches.
+    Resolve(ResolveJob),
+    /// Calls of the share coordinator.
+    ShareState(ShareWork),
+}
+
+/// A time before all others, ms, far from an overflow.
+const LONG_AGO: i64 = i64::MIN / 2;

@@ -1,0 +1,274 @@
+//! The members of a consumer or share group, with the indexes that keep a heartbeat's cost independent of
+//! their number.
+
+use std::{
+    borrow::Borrow,
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+};
+
+use super::{
+    ModernMember, Profile,
+    member::{Partition, Phase},
+    subscriptions::Subscriptions,
+};
+use crate::group::{GroupError, assignors::Assignor, member::Protocols};
+
+/// Lowers a count, and removes it at 0. Returns whether it is gone.
+pub(super) fn uncount<K: Ord + Borrow<Q>, Q: Ord + ?Sized>(counts: &mut BTreeMap<K, usize>, key: &Q) -> bool {
+    let count = counts.get_mut(key).expect("it was counted");
+    *count -= 1;
+    *count == 0 && counts.remove(key).is_some()
+}
+
+/// How many members hold each partition. More than one do only after a load or an upgrade has found them
+/// so, and all of them are then revoking it.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Holders(HashMap<Partition, u32>);
+
+impl Holders {
+    pub(super) fn is_free(&self, partition: &Partition) -> bool {
+        !self.0.contains_key(partition)
+    }
+}
+
+/// Sums over the members' progress.
+#[derive(Clone, Default, Debug)]
+struct Tally {
+    /// Members of a share group hold nothing.
+    is_exclusive: bool,
+    holders: Holders,
+    /// How many members are in the phase `Stable`, by their epoch.
+    stable: BTreeMap<i32, usize>,
+    target_partitions: usize,
+    bytes: usize,
+}
+
+impl Tally {
+    fn add(&mut self, member: &ModernMember) {
+        for partition in member.held().filter(|_| self.is_exclusive) {
+            *self.holders.0.entry(*partition).or_default() += 1;
+        }
+        if member.phase == Phase::Stable {
+            *self.stable.entry(member.epoch).or_default() += 1;
+        }
+        self.target_partitions += member.target_len();
+        self.bytes += member.bytes();
+    }
+
+    fn remove(&mut self, member: &ModernMember) {
+        for partition in member.held().filter(|_| self.is_exclusive) {
+            match self.holders.0.get_mut(partition) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => _ = self.holders.0.remove(partition),
+            }
+        }
+        if member.phase == Phase::Stable {
+            uncount(&mut self.stable, &member.epoch);
+        }
+        self.target_partitions -= member.target_len();
+        self.bytes -= member.bytes();
+    }
+}
+
+/// Invariant: all other fields follow from `by_id`.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Roster {
+    by_id: BTreeMap<String, ModernMember>,
+    /// Member ids by instance id.
+    instances: BTreeMap<String, String>,
+    /// A heartbeat only moves a member's deadline; its entry follows when it comes due.
+    timers: BTreeSet<(i64, String)>,
+    tally: Tally,
+    pub(super) subscriptions: Subscriptions,
+    votes: BTreeMap<Assignor, usize>,
+    classic_members: usize,
+    /// How many classic members support each protocol.
+    classic_protocols: BTreeMap<String, usize>,
+}
+
+impl Roster {
+    pub(super) fn new(is_exclusive: bool) -> Self {
+        let mut roster = Self::default();
+        roster.tally.is_exclusive = is_exclusive;
+        roster
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    pub(super) fn get(&self, id: &str) -> Option<&ModernMember> {
+        self.by_id.get(id)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &ModernMember> {
+        self.by_id.values()
+    }
+
+    pub(super) fn of_instance(&self, instance_id: &str) -> Option<&ModernMember> {
+        self.by_id.get(self.instances.get(instance_id)?)
+    }
+
+    /// The member that a request names.
+    pub(super) fn find(&self, id: &str, instance_id: Option<&str>) -> Result<&ModernMember, GroupError> {
+        let member = instance_id.map_or_else(|| self.get(id), |instance| self.of_instance(instance));
+        let member = member.ok_or(GroupError::UnknownMember)?;
+        (member.id == id).then_some(member).ok_or(GroupError::FencedInstance)
+    }
+
+    pub(super) fn holders(&self) -> &Holders {
+        &self.tally.holders
+    }
+
+    pub(super) fn are_all_stable_at(&self, epoch: i32) -> bool {
+        self.tally.stable.get(&epoch).copied().unwrap_or(0) == self.len()
+    }
+
+    pub(super) fn are_all_classic(&self) -> bool {
+        self.classic_members == self.len()
+    }
+
+    pub(super) fn target_partitions(&self) -> usize {
+        self.tally.target_partitions
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.tally.bytes + self.subscriptions.bytes()
+    }
+
+    pub(super) fn votes_for(&self, assignor: Assignor) -> usize {
+        self.votes.get(&assignor).copied().unwrap_or(0)
+    }
+
+    /// Whether all classic members but `replaced` support one of these protocols.
+    pub(super) fn share_a_protocol(&self, protocols: &Protocols, replaced: Option<&ModernMember>) -> bool {
+        let replaced = replaced.and_then(|member| member.profile.classic.as_ref());
+        let own = replaced.map(|classic| classic.protocols.distinct()).unwrap_or_default();
+        let others = self.classic_members - usize::from(replaced.is_some());
+        let able = |name: &str| self.classic_protocols.get(name).copied().unwrap_or(0);
+        (protocols.names()).any(|name| able(name) - usize::from(own.contains(name)) == others)
+    }
+
+    /// Adds a member or replaces its profile.
+    pub(super) fn set_profile(&mut self, id: &str, mut profile: Profile) {
+        // Before the old one goes, so that a pattern that stays keeps its topics.
+        self.subscriptions.add(&mut profile);
+        let member = match self.remove(id) {
+            Some(member) => ModernMember {
+                profile: Arc::new(profile),
+                ..member
+            },
+            None => ModernMember::new(id.to_owned(), profile),
+        };
+        self.link(member);
+    }
+
+    /// Gives a member an id that no other has.
+    pub(super) fn rename(&mut self, id: &str, new_id: &str) {
+        if let Some(member) = self.unlink(id) {
+            let id = new_id.to_owned();
+            self.link(ModernMember { id, ..member });
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: &str) -> Option<ModernMember> {
+        let member = self.unlink(id)?;
+        self.subscriptions.remove(&member.profile);
+        Some(member)
+    }
+
+    fn link(&mut self, member: ModernMember) {
+        let profile = &member.profile;
+        if let Some(instance) = &profile.instance_id {
+            self.instances.insert(instance.clone(), member.id.clone());
+        }
+        if let Some(assignor) = profile.assignor {
+            *self.votes.entry(assignor).or_default() += 1;
+        }
+        if let Some(classic) = &profile.classic {
+            self.classic_members += 1;
+            for name in classic.protocols.distinct() {
+                *self.classic_protocols.entry(name.to_owned()).or_default() += 1;
+            }
+        }
+        self.timers.insert((member.armed, member.id.clone()));
+        self.tally.add(&member);
+        self.by_id.insert(member.id.clone(), member);
+    }
+
+    fn unlink(&mut self, id: &str) -> Option<ModernMember> {
+        let (id, member) = self.by_id.remove_entry(id)?;
+        let profile = &member.profile;
+        if let Some(instance) = &profile.instance_id
+            && self.instances.get(instance) == Some(&id)
+        {
+            self.instances.remove(instance);
+        }
+        if let Some(assignor) = &profile.assignor {
+            uncount(&mut self.votes, assignor);
+        }
+        if let Some(classic) = &profile.classic {
+            self.classic_members -= 1;
+            for name in classic.protocols.distinct() {
+                uncount(&mut self.classic_protocols, name);
+            }
+        }
+        self.timers.remove(&(member.armed, id));
+        self.tally.remove(&member);
+        Some(member)
+    }
+
+    /// Changes a member's epoch, partitions or deadlines. The holders that `change` sees are the others.
+    pub(super) fn update(&mut self, id: &str, change: impl FnOnce(&mut ModernMember, &Holders)) {
+        let Some(member) = self.by_id.get_mut(id) else { return };
+        self.tally.remove(member);
+        change(member, &self.tally.holders);
+        self.tally.add(member);
+        self.touch(id, |_| ());
+    }
+
+    /// As [`update`](Self::update), for a change of its deadlines or of `is_told` alone.
+    pub(super) fn touch(&mut self, id: &str, change: impl FnOnce(&mut ModernMember)) {
+        let Some(member) = self.by_id.get_mut(id) else { return };
+        change(member);
+        if member.deadline() < member.armed {
+            self.timers.remove(&(member.armed, id.to_owned()));
+            member.armed = member.deadline();
+            self.timers.insert((member.armed, id.to_owned()));
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> i64 {
+        self.timers.first().map_or(i64::MAX, |(at, _)| *at)
+    }
+
+    /// A member whose time is up. It has to be removed.
+    pub(super) fn next_expired(&mut self, now: i64) -> Option<String> {
+        while self.next_deadline() <= now {
+            let (_, id) = self.timers.pop_first()?;
+            let member = self.by_id.get_mut(&id).expect("a timer goes with its member");
+            if member.deadline() <= now {
+                return Some(id);
+            }
+            member.armed = member.deadline();
+            self.timers.insert((member.armed, id));
+        }
+        None
+    }
+
+    /// Lets all members that hold a partition together revoke it. Returns whether there were any.
+    pub(super) fn revoke_contested(&mut self) -> bool {
+        let is_contested = |partition: &Partition| self.tally.holders.0.get(partition).is_some_and(|count| *count > 1);
+        let rivals = self.iter().filter(|member| member.assigned.keys().any(is_contested));
+        let ids: Vec<String> = rivals.map(|member| member.id.clone()).collect();
+        for id in &ids {
+            self.update(id, |member, others| {
+                let contested = member.assigned.extract_if(.., |p, _| !others.is_free(p));
+                member.revoking.extend(contested);
+                member.phase = Phase::Unrevoked;
+            });
+        }
+        !ids.is_empty()
+    }
+}

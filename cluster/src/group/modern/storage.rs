@@ -1,0 +1,181 @@
+//! How a group gets into the log and out of it.
+//!
+//! A change is one batch with the records that it has touched. The *whole* group is written when it is
+//! created, after the log has refused a change, and in a snapshot. It begins with the tombstone of the
+//! target's epoch and ends with the group's own record. A snapshot may end at any batch between the two:
+//!
+//! - If the log has no group of this type yet, nothing counts before the last record.
+//! - Otherwise each record replaces its key, and the members may be from different moments. Those that hold
+//!   a partition together then all revoke it, and the group computes a new target.
+
+use std::sync::Arc;
+
+use super::{
+    Effects, LONG_AGO, ModernGroup,
+    member::{AWAY, Phase},
+    records::Entry,
+    step::Record,
+};
+
+/// Least time between two writes of a whole group, ms. A tenth of a millisecond for each member is added.
+const REWRITE_PAUSE_MS: i64 = 20;
+/// Time after which a group that nobody changes is written again, ms.
+const REWRITE_TIMEOUT_MS: i64 = 5_000;
+
+/// What the log has of a group.
+#[derive(Clone, Debug)]
+pub(super) struct Written {
+    /// Whether changes are enough to bring the log up to date.
+    is_whole: bool,
+    /// When the whole group was last written, ms.
+    whole_ms: i64,
+}
+
+impl Default for Written {
+    fn default() -> Self {
+        Self {
+            is_whole: false,
+            whole_ms: LONG_AGO,
+        }
+    }
+}
+
+impl ModernGroup {
+    /// Whether the log has refused a change that the group has. No client may be shown its state then.
+    #[must_use]
+    pub fn is_unwritten(&self) -> bool {
+        !self.written.is_whole
+    }
+
+    pub(crate) fn refused(&mut self) {
+        self.written.is_whole = false;
+    }
+
+    /// Whether a change would be handed to the log now.
+    pub(super) fn can_write(&self, now: i64) -> bool {
+        let pause_ms = REWRITE_PAUSE_MS + i64::try_from(self.member_count() / 10).unwrap_or(0);
+        self.written.is_whole || now >= self.written.whole_ms + pause_ms.min(REWRITE_TIMEOUT_MS)
+    }
+
+    pub(super) fn rewrite_deadline(&self) -> i64 {
+        match self.written.is_whole {
+            true => i64::MAX,
+            false => self.written.whole_ms + REWRITE_TIMEOUT_MS,
+        }
+    }
+
+    /// The batch of a change.
+    pub(crate) fn batch(&mut self, effects: &mut Effects, now: i64) -> Vec<Record> {
+        let dropped = std::mem::take(&mut self.roster.subscriptions.dropped);
+        let mut records = std::mem::take(&mut effects.records);
+        if self.written.is_whole {
+            records.extend(dropped.iter().map(|text| self.keys.pattern(text, None)));
+            records.extend(effects.has_group_record.then(|| self.group_record()));
+            return records;
+        }
+        records.clear();
+        if self.can_write(now) {
+            (self.written.is_whole, self.written.whole_ms) = (true, now);
+            records.push(self.tombstone());
+            self.write_whole(&mut records);
+        }
+        records
+    }
+
+    fn group_record(&self) -> Record {
+        self.keys.group_epoch(Some((self.epoch, self.topics_hash)))
+    }
+
+    /// The record that removes the group with all its members.
+    pub(crate) fn tombstone(&self) -> Record {
+        self.keys.group_epoch(None)
+    }
+
+    pub(crate) fn write_whole(&self, out: &mut Vec<Record>) {
+        let keys = &self.keys;
+        out.push(keys.target_epoch(None));
+        for member in self.members() {
+            let id = &member.id;
+            out.extend([
+                keys.profile(id, &member.profile),
+                keys.target(id, &member.target),
+                keys.progress(member),
+            ]);
+        }
+        let patterns = self.roster.subscriptions.patterns();
+        out.extend(patterns.filter_map(|(text, matches)| Some(keys.pattern(text, Some(matches.found.as_ref()?)))));
+        if self.is_share() {
+            out.push(keys.share_topics(self.share.by_id()));
+        }
+        out.push(keys.target_epoch(Some((self.assignment_epoch, self.assigned_ms))));
+        out.push(self.group_record());
+    }
+
+    /// Takes in a record other than the group's tombstone. A member's profile comes before its other records.
+    pub(crate) fn load(&mut self, entry: Entry) {
+        match entry {
+            Entry::Group(Some((epoch, hash))) => {
+                (self.epoch, self.topics_hash, self.written.is_whole) = (epoch, hash, true)
+            }
+            Entry::TargetEpoch(Some(state)) => (self.assignment_epoch, self.assigned_ms) = state,
+            Entry::TargetEpoch(None) => self.written.is_whole = false,
+            Entry::Profile(id, Some(profile)) => {
+                let holder = (profile.instance_id.as_ref()).and_then(|instance| self.roster.of_instance(instance));
+                let replaced = holder.map(|member| member.id.clone()).filter(|holder| *holder != id);
+                self.roster.set_profile(&id, profile);
+                if let Some(replaced) = replaced {
+                    self.roster.remove(&replaced);
+                }
+            }
+            Entry::Profile(id, None) => _ = self.roster.remove(&id),
+            Entry::Target(id, Some(target)) => self.roster.update(&id, |member, _| member.target = Arc::new(target)),
+            Entry::Progress(id, Some(progress)) => self.roster.update(&id, |member, _| {
+                (member.epoch, member.previous_epoch) = (progress.epoch, progress.previous_epoch);
+                (member.phase, member.assigned, member.revoking) =
+                    (progress.phase, progress.assigned, progress.revoking);
+            }),
+            Entry::Pattern(text, found) => {
+                (self.roster.subscriptions).update_pattern(&text, |known| known.found = found)
+            }
+            Entry::ShareTopics(topics) => self.share.set(topics.unwrap_or_default()),
+            // The profile's tombstone follows these.
+            Entry::Group(None) | Entry::Target(_, None) | Entry::Progress(_, None) => {}
+        }
+        self.roster.subscriptions.dropped.clear();
+    }
+
+    /// Ends loading: repairs what a partial write has left, and begins the members' sessions.
+    pub(crate) fn loaded(&mut self, now: i64) {
+        if !(1..=now).contains(&self.assigned_ms) {
+            self.assigned_ms = now;
+        }
+        let latest = self
+            .members()
+            .map(|m| m.epoch)
+            .fold(self.assignment_epoch.max(1), i32::max);
+        let is_mixed = self.roster.revoke_contested() || latest > self.assignment_epoch || latest > self.epoch;
+        if is_mixed || self.is_unwritten() {
+            self.epoch = self.epoch.max(latest).saturating_add(1);
+            self.assignment_epoch = latest;
+            self.refused();
+        }
+        if self.is_empty() {
+            self.assignment_epoch = self.epoch;
+        }
+        // The log does not say why the target is behind.
+        self.planning.is_urgent = self.epoch > self.assignment_epoch;
+        self.begin_sessions(now);
+    }
+
+    pub(super) fn begin_sessions(&mut self, now: i64) {
+        let ids: Vec<String> = self.members().map(|member| member.id.clone()).collect();
+        for id in &ids {
+            self.prolong_session(id, now);
+            self.roster.touch(id, |member| {
+                if member.phase == Phase::Unrevoked && member.epoch != AWAY {
+                    member.begin_rebalance(now);
+                }
+            });
+        }
+    }
+}

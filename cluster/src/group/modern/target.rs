@@ -1,0 +1,320 @@
+//! The target assignment: when a new one is due, and how it is computed and taken in.
+//!
+//! A group notices new metadata at its next heartbeat. A job's result becomes the target of the epoch that
+//! the job began in, also if the group has moved on: a large group that keeps changing would otherwise
+//! never get one. The next job then begins from it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    fmt,
+    sync::Arc,
+};
+
+use ring::digest;
+use uuid::Uuid;
+
+use super::{
+    Assignment, Job, LONG_AGO, ModernGroup, Need, Profile, Step, Surroundings,
+    member::{AWAY, PARTITION_BYTES},
+    records::Keys,
+    step::Record,
+};
+use crate::{
+    group::assignors::{self, Assignor, Input},
+    metadata::{Image, TopicImage},
+};
+
+/// Cost (partitions, members and their topics) up to which a target is computed at once: about a millisecond.
+const INLINE_COST_MAX: usize = 5_000;
+/// After each target the next waits a millisecond for so much cost, which bounds a group's share of a core.
+const COST_PER_MS: usize = 1_000;
+/// Time after which a target that had no memory is tried again, ms.
+const NO_ROOM_PAUSE_MS: i64 = 1_000;
+/// Time between two warnings of a group, ms.
+const WARNING_PAUSE_MS: i64 = 60_000;
+
+/// What a group keeps in memory only, to decide when it computes a target.
+#[derive(Clone, Debug)]
+pub(super) struct Planning {
+    /// [`Surroundings::version`] that `topics_hash` was last checked against.
+    pub(super) seen: Option<u64>,
+    /// A partition may lack an owner, so the next target does not wait for the assignment interval.
+    pub(super) is_urgent: bool,
+    not_before_ms: i64,
+    running: Option<Running>,
+    warned_ms: i64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Running {
+    epoch: i32,
+    is_void: bool,
+}
+
+impl Default for Planning {
+    fn default() -> Self {
+        Self {
+            seen: None,
+            is_urgent: false,
+            not_before_ms: LONG_AGO,
+            running: None,
+            warned_ms: LONG_AGO,
+        }
+    }
+}
+
+impl Planning {
+    /// A member has another id than the running job knows, and would lose its target.
+    pub(super) fn void_job(&mut self) {
+        if let Some(running) = &mut self.running {
+            (running.is_void, self.is_urgent) = (true, true);
+        }
+    }
+}
+
+/// Computes a target assignment from a copy of what it needs.
+pub struct AssignJob {
+    keys: Keys,
+    incarnation: u64,
+    epoch: i32,
+    /// `None` for a share group.
+    assignor: Option<Assignor>,
+    image: Image,
+    /// Id, profile and previous target.
+    members: Vec<(String, Arc<Profile>, Arc<Assignment>)>,
+    patterns: BTreeMap<String, Arc<[String]>>,
+    /// The partitions of a share group that have state.
+    assignable: Assignment,
+}
+
+impl fmt::Debug for AssignJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "AssignJob(epoch {} of {:?})", self.epoch, self.keys.group())
+    }
+}
+
+/// The result of an [`AssignJob`].
+#[derive(Debug)]
+pub struct Assigned {
+    pub(crate) group: String,
+    incarnation: u64,
+    epoch: i32,
+    /// Id, target and its record, for each member whose target has changed.
+    changed: Vec<(String, Arc<Assignment>, Record)>,
+}
+
+impl AssignJob {
+    /// Does the work, on any thread.
+    #[must_use]
+    pub fn run(self) -> Assigned {
+        let input = self.input();
+        let targets = match self.assignor {
+            Some(assignor) => assignor.assign(&input),
+            None => assignors::assign_shared(&input, &self.assignable),
+        };
+        let changed = (input.members.into_iter().zip(targets))
+            .filter(|(member, target)| member.assigned != *target)
+            .map(|(member, target)| {
+                let record = self.keys.target(&member.id, &target);
+                (member.id, Arc::new(target), record)
+            });
+        Assigned {
+            changed: changed.collect(),
+            group: self.keys.group().to_owned(),
+            incarnation: self.incarnation,
+            epoch: self.epoch,
+        }
+    }
+
+    fn input(&self) -> Input {
+        let mut topics = BTreeMap::new();
+        // Equal lists are one allocation.
+        let mut resolved = HashMap::<_, Arc<[Uuid]>>::new();
+        let members = self.members.iter().map(|(id, profile, target)| {
+            let ids = (resolved.entry((profile.topics.as_ptr(), profile.pattern.as_deref()))).or_insert_with(|| {
+                let matched = profile.pattern.as_ref().and_then(|text| self.patterns.get(text));
+                let names = profile
+                    .topics
+                    .iter()
+                    .chain(matched.into_iter().flat_map(|names| names.iter()));
+                let found = names.filter_map(|name| self.image.topic(name));
+                let ids: BTreeSet<Uuid> = found.map(|topic| topics.entry(topic.id).or_insert(topic).id).collect();
+                ids.into_iter().collect()
+            });
+            assignors::Member {
+                id: id.clone(),
+                instance_id: profile.instance_id.clone(),
+                rack: profile.rack.clone(),
+                topics: Arc::clone(ids),
+                assigned: Assignment::clone(target),
+            }
+        });
+        let members: Vec<assignors::Member> = members.collect();
+        let has_racks = members.iter().any(|member| member.rack.is_some());
+        let topics = topics.into_values().map(|topic| match has_racks {
+            true => assignors::Topic::with_racks(&self.image, topic),
+            false => assignors::Topic::new(topic.id, partition_count(topic)),
+        });
+        Input {
+            topics: topics.collect(),
+            members,
+        }
+    }
+}
+
+pub(super) fn partition_count(topic: &TopicImage) -> i32 {
+    i32::try_from(topic.partitions.len()).expect("Kafka counts partitions with 31 bits")
+}
+
+impl ModernGroup {
+    /// Whether [`catch_up`](Self::catch_up) has something to do.
+    pub(super) fn is_behind(&self, around: &Surroundings, now: i64) -> bool {
+        self.planning.seen != Some(around.version) || self.is_target_due(now)
+    }
+
+    pub(super) fn is_target_due(&self, now: i64) -> bool {
+        let interval_ms = match self.is_share() {
+            true => self.settings.share.assignment_interval_ms,
+            false => self.settings.consumer.assignment_interval_ms,
+        };
+        self.epoch > self.assignment_epoch
+            && self.planning.running.is_none()
+            && now >= self.planning.not_before_ms
+            && (self.planning.is_urgent || now >= self.assigned_ms + i64::from(interval_ms))
+            && !self.awaits_first_matches()
+    }
+
+    /// Whether the subscribed topics differ from those of the epoch.
+    pub(super) fn has_other_topics(&mut self, around: &Surroundings) -> bool {
+        if self.planning.seen != Some(around.version) {
+            if self.survey(&around.image).0 != self.topics_hash {
+                return true;
+            }
+            self.planning.seen = Some(around.version);
+        }
+        false
+    }
+
+    /// The hash of the subscribed topics, and how many of their partitions can be assigned.
+    fn survey(&self, image: &Image) -> (i64, usize) {
+        let (mut hash, mut partitions) = (digest::Context::new(&digest::SHA256), 0);
+        let names = self.roster.subscriptions.topic_names();
+        for topic in names.into_iter().filter_map(|name| image.topic(name)) {
+            let count = match self.is_share() {
+                true => self.share.initialized(&topic.id),
+                false => partition_count(topic),
+            };
+            if count > 0 {
+                hash.update(topic.id.as_bytes());
+                hash.update(&count.to_be_bytes());
+                partitions += count.unsigned_abs() as usize;
+            }
+        }
+        let first = *hash.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes");
+        (i64::from_be_bytes(first), partitions)
+    }
+
+    /// Follows the subscribed topics, and begins a target if one is due.
+    pub(super) fn catch_up(&mut self, step: &mut Step<'_>) {
+        if self.is_empty() || !self.is_behind(step.around, step.now) {
+            return;
+        }
+        if self.is_share() {
+            self.want_share_state(step);
+        }
+        let (hash, partitions) = self.survey(&step.around.image);
+        // A log that has refused records may hold a target with gaps.
+        let is_first_look = self.planning.seen.replace(step.around.version).is_none();
+        let has_gaps = is_first_look && !self.is_share() && partitions != self.roster.target_partitions();
+        if hash != self.topics_hash || has_gaps {
+            self.topics_hash = hash;
+            self.planning.is_urgent = true;
+            step.effects.has_group_record = true;
+            if self.epoch == self.assignment_epoch || self.planning.running.is_some_and(|job| job.epoch == self.epoch) {
+                self.bump_epoch(step, true);
+            }
+        }
+        if self.is_target_due(step.now) {
+            self.begin_target(step, partitions);
+        }
+    }
+
+    fn begin_target(&mut self, step: &mut Step<'_>, partitions: usize) {
+        let more = partitions.saturating_sub(self.roster.target_partitions()) * PARTITION_BYTES;
+        if !(step.has_room)(Need::Growth, more) {
+            self.planning.not_before_ms = step.now + NO_ROOM_PAUSE_MS;
+            return self.warn_of_no_room(step.now, "the partitions of its topics");
+        }
+        let cost = partitions + self.member_count() + self.roster.subscriptions.weight();
+        self.planning.not_before_ms = step.now + i64::try_from(cost / COST_PER_MS).unwrap_or(0);
+        self.planning.is_urgent = false;
+        self.planning.running = Some(Running {
+            epoch: self.epoch,
+            is_void: false,
+        });
+        let patterns = self.roster.subscriptions.patterns();
+        let job = AssignJob {
+            keys: self.keys.clone(),
+            incarnation: self.incarnation,
+            epoch: self.epoch,
+            assignor: self.assignor(),
+            image: step.around.image.clone(),
+            members: (self.members())
+                .map(|m| (m.id.clone(), Arc::clone(&m.profile), Arc::clone(&m.target)))
+                .collect(),
+            patterns: patterns
+                .filter_map(|(text, matches)| Some((text.clone(), Arc::clone(&matches.found.as_ref()?.topics))))
+                .collect(),
+            assignable: (self.initialized_topics())
+                .map(|(topic, _, count)| (topic, (0..count).collect()))
+                .collect(),
+        };
+        if cost <= INLINE_COST_MAX {
+            self.assigned(step, job.run());
+        } else {
+            step.effects.jobs.push(Job::Assign(job));
+        }
+    }
+
+    pub(crate) fn assigned(&mut self, step: &mut Step<'_>, result: Assigned) {
+        let Some(running) = self
+            .planning
+            .running
+            .take_if(|_| result.incarnation == self.incarnation)
+        else {
+            return;
+        };
+        if running.is_void || result.epoch <= self.assignment_epoch {
+            return;
+        }
+        for (id, target, record) in result.changed {
+            self.roster.update(&id, |member, _| {
+                member.target = target;
+                step.effects.records.push(record);
+                // It uses no partition, so nobody has to wait until it is back.
+                if member.epoch == AWAY && !member.take_unwanted().is_empty() {
+                    step.effects.records.push(self.keys.progress(member));
+                }
+            });
+        }
+        self.set_assignment_epoch(step, result.epoch);
+    }
+
+    pub(super) fn set_assignment_epoch(&mut self, step: &mut Step<'_>, epoch: i32) {
+        (self.assignment_epoch, self.assigned_ms) = (epoch, step.now);
+        step.effects
+            .records
+            .push(self.keys.target_epoch(Some((epoch, step.now))));
+    }
+
+    pub(super) fn warn_of_no_room(&mut self, now: i64, what: &str) {
+        if now >= self.planning.warned_ms + WARNING_PAUSE_MS {
+            self.planning.warned_ms = now;
+            tracing::warn!(
+                group = self.keys.group(),
+                "a group has no memory for {what}, and keeps its assignment: subscribe to less, or give the broker \
+                 more `memory`"
+            );
+        }
+    }
+}
