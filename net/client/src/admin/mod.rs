@@ -1,4 +1,5 @@
-//! Creates, deletes and inspects topics. `machine.rs` runs the operations of `operations.rs`.
+//! Creates, deletes and inspects topics, and changes the settings of topics and groups. `machine.rs`
+//! runs the operations of `operations.rs`.
 
 mod machine;
 mod operations;
@@ -8,7 +9,7 @@ use std::collections::BTreeMap;
 pub use self::operations::{NewTopic, OffsetSpec, Setting};
 use self::{
     machine::{AdminMachine, Operation, Outcome},
-    operations::{Change, DescribeTopic, ListOffsets, ListTopics, TopicSettings},
+    operations::{Change, DescribeTopic, ListOffsets, ListTopics, Resource, Settings},
 };
 use crate::{
     config::Config,
@@ -17,7 +18,7 @@ use crate::{
     network::Topic,
 };
 
-/// A client for administering topics. Clones share its connections.
+/// A client for administering topics and the settings of groups. Clones share its connections.
 ///
 /// A call retries until [`Config::request_timeout`] has passed, and then fails with
 /// [`Error::TimedOut`]. If a response is lost, the retry of a change may report that it has already
@@ -117,7 +118,15 @@ methods! {
     ///
     /// # Errors
     /// [`Error::UnknownTopic`]; [`Error::Broker`] with `InvalidConfig`, and then nothing is changed.
-    fn set_topic_settings(name: &str, settings: &[(&str, Option<&str>)]) -> () = Change::settings(name, settings);
+    fn set_topic_settings(name: &str, settings: &[(&str, Option<&str>)]) -> () = Change::settings(Resource::Topic, name, settings);
+
+    /// Changes some of a group's settings, such as `share.auto.offset.reset`; `None` restores the
+    /// default. The group need not exist yet. Other brokers apply the change a moment later.
+    ///
+    /// # Errors
+    /// [`Error::Broker`] with `InvalidConfig`, and then nothing is changed.
+    fn set_group_settings(group: &str, settings: &[(&str, Option<&str>)]) -> () =
+        Change::settings(Resource::Group, group, settings);
 
     /// The names of the topics that this client may describe, sorted, without internal ones.
     ///
@@ -135,7 +144,13 @@ methods! {
     ///
     /// # Errors
     /// [`Error::UnknownTopic`], [`Error::Broker`].
-    fn topic_settings(name: &str) -> BTreeMap<String, Setting> = TopicSettings(name.to_owned());
+    fn topic_settings(name: &str) -> BTreeMap<String, Setting> = Settings(Resource::Topic, name.to_owned());
+
+    /// All settings of a group by name, including the defaults.
+    ///
+    /// # Errors
+    /// [`Error::Broker`].
+    fn group_settings(group: &str) -> BTreeMap<String, Setting> = Settings(Resource::Group, group.to_owned());
 
     /// An offset for each of a topic's partitions, by index.
     ///

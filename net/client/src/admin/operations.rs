@@ -22,12 +22,37 @@ use crate::{
     network::{Lane, Network, RequestId, Response, Route, Topic, metadata_request},
 };
 
-/// Kafka's numbers for the resource type "topic", the source "set on this topic", and the operations
-/// of IncrementalAlterConfigs.
-const TOPIC_RESOURCE: i8 = 2;
-const TOPIC_SOURCE: i8 = 1;
+/// Kafka's numbers for the operations of IncrementalAlterConfigs.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
+
+/// What has settings, with Kafka's number for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Resource {
+    Topic = 2,
+    Group = 32,
+}
+
+impl Resource {
+    /// Kafka's number for the source of a setting that was made on the resource itself.
+    fn source(self) -> i8 {
+        match self {
+            Self::Topic => 1,
+            Self::Group => 8,
+        }
+    }
+
+    fn check(self, name: &str, code: i16, message: Option<&str>) -> Result<(), Error> {
+        match (self, ResponseError::from_code(code)) {
+            _ if code == 0 => Ok(()),
+            (Self::Topic, Some(ResponseError::UnknownTopicOrPartition)) => {
+                Err(Error::UnknownTopic { topic: name.into() })
+            }
+            (Self::Topic, _) => Err(Error::broker(code, format!("topic {name}"), message)),
+            (Self::Group, _) => Err(Error::broker(code, format!("group {name}"), message)),
+        }
+    }
+}
 
 /// A topic to create.
 #[derive(Clone, Debug)]
@@ -59,13 +84,13 @@ impl NewTopic {
     }
 }
 
-/// The value of a topic's setting.
+/// The value of a topic's or a group's setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Setting {
     /// `None` if it has no value, or a secret one.
     pub value: Option<String>,
-    /// False if it was set on this topic.
+    /// False if it was set on this topic or group.
     pub is_default: bool,
 }
 
@@ -116,14 +141,6 @@ fn route_for_changes(network: &mut Network) -> Option<Route> {
     }
     // The next broker is tried only once those before it have failed.
     (routes.into_iter()).find(|route| network.ready(*route) || network.failure(*route).is_none())
-}
-
-fn check(topic: &str, code: i16, message: Option<&str>) -> Result<(), Error> {
-    match ResponseError::from_code(code) {
-        _ if code == 0 => Ok(()),
-        Some(ResponseError::UnknownTopicOrPartition) => Err(Error::UnknownTopic { topic: topic.into() }),
-        _ => Err(Error::broker(code, format!("topic {topic}"), message)),
-    }
 }
 
 /// The one result of a response.
@@ -182,20 +199,23 @@ impl Operation for DescribeTopic {
     }
 }
 
-pub(super) struct TopicSettings(pub(super) String);
+pub(super) struct Settings(pub(super) Resource, pub(super) String);
 
-impl Operation for TopicSettings {
+impl Operation for Settings {
     type Output = BTreeMap<String, Setting>;
 
     fn name(&self) -> &'static str {
-        "topic_settings"
+        match self.0 {
+            Resource::Topic => "topic_settings",
+            Resource::Group => "group_settings",
+        }
     }
 
     fn send(&mut self, network: &mut Network) -> Result<Option<RequestId>, Error> {
         let request = DescribeConfigsRequest {
             resources: vec![DescribeConfigsResource {
-                resource_type: TOPIC_RESOURCE,
-                resource_name: self.0.as_str().into(),
+                resource_type: self.0 as i8,
+                resource_name: self.1.as_str().into(),
                 configuration_keys: None,
             }],
             ..Default::default()
@@ -208,10 +228,11 @@ impl Operation for TopicSettings {
         let described = response.decode::<DescribeConfigsRequest>()?;
         network.throttle(response.route(), described.throttle_time_ms);
         let result = only(response, described.results)?;
-        check(&self.0, result.error_code, result.error_message.as_deref())?;
+        self.0
+            .check(&self.1, result.error_code, result.error_message.as_deref())?;
         let settings = result.configs.iter().map(|config| {
             let value = config.value.as_deref().map(str::to_owned);
-            let is_default = config.config_source != TOPIC_SOURCE;
+            let is_default = config.config_source != self.0.source();
             (config.name.to_string(), Setting { value, is_default })
         });
         Ok(Some(settings.collect()))
@@ -222,21 +243,21 @@ enum ChangeKind {
     Create(CreatableTopic),
     Delete,
     AddPartitions(i32),
-    Settings(Vec<AlterableConfig>),
+    Settings(Resource, Vec<AlterableConfig>),
 }
 
-/// A change of a topic. Once it is made, the call waits until the metadata shows it, so that the
-/// caller's next call sees it too.
+/// A change of a topic, or of a group's settings. Once it is made, the call waits until the metadata
+/// shows it, so that the caller's next call sees it too.
 pub(super) struct Change {
-    topic: ByteString,
+    name: ByteString,
     kind: ChangeKind,
     is_made: bool,
 }
 
 impl Change {
-    fn new(topic: &str, kind: ChangeKind) -> Self {
-        let (topic, is_made) = (topic.into(), false);
-        Self { topic, kind, is_made }
+    fn new(name: &str, kind: ChangeKind) -> Self {
+        let (name, is_made) = (name.into(), false);
+        Self { name, kind, is_made }
     }
 
     pub(super) fn create(topic: &NewTopic) -> Self {
@@ -251,13 +272,16 @@ impl Change {
         Self::new(topic, ChangeKind::AddPartitions(total))
     }
 
-    pub(super) fn settings(topic: &str, settings: &[(&str, Option<&str>)]) -> Self {
+    pub(super) fn settings(resource: Resource, name: &str, settings: &[(&str, Option<&str>)]) -> Self {
         let config = |&(name, value): &(&str, Option<&str>)| AlterableConfig {
             name: name.into(),
             config_operation: if value.is_some() { SET } else { DELETE },
             value: value.map(Into::into),
         };
-        Self::new(topic, ChangeKind::Settings(settings.iter().map(config).collect()))
+        Self::new(
+            name,
+            ChangeKind::Settings(resource, settings.iter().map(config).collect()),
+        )
     }
 
     /// The throttle time, error code and message of the response to the change.
@@ -273,7 +297,7 @@ impl Change {
             ChangeKind::Create(_) => read!(CreateTopicsRequest, topics),
             ChangeKind::Delete => read!(DeleteTopicsRequest, responses),
             ChangeKind::AddPartitions(_) => read!(CreatePartitionsRequest, results),
-            ChangeKind::Settings(_) => read!(IncrementalAlterConfigsRequest, responses),
+            ChangeKind::Settings(..) => read!(IncrementalAlterConfigsRequest, responses),
         }
     }
 
@@ -297,15 +321,16 @@ impl Operation for Change {
             ChangeKind::Create(_) => "create_topic",
             ChangeKind::Delete => "delete_topic",
             ChangeKind::AddPartitions(_) => "add_partitions",
-            ChangeKind::Settings(_) => "set_topic_settings",
+            ChangeKind::Settings(Resource::Topic, _) => "set_topic_settings",
+            ChangeKind::Settings(Resource::Group, _) => "set_group_settings",
         }
     }
 
     fn send(&mut self, network: &mut Network) -> Result<Option<RequestId>, Error> {
         if self.is_made {
-            return ask_metadata(network, &metadata_request([&*self.topic]));
+            return ask_metadata(network, &metadata_request([&*self.name]));
         }
-        let (route, name, validate_only) = (route_for_changes(network), self.topic.clone(), false);
+        let (route, name, validate_only) = (route_for_changes(network), self.name.clone(), false);
         let timeout_ms = i32::try_from(network.config().request_timeout.as_millis()).unwrap_or(i32::MAX);
         match &self.kind {
             ChangeKind::Create(topic) => {
@@ -337,9 +362,9 @@ impl Operation for Change {
                 };
                 send(network, route, 3, &request)
             }
-            ChangeKind::Settings(configs) => {
+            ChangeKind::Settings(resource, configs) => {
                 let resources = vec![AlterConfigsResource {
-                    resource_type: TOPIC_RESOURCE,
+                    resource_type: *resource as i8,
                     resource_name: name,
                     configs: configs.clone(),
                 }];
@@ -358,7 +383,7 @@ impl Operation for Change {
 
     fn take(&mut self, network: &mut Network, response: &Response) -> Result<Option<()>, Error> {
         if self.is_made {
-            let pending = || Error::broker(ResponseError::LeaderNotAvailable.code(), &*self.topic, None);
+            let pending = || Error::broker(ResponseError::LeaderNotAvailable.code(), &*self.name, None);
             return self
                 .is_shown_by(read_topic(network, response))
                 .then_some(Some(()))
@@ -366,10 +391,14 @@ impl Operation for Change {
         }
         let (throttle_time_ms, code, message) = self.verdict(response)?;
         network.throttle(response.route(), throttle_time_ms);
-        check(&self.topic, code, message.as_deref())?;
+        let resource = match self.kind {
+            ChangeKind::Settings(resource, _) => resource,
+            _ => Resource::Topic,
+        };
+        resource.check(&self.name, code, message.as_deref())?;
         self.is_made = true;
         // Metadata does not show settings.
-        Ok(matches!(self.kind, ChangeKind::Settings(_)).then_some(()))
+        Ok(matches!(self.kind, ChangeKind::Settings(..)).then_some(()))
     }
 
     fn give_up(&mut self, error: Error) -> Result<(), Error> {
