@@ -385,7 +385,13 @@ fn passes(error: &Error) -> bool {
     };
     let is_rebalance = matches!(
         cause.code(),
-        Some(E::IllegalGeneration | E::UnknownMemberId | E::RebalanceInProgress | E::StaleMemberEpoch)
+        Some(
+            E::IllegalGeneration
+                | E::UnknownMemberId
+                | E::RebalanceInProgress
+                | E::StaleMemberEpoch
+                | E::FencedMemberEpoch
+        )
     );
     // The producer is not fenced, since its abort has succeeded. So the transaction has timed out.
     let is_over = matches!(

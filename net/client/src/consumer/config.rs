@@ -25,11 +25,25 @@ pub enum Reset {
     Fail,
 }
 
+/// How the members of a group agree on their partitions. A group may have members of both kinds while
+/// it migrates.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum GroupProtocol {
+    /// All members join in each rebalance, and one of them assigns. Every broker has it.
+    Classic,
+    /// The coordinator assigns, and only partitions that move are interrupted (KIP-848).
+    Consumer,
+}
+
 /// The settings of a consumer. They are checked when the consumer is created.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ConsumerConfig {
     pub(crate) group: Option<ByteString>,
+    pub(crate) protocol: GroupProtocol,
+    pub(crate) server_assignor: Option<ByteString>,
+    pub(crate) rack: Option<ByteString>,
     pub(crate) instance_id: Option<ByteString>,
     pub(crate) assignors: Vec<Assignor>,
     pub(crate) isolation: Isolation,
@@ -56,6 +70,9 @@ impl Default for ConsumerConfig {
     fn default() -> Self {
         Self {
             group: None,
+            protocol: GroupProtocol::Classic,
+            server_assignor: None,
+            rack: None,
             instance_id: None,
             assignors: Assignor::ALL.into(),
             isolation: Isolation::ReadUncommitted,
@@ -92,15 +109,36 @@ impl ConsumerConfig {
         self
     }
 
+    /// The group's protocol. Default: `Classic`.
+    pub fn protocol(mut self, protocol: GroupProtocol) -> Self {
+        self.protocol = protocol;
+        self
+    }
+
+    /// With `GroupProtocol::Consumer`, the coordinator's assignor that this member prefers, such as
+    /// `uniform` or `range`. Default: the coordinator's choice.
+    pub fn server_assignor(mut self, name: impl Into<ByteString>) -> Self {
+        self.server_assignor = Some(name.into());
+        self
+    }
+
+    /// With `GroupProtocol::Consumer`, the member's rack, for the assignor. Default: none.
+    pub fn rack(mut self, rack: impl Into<ByteString>) -> Self {
+        self.rack = Some(rack.into());
+        self
+    }
+
     /// Makes the member static (KIP-345): it does not leave when it closes, and gets its partitions
-    /// back without a rebalance if it returns within the session timeout. Default: none.
+    /// back without a rebalance if it returns within the session timeout. With
+    /// `GroupProtocol::Consumer`, the successor of a member that did not close is refused with
+    /// `UnreleasedInstanceId` until that session ends. Default: none.
     pub fn instance_id(mut self, instance_id: impl Into<ByteString>) -> Self {
         self.instance_id = Some(instance_id.into());
         self
     }
 
-    /// The assignors that this member offers, preferred first. It keeps its partitions during a
-    /// rebalance only if `CooperativeSticky` is the only one. Default: `Range`,
+    /// The assignors that a classic member offers, preferred first. It keeps its partitions during
+    /// a rebalance only if `CooperativeSticky` is the only one. Default: `Range`,
     /// `CooperativeSticky`.
     pub fn assignors(mut self, assignors: impl IntoIterator<Item = Assignor>) -> Self {
         self.assignors = assignors.into_iter().collect();
@@ -133,13 +171,16 @@ impl ConsumerConfig {
         self
     }
 
-    /// Time without a heartbeat after which the group gives this member up. Default: 45 s.
+    /// Time without a heartbeat after which the group gives this member up. With
+    /// `GroupProtocol::Consumer` the group has its own, which this one must not exceed: the member
+    /// counts its partitions as lost after it. Default: 45 s.
     pub fn session_timeout(mut self, session_timeout: Duration) -> Self {
         self.session_timeout = session_timeout;
         self
     }
 
-    /// Time between heartbeats, which is also how soon a rebalance is noticed. Default: 1 s.
+    /// Time between heartbeats, which is also how soon a rebalance is noticed. With
+    /// `GroupProtocol::Consumer` the coordinator decides instead. Default: 1 s.
     pub fn heartbeat_interval(mut self, heartbeat_interval: Duration) -> Self {
         self.heartbeat_interval = heartbeat_interval;
         self
@@ -224,18 +265,23 @@ impl ConsumerConfig {
     }
 
     pub(super) fn check(&self) -> Result<(), Error> {
-        let require = |setting, holds: bool, reason: &str| match holds {
-            true => Ok(()),
-            false => Err(Error::Config {
+        let for_assignor = [("server_assignor", &self.server_assignor), ("rack", &self.rack)];
+        for (setting, name) in [("group", &self.group), ("instance_id", &self.instance_id)]
+            .into_iter()
+            .chain(for_assignor)
+        {
+            check_name(setting, name.as_deref())?;
+        }
+        let is_classic = self.protocol == GroupProtocol::Classic;
+        for (setting, name) in for_assignor {
+            require(
                 setting,
-                reason: reason.to_owned(),
-            }),
-        };
-        for (setting, name) in [("group", &self.group), ("instance_id", &self.instance_id)] {
-            let fits = (name.as_ref()).is_none_or(|name| (1..=i16::MAX as usize).contains(&name.len()));
-            require(setting, fits, "it must have 1 to 32,767 bytes")?;
+                name.is_none() || !is_classic,
+                "it needs GroupProtocol::Consumer",
+            )?;
         }
         for (setting, is_set) in [
+            ("protocol", !is_classic),
             ("instance_id", self.instance_id.is_some()),
             ("auto_commit", self.auto_commit.is_some()),
         ] {
@@ -250,8 +296,7 @@ impl ConsumerConfig {
             ("fetch_wait", Some(self.fetch_wait)),
             ("stall_timeout", Some(self.stall_timeout)),
         ] {
-            let fits = time.is_none_or(|time| (Duration::from_millis(1)..=DURATION_MAX).contains(&time));
-            require(setting, fits, "it must be between 1 ms and 24 days")?;
+            check_time(setting, time)?;
         }
         for (setting, number) in [
             ("fetch_min_bytes", self.fetch_min_bytes),
@@ -261,15 +306,39 @@ impl ConsumerConfig {
             ("decompressed_max_bytes", self.decompressed_max_bytes),
             ("max_depth", self.max_depth),
         ] {
-            let fits = (1..=i32::MAX as usize).contains(&number);
-            require(setting, fits, "it must be between 1 and 2,147,483,647")?;
+            check_number(setting, number)?;
         }
         require("assignors", !self.assignors.is_empty(), "name at least one")?;
-        let is_frequent = self.heartbeat_interval < self.session_timeout;
+        let is_frequent = !is_classic || self.heartbeat_interval < self.session_timeout;
         require("heartbeat_interval", is_frequent, "it must be below session_timeout")?;
         let is_offset = !matches!(self.start_at, Seek::Offset(..0));
         require("start_at", is_offset, "an offset cannot be negative")
     }
+}
+
+fn require(setting: &'static str, holds: bool, reason: &str) -> Result<(), Error> {
+    match holds {
+        true => Ok(()),
+        false => Err(Error::Config {
+            setting,
+            reason: reason.to_owned(),
+        }),
+    }
+}
+
+pub(super) fn check_name(setting: &'static str, name: Option<&str>) -> Result<(), Error> {
+    let fits = name.is_none_or(|name| (1..=i16::MAX as usize).contains(&name.len()));
+    require(setting, fits, "it must have 1 to 32,767 bytes")
+}
+
+pub(super) fn check_time(setting: &'static str, time: Option<Duration>) -> Result<(), Error> {
+    let fits = time.is_none_or(|time| (Duration::from_millis(1)..=DURATION_MAX).contains(&time));
+    require(setting, fits, "it must be between 1 ms and 24 days")
+}
+
+pub(super) fn check_number(setting: &'static str, number: usize) -> Result<(), Error> {
+    let fits = (1..=i32::MAX as usize).contains(&number);
+    require(setting, fits, "it must be between 1 and 2,147,483,647")
 }
 
 /// A time for a request, ms.

@@ -21,7 +21,7 @@ use crate::{
     config::{Config, Transport},
     driver::{AsyncRuntime, Blocking, Driver, Runtime},
     error::Error,
-    network::{Machine, Route},
+    network::Route,
     typed::{Raw, Readable},
 };
 
@@ -127,6 +127,17 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
     pub fn subscribe(&mut self, topics: impl IntoIterator<Item = impl Into<ByteString>>) -> Result<(), Error> {
         let topics: Vec<ByteString> = topics.into_iter().map(Into::into).collect();
         self.driver.with(|machine, _| machine.subscribe(topics))
+    }
+
+    /// Reads the member's share of all topics whose whole name matches a regular expression, instead of
+    /// the earlier topics. The coordinator resolves it, in RE2's syntax, and a poll reports an invalid one.
+    /// `start_at` also applies to topics that are created later.
+    ///
+    /// # Errors
+    /// [`Error::Config`] without [`GroupProtocol::Consumer`](super::GroupProtocol), or if [`Self::assign`]
+    /// was used.
+    pub fn subscribe_pattern(&mut self, pattern: &str) -> Result<(), Error> {
+        self.driver.with(|machine, _| machine.subscribe_pattern(pattern))
     }
 
     /// Reads these partitions instead of the earlier ones, each from the given place. The consumer can
@@ -329,7 +340,7 @@ macro_rules! waiting_methods {
         pub $($async)? fn position(&mut self, partition: &TopicPartition) -> Result<i64, Error> {
             let deadline = Limit::new(self.request_timeout).deadline();
             let found = self.driver.wait(deadline, |machine, _| machine.position(partition).transpose())$($await)*;
-            found.unwrap_or_else(|| Err(self.timed_out("looking up the position")))
+            found.unwrap_or_else(|| Err(self.driver.timed_out("looking up the position")))
         }
 
         /// Commits the positions after all that was handed out.
@@ -361,7 +372,7 @@ macro_rules! waiting_methods {
             let deadline = Limit::new(timeout).deadline();
             self.driver.with(|machine, _| machine.close());
             let result = self.driver.wait(deadline, |machine, _| machine.close_result())$($await)*;
-            result.unwrap_or_else(|| Err(self.timed_out("closing the consumer")))
+            result.unwrap_or_else(|| Err(self.driver.timed_out("closing the consumer")))
         }
     };
 }
@@ -374,27 +385,19 @@ impl<T: Readable, R: AsyncRuntime> Consumer<T, R> {
     waiting_methods!(async; .await);
 }
 
-impl<T, R: Runtime> Consumer<T, R> {
-    fn timed_out(&self, operation: &'static str) -> Error {
-        let cause = self.driver.access(|machine| machine.network().last_failure().cloned());
-        let cause = cause.map(Box::new);
-        Error::TimedOut { operation, cause }
-    }
-}
-
 /// A timeout that starts when it is first needed, so that a record at hand costs no look at the clock.
-struct Limit {
-    timeout: Duration,
+pub(super) struct Limit {
+    pub(super) timeout: Duration,
     start: Option<Instant>,
 }
 
 impl Limit {
-    fn new(timeout: Duration) -> Self {
+    pub(super) fn new(timeout: Duration) -> Self {
         Self { timeout, start: None }
     }
 
     /// `None` if it is too far away to express.
-    fn deadline(&mut self) -> Option<Instant> {
+    pub(super) fn deadline(&mut self) -> Option<Instant> {
         self.start.get_or_insert_with(Instant::now).checked_add(self.timeout)
     }
 }

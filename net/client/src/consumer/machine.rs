@@ -10,10 +10,10 @@ use bytestring::ByteString;
 
 use super::{
     batch::Batch,
-    config::ConsumerConfig,
+    config::{ConsumerConfig, GroupProtocol, check_name},
     event::Event,
     fetch::Fetcher,
-    group::{CommitId, Group, GroupMetadata},
+    group::{CommitId, Group, GroupMetadata, membership::Interest},
     lookups::Lookups,
     position::{Offsets, Seek, TopicPartition},
     reads::Reads,
@@ -73,7 +73,7 @@ impl ConsumerMachine {
     ///
     /// # Errors
     /// [`Error::Config`].
-    pub fn new(network: Network, config: ConsumerConfig) -> Result<Self, Error> {
+    pub fn new(mut network: Network, config: ConsumerConfig) -> Result<Self, Error> {
         config.check()?;
         let now = network.now();
         Ok(Self {
@@ -81,7 +81,10 @@ impl ConsumerMachine {
             reads: Reads::new(config.clone(), now),
             fetcher: Fetcher::default(),
             lookups: Lookups::default(),
-            group: config.group.clone().map(|group| Group::new(group, config.clone(), now)),
+            group: config
+                .group
+                .clone()
+                .map(|group| Group::new(group, config.clone(), &mut network)),
             fatal_reported_at: None,
             is_closing: false,
             network,
@@ -98,9 +101,26 @@ impl ConsumerMachine {
         self.enter(Mode::Subscribed, &topics)?;
         self.reads.watch(&mut self.network, &topics, self.group.is_none());
         match &mut self.group {
-            Some(group) => group.subscribe(&mut self.reads, topics),
+            Some(group) => group.subscribe(&mut self.reads, Interest::named(topics)),
             None => self.reads.remove(|key| !topics.contains(&key.topic)),
         }
+        Ok(())
+    }
+
+    /// See [`Consumer::subscribe_pattern`](super::Consumer::subscribe_pattern).
+    ///
+    /// # Errors
+    /// [`Error::Config`].
+    pub fn subscribe_pattern(&mut self, pattern: &str) -> Result<(), Error> {
+        if self.config.protocol != GroupProtocol::Consumer {
+            return Err(invalid("pattern", "it needs a group with GroupProtocol::Consumer"));
+        }
+        check_name("pattern", Some(pattern))?;
+        let (topics, pattern) = (BTreeSet::new(), Some(pattern.into()));
+        self.enter(Mode::Subscribed, &topics)?;
+        self.reads.watch_pattern(&mut self.network);
+        let group = self.group.as_mut().expect("the protocol needs a group");
+        group.subscribe(&mut self.reads, Interest { topics, pattern });
         Ok(())
     }
 
@@ -130,12 +150,7 @@ impl ConsumerMachine {
         if self.is_closing {
             return Err(Error::Closed);
         }
-        if let Some(name) = topics.iter().find(|name| !(1..=TOPIC_NAME_MAX).contains(&name.len())) {
-            return Err(invalid(
-                "topic",
-                format!("a name has 1 to {TOPIC_NAME_MAX} bytes, not {}", name.len()),
-            ));
-        }
+        check_topics(topics)?;
         if *self.mode.get_or_insert(mode) != mode {
             return Err(invalid(
                 "partitions",
@@ -370,6 +385,16 @@ impl Machine for ConsumerMachine {
 fn invalid(setting: &'static str, reason: impl Into<String>) -> Error {
     let reason = reason.into();
     Error::Config { setting, reason }
+}
+
+pub(super) fn check_topics(topics: &BTreeSet<ByteString>) -> Result<(), Error> {
+    if let Some(name) = topics.iter().find(|name| !(1..=TOPIC_NAME_MAX).contains(&name.len())) {
+        return Err(invalid(
+            "topic",
+            format!("a name has 1 to {TOPIC_NAME_MAX} bytes, not {}", name.len()),
+        ));
+    }
+    Ok(())
 }
 
 fn check_place(key: &TopicPartition, place: Seek) -> Result<(), Error> {

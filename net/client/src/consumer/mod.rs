@@ -23,7 +23,7 @@ mod shared;
 mod subscription;
 
 pub use batch::Batch;
-pub use config::{ConsumerConfig, Reset};
+pub use config::{ConsumerConfig, GroupProtocol, Reset};
 pub use event::{Cause, Event};
 pub use frames::Headers;
 pub use group::{CommitId, GroupMetadata};

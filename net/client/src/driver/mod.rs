@@ -23,7 +23,7 @@ use std::{
     future::poll_fn,
     marker::PhantomData,
     sync::{Arc, PoisonError},
-    task::Poll,
+    task::{Poll, Waker},
     time::{Duration, Instant},
 };
 
@@ -158,6 +158,18 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
             shared.turn(state, now);
         }
         shared.settle(state, now);
+    }
+
+    /// Makes the machine take a step, from any thread and without its lock.
+    pub(crate) fn waker(&self) -> Waker {
+        Waker::from(Arc::clone(&self.handle.shared.bell))
+    }
+
+    /// The error of a call whose time has run out.
+    pub(crate) fn timed_out(&self, operation: &'static str) -> Error {
+        let cause = self.access(|machine| machine.network().last_failure().cloned());
+        let cause = cause.map(Box::new);
+        Error::TimedOut { operation, cause }
     }
 
     /// The connected routes with their transports.

@@ -4,6 +4,8 @@ use std::{
     io,
     mem::MaybeUninit,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
+    sync::Arc,
+    task::Wake,
     time::Duration,
 };
 
@@ -100,6 +102,12 @@ impl Bell {
 
     pub(super) fn silence(&self) {
         _ = rustix::io::read(&self.0, &mut [0; 8]);
+    }
+}
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        self.ring();
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) struct Shared<M> {
     /// The sockets, the timer and the bell.
     pub(super) poller: Arc<Poller>,
     timer: Timer,
-    bell: Arc<Bell>,
+    pub(super) bell: Arc<Bell>,
     /// Only the blocking runtime has one.
     pub(super) relief: Option<Relief>,
     is_abandoned: AtomicBool,

@@ -1,8 +1,7 @@
 //! Membership in the classic group protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
 //!
-//! It reports which partitions the group has given this member, and knows nothing of how they are read
-//! or given up. Joins have a connection of their own, because the coordinator holds them until all
-//! members have joined.
+//! Joins have a connection of their own, because the coordinator holds them until all members have
+//! joined.
 
 use std::{
     collections::BTreeSet,
@@ -22,6 +21,7 @@ use super::{
     coordinator::{Coordinator, Sent, is_elsewhere},
     identity::{GroupMetadata, NO_GENERATION},
     leader::Leader,
+    membership::{Change, Interest, Membership, PATIENCE, Retries},
 };
 use crate::{
     assignors::{self, Assignor, Partitions, Subscription},
@@ -30,7 +30,7 @@ use crate::{
         position::TopicPartition,
         reads::Reads,
     },
-    error::{ConsumeError, Error},
+    error::Error,
     network::{Expect, Lane, Network, RequestId, Response},
 };
 
@@ -42,21 +42,8 @@ const LEAVE_VERSION: i16 = 5;
 /// A join lasts as long as the slowest member may take, which is unknown. Probes end it earlier if the
 /// coordinator is gone.
 const JOIN_WAIT: Duration = Duration::from_secs(24 * 3600);
-/// Time between probes, and how long a probe, a heartbeat or a leave may take. A coordinator that is
-/// paused or cut off keeps its connections.
-const PROBE: Duration = Duration::from_secs(5);
-/// Time between joins after an error that was reported to the application.
-const REPORTED_PAUSE: Duration = Duration::from_secs(1);
-
-/// What the membership tells the group.
-pub(super) enum Change {
-    /// A rebalance has ended, and these are all partitions of this member.
-    Assigned(BTreeSet<TopicPartition>),
-    /// The member is out of its generation, so others may have its partitions.
-    Lost,
-    /// A failure that will not pass by itself.
-    Failed(Error),
-}
+/// Time between probes, and how long one may take.
+const PROBE: Duration = PATIENCE;
 
 enum State {
     /// No rebalance has ended since the last attempt to join.
@@ -83,7 +70,7 @@ pub(super) struct Classic {
     coordinator: Coordinator,
     config: ConsumerConfig,
     /// The member id is empty until the coordinator gives one.
-    pub(super) identity: GroupMetadata,
+    identity: GroupMetadata,
     topics: BTreeSet<ByteString>,
     state: State,
     wants_join: bool,
@@ -97,10 +84,8 @@ pub(super) struct Classic {
     heartbeat_at: Instant,
     probe: Option<Probe>,
     /// When the coordinator last answered as one.
-    pub(super) answered_at: Instant,
-    retry_at: Option<Instant>,
-    failures: u32,
-    pub(super) failure: Option<Error>,
+    answered_at: Instant,
+    retries: Retries,
     /// The member id that is to leave, when to give that up, and the request.
     leaving: Option<(ByteString, Instant, Option<RequestId>)>,
     changes: Vec<Change>,
@@ -122,141 +107,16 @@ impl Classic {
             heartbeat_at: now,
             probe: None,
             answered_at: now,
-            retry_at: None,
-            failures: 0,
-            failure: None,
+            retries: Retries::default(),
             leaving: None,
             changes: Vec::new(),
         }
-    }
-
-    pub(super) fn subscribe(&mut self, topics: BTreeSet<ByteString>) {
-        self.wants_join |= topics != self.topics;
-        self.topics = topics;
-    }
-
-    pub(super) fn has_topics(&self) -> bool {
-        !self.topics.is_empty()
-    }
-
-    pub(super) fn request_join(&mut self) {
-        self.wants_join = true;
-    }
-
-    /// Whether the member joins as soon as it has given up what it cannot keep.
-    pub(super) fn is_about_to_join(&self) -> bool {
-        self.wants_join && matches!(self.state, State::Unjoined | State::Stable)
-    }
-
-    /// Whether a partition may be read during a rebalance (KIP-429). If the group can choose an eager
-    /// assignor, that would give it to another member at once.
-    pub(super) fn may_keep(&self, key: &TopicPartition) -> bool {
-        self.topics.contains(&key.topic) && self.config.assignors.iter().all(|a| *a == Assignor::CooperativeSticky)
-    }
-
-    pub(super) fn is_stable(&self) -> bool {
-        matches!(self.state, State::Stable)
-    }
-
-    /// How long a healthy coordinator may stay silent in this state.
-    pub(super) fn answer_interval(&self) -> Duration {
-        if self.probe.is_some() { PROBE } else { Duration::ZERO }
-    }
-
-    pub(super) fn is_leaving(&self) -> bool {
-        self.leaving.is_some()
-    }
-
-    /// The error that ends the membership for good.
-    pub(super) fn fenced(&self) -> Option<Error> {
-        matches!(self.state, State::Fenced).then(|| {
-            Error::Consume(ConsumeError::Fenced {
-                group: self.coordinator.group.to_string(),
-                instance_id: self.config.instance_id.as_deref().unwrap_or_default().to_owned(),
-            })
-        })
-    }
-
-    pub(super) fn take_changes(&mut self) -> Vec<Change> {
-        std::mem::take(&mut self.changes)
-    }
-
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        let probe = (self.probe.as_ref()).map(|probe| probe.at + PROBE * u32::from(probe.has_started));
-        let leave = self.leaving.as_ref().map(|(_, until, _)| *until);
-        let heartbeat = self.is_stable().then_some(self.heartbeat_at);
-        [probe, leave, heartbeat, self.session_end(), self.retry_at]
-            .into_iter()
-            .flatten()
-            .min()
     }
 
     /// When the coordinator gives the member up if it hears nothing. That time stops during a join.
     fn session_end(&self) -> Option<Instant> {
         let runs = self.assigned_in != NO_GENERATION && matches!(self.state, State::Unjoined | State::Stable);
         runs.then(|| self.answered_at + self.config.session_timeout)
-    }
-
-    pub(super) fn advance(&mut self, now: Instant, network: &mut Network, reads: &Reads) {
-        self.retry_at.take_if(|at| *at <= now);
-        if self.session_end().is_some_and(|end| end <= now) {
-            self.lose(network);
-        }
-        self.send_leave(now, network);
-        let sent = match self.state {
-            State::Stable => {
-                self.wants_join |= self.leader.as_mut().is_some_and(|leader| leader.is_outdated(network));
-                self.send_heartbeat(now, network)
-            }
-            State::Joined(_) => self.send_sync(network),
-            State::Joining(_) | State::Syncing(_) => Ok(()),
-            State::Unjoined | State::Fenced => return self.resign(network, reads),
-        };
-        if let Err(error) = sent.and_then(|()| self.send_probe(now, network)) {
-            self.fail(now, network, error);
-        }
-    }
-
-    /// Joins if the coordinator is ready, and claims the partitions that are still read.
-    pub(super) fn join(&mut self, now: Instant, network: &mut Network, reads: &Reads) {
-        if self.retry_at.is_some() {
-            return;
-        }
-        let Some(route) = self.coordinator.route(network, Lane::Join).transpose() else {
-            return;
-        };
-        let mut owned = Partitions::new();
-        for key in reads.assignment() {
-            owned.entry(key.topic.clone()).or_default().insert(key.partition);
-        }
-        let metadata = assignors::encode_subscription(&Subscription {
-            topics: self.topics.clone(),
-            owned,
-            generation: self.assigned_in,
-        });
-        let protocols = self.config.assignors.iter().map(|assignor| JoinGroupRequestProtocol {
-            name: ByteString::from_static(assignor.name()),
-            metadata: metadata.clone(),
-        });
-        let build = |_| JoinGroupRequest {
-            group_id: self.coordinator.group.clone(),
-            session_timeout_ms: as_ms(self.config.session_timeout),
-            rebalance_timeout_ms: as_ms(self.config.rebalance_timeout.unwrap_or(self.config.max_poll_interval)),
-            member_id: self.identity.member_id.clone(),
-            group_instance_id: self.identity.instance_id.clone(),
-            protocol_type: PROTOCOL_TYPE,
-            protocols: protocols.collect(),
-            reason: None,
-        };
-        let how = (JOIN_VERSION, Expect::ResponseAfter(JOIN_WAIT));
-        match route.and_then(|route| Coordinator::send(network, route, how, build)) {
-            Ok(sent) => {
-                self.resign(network, reads);
-                (self.state, self.wants_join, self.heartbeat) = (State::Joining(sent), false, None);
-                self.plan_probe(now);
-            }
-            Err(error) => self.fail(now, network, error),
-        }
     }
 
     fn resign(&mut self, network: &mut Network, reads: &Reads) {
@@ -303,7 +163,7 @@ impl Classic {
     }
 
     fn send_heartbeat(&mut self, now: Instant, network: &mut Network) -> Result<(), Error> {
-        let patience = PROBE.min(self.config.session_timeout / 3);
+        let patience = PATIENCE.min(self.config.session_timeout / 3);
         if now >= self.heartbeat_at {
             // Either a heartbeat is due, or the last one has found no connection or no answer in time.
             if self.is_heartbeat_due {
@@ -357,14 +217,207 @@ impl Classic {
         Ok(())
     }
 
-    /// Takes a response, if it is to one of these requests.
-    pub(super) fn handle(
-        &mut self,
-        now: Instant,
-        network: &mut Network,
-        id: RequestId,
-        response: &Result<Response, Error>,
-    ) {
+    fn joined(&mut self, now: Instant, network: &mut Network, response: JoinGroupResponse) -> Result<(), Error> {
+        if response.error_code == ResponseError::MemberIdRequired.code() {
+            (self.identity.member_id, self.answered_at) = (response.member_id, now);
+            self.end_rebalance(network);
+            return Ok(());
+        }
+        if !self.check(now, network, response.error_code)? {
+            return Ok(());
+        }
+        (self.identity.member_id, self.identity.generation) = (response.member_id.clone(), response.generation_id);
+        self.state = State::Joined(response.protocol_name.clone());
+        if response.leader == response.member_id {
+            self.leader = Some(Leader::new(network, response).map_err(|reason| self.unreadable(reason))?);
+        }
+        Ok(())
+    }
+
+    fn synced(&mut self, now: Instant, network: &mut Network, response: SyncGroupResponse) -> Result<(), Error> {
+        if !self.check(now, network, response.error_code)? {
+            return Ok(());
+        }
+        let share = assignors::read_assignment(response.assignment);
+        let share = share.ok_or_else(|| self.unreadable("this member's assignment cannot be read"))?;
+        let mut partitions = BTreeSet::new();
+        // Other topics can only be there if the subscription has changed, and then another join follows.
+        for (topic, indexes) in share.iter().filter(|(topic, _)| self.topics.contains(*topic)) {
+            partitions.extend(indexes.iter().map(|index| TopicPartition::new(topic.clone(), *index)));
+        }
+        self.end_probe(network);
+        (self.state, self.assigned_in) = (State::Stable, self.identity.generation);
+        (self.is_heartbeat_due, self.heartbeat_at) = (false, now + self.config.heartbeat_interval);
+        self.retries.succeed();
+        self.changes.push(Change::Assigned(partitions));
+        Ok(())
+    }
+
+    fn unreadable(&self, reason: &str) -> Error {
+        let about = format!("group {}", self.coordinator.group);
+        Error::broker(ResponseError::InconsistentGroupProtocol.code(), about, Some(reason))
+    }
+
+    /// Acts on the coordinator's error code. False if the member has to join again.
+    fn check(&mut self, now: Instant, network: &mut Network, code: i16) -> Result<bool, Error> {
+        match ResponseError::from_code(code) {
+            _ if code == 0 => {}
+            Some(ResponseError::RebalanceInProgress) if self.is_stable() => self.wants_join = true,
+            Some(ResponseError::RebalanceInProgress) => self.end_rebalance(network),
+            Some(ResponseError::IllegalGeneration) => self.lose(network),
+            // A group without members and offsets is forgotten after a while.
+            Some(ResponseError::UnknownMemberId | ResponseError::GroupIdNotFound) => {
+                self.lose(network);
+                self.identity.member_id = ByteString::new();
+            }
+            Some(ResponseError::FencedInstanceId) => {
+                self.lose(network);
+                self.state = State::Fenced;
+            }
+            _ => return Err(self.coordinator.refusal(network, code)),
+        }
+        self.answered_at = now;
+        Ok(code == 0)
+    }
+
+    /// Takes a failed request. A stable member stays until its session ends, and others join again.
+    fn fail(&mut self, network: &mut Network, error: Error) {
+        if !self.is_stable() {
+            if self.probe.as_ref().is_some_and(|probe| probe.has_started) {
+                self.coordinator.forget(network);
+            }
+            self.end_rebalance(network);
+        }
+        let retry_at = self.retries.fail(network, error.clone());
+        if !error.is_retriable() {
+            self.changes.push(Change::Failed(error));
+            (self.is_heartbeat_due, self.heartbeat_at) = (false, retry_at);
+        }
+    }
+
+    /// Gives up the join that is under way, if any, and wants another.
+    fn end_rebalance(&mut self, network: &mut Network) {
+        if let State::Joining(sent) | State::Syncing(sent) = self.state {
+            network.disconnect(sent.route);
+        }
+        self.end_probe(network);
+        if !matches!(self.state, State::Fenced) {
+            (self.state, self.wants_join, self.heartbeat) = (State::Unjoined, true, None);
+        }
+    }
+
+    fn end_probe(&mut self, network: &mut Network) {
+        if let Some(sent) = self.probe.take().and_then(|probe| probe.sent) {
+            network.disconnect(sent.route);
+        }
+    }
+
+    fn lose(&mut self, network: &mut Network) {
+        self.end_rebalance(network);
+        (self.identity.generation, self.assigned_in) = (NO_GENERATION, NO_GENERATION);
+        self.changes.push(Change::Lost);
+    }
+
+    /// If it fails, the coordinator notices the missing heartbeats.
+    fn send_leave(&mut self, now: Instant, network: &mut Network) {
+        self.leaving.take_if(|(_, until, _)| *until <= now);
+        let Some((member_id, _, sent @ None)) = &mut self.leaving else {
+            return;
+        };
+        let Some(route) = self.coordinator.route(network, Lane::Coordinator).transpose() else {
+            return;
+        };
+        let build = |version| {
+            let mut request = LeaveGroupRequest {
+                group_id: self.coordinator.group.clone(),
+                ..LeaveGroupRequest::default()
+            };
+            match version {
+                ..3 => request.member_id = member_id.clone(),
+                _ => request.members.push(MemberIdentity {
+                    member_id: member_id.clone(),
+                    ..MemberIdentity::default()
+                }),
+            }
+            request
+        };
+        match route.and_then(|route| Coordinator::send(network, route, (LEAVE_VERSION, Expect::Response), build)) {
+            Ok(request) => *sent = Some(request.id),
+            Err(_) => self.leaving = None,
+        }
+    }
+}
+
+impl Membership for Classic {
+    fn identity(&self) -> &GroupMetadata {
+        &self.identity
+    }
+
+    fn subscribe(&mut self, Interest { topics, .. }: Interest) {
+        self.wants_join |= topics != self.topics;
+        self.topics = topics;
+    }
+
+    fn has_topics(&self) -> bool {
+        !self.topics.is_empty()
+    }
+
+    fn is_stable(&self) -> bool {
+        matches!(self.state, State::Stable)
+    }
+
+    fn is_known(&self) -> bool {
+        !self.identity.member_id.is_empty()
+    }
+
+    fn is_leaving(&self) -> bool {
+        self.leaving.is_some()
+    }
+
+    fn is_fenced(&self) -> bool {
+        matches!(self.state, State::Fenced)
+    }
+
+    fn silence(&self) -> (Instant, Option<&Error>) {
+        let interval = if self.probe.is_some() { PROBE } else { Duration::ZERO };
+        (self.answered_at + interval, self.retries.failure.as_ref())
+    }
+
+    fn take_changes(&mut self) -> Vec<Change> {
+        std::mem::take(&mut self.changes)
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        let probe = (self.probe.as_ref()).map(|probe| probe.at + PROBE * u32::from(probe.has_started));
+        let leave = self.leaving.as_ref().map(|(_, until, _)| *until);
+        let heartbeat = self.is_stable().then_some(self.heartbeat_at);
+        [probe, leave, heartbeat, self.session_end(), self.retries.until]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    fn advance(&mut self, now: Instant, network: &mut Network, reads: &Reads) {
+        self.retries.advance(now);
+        if self.session_end().is_some_and(|end| end <= now) {
+            self.lose(network);
+        }
+        self.send_leave(now, network);
+        let sent = match self.state {
+            State::Stable => {
+                self.wants_join |= self.leader.as_mut().is_some_and(|leader| leader.is_outdated(network));
+                self.send_heartbeat(now, network)
+            }
+            State::Joined(_) => self.send_sync(network),
+            State::Joining(_) | State::Syncing(_) => Ok(()),
+            State::Unjoined | State::Fenced => return self.resign(network, reads),
+        };
+        if let Err(error) = sent.and_then(|()| self.send_probe(now, network)) {
+            self.fail(network, error);
+        }
+    }
+
+    fn handle(&mut self, now: Instant, network: &mut Network, id: RequestId, response: &Result<Response, Error>) {
         let is_it = |sent: &Sent| sent.id == id;
         let handled = if self.heartbeat.take_if(|sent| is_it(sent)).is_some() {
             self.heartbeat_at = now + self.config.heartbeat_interval;
@@ -398,157 +451,76 @@ impl Classic {
             Ok(())
         };
         if let Err(error) = handled {
-            self.fail(now, network, error);
+            self.fail(network, error);
         }
     }
 
-    fn joined(&mut self, now: Instant, network: &mut Network, response: JoinGroupResponse) -> Result<(), Error> {
-        if response.error_code == ResponseError::MemberIdRequired.code() {
-            (self.identity.member_id, self.answered_at) = (response.member_id, now);
-            self.end_rebalance(network);
-            return Ok(());
-        }
-        if !self.check(now, network, response.error_code)? {
-            return Ok(());
-        }
-        (self.identity.member_id, self.identity.generation) = (response.member_id.clone(), response.generation_id);
-        self.state = State::Joined(response.protocol_name.clone());
-        if response.leader == response.member_id {
-            self.leader = Some(Leader::new(network, response).map_err(|reason| self.unreadable(reason))?);
-        }
-        Ok(())
+    fn note_refused_commit(&mut self, now: Instant, network: &mut Network, code: i16) {
+        _ = self.check(now, network, code);
     }
 
-    fn synced(&mut self, now: Instant, network: &mut Network, response: SyncGroupResponse) -> Result<(), Error> {
-        if !self.check(now, network, response.error_code)? {
-            return Ok(());
-        }
-        let share = assignors::read_assignment(response.assignment);
-        let share = share.ok_or_else(|| self.unreadable("this member's assignment cannot be read"))?;
-        let mut partitions = BTreeSet::new();
-        // Other topics can only be there if the subscription has changed, and then another join follows.
-        for (topic, indexes) in share.iter().filter(|(topic, _)| self.topics.contains(*topic)) {
-            partitions.extend(indexes.iter().map(|index| TopicPartition::new(topic.clone(), *index)));
-        }
-        self.end_probe(network);
-        (self.state, self.assigned_in) = (State::Stable, self.identity.generation);
-        (self.is_heartbeat_due, self.heartbeat_at) = (false, now + self.config.heartbeat_interval);
-        (self.failures, self.failure) = (0, None);
-        self.changes.push(Change::Assigned(partitions));
-        Ok(())
+    fn is_about_to_join(&self) -> bool {
+        self.wants_join && matches!(self.state, State::Unjoined | State::Stable)
     }
 
-    fn unreadable(&self, reason: &str) -> Error {
-        let about = format!("group {}", self.coordinator.group);
-        Error::broker(ResponseError::InconsistentGroupProtocol.code(), about, Some(reason))
+    /// KIP-429. If the group can choose an eager assignor, that would give it to another member at once.
+    fn may_keep(&self, key: &TopicPartition) -> bool {
+        self.topics.contains(&key.topic) && self.config.assignors.iter().all(|a| *a == Assignor::CooperativeSticky)
     }
 
-    /// Acts on the coordinator's error code. False if the member has to join again.
-    pub(super) fn check(&mut self, now: Instant, network: &mut Network, code: i16) -> Result<bool, Error> {
-        match ResponseError::from_code(code) {
-            _ if code == 0 => {}
-            Some(ResponseError::RebalanceInProgress) if self.is_stable() => self.wants_join = true,
-            Some(ResponseError::RebalanceInProgress) => self.end_rebalance(network),
-            Some(ResponseError::IllegalGeneration) => self.lose(network),
-            // A group without members and offsets is forgotten after a while.
-            Some(ResponseError::UnknownMemberId | ResponseError::GroupIdNotFound) => {
-                self.lose(network);
-                self.identity.member_id = ByteString::new();
-            }
-            Some(ResponseError::FencedInstanceId) => {
-                self.lose(network);
-                self.state = State::Fenced;
-            }
-            _ => return Err(self.coordinator.refusal(network, code)),
+    /// Joins if the coordinator is ready, and claims the partitions that are still read.
+    fn join(&mut self, now: Instant, network: &mut Network, reads: &Reads) {
+        if self.retries.is_paused() {
+            return;
         }
-        self.answered_at = now;
-        Ok(code == 0)
-    }
-
-    /// Takes a failed request. A stable member stays until its session ends, and others join again.
-    fn fail(&mut self, now: Instant, network: &mut Network, error: Error) {
-        if !self.is_stable() {
-            if self.probe.as_ref().is_some_and(|probe| probe.has_started) {
-                self.coordinator.forget(network);
-            }
-            self.end_rebalance(network);
-        }
-        self.back_off(now, network, error);
-    }
-
-    fn back_off(&mut self, now: Instant, network: &mut Network, error: Error) {
-        self.failures = self.failures.saturating_add(1);
-        let pause = if error.is_retriable() {
-            network.backoff(self.failures)
-        } else {
-            REPORTED_PAUSE
+        let Some(route) = self.coordinator.route(network, Lane::Join).transpose() else {
+            return;
         };
-        self.retry_at = Some(now + pause);
-        if !error.is_retriable() {
-            self.changes.push(Change::Failed(error.clone()));
-            (self.is_heartbeat_due, self.heartbeat_at) = (false, now + pause);
+        let mut owned = Partitions::new();
+        for key in reads.assignment() {
+            owned.entry(key.topic.clone()).or_default().insert(key.partition);
         }
-        self.failure = Some(error);
+        let metadata = assignors::encode_subscription(&Subscription {
+            topics: self.topics.clone(),
+            owned,
+            generation: self.assigned_in,
+        });
+        let protocols = self.config.assignors.iter().map(|assignor| JoinGroupRequestProtocol {
+            name: ByteString::from_static(assignor.name()),
+            metadata: metadata.clone(),
+        });
+        let build = |_| JoinGroupRequest {
+            group_id: self.coordinator.group.clone(),
+            session_timeout_ms: as_ms(self.config.session_timeout),
+            rebalance_timeout_ms: as_ms(self.config.rebalance_timeout.unwrap_or(self.config.max_poll_interval)),
+            member_id: self.identity.member_id.clone(),
+            group_instance_id: self.identity.instance_id.clone(),
+            protocol_type: PROTOCOL_TYPE,
+            protocols: protocols.collect(),
+            reason: None,
+        };
+        let how = (JOIN_VERSION, Expect::ResponseAfter(JOIN_WAIT));
+        match route.and_then(|route| Coordinator::send(network, route, how, build)) {
+            Ok(sent) => {
+                self.resign(network, reads);
+                (self.state, self.wants_join, self.heartbeat) = (State::Joining(sent), false, None);
+                self.plan_probe(now);
+            }
+            Err(error) => self.fail(network, error),
+        }
     }
 
-    /// Gives up the join that is under way, if any, and wants another.
-    fn end_rebalance(&mut self, network: &mut Network) {
-        if let State::Joining(sent) | State::Syncing(sent) = self.state {
-            network.disconnect(sent.route);
-        }
-        self.end_probe(network);
-        if !matches!(self.state, State::Fenced) {
-            (self.state, self.wants_join, self.heartbeat) = (State::Unjoined, true, None);
-        }
+    /// Their next owner gets them in a second rebalance (KIP-429).
+    fn note_revocation(&mut self) {
+        self.wants_join = true;
     }
 
-    fn end_probe(&mut self, network: &mut Network) {
-        if let Some(sent) = self.probe.take().and_then(|probe| probe.sent) {
-            network.disconnect(sent.route);
-        }
-    }
-
-    fn lose(&mut self, network: &mut Network) {
-        self.end_rebalance(network);
-        (self.identity.generation, self.assigned_in) = (NO_GENERATION, NO_GENERATION);
-        self.changes.push(Change::Lost);
-    }
-
-    /// Leaves the group, so that others get the partitions at once. A static member only falls silent.
-    pub(super) fn leave(&mut self, now: Instant, network: &mut Network) {
+    /// A static member only falls silent.
+    fn leave(&mut self, now: Instant, network: &mut Network) {
         self.lose(network);
         let member_id = std::mem::take(&mut self.identity.member_id);
         if !member_id.is_empty() && self.identity.instance_id.is_none() {
-            self.leaving = Some((member_id, now + PROBE, None));
-        }
-    }
-
-    /// If it fails, the coordinator notices the missing heartbeats.
-    fn send_leave(&mut self, now: Instant, network: &mut Network) {
-        self.leaving.take_if(|(_, until, _)| *until <= now);
-        let Some((member_id, _, sent @ None)) = &mut self.leaving else {
-            return;
-        };
-        let Some(route) = self.coordinator.route(network, Lane::Coordinator).transpose() else {
-            return;
-        };
-        let build = |version| {
-            let mut request = LeaveGroupRequest {
-                group_id: self.coordinator.group.clone(),
-                ..LeaveGroupRequest::default()
-            };
-            match version {
-                ..3 => request.member_id = member_id.clone(),
-                _ => request.members.push(MemberIdentity {
-                    member_id: member_id.clone(),
-                    ..MemberIdentity::default()
-                }),
-            }
-            request
-        };
-        match route.and_then(|route| Coordinator::send(network, route, (LEAVE_VERSION, Expect::Response), build)) {
-            Ok(request) => *sent = Some(request.id),
-            Err(_) => self.leaving = None,
+            self.leaving = Some((member_id, now + PATIENCE, None));
         }
     }
 }

@@ -17,6 +17,7 @@ use uuid::Uuid;
 use super::{
     coordinator::Coordinator,
     identity::{GroupMetadata, NO_GENERATION},
+    membership::Retries,
 };
 use crate::{
     consumer::{
@@ -52,9 +53,7 @@ pub(super) struct Commits {
     in_flight: Option<(RequestId, CommitId, i32)>,
     results: BTreeMap<CommitId, Result<(), Error>>,
     last_id: CommitId,
-    retry_at: Option<Instant>,
-    failures: u32,
-    failure: Option<Error>,
+    retries: Retries,
 }
 
 impl Commits {
@@ -65,9 +64,7 @@ impl Commits {
             in_flight: None,
             results: BTreeMap::new(),
             last_id: CommitId::default(),
-            retry_at: None,
-            failures: 0,
-            failure: None,
+            retries: Retries::default(),
         }
     }
 
@@ -105,11 +102,16 @@ impl Commits {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.pending.front()?.deadline.into_iter().chain(self.retry_at).min()
+        self.pending
+            .front()?
+            .deadline
+            .into_iter()
+            .chain(self.retries.until)
+            .min()
     }
 
     pub(super) fn advance(&mut self, now: Instant, network: &mut Network, reads: &mut Reads, member: &GroupMetadata) {
-        self.retry_at.take_if(|at| *at <= now);
+        self.retries.advance(now);
         for commit in self
             .pending
             .iter_mut()
@@ -136,12 +138,12 @@ impl Commits {
             let result = if commit.offsets.is_empty() {
                 Ok(())
             } else if commit.deadline.is_some_and(|deadline| deadline <= now) {
-                let cause = self.failure.take().or_else(|| network.last_failure().cloned());
+                let cause = self.retries.failure.take().or_else(|| network.last_failure().cloned());
                 Err(Error::TimedOut {
                     operation: "committing offsets",
                     cause: cause.map(Box::new),
                 })
-            } else if self.in_flight.is_some() || self.retry_at.is_some() {
+            } else if self.in_flight.is_some() || self.retries.is_paused() {
                 return;
             } else {
                 match self.send(network, member) {
@@ -172,14 +174,14 @@ impl Commits {
     /// it has.
     pub(super) fn handle(
         &mut self,
-        now: Instant,
         network: &mut Network,
         reads: &mut Reads,
         id: RequestId,
         response: &Result<Response, Error>,
     ) -> Option<(i32, i16)> {
         use ResponseError::{
-            FencedInstanceId, GroupIdNotFound, IllegalGeneration, RebalanceInProgress, UnknownMemberId,
+            FencedInstanceId, FencedMemberEpoch, GroupIdNotFound, IllegalGeneration, RebalanceInProgress,
+            StaleMemberEpoch, UnknownMemberId,
         };
         let (_, commit, generation) = self.in_flight.take_if(|(sent, ..)| *sent == id)?;
         let decoded = self.coordinator.decode::<OffsetCommitRequest>(network, response);
@@ -203,7 +205,13 @@ impl Commits {
             generation != NO_GENERATION
                 && matches!(
                     code,
-                    RebalanceInProgress | IllegalGeneration | UnknownMemberId | GroupIdNotFound | FencedInstanceId
+                    RebalanceInProgress
+                        | IllegalGeneration
+                        | UnknownMemberId
+                        | GroupIdNotFound
+                        | FencedInstanceId
+                        | StaleMemberEpoch
+                        | FencedMemberEpoch
                 )
         });
         if outdated.is_none() && !error.is_retriable() {
@@ -212,8 +220,7 @@ impl Commits {
         }
         // The topic may be gone.
         network.refresh_metadata();
-        self.failures = self.failures.saturating_add(1);
-        (self.retry_at, self.failure) = (Some(now + network.backoff(self.failures)), Some(error));
+        self.retries.back_off(network, error);
         outdated.map(|code| (generation, code.code()))
     }
 
@@ -227,7 +234,7 @@ impl Commits {
         }
         self.results
             .insert(commit.id, result.and(commit.partial.map_or(Ok(()), Err)));
-        (self.retry_at, self.failures, self.failure) = (None, 0, None);
+        self.retries.succeed();
         reads.has_news = true;
     }
 }

@@ -65,10 +65,15 @@ impl Coordinator {
 
     /// The error for a code. If it names another coordinator, that is looked up.
     pub(super) fn refusal(&self, network: &mut Network, code: i16) -> Error {
+        self.explained_refusal(network, code, None)
+    }
+
+    /// As [`Self::refusal`], with the coordinator's message.
+    pub(super) fn explained_refusal(&self, network: &mut Network, code: i16, message: Option<&str>) -> Error {
         if is_elsewhere(code) {
             self.forget(network);
         }
-        Error::broker(code, format!("group {}", self.group), None)
+        Error::broker(code, format!("group {}", self.group), message)
     }
 }
 

@@ -11,9 +11,9 @@ pub(super) const NO_GENERATION: i32 = -1;
 pub struct GroupMetadata {
     /// The group.
     pub group_id: ByteString,
-    /// The generation; −1 for a consumer that assigns its partitions itself.
+    /// The generation or member epoch; −1 for a consumer that assigns its partitions itself.
     pub generation: i32,
-    /// The id that the coordinator gave this member; empty without a generation.
+    /// The member's id; empty for a consumer that assigns its partitions itself.
     pub member_id: ByteString,
     /// The id of a static member.
     pub instance_id: Option<ByteString>,

@@ -1,32 +1,39 @@
 //! A consumer's group: which partitions it has, how it gives them up, and its commits.
 //!
-//! The membership ([`classic`]) says what the group has decided. This file reconciles that with what
-//! the application was told. A partition is given up in three steps: the revocation is announced, the
-//! application polls again, and the commits from before that have finished. Only then does the member
-//! join again. After a loss it does not join before the application has heard of it either, so the
-//! application never commits old work under a new generation.
+//! The [`membership`] says what the group has decided, in the [`classic`] protocol or the [`incremental`]
+//! one. This file reconciles that with what the application was told. A partition is given up in three
+//! steps: the revocation is announced, the application polls again, and the commits from before that
+//! have finished. Only then does the coordinator hear of it. After a loss the member does not join
+//! before the application has heard of it, so old work is never committed under a new generation.
 
 mod classic;
 mod commits;
 mod committed;
 mod coordinator;
+pub(super) mod heartbeats;
 mod identity;
+mod incremental;
 mod leader;
+pub(super) mod membership;
+mod topic_names;
 
 use std::{collections::BTreeSet, time::Instant};
 
 use bytestring::ByteString;
 
 use self::{
-    classic::{Change, Classic},
+    classic::Classic,
     commits::Commits,
     committed::Committed,
     coordinator::Coordinator,
+    heartbeats::Heartbeats,
     identity::NO_GENERATION,
+    incremental::Incremental,
+    membership::{Change, Interest, Membership},
 };
 pub use self::{commits::CommitId, identity::GroupMetadata};
 use super::{
-    config::ConsumerConfig,
+    config::{ConsumerConfig, GroupProtocol},
     event::Event,
     position::{Offsets, Seek, TopicPartition},
     reads::{Ownership, Reads},
@@ -49,12 +56,12 @@ enum Step {
 
 pub(super) struct Group {
     config: ConsumerConfig,
-    member: Classic,
+    member: Box<dyn Membership>,
     /// Who commits while the consumer assigns its partitions itself.
     outsider: GroupMetadata,
     /// Whether the group assigns the partitions.
     is_subscribed: bool,
-    /// The member as of the last rebalance that ended.
+    /// The member as of the last rebalance that ended, or in its latest epoch.
     assigned_as: Option<GroupMetadata>,
     /// The partitions that are being given up, in order.
     giving_up: Option<(Vec<TopicPartition>, Step)>,
@@ -75,10 +82,15 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub(super) fn new(group: ByteString, config: ConsumerConfig, now: Instant) -> Self {
-        let coordinator = Coordinator { group: group.clone() };
+    pub(super) fn new(group: ByteString, config: ConsumerConfig, network: &mut Network) -> Self {
+        let (coordinator, now) = (Coordinator { group: group.clone() }, network.now());
         Self {
-            member: Classic::new(coordinator.clone(), config.clone(), now),
+            member: match config.protocol {
+                GroupProtocol::Classic => Box::new(Classic::new(coordinator.clone(), config.clone(), now)),
+                GroupProtocol::Consumer => {
+                    Box::new(Incremental::new(Heartbeats::owning(network, group.clone(), &config)))
+                }
+            },
             outsider: GroupMetadata::new(group, NO_GENERATION, "", None),
             is_subscribed: false,
             assigned_as: None,
@@ -97,9 +109,9 @@ impl Group {
         }
     }
 
-    pub(super) fn subscribe(&mut self, reads: &mut Reads, topics: BTreeSet<ByteString>) {
+    pub(super) fn subscribe(&mut self, reads: &mut Reads, interest: Interest) {
         (self.is_subscribed, reads.was_polled) = (true, true);
-        self.member.subscribe(topics);
+        self.member.subscribe(interest);
     }
 
     pub(super) fn metadata(&self) -> Option<GroupMetadata> {
@@ -137,13 +149,13 @@ impl Group {
         self.member.handle(now, network, id, response);
         self.committed.handle(network, reads, id, response);
         // During a rebalance the refusal may only mean that the next generation has begun.
-        if let Some((generation, code)) = self.commits.handle(now, network, reads, id, response)
+        if let Some((generation, code)) = self.commits.handle(network, reads, id, response)
             && self.member.is_stable()
-            && generation == self.member.identity.generation
+            && generation == self.member.identity().generation
         {
-            _ = self.member.check(now, network, code);
+            self.member.note_refused_commit(now, network, code);
         }
-        self.follow_member(reads);
+        self.follow_member(network, reads);
     }
 
     pub(super) fn advance(&mut self, now: Instant, network: &mut Network, reads: &mut Reads) {
@@ -155,15 +167,16 @@ impl Group {
             self.member.leave(now, network);
         }
         self.member.advance(now, network, reads);
-        self.follow_member(reads);
+        self.follow_member(network, reads);
         self.advance_commits(now, network, reads);
         if let Some((partitions, _)) = (self.giving_up)
             .take_if(|(_, step)| matches!(step, Step::Committing(last) if self.commits.has_finished(*last)))
         {
             reads.remove(|key| partitions.binary_search(key).is_ok());
+            reads.watch_assigned(network);
         }
         self.rebalance(now, network, reads);
-        self.follow_member(reads);
+        self.follow_member(network, reads);
         reads.plan();
         if !self.is_closing {
             self.committed.advance(network, reads);
@@ -180,7 +193,7 @@ impl Group {
             }
         }
         let identity = if self.is_subscribed {
-            &self.member.identity
+            self.member.identity()
         } else {
             &self.outsider
         };
@@ -196,7 +209,7 @@ impl Group {
         }
     }
 
-    /// Takes the next step towards a join, or leaves if there is nothing to join for.
+    /// Takes the next assignment or the next step towards a join, or leaves if there is nothing to join for.
     fn rebalance(&mut self, now: Instant, network: &mut Network, reads: &mut Reads) {
         let is_joining = self.member.has_topics() && !self.member.is_stable();
         if is_joining && self.giving_up.is_none() && !self.is_absent {
@@ -205,14 +218,19 @@ impl Group {
             self.waiting_since = None;
         }
         if self.is_closing {
-            if self.commits.has_finished(self.commits.last_id()) && !self.member.identity.member_id.is_empty() {
+            if self.commits.has_finished(self.commits.last_id()) && self.member.is_known() {
                 self.member.leave(now, network);
                 self.member.advance(now, network, reads);
             }
             return;
         }
+        while self.giving_up.is_none()
+            && let Some(partitions) = self.member.reconcile()
+        {
+            self.take_assignment(network, reads, partitions);
+        }
         if !self.member.is_about_to_join() || self.giving_up.is_some() || self.is_absent {
-            return;
+            return self.member.send_acknowledgement(now, network);
         }
         let revoked: Vec<_> = reads
             .assignment()
@@ -223,39 +241,40 @@ impl Group {
             self.revoke(reads, revoked);
         } else if self.member.has_topics() {
             self.member.join(now, network, reads);
-        } else if !self.member.identity.member_id.is_empty() {
+        } else if self.member.is_known() {
             self.member.leave(now, network);
             self.member.advance(now, network, reads);
         }
     }
 
-    fn follow_member(&mut self, reads: &mut Reads) {
+    fn follow_member(&mut self, network: &mut Network, reads: &mut Reads) {
         for change in self.member.take_changes() {
             reads.has_news = true;
             match change {
                 Change::Assigned(_) if self.is_closing => {}
-                Change::Assigned(partitions) => self.take_assignment(reads, partitions),
+                Change::Assigned(partitions) => self.take_assignment(network, reads, partitions),
+                Change::Advanced => self.assigned_as = Some(self.member.identity().clone()),
                 Change::Lost => self.lose(reads),
                 Change::Failed(error) => _ = self.error.get_or_insert(error),
             }
         }
     }
 
-    fn take_assignment(&mut self, reads: &mut Reads, mut partitions: BTreeSet<TopicPartition>) {
-        self.assigned_as = Some(self.member.identity.clone());
+    fn take_assignment(&mut self, network: &mut Network, reads: &mut Reads, mut partitions: BTreeSet<TopicPartition>) {
+        self.assigned_as = Some(self.member.identity().clone());
         let revoked: Vec<_> = reads
             .assignment()
             .filter(|key| !partitions.remove(*key))
             .cloned()
             .collect();
         if !revoked.is_empty() {
-            // Their next owner gets them in a second rebalance (KIP-429).
-            self.member.request_join();
+            self.member.note_revocation();
             self.revoke(reads, revoked);
         }
         for key in &partitions {
             reads.add(key.clone(), Seek::Committed);
         }
+        reads.watch_assigned(network);
         reads.announce_assigned(partitions.into_iter().collect());
     }
 
@@ -308,21 +327,29 @@ impl Group {
 
     /// An error for the application.
     pub(super) fn next_error(&mut self, now: Instant, network: &Network) -> Option<Error> {
-        if let Some(error) = self.member.fenced().or_else(|| self.error.take()) {
+        if self.member.is_fenced() {
+            let GroupMetadata {
+                group_id, instance_id, ..
+            } = self.member.identity();
+            return Some(Error::Consume(ConsumeError::Fenced {
+                group: group_id.to_string(),
+                instance_id: instance_id.as_deref().unwrap_or_default().to_owned(),
+            }));
+        }
+        if let Some(error) = self.error.take() {
             return Some(error);
         }
         let after = self.config.stall_timeout;
         let since = self.waiting_since.as_mut()?;
-        if now < (*since).max(self.member.answered_at) + after + self.member.answer_interval() {
+        let (silent_since, failure) = self.member.silence();
+        if now < (*since).max(silent_since) + after {
             return None;
         }
         *since = now;
         Some(Error::Consume(ConsumeError::NoCoordinator {
             group: self.outsider.group_id.to_string(),
             after,
-            cause: (self.member.failure.as_ref().or(network.last_failure()))
-                .cloned()
-                .map(Box::new),
+            cause: failure.or(network.last_failure()).cloned().map(Box::new),
         }))
     }
 
@@ -374,7 +401,7 @@ impl Group {
 
     /// The outcome of the last commit, once the member has left.
     pub(super) fn close_result(&self) -> Option<Result<(), Error>> {
-        let has_left = self.member.identity.member_id.is_empty() && !self.member.is_leaving();
+        let has_left = !self.member.is_known() && !self.member.is_leaving();
         let has_committed = self.commits.has_finished(self.commits.last_id()) && self.auto_commit.is_none();
         (has_left && has_committed).then(|| self.error.clone().map_or(Ok(()), Err))
     }

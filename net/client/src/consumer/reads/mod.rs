@@ -27,7 +27,11 @@ use self::{
     partition::{Cursor, Partition},
     watch::Watched,
 };
-pub(super) use self::{intake::Question, partition::Ownership};
+pub(super) use self::{
+    intake::Question,
+    partition::Ownership,
+    watch::{CHECK, MISSING, SILENCE},
+};
 use super::{
     batch::Batch,
     config::ConsumerConfig,
@@ -62,6 +66,8 @@ pub(super) struct Reads {
     topics: BTreeMap<ByteString, Watched>,
     /// Whether every partition of the topics is read, also those that are added later.
     reads_all: bool,
+    /// Whether the topics are those that the group assigns for a pattern.
+    has_pattern: bool,
     queue: Queue,
     /// Events that go ahead of the queue.
     notices: VecDeque<Event<Batch>>,
@@ -105,6 +111,7 @@ impl Reads {
             partitions: BTreeMap::new(),
             topics: BTreeMap::new(),
             reads_all: false,
+            has_pattern: false,
             queue: Queue::default(),
             notices: VecDeque::new(),
             loan: None,
@@ -140,7 +147,7 @@ impl Reads {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let check = (!self.topics.is_empty()).then_some(self.next_check);
+        let check = (self.has_pattern || !self.topics.is_empty()).then_some(self.next_check);
         check.into_iter().chain(self.plan.retry_at).min()
     }
 

@@ -22,12 +22,12 @@ use crate::{
 };
 
 /// Time between looks at the progress.
-const CHECK: Duration = Duration::from_millis(500);
+pub(crate) const CHECK: Duration = Duration::from_millis(500);
 /// Time after which a missing topic or partition is reported. Before, a broker may not know it yet.
-const MISSING: Duration = Duration::from_secs(2);
+pub(crate) const MISSING: Duration = Duration::from_secs(2);
 /// How much longer than `fetch_wait` a leader may be silent before the metadata is refreshed. A broker
 /// that is paused or cut off keeps its connections.
-const SILENCE: Duration = Duration::from_secs(2);
+pub(crate) const SILENCE: Duration = Duration::from_secs(2);
 
 /// A topic that is subscribed to, or has assigned partitions.
 #[derive(Default)]
@@ -59,7 +59,28 @@ impl Reads {
             network.want_topic(name);
             self.topics.entry(name.clone()).or_default();
         }
-        (self.reads_all, self.metadata_version) = (reads_all, None);
+        (self.reads_all, self.has_pattern, self.metadata_version) = (reads_all, false, None);
+    }
+
+    /// Follows the topics of whichever partitions the group assigns from now on.
+    pub(crate) fn watch_pattern(&mut self, network: &mut Network) {
+        let topics = self.partitions.keys().map(|key| key.topic.clone()).collect();
+        self.watch(network, &topics, false);
+        self.has_pattern = true;
+    }
+
+    /// Brings the metadata in line with the partitions that the group has assigned.
+    pub(crate) fn watch_assigned(&mut self, network: &mut Network) {
+        if self.has_pattern {
+            self.watch_pattern(network);
+        }
+        let is_beyond = |key: &TopicPartition| {
+            let count = self.topics.get(&key.topic).map(|topic| topic.count);
+            count.is_some_and(|count| usize::try_from(key.partition).is_ok_and(|index| index >= count))
+        };
+        if self.partitions.keys().any(is_beyond) {
+            network.refresh_metadata();
+        }
     }
 
     pub(crate) fn is_watched(&self, topic: &str) -> bool {
@@ -198,6 +219,8 @@ impl Reads {
                     };
                     Some((Error::Consume(error), MISSING))
                 }
+                // It no longer matches, and the group will revoke its partitions.
+                (Some(Err(Error::UnknownTopic { .. })), _) if self.has_pattern => None,
                 (Some(Err(error @ Error::UnknownTopic { .. })), _) => Some((error.clone(), MISSING)),
                 (Some(Err(error)), _) if error.is_retriable() => Some((error.clone(), self.config.stall_timeout)),
                 (Some(Err(error)), _) => Some((error.clone(), Duration::ZERO)),
