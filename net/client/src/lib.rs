@@ -1,9 +1,9 @@
 //! A client for Millrace and for Apache Kafka, on Linux.
 //!
 //! A [`Config`] says where the cluster is and how to connect. A [`Producer`] writes records, a
-//! [`Consumer`] reads them, [`exactly_once`] joins the two, and [`Admin`] manages topics. Their methods
-//! block, or are async if they are created with an async [`Runtime`]. Every call fails with the one
-//! [`Error`] type, which says whether to retry.
+//! [`Consumer`] reads them, and [`exactly_once`] joins the two. A [`ShareConsumer`] takes them as from a
+//! work queue, and [`Admin`] manages topics. Their methods block, or are async if they are created with
+//! an async [`Runtime`]. Every call fails with the one [`Error`] type, which says whether to retry.
 //!
 //! # Features
 //!
@@ -41,7 +41,10 @@ pub mod typed;
 
 pub use admin::Admin;
 pub use config::{Config, Transport};
-pub use consumer::{Consumer, ConsumerConfig};
+pub use consumer::{
+    Consumer, ConsumerConfig,
+    share::{self, ShareConfig, ShareConsumer},
+};
 #[cfg(feature = "glommio")]
 pub use driver::Glommio;
 #[cfg(feature = "tokio")]

@@ -135,6 +135,30 @@ impl<T> Batch<T> {
     pub fn has_next(&mut self) -> bool {
         self.reader.unread_count > 0 || self.reader.open_next()
     }
+
+    /// Skips the records before `offset`, and returns the offset of the next one. For records that cannot
+    /// be read, that is the first offset that they may have.
+    #[inline]
+    pub(super) fn find_from(&mut self, offset: i64) -> Option<i64> {
+        let reader = &mut self.reader;
+        if offset > reader.next_offset {
+            reader.next_offset = offset;
+            match reader.frame {
+                Some(frame) if offset < frame.next_offset => reader.skip_earlier(&frame),
+                _ => (reader.unread_count, reader.fault) = (0, None),
+            }
+        }
+        if !self.has_next() {
+            return None;
+        }
+        let frame = self.reader.frame.as_ref()?;
+        let found = frame.take_record(&mut self.reader.unread_bytes(frame));
+        Some(
+            found
+                .map_or(frame.base_offset, |(offset, _)| offset)
+                .max(self.reader.next_offset),
+        )
+    }
 }
 
 impl<T: Readable> Batch<T> {
@@ -243,17 +267,21 @@ impl Reader {
         Ok(())
     }
 
-    /// Skips the records before the offset that was asked for. A malformed one is left for `take`.
-    fn skip_earlier(&mut self, frame: &Frame) {
-        let mut unread = match &self.decompressor {
+    #[inline]
+    fn unread_bytes(&self, frame: &Frame) -> &[u8] {
+        match &self.decompressor {
             Some(decompressor) if frame.info.compression() != 0 => &decompressor.output[self.unread.clone()],
             _ => &self.contents.bytes[self.unread.clone()],
-        };
-        while self.unread_count > 0
-            && frame
-                .take_record(&mut unread)
-                .is_ok_and(|(offset, _)| offset < self.next_offset)
-        {
+        }
+    }
+
+    /// Skips the records before the offset that was asked for. A malformed one is left for `take`.
+    fn skip_earlier(&mut self, frame: &Frame) {
+        while self.unread_count > 0 {
+            let mut unread = self.unread_bytes(frame);
+            if !(frame.take_record(&mut unread)).is_ok_and(|(offset, _)| offset < self.next_offset) {
+                return;
+            }
             self.unread.start = self.unread.end - unread.len();
             self.unread_count -= 1;
         }

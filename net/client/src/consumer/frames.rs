@@ -6,6 +6,9 @@ use millrace_records::{
     stored::{self, StoredRecord},
 };
 
+use super::position::TopicPartition;
+use crate::error::{ConsumeError, Error};
+
 /// Bytes of a record batch before those that its length counts.
 const LENGTH_PREFIX: usize = 12;
 
@@ -63,6 +66,64 @@ impl Frame {
         *unread = &unread[record.bytes.len()..];
         Ok((self.base_offset + i64::from(record.offset_delta), record))
     }
+}
+
+/// The whole and sound frames at the start of fetched bytes.
+pub(super) struct Sound {
+    /// Their bytes.
+    pub(super) len: usize,
+    /// The offset after them, and no earlier than the one that was asked for.
+    pub(super) end: i64,
+    /// What is wrong with the next frame.
+    pub(super) error: Option<Error>,
+}
+
+/// Checks fetched frames. `note` gets the leader epoch and first offset of each, from `start` on.
+pub(super) fn scan(
+    key: &TopicPartition,
+    bytes: &[u8],
+    start: i64,
+    checks_crcs: bool,
+    mut note: impl FnMut(i32, i64),
+) -> Sound {
+    let (mut len, mut end) = (0, start);
+    let error = loop {
+        let frame = match Frame::first(&bytes[len..], checks_crcs) {
+            Ok(Some(frame)) => frame,
+            // Kafka cuts the last batch at the size limit.
+            Ok(None) => break None,
+            Err(error) => {
+                break Some(Error::Consume(ConsumeError::Damaged {
+                    topic: key.topic.to_string(),
+                    partition: key.partition,
+                    offset: end,
+                    reason: error.to_string(),
+                }));
+            }
+        };
+        if let Some(feature) = missing_codec(frame.info.compression()).filter(|_| frame.info.record_count > 0) {
+            let needed_for = "reading batches that are compressed with it";
+            break Some(Error::MissingFeature { feature, needed_for });
+        }
+        len += frame.len;
+        if frame.next_offset > end {
+            note(frame.leader_epoch, frame.base_offset.max(end));
+            end = frame.next_offset;
+        }
+    };
+    Sound { len, end, error }
+}
+
+/// The feature that this build lacks for a codec. Skipping such batches would lose sound records.
+fn missing_codec(codec: i16) -> Option<&'static str> {
+    let (feature, is_built) = match codec {
+        1 => ("gzip", cfg!(feature = "gzip")),
+        2 => ("snappy", cfg!(feature = "snappy")),
+        3 => ("lz4", cfg!(feature = "lz4")),
+        4 => ("zstd", cfg!(feature = "zstd")),
+        _ => return None,
+    };
+    (!is_built).then_some(feature)
 }
 
 /// The names and values of a record's headers.

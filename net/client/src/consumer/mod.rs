@@ -19,6 +19,7 @@ mod partition_lists;
 mod position;
 mod reads;
 mod record;
+pub mod share;
 mod shared;
 mod subscription;
 

@@ -80,8 +80,10 @@ pub enum Seek {
 }
 
 /// Groups the entries of a request by topic. Entries of one topic must be next to each other.
-pub(super) fn by_topic<'a, P>(entries: impl IntoIterator<Item = (&'a ByteString, P)>) -> Vec<(ByteString, Vec<P>)> {
-    let mut topics: Vec<(ByteString, Vec<P>)> = Vec::new();
+pub(super) fn by_topic<'a, T: Clone + PartialEq + 'a, P>(
+    entries: impl IntoIterator<Item = (&'a T, P)>,
+) -> Vec<(T, Vec<P>)> {
+    let mut topics: Vec<(T, Vec<P>)> = Vec::new();
     for (topic, entry) in entries {
         match topics.last_mut() {
             Some((last, entries)) if last == topic => entries.push(entry),

@@ -93,6 +93,17 @@ pub enum ConsumeError {
     /// Too many commits wait for the coordinator.
     #[error("{limit} commits are pending: wait for one to finish")]
     TooManyCommits { limit: usize },
+    /// A verdict or renewal in a share group was not confirmed, so the records may be delivered again.
+    #[error(
+        "offsets {offset} to {last_offset} of {topic}-{partition} are not acknowledged, and may be delivered again: {cause}"
+    )]
+    NotAcknowledged {
+        topic: String,
+        partition: i32,
+        offset: i64,
+        last_offset: i64,
+        cause: Box<Error>,
+    },
     /// Another consumer has joined with the same instance id. This one gets no more partitions.
     #[error("another member of group {group} has the instance id {instance_id}: give each consumer its own")]
     Fenced { group: String, instance_id: String },
@@ -108,6 +119,7 @@ impl ConsumeError {
                 | Self::NoCoordinator { .. }
                 | Self::UnknownPartition { .. }
                 | Self::TooManyCommits { .. }
+                | Self::NotAcknowledged { .. }
         )
     }
 

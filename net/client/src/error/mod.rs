@@ -243,6 +243,9 @@ pub fn is_retriable_code(code: i16) -> bool {
                 | E::UnknownTopicId
                 | E::InconsistentTopicId
                 | E::FetchSessionTopicIdError
+                | E::ShareSessionNotFound
+                | E::InvalidShareSessionEpoch
+                | E::ShareSessionLimitReached
         )
     )
 }

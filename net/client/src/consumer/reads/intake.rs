@@ -11,7 +11,7 @@ use crate::{
         batch::{Batch, Contents},
         config::Reset,
         event::Cause,
-        frames::Frame,
+        frames::{self, Sound},
         position::{NO_EPOCH, Seek, TopicPartition},
     },
     error::{ConsumeError, Error},
@@ -77,34 +77,11 @@ impl Reads {
         let (Cursor::At(start), Some(high_watermark)) = (partition.cursor, partition.high_watermark) else {
             return;
         };
-        let (mut sound_bytes, mut end) = (0, start);
-        let error = loop {
-            let frame = match Frame::first(&bytes[sound_bytes..], self.config.check_crcs) {
-                Ok(Some(frame)) => frame,
-                // Kafka cuts the last batch at the size limit.
-                Ok(None) => break None,
-                Err(error) => {
-                    break Some(Error::Consume(ConsumeError::Damaged {
-                        topic: key.topic.to_string(),
-                        partition: key.partition,
-                        offset: end,
-                        reason: error.to_string(),
-                    }));
-                }
-            };
-            if let Some(feature) = missing_codec(frame.info.compression()).filter(|_| frame.info.record_count > 0) {
-                let needed_for = "reading batches that are compressed with it";
-                break Some(Error::MissingFeature { feature, needed_for });
-            }
-            sound_bytes += frame.len;
-            if frame.next_offset > end {
-                partition.epochs.note(frame.leader_epoch, frame.base_offset.max(end));
-                end = frame.next_offset;
-            }
-        };
+        let note_epoch = |epoch, offset| partition.epochs.note(epoch, offset);
+        let Sound { len, end, error } = frames::scan(key, &bytes, start, self.config.check_crcs, note_epoch);
         if end > start {
-            bytes.truncate(sound_bytes);
-            self.fetched_bytes += sound_bytes as u64;
+            bytes.truncate(len);
+            self.fetched_bytes += len as u64;
             partition.cursor = Cursor::At(end);
             partition.note_success(self.now);
             let contents = Contents {
@@ -322,16 +299,4 @@ fn refusal(key: &TopicPartition, code: i16) -> Error {
         format!("partition {} of topic {}", key.partition, key.topic),
         None,
     )
-}
-
-/// The feature that this build lacks for a codec. Skipping such batches would lose sound records.
-fn missing_codec(codec: i16) -> Option<&'static str> {
-    let (feature, is_built) = match codec {
-        1 => ("gzip", cfg!(feature = "gzip")),
-        2 => ("snappy", cfg!(feature = "snappy")),
-        3 => ("lz4", cfg!(feature = "lz4")),
-        4 => ("zstd", cfg!(feature = "zstd")),
-        _ => return None,
-    };
-    (!is_built).then_some(feature)
 }
