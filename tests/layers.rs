@@ -28,8 +28,8 @@ const LAYERS: &[&str] = &[
     "replication",
     "compaction",
     "peers",
-    "coordinator",
     "share",
+    "coordinator",
     "kafka",
 ];
 
