@@ -8,5 +8,6 @@ mod images;
 mod patterns;
 mod quorum;
 mod replica;
+mod share_partition;
 mod share_state;
 mod transaction;

@@ -1,0 +1,202 @@
+//! How locks end: by an acknowledgement, with their session, or by time.
+
+use std::ops::Range;
+
+use millrace_engine::Offset;
+use thiserror::Error;
+
+use super::{
+    Counts, Holder, Limits, SharePartition,
+    runs::{Run, State},
+};
+use crate::share::dead_letters::Cause;
+
+/// What a worker says of a record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// There is no record at this offset.
+    Gap,
+    /// It was processed.
+    Accept,
+    /// It is to be delivered again.
+    Release,
+    /// It cannot be processed.
+    Reject,
+    /// It is still being processed, and its lock begins again (KIP-1222).
+    Renew,
+}
+
+impl Verdict {
+    /// The verdict with this number in Kafka's protocol.
+    #[must_use]
+    pub fn of_code(code: i8) -> Option<Self> {
+        let all = [Self::Gap, Self::Accept, Self::Release, Self::Reject, Self::Renew];
+        all.get(usize::try_from(code).ok()?).copied()
+    }
+}
+
+/// One verdict for neighbouring offsets.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Acknowledgement {
+    /// The offsets.
+    pub offsets: Range<Offset>,
+    /// What becomes of them.
+    pub verdict: Verdict,
+}
+
+/// Why acknowledgements are refused. None of them has any effect then.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum AcknowledgeError {
+    /// The ranges are empty, descend or overlap.
+    #[error("the acknowledgement at offset {offset} is empty, or does not follow the one before")]
+    Unordered {
+        /// The first offset of that range.
+        offset: Offset,
+    },
+    /// The worker has no lock on the record.
+    #[error(
+        "this member has no lock on offset {offset}: the lock has expired (see share.record.lock.duration.ms), the \
+         leader has changed, or the record was already acknowledged"
+    )]
+    NotHeld {
+        /// The first such offset.
+        offset: Offset,
+    },
+    /// The range goes beyond everything that was delivered.
+    #[error("offset {offset} has not been delivered")]
+    NotDelivered {
+        /// The first such offset.
+        offset: Offset,
+    },
+    /// The group does not allow [`Verdict::Renew`].
+    #[error("locks cannot be renewed: the group has share.renew.acknowledge.enable=false")]
+    RenewDisabled,
+}
+
+impl SharePartition {
+    /// Applies a worker's acknowledgements. They are confirmed once the [`version`](Self::version)
+    /// after this call is committed. As in Kafka, offsets below the start offset are ignored.
+    ///
+    /// # Errors
+    /// [`AcknowledgeError`].
+    pub fn acknowledge(
+        &mut self,
+        now_ms: i64,
+        holder: Holder,
+        all: &[Acknowledgement],
+    ) -> Result<(), AcknowledgeError> {
+        let mut previous_end = Offset(0);
+        for Acknowledgement { offsets, verdict } in all {
+            if offsets.is_empty() || offsets.start < std::mem::replace(&mut previous_end, offsets.end) {
+                return Err(AcknowledgeError::Unordered { offset: offsets.start });
+            }
+            if *verdict == Verdict::Renew && !self.limits.may_renew {
+                return Err(AcknowledgeError::RenewDisabled);
+            }
+            self.check_held(holder, offsets)?;
+        }
+        let ranges: Vec<_> = all.iter().map(|one| (one.offsets.clone(), one.verdict)).collect();
+        let (limits, counts) = (&self.limits, &mut *self.counts.borrow_mut());
+        let until_ms = now_ms + limits.lock_ms;
+        self.runs.change(&ranges, |run, verdict| match verdict {
+            Verdict::Gap => run.set(State::Archived),
+            Verdict::Accept => {
+                counts.accepted += run.len() as u64;
+                run.set(State::Acknowledged);
+            }
+            Verdict::Release => {
+                counts.released += run.len() as u64;
+                unlock(run, limits, counts);
+            }
+            Verdict::Reject => {
+                counts.rejected += run.len() as u64;
+                give_up(run, Cause::Rejected, limits);
+            }
+            Verdict::Renew => {
+                counts.renewed += run.len() as u64;
+                run.state = State::Acquired { holder, until_ms };
+                // The lock duration may have been lowered.
+                self.next_expiry_ms = self.next_expiry_ms.map(|next| next.min(until_ms));
+            }
+        });
+        Ok(())
+    }
+
+    fn check_held(&self, holder: Holder, offsets: &Range<Offset>) -> Result<(), AcknowledgeError> {
+        let end = self.runs.end();
+        if offsets.end > end {
+            let offset = offsets.start.max(end);
+            // Kafka has a code for each of these cases.
+            return Err(match end == self.runs.start() {
+                true => AcknowledgeError::NotHeld { offset },
+                false => AcknowledgeError::NotDelivered { offset },
+            });
+        }
+        let mut within = (self.runs.from(offsets.start).iter()).take_while(|run| run.first < offsets.end);
+        match within.find(|run| !is_held_by(run, holder)) {
+            Some(run) => Err(AcknowledgeError::NotHeld {
+                offset: run.first.max(offsets.start),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Releases all records of a session that has ended. Their delivery counts, since one of them may
+    /// have crashed the worker.
+    pub fn release(&mut self, holder: Holder) {
+        let (limits, counts) = (&self.limits, &mut *self.counts.borrow_mut());
+        let release = |run: &mut Run| {
+            counts.released += run.len() as u64;
+            unlock(run, limits, counts);
+        };
+        self.runs.change_where(|run| is_held_by(run, holder), release);
+    }
+
+    /// When to call [`expire`](Self::expire). No lock may be due then.
+    #[must_use]
+    pub fn next_expiry_ms(&self) -> Option<i64> {
+        self.next_expiry_ms
+    }
+
+    /// Releases the records whose locks have expired.
+    pub fn expire(&mut self, now_ms: i64) {
+        let deadline = |run: &Run| match run.state {
+            State::Acquired { until_ms, .. } => Some(until_ms),
+            _ => None,
+        };
+        let (limits, counts) = (&self.limits, &mut *self.counts.borrow_mut());
+        let expire = |run: &mut Run| {
+            counts.expired += run.len() as u64;
+            unlock(run, limits, counts);
+        };
+        let is_due = |run: &Run| deadline(run).is_some_and(|until_ms| until_ms <= now_ms);
+        self.runs.change_where(is_due, expire);
+        self.next_expiry_ms = self.runs.iter().filter_map(deadline).min();
+    }
+
+    /// Gives up available records without a delivery left, as there are after the limit was lowered.
+    pub(super) fn give_up_exhausted(&mut self) {
+        let (limits, counts) = (&self.limits, &mut *self.counts.borrow_mut());
+        let is_exhausted = |run: &Run| run.state == State::Available && run.delivery_count >= limits.deliveries_max;
+        self.runs.change_where(is_exhausted, |run| unlock(run, limits, counts));
+    }
+}
+
+fn is_held_by(run: &Run, by: Holder) -> bool {
+    matches!(run.state, State::Acquired { holder, .. } if holder == by)
+}
+
+fn unlock(run: &mut Run, limits: &Limits, counts: &mut Counts) {
+    if run.delivery_count < limits.deliveries_max {
+        return run.set(State::Available);
+    }
+    counts.exhausted += run.len() as u64;
+    give_up(run, Cause::DeliveryLimit, limits);
+}
+
+fn give_up(run: &mut Run, cause: Cause, limits: &Limits) {
+    run.set(match limits.has_dead_letters {
+        true => State::Archiving(cause),
+        false => State::Archived,
+    });
+}

@@ -1,0 +1,218 @@
+//! Which of the records that were read a worker gets.
+
+use std::ops::Range;
+
+use millrace_engine::Offset;
+
+use super::{
+    Holder, SharePartition,
+    runs::{Run, State},
+};
+
+/// What a worker asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct Demand {
+    /// Who gets the locks.
+    pub holder: Holder,
+    /// Most records. The last batch is completed beyond that, unless `is_record_limit`.
+    pub max_records: usize,
+    /// Whether `max_records` is exact (KIP-1206).
+    pub is_record_limit: bool,
+}
+
+/// What a read of the log has found.
+#[derive(Clone, Debug)]
+pub struct Supply {
+    /// The offsets that were read, from one that [`SharePartition::acquirable`] has returned.
+    pub offsets: Range<Offset>,
+    /// The batches with records to deliver, ascending; the first may begin earlier. All other offsets
+    /// are holes: markers, aborted transactions, or batches that compaction has removed.
+    pub batches: Vec<Range<Offset>>,
+}
+
+/// Records that a worker has locked.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Acquired {
+    /// Their offsets. Compaction may have removed some from their batch; the worker reports those.
+    pub offsets: Range<Offset>,
+    /// Which delivery this is, from 1.
+    pub delivery_count: i16,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Lock,
+    Skip,
+}
+
+/// An acquisition while it is worked out.
+struct Plan {
+    steps: Vec<(Range<Offset>, Step)>,
+    max_records: usize,
+    is_record_limit: bool,
+    taken: usize,
+    /// The end of the batch from which records were last taken.
+    batch_end: Offset,
+    /// The delivery count of the records taken, if they are suspect.
+    suspect_count: Option<i16>,
+    /// What [`Limits::locks_max`](super::Limits::locks_max) leaves.
+    free_locks: usize,
+    /// What [`Limits::runs_max`](super::Limits::runs_max) leaves.
+    free_runs: usize,
+}
+
+impl Plan {
+    fn add(&mut self, offsets: Range<Offset>, step: Step) {
+        match self.steps.last_mut() {
+            Some((last, kind)) if *kind == step && last.end == offsets.start => last.end = offsets.end,
+            _ => self.steps.push((offsets, step)),
+        }
+    }
+}
+
+impl SharePartition {
+    /// The offset to read next, and roughly how many records could be acquired. `None` while the
+    /// limits allow no more. The log may end before that offset.
+    #[must_use]
+    pub fn acquirable(&self) -> Option<(Offset, usize)> {
+        let (free_locks, free_runs) = self.room();
+        let count = self.runs.tally().available + free_locks.min(free_runs);
+        (count > 0).then(|| (self.runs.available_from(self.runs.start()).first, count))
+    }
+
+    /// How many more records may be unfinished, and how many more runs there may be. Each unfinished
+    /// record counts as a run, since acknowledgements can make it one.
+    fn room(&self) -> (usize, usize) {
+        if self.writes.is_stalled() {
+            return (0, 0);
+        }
+        let tally = self.runs.tally();
+        (
+            self.limits.locks_max.saturating_sub(tally.unfinished()),
+            (self.limits.runs_max).saturating_sub(tally.unfinished() + tally.finished_runs),
+        )
+    }
+
+    /// Locks the first available records of `supply`, and archives the holes on the way.
+    pub fn acquire(&mut self, now_ms: i64, demand: Demand, supply: &Supply) -> Vec<Acquired> {
+        let plan = self.plan(demand, supply);
+        let until_ms = now_ms + self.limits.lock_ms;
+        let mut counts = self.counts.borrow_mut();
+        let mut acquired: Vec<Acquired> = Vec::new();
+        self.runs.change(&plan.steps, |run, step| {
+            if *step == Step::Skip {
+                return run.set(State::Archived);
+            }
+            counts.delivered += run.len() as u64;
+            counts.redelivered += if run.delivery_count > 0 { run.len() as u64 } else { 0 };
+            let holder = demand.holder;
+            run.state = State::Acquired { holder, until_ms };
+            run.delivery_count += 1;
+            run.delivery_size = u16::try_from(plan.taken).unwrap_or(u16::MAX);
+            match acquired.last_mut() {
+                Some(last) if last.offsets.end == run.first && last.delivery_count == run.delivery_count => {
+                    last.offsets.end = run.end;
+                }
+                _ => acquired.push(Acquired {
+                    offsets: run.first..run.end,
+                    delivery_count: run.delivery_count,
+                }),
+            }
+        });
+        if !acquired.is_empty() {
+            self.next_expiry_ms = Some(self.next_expiry_ms.map_or(until_ms, |next| next.min(until_ms)));
+        }
+        acquired
+    }
+
+    fn plan(&self, demand: Demand, supply: &Supply) -> Plan {
+        let (free_locks, free_runs) = self.room();
+        let mut plan = Plan {
+            steps: Vec::new(),
+            max_records: demand.max_records,
+            is_record_limit: demand.is_record_limit,
+            taken: 0,
+            batch_end: Offset::MIN,
+            suspect_count: None,
+            free_locks,
+            free_runs,
+        };
+        let mut batches = supply.batches.iter().peekable();
+        let mut at = supply.offsets.start.min(self.runs.end());
+        loop {
+            let mut run = self.runs.available_from(at);
+            run.end = run.end.min(supply.offsets.end);
+            if run.first >= run.end || run.first < supply.offsets.start {
+                return plan;
+            }
+            let is_new = run.first >= self.runs.end();
+            while batches.next_if(|batch| batch.end <= run.first).is_some() {}
+            match batches.peek() {
+                Some(batch) if batch.start <= run.first => {
+                    run.end = run.end.min(batch.end);
+                    let count = self.take(&mut plan, &run, batch.end, is_new);
+                    if count > 0 {
+                        plan.add(run.first..run.first + count as i64, Step::Lock);
+                    }
+                    if count < run.len() {
+                        return plan;
+                    }
+                }
+                _ if is_new && plan.free_runs == 0 => return plan,
+                next => {
+                    run.end = next.map_or(run.end, |batch| batch.start.min(run.end));
+                    plan.free_runs -= usize::from(is_new);
+                    plan.add(run.first..run.end, Step::Skip);
+                }
+            }
+            at = run.end;
+        }
+    }
+
+    /// How many records the plan takes of an available run within one batch.
+    fn take(&self, plan: &mut Plan, run: &Run, batch_end: Offset, is_new: bool) -> usize {
+        let suspect_size = self.suspect_size(run);
+        let suspect_count = suspect_size.map(|_| run.delivery_count);
+        if plan.taken > 0 && suspect_count != plan.suspect_count {
+            return 0;
+        }
+        if let Some(size) = suspect_size {
+            plan.max_records = plan.max_records.min(size);
+            plan.is_record_limit = true;
+        }
+        let mut allowed = plan.max_records.saturating_sub(plan.taken);
+        if is_new {
+            allowed = allowed.min(plan.free_locks);
+        }
+        if !plan.is_record_limit && (allowed > 0 || batch_end == plan.batch_end) {
+            // A batch is sent whole anyway, so it is split only if it alone exceeds the locks.
+            allowed = self.limits.locks_max;
+        }
+        let mut count = run.len().min(allowed);
+        if is_new {
+            count = count.min(plan.free_runs);
+            plan.free_runs -= count;
+            plan.free_locks = plan.free_locks.saturating_sub(count);
+        }
+        plan.taken += count;
+        plan.batch_end = batch_end;
+        plan.suspect_count = suspect_count;
+        count
+    }
+
+    /// Records that have used half their deliveries are *suspect*: one of them may crash workers. They
+    /// are delivered apart from others, half as many each time, and alone at the last attempt, so that
+    /// only that one is given up. Returns how many go together.
+    fn suspect_size(&self, run: &Run) -> Option<usize> {
+        let deliveries_max = self.limits.deliveries_max;
+        if run.delivery_count < (deliveries_max - deliveries_max / 2).max(2) {
+            return None;
+        }
+        let is_last = run.delivery_count + 1 >= deliveries_max;
+        Some(if is_last {
+            1
+        } else {
+            usize::from(run.delivery_size / 2).max(1)
+        })
+    }
+}

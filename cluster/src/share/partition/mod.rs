@@ -1,0 +1,208 @@
+//! One partition as one share group sees it (KIP-932): which records are available, locked by a
+//! worker, or finished.
+//!
+//! `runs.rs` stores that, `acquire.rs` locks records, `acknowledge.rs` unlocks them, and `writes.rs`
+//! tracks what the share coordinator has committed. The broker's `share` module drives it on the
+//! shard that leads the partition.
+
+mod acknowledge;
+mod acquire;
+mod runs;
+mod writes;
+
+use std::{cell::RefCell, rc::Rc};
+
+use millrace_engine::Offset;
+
+pub use self::{
+    acknowledge::{AcknowledgeError, Acknowledgement, Verdict},
+    acquire::{Acquired, Demand, Supply},
+    writes::{Version, Write},
+};
+use self::{
+    runs::{Run, Runs, State},
+    writes::Writes,
+};
+use super::{
+    dead_letters::{Cause, Undelivered},
+    state::{BATCHES_MAX, DeliveryState, StateBatch},
+};
+
+/// The highest [`Limits::runs_max`]. A moving log start may add one more run.
+pub const RUNS_MAX: usize = BATCHES_MAX - 1;
+
+/// Who holds locks: one share session.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Holder(pub u64);
+
+/// The settings that apply to a share partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Limits {
+    /// How long a lock lasts.
+    pub lock_ms: i64,
+    /// Deliveries of one record.
+    pub deliveries_max: i16,
+    /// No new batch is begun while so many records are unfinished.
+    pub locks_max: usize,
+    /// Bound of unfinished records plus runs of finished ones, at most [`RUNS_MAX`].
+    pub runs_max: usize,
+    /// Whether locks may be renewed.
+    pub may_renew: bool,
+    /// Whether records that are given up go to a dead-letter topic.
+    pub has_dead_letters: bool,
+}
+
+/// Numbers of records, for metrics.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Counts {
+    /// Acquired, for the first time or again.
+    pub delivered: u64,
+    /// Acquired again.
+    pub redelivered: u64,
+    /// Accepted.
+    pub accepted: u64,
+    /// Released, by an acknowledgement or at the end of a session.
+    pub released: u64,
+    /// Rejected.
+    pub rejected: u64,
+    /// Whose lock was renewed.
+    pub renewed: u64,
+    /// Whose lock has expired.
+    pub expired: u64,
+    /// Given up at the delivery limit.
+    pub exhausted: u64,
+}
+
+/// The delivery state of one partition for one group.
+///
+/// After any change, call [`take_write`](Self::take_write), and look at
+/// [`next_expiry_ms`](Self::next_expiry_ms) and [`dead_letters`](Self::dead_letters).
+///
+/// - All records below the start offset are finished, and the one at it is not.
+/// - A change is never rolled back, because a failed write may have been stored. It is written
+///   again, and no new record is acquired until that succeeds.
+/// - Locks are not stored. The next leader finds locked records available.
+#[derive(Debug)]
+pub struct SharePartition {
+    runs: Runs,
+    writes: Writes,
+    limits: Limits,
+    /// No lock expires before this.
+    next_expiry_ms: Option<i64>,
+    counts: Rc<RefCell<Counts>>,
+}
+
+impl SharePartition {
+    /// A partition that the group has never used. Nothing is acquired until `start` is committed:
+    /// the next leader might otherwise choose a later one.
+    #[must_use]
+    pub fn begin(start: Offset, limits: Limits, counts: Rc<RefCell<Counts>>) -> Self {
+        let mut partition = Self::load(start, &[], limits, counts);
+        partition.write_all_again();
+        partition
+    }
+
+    /// A partition with the stored state. What happens to its records is added to `counts`.
+    #[must_use]
+    pub fn load(start: Offset, batches: &[StateBatch], limits: Limits, counts: Rc<RefCell<Counts>>) -> Self {
+        let runs = batches.iter().map(|batch| {
+            let state = match batch.state {
+                DeliveryState::Available => State::Available,
+                DeliveryState::Acknowledged => State::Acknowledged,
+                DeliveryState::Archived => State::Archived,
+                // The cause is not stored.
+                DeliveryState::Archiving if batch.delivery_count < limits.deliveries_max => {
+                    State::Archiving(Cause::Rejected)
+                }
+                DeliveryState::Archiving => State::Archiving(Cause::DeliveryLimit),
+            };
+            let offsets = Offset(batch.first_offset)..Offset(batch.last_offset.saturating_add(1));
+            Run::stored(offsets, state, batch.delivery_count)
+        });
+        let mut partition = Self {
+            runs: Runs::new(start, runs),
+            writes: Writes::default(),
+            limits,
+            next_expiry_ms: None,
+            counts,
+        };
+        partition.give_up_exhausted();
+        partition
+    }
+
+    /// Applies changed settings. Locks keep their deadlines.
+    pub fn set_limits(&mut self, limits: Limits) {
+        let before = std::mem::replace(&mut self.limits, limits);
+        if limits.deliveries_max < before.deliveries_max {
+            self.give_up_exhausted();
+        }
+    }
+
+    /// The first offset that is not finished.
+    #[must_use]
+    pub fn start_offset(&self) -> Offset {
+        self.runs.start()
+    }
+
+    /// The number of locked records.
+    #[must_use]
+    pub fn locked(&self) -> usize {
+        self.runs.tally().locked
+    }
+
+    /// Bytes of memory beyond the structure itself.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.runs.memory_bytes()
+    }
+
+    /// Whether loading it again would give the same state.
+    #[must_use]
+    pub fn is_at_rest(&self) -> bool {
+        let tally = self.runs.tally();
+        tally.locked == 0 && tally.archiving == 0 && self.committed() >= self.version()
+    }
+
+    /// Archives the available records that the log no longer has. Locked ones may still be
+    /// acknowledged; call this again after they were released.
+    pub fn skip_below(&mut self, log_start: Offset) {
+        let start = self.runs.start();
+        if log_start <= start || self.runs.available_from(start).first >= log_start {
+            return;
+        }
+        self.runs.change(&[(start..log_start, ())], |run, ()| {
+            if run.state == State::Available {
+                run.set(State::Archived);
+            }
+        });
+    }
+
+    /// The first records for which a dead letter is due, at most `records_max`. Send them once the
+    /// present [`version`](Self::version) is committed, and then [`archive`](Self::archive) them.
+    #[must_use]
+    pub fn dead_letters(&self, mut records_max: usize) -> Vec<Undelivered> {
+        let mut due = Vec::new();
+        if self.runs.tally().archiving == 0 {
+            return due;
+        }
+        for run in self.runs.iter() {
+            if let (State::Archiving(cause), taken @ 1..) = (run.state, run.len().min(records_max)) {
+                records_max -= taken;
+                due.push(Undelivered {
+                    first_offset: run.first.0,
+                    last_offset: run.first.0 + taken as i64 - 1,
+                    delivery_count: run.delivery_count,
+                    cause,
+                });
+            }
+        }
+        due
+    }
+
+    /// Finishes records that [`dead_letters`](Self::dead_letters) has returned.
+    pub fn archive(&mut self, sent: &[Undelivered]) {
+        let offsets = |sent: &Undelivered| (Offset(sent.first_offset)..Offset(sent.last_offset + 1), ());
+        let sent: Vec<_> = sent.iter().map(offsets).collect();
+        self.runs.change(&sent, |run, ()| run.set(State::Archived));
+    }
+}
