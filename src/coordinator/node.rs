@@ -38,6 +38,7 @@ use crate::{
     shard::{context::Context, view::registered_anew},
     share::{
         dead_letters::DeadLetters,
+        partitions::SharePartitions,
         store::{Store, TopicCreator},
     },
 };
@@ -59,6 +60,8 @@ pub struct Node<P: NodePlatform = LinuxQuic> {
     pub share_store: Rc<Store<P>>,
     /// Writes and takes dead letters.
     pub dead_letters: Rc<DeadLetters<P>>,
+    /// The share partitions of the partitions that this shard leads.
+    pub shares: Rc<SharePartitions<P>>,
     /// Runs work on other shards.
     pub router: Router<Self>,
     /// On the first shard, once it is a member of the metadata quorum.
@@ -103,6 +106,7 @@ impl<P: NodePlatform> Node<P> {
                 context: Rc::clone(&replication.context),
                 transactions: Transactions::new(&replication),
                 share_coordinator: ShareCoordinator::new(&replication, handle()),
+                shares: SharePartitions::new(&replication, &share_store, &dead_letters),
                 share_store,
                 dead_letters,
                 replication,

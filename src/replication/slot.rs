@@ -157,6 +157,12 @@ impl Slot {
         self.replica().leader().is_some_and(Leader::has_others_in_sync)
     }
 
+    /// Whether no other replica in sync can still take itself for the leader.
+    #[must_use]
+    pub fn is_followed(&self) -> bool {
+        self.replica().leader().is_none_or(Leader::is_followed)
+    }
+
     /// Fails unless consumers may read from this replica under `epoch`; `followers`: also if it
     /// follows (KIP-392) and its log has not failed. A failed one gets no more records, and its
     /// consumers have to go back to the leader.

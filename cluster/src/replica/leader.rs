@@ -216,6 +216,14 @@ impl Leader {
         self.maximal_isr().any(|node| *node != self.me)
     }
 
+    /// Whether every other replica in sync has answered in this epoch. None of them then still takes
+    /// itself for the leader.
+    #[must_use]
+    pub fn is_followed(&self) -> bool {
+        let mut others = self.isr.iter().filter_map(|node| self.followers.get(node));
+        others.all(|follower| follower.durable_end >= Offset(0))
+    }
+
     fn maximal_isr(&self) -> impl Iterator<Item = &NodeId> {
         let proposed = self.proposed.iter().flat_map(|p| &p.proposal.isr);
         self.isr.iter().chain(proposed.map(|(node, _)| node))

@@ -6,6 +6,7 @@ mod lookup;
 mod read;
 mod wait;
 
+pub(crate) use self::read::read_one;
 pub use self::{
     append::{Acked, Append, Appended, Wait, append, append_if, append_marker, append_own},
     lookup::{Looked, Lookup, lookup, lookup_isolated},

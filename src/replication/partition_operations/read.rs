@@ -36,7 +36,7 @@ impl Isolation {
     }
 
     /// The offset after the last record that may be seen.
-    pub(super) fn limit(self, log: &LogState) -> Offset {
+    pub(crate) fn limit(self, log: &LogState) -> Offset {
         match self {
             Self::Uncommitted => log.high_watermark(),
             Self::Committed => log.last_stable_offset(),
@@ -151,7 +151,8 @@ pub async fn read_isolated<P: Platform>(
     given
 }
 
-async fn read_one<P: Platform>(
+/// Reads one partition, at most `max_bytes` unless `at_least_one`.
+pub(crate) async fn read_one<P: Platform>(
     replication: &Rc<Replication<P>>,
     read: &Read,
     isolation: Isolation,

@@ -1,0 +1,275 @@
+//! A share fetch on one shard: it stands in the lines of its partitions, and reads and acquires where
+//! it is the first.
+
+use std::{
+    future::poll_fn,
+    pin::pin,
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::Poll,
+    time::Duration,
+};
+
+use atomic_waker::AtomicWaker;
+use bytes::Bytes;
+use millrace_cluster::share::partition::{Acquired, Demand, Holder};
+use millrace_engine::{LeaderEpoch, PartitionKey, ReadError, host::Host, sync::WaitList};
+
+use super::{ShareError, SharePartitions, batches::Batches, instance::Instance};
+use crate::{
+    error::BrokerError,
+    replication::{
+        partition_operations::{self, Read},
+        services::Platform,
+    },
+};
+
+/// Rounds of reads that find only holes, after which a fetch returns empty and lets others read.
+const ROUNDS_MAX: u32 = 32;
+
+/// What a worker wants of the partitions of one shard.
+#[derive(Clone, Debug)]
+pub struct Fetch {
+    /// The group.
+    pub group: Arc<str>,
+    /// Who gets the locks.
+    pub holder: Holder,
+    /// Without repeats. The first ones are served first.
+    pub partitions: Vec<PartitionKey>,
+    /// Most records of all partitions. The last batch is completed unless `is_record_limit`.
+    pub max_records: usize,
+    /// Whether `max_records` is exact (KIP-1206).
+    pub is_record_limit: bool,
+    /// Most bytes of all partitions.
+    pub max_bytes: usize,
+    /// The first batch may exceed `max_bytes` (KIP-74).
+    pub at_least_one: bool,
+    /// Longest wait for a first record.
+    pub wait: Duration,
+}
+
+/// Records of one partition that a worker now holds.
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    /// Kafka batches. They may have further records, which the worker ignores.
+    pub records: Bytes,
+    /// Ascending.
+    pub acquired: Vec<Acquired>,
+}
+
+impl Delivery {
+    /// The number of acquired offsets.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        let each = self.acquired.iter().map(|run| run.offsets.end - run.offsets.start);
+        each.sum::<i64>() as usize
+    }
+}
+
+/// The partitions of a fetch that have records or an error.
+pub type Deliveries = Vec<(PartitionKey, Result<Delivery, ShareError>)>;
+
+/// Lets another thread end a fetch's wait. Of fetches with [sibling](Self::sibling) tickets only one
+/// acquires records, so a request can wait on several shards and still keep its limits.
+#[derive(Default, Debug)]
+pub struct Ticket {
+    is_claimed: Arc<AtomicBool>,
+    is_cancelled: AtomicBool,
+    waker: AtomicWaker,
+}
+
+impl Ticket {
+    /// A ticket for the same request on another shard.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self {
+            is_claimed: Arc::clone(&self.is_claimed),
+            ..Self::default()
+        }
+    }
+
+    /// Ends the wait. The fetch may already have acquired records, so its result still counts.
+    pub fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Release);
+        self.waker.wake();
+    }
+}
+
+/// A fetch in progress. It leaves the lines when it is dropped.
+struct Fetching<'a, P: Platform> {
+    shares: &'a SharePartitions<P>,
+    fetch: &'a Fetch,
+    ticket: &'a Ticket,
+    has_claimed: bool,
+    number: u64,
+    instances: Vec<Rc<Instance<P>>>,
+    /// What is left of the limits.
+    records_left: usize,
+    bytes_left: usize,
+    deliveries: Deliveries,
+}
+
+impl<P: Platform> Drop for Fetching<'_, P> {
+    fn drop(&mut self) {
+        self.instances.iter().for_each(|one| one.leave_line(self.number));
+    }
+}
+
+impl<P: Platform> SharePartitions<P> {
+    /// Acquires records of partitions that this shard leads. Returns as soon as some partition has
+    /// records or an error.
+    pub async fn fetch(self: &Rc<Self>, fetch: &Fetch, ticket: &Ticket) -> Deliveries {
+        let context = &self.replication.context;
+        let bell = Rc::new(WaitList::default());
+        let mut fetching = Fetching {
+            shares: self,
+            fetch,
+            ticket,
+            has_claimed: false,
+            number: self.fetches.replace(self.fetches.get() + 1),
+            instances: Vec::with_capacity(fetch.partitions.len()),
+            records_left: fetch.max_records,
+            bytes_left: fetch.max_bytes,
+            deliveries: Vec::new(),
+        };
+        for key in &fetch.partitions {
+            match self.open(&fetch.group, *key) {
+                Ok(instance) => {
+                    instance.join_line(fetching.number, &bell);
+                    fetching.instances.push(instance);
+                }
+                Err(error) => fetching.deliveries.push((*key, Err(error))),
+            }
+        }
+        let mut is_late = fetch.wait.is_zero() || !fetching.deliveries.is_empty();
+        let mut timer = pin!(context.sleep(fetch.wait));
+        for round in 0..ROUNDS_MAX {
+            let has_turn = fetching.wait_for_turn(&bell, |cx| {
+                is_late = is_late || timer.as_mut().poll(cx).is_ready();
+                is_late
+            });
+            if !has_turn.await || !fetching.serve(round).await {
+                break;
+            }
+            context.host.yield_now().await;
+        }
+        std::mem::take(&mut fetching.deliveries)
+    }
+}
+
+impl<P: Platform> Fetching<'_, P> {
+    /// Waits until a partition has records or an error for this fetch; false if none will. A late
+    /// fetch waits only for those before it in a line with records.
+    async fn wait_for_turn(
+        &self,
+        bell: &WaitList,
+        mut is_late: impl FnMut(&mut std::task::Context<'_>) -> bool,
+    ) -> bool {
+        let ring = bell.registration();
+        let mut hurried = Vec::new();
+        poll_fn(|cx| {
+            self.ticket.waker.register(cx.waker());
+            if self.ticket.is_cancelled.load(Ordering::Acquire) {
+                return Poll::Ready(false);
+            }
+            let mut has_records = false;
+            for instance in &self.instances {
+                let is_acquirable = instance.acquirable().is_some();
+                if instance.check_alive().is_err() || is_acquirable && instance.is_first(self.number) {
+                    return Poll::Ready(true);
+                }
+                has_records |= is_acquirable;
+            }
+            if is_late(cx) {
+                if !has_records {
+                    return Poll::Ready(false);
+                }
+                if hurried.is_empty() {
+                    hurried.extend(self.instances.iter().map(|one| one.hurried.registration()));
+                }
+                hurried.iter().for_each(|registration| registration.register(cx));
+            }
+            ring.register(cx);
+            self.instances.iter().for_each(|one| one.watch_log());
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Reads and acquires wherever this fetch is the first. Returns whether another round is useful:
+    /// it has only got past holes.
+    async fn serve(&mut self, round: u32) -> bool {
+        let mut has_advanced = false;
+        for place in 0..self.instances.len() {
+            let instance = Rc::clone(&self.instances[place]);
+            let before = instance.acquirable();
+            match self.acquire(&instance, round).await.transpose() {
+                Some(outcome) => self.deliveries.push((instance.slot.key, outcome)),
+                None => has_advanced |= instance.acquirable() != before,
+            }
+        }
+        self.deliveries.is_empty() && has_advanced
+    }
+
+    async fn acquire(&mut self, instance: &Instance<P>, round: u32) -> Result<Option<Delivery>, ShareError> {
+        instance.check_alive()?;
+        let at_least_one = self.fetch.at_least_one && self.records_left == self.fetch.max_records;
+        let has_room = self.records_left > 0 && (self.bytes_left > 0 || at_least_one);
+        let Some((offset, count)) = (instance.acquirable()).filter(|_| has_room && instance.is_first(self.number))
+        else {
+            return Ok(None);
+        };
+        let wanted_bytes = instance.sizes.get().bytes_for(count.min(self.records_left));
+        let read = Read {
+            key: instance.slot.key,
+            epoch: instance.epoch,
+            followers: false,
+            rack: None,
+            offset,
+            // Each round that finds only holes reads twice as much.
+            max_bytes: wanted_bytes.saturating_mul(1 << round).min(self.bytes_left),
+            last_fetched_epoch: LeaderEpoch::NONE,
+        };
+        let replication = &self.shares.replication;
+        let isolation = instance.isolation.get();
+        let given = match partition_operations::read_one(replication, &read, isolation, read.max_bytes, true).await {
+            Err(BrokerError::Read(ReadError::OffsetOutOfRange { log_start, .. })) if offset < log_start => {
+                instance.refresh();
+                return Ok(None);
+            }
+            other => other?,
+        };
+        instance.check_alive()?;
+        if given.bytes.len() > self.bytes_left && !at_least_one {
+            self.bytes_left = 0;
+            return Ok(None);
+        }
+        let batches = Batches::of(offset, given).map_err(BrokerError::from)?;
+        instance.sizes.set(batches.sizes().unwrap_or(instance.sizes.get()));
+        self.has_claimed = self.has_claimed || !self.ticket.is_claimed.swap(true, Ordering::AcqRel);
+        if !self.has_claimed {
+            self.ticket.cancel();
+            return Ok(None);
+        }
+        let demand = Demand {
+            holder: self.fetch.holder,
+            max_records: self.records_left,
+            is_record_limit: self.fetch.is_record_limit,
+        };
+        let now_ms = replication.context.monotonic_ms();
+        let acquired = instance.change(|state| state.acquire(now_ms, demand, &batches.supply));
+        let Some(acquired) = acquired.filter(|acquired| !acquired.is_empty()) else {
+            return Ok(None);
+        };
+        let delivery = Delivery {
+            records: batches.with(&acquired),
+            acquired,
+        };
+        self.records_left = self.records_left.saturating_sub(delivery.count());
+        self.bytes_left = self.bytes_left.saturating_sub(delivery.records.len());
+        Ok(Some(delivery))
+    }
+}

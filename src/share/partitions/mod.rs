@@ -1,0 +1,249 @@
+//! The share partitions of the partitions that one shard leads. `millrace_cluster::share::partition`
+//! decides, and this module carries out.
+//!
+//! A share partition is loaded by its first fetch, and lives for one leader epoch or until it is idle.
+//! `instance.rs` has its state and its line of waiting fetches, `upkeep.rs` the task that loads and
+//! writes it, `start.rs` the offset at which a new group begins, `fetch.rs` what a fetch does here,
+//! and `batches.rs` the records that it sends.
+
+mod batches;
+mod fetch;
+mod instance;
+mod start;
+mod upkeep;
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    ops::ControlFlow,
+    rc::Rc,
+    sync::Arc,
+};
+
+use futures_lite::future;
+use millrace_cluster::share::partition::{AcknowledgeError, Acknowledgement, Counts, Holder, SharePartition};
+use millrace_engine::{PartitionKey, host::Host, sync::Budget};
+use thiserror::Error;
+
+pub use self::fetch::{Deliveries, Delivery, Fetch, Ticket};
+use self::instance::{End, INSTANCE_BYTES, Instance};
+use super::{dead_letters::DeadLetters, store::Store};
+use crate::{
+    error::BrokerError,
+    log_rate_limiter::LogRateLimiter,
+    replication::{
+        Replication,
+        services::{LinuxQuic, Platform},
+    },
+};
+
+/// Share partitions may take this part of a shard's memory.
+const MEMORY_DIVISOR: u64 = 16;
+
+/// Why a share partition does not do what it was asked for.
+#[derive(Debug, Error)]
+pub enum ShareError {
+    /// The partition is not led here, or cannot be read.
+    #[error(transparent)]
+    Partition(#[from] BrokerError),
+    /// The acknowledgements are refused.
+    #[error(transparent)]
+    Acknowledge(#[from] AcknowledgeError),
+    /// The group has no state for the partition.
+    #[error("the share group has not been assigned this partition: join it with ShareGroupHeartbeat first")]
+    NotInitialized,
+    /// The acknowledgements were not committed in time. They may still take effect.
+    #[error("the share coordinator has not stored the acknowledgements in share.coordinator.write.timeout.ms")]
+    Unconfirmed,
+    /// The shard has no memory for another share partition.
+    #[error("this core has no memory left for another share partition: raise the broker's `memory`")]
+    NoRoom,
+}
+
+/// What the share partitions of one shard hold now, and have done since it started.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Totals {
+    /// Share partitions in memory.
+    pub partitions: u64,
+    /// Locked records.
+    pub locked: u64,
+    /// Fetches that wait, counted at each of their partitions.
+    pub waiting: u64,
+    /// Memory in use.
+    pub memory_bytes: u64,
+    /// Memory that may be in use.
+    pub memory_limit_bytes: u64,
+    /// What has become of records.
+    pub records: Counts,
+    /// Records whose dead letters were written.
+    pub dead_letters: u64,
+    /// Records that were archived although writing their dead letters had failed.
+    pub dead_letters_dropped: u64,
+    /// Writes to the share coordinator.
+    pub writes: u64,
+    /// Those that failed, and were repeated.
+    pub failed_writes: u64,
+}
+
+/// The share partitions of one group on a shard.
+type Instances<P> = BTreeMap<PartitionKey, Rc<Instance<P>>>;
+
+/// The share partitions of one shard.
+pub struct SharePartitions<P: Platform = LinuxQuic> {
+    replication: Rc<Replication<P>>,
+    store: Rc<Store<P>>,
+    dead_letters: Rc<DeadLetters<P>>,
+    by_group: RefCell<BTreeMap<Arc<str>, Instances<P>>>,
+    memory: Rc<Budget>,
+    /// Held by whoever looks for a start offset by time, which may decompress a whole batch.
+    time_lookup: Rc<Budget>,
+    /// Fetches so far: their order in every line.
+    fetches: Cell<u64>,
+    counts: Rc<RefCell<Counts>>,
+    /// The counters of writes and dead letters.
+    totals: RefCell<Totals>,
+    store_failures: LogRateLimiter,
+    no_room: LogRateLimiter,
+}
+
+impl<P: Platform> SharePartitions<P> {
+    /// A shard without share partitions.
+    #[must_use]
+    pub fn new(replication: &Rc<Replication<P>>, store: &Rc<Store<P>>, dead_letters: &Rc<DeadLetters<P>>) -> Rc<Self> {
+        let context = &replication.context;
+        let shares = Rc::new(Self {
+            replication: Rc::clone(replication),
+            store: Rc::clone(store),
+            dead_letters: Rc::clone(dead_letters),
+            by_group: RefCell::default(),
+            memory: Budget::new(context.settings().memory.0 / context.shared.shards as u64 / MEMORY_DIVISOR),
+            time_lookup: Budget::new(1),
+            fetches: Cell::new(0),
+            counts: Rc::default(),
+            totals: RefCell::default(),
+            store_failures: LogRateLimiter::default(),
+            no_room: LogRateLimiter::default(),
+        });
+        let weak = Rc::downgrade(&shares);
+        store.on_reset(move |group, key| {
+            if let Some(instance) = weak.upgrade().and_then(|shares| shares.find(group, key)) {
+                instance.end(End::Superseded);
+            }
+        });
+        shares
+    }
+
+    fn find(&self, group: &str, key: PartitionKey) -> Option<Rc<Instance<P>>> {
+        self.by_group.borrow().get(group)?.get(&key).cloned()
+    }
+
+    /// The share partition in the present leader epoch. It begins to load if it is not in memory.
+    fn open(self: &Rc<Self>, group: &Arc<str>, key: PartitionKey) -> Result<Rc<Instance<P>>, ShareError> {
+        if let Some(instance) = self.find(group, key).filter(|instance| instance.check_alive().is_ok()) {
+            return Ok(instance);
+        }
+        let (slot, epoch) = instance::leadership(&self.replication, key)?;
+        if self.memory.free() < INSTANCE_BYTES {
+            if let Some(before) = self.no_room.note() {
+                tracing::warn!(?group, partition = %key, before, "refused a share fetch: {}", ShareError::NoRoom);
+            }
+            return Err(ShareError::NoRoom);
+        }
+        let instance = Rc::new(Instance::new(&self.replication, group, slot, epoch, &self.memory));
+        let mut by_group = self.by_group.borrow_mut();
+        (by_group.entry(Arc::clone(group)).or_default()).insert(key, Rc::clone(&instance));
+        drop(by_group);
+        let upkeep = upkeep::run(Rc::clone(self), Rc::clone(&instance));
+        self.replication.context.host.spawn(upkeep);
+        Ok(instance)
+    }
+
+    /// Forgets an instance that has ended, unless its successor has already replaced it.
+    fn remove(&self, instance: &Rc<Instance<P>>) {
+        let mut by_group = self.by_group.borrow_mut();
+        let Some(of_group) = by_group.get_mut(&instance.group) else {
+            return;
+        };
+        if (of_group.get(&instance.slot.key)).is_some_and(|known| Rc::ptr_eq(known, instance)) {
+            of_group.remove(&instance.slot.key);
+        }
+        if of_group.is_empty() {
+            by_group.remove(&instance.group);
+        }
+    }
+
+    /// Applies a worker's acknowledgements for one partition, and waits until they are committed.
+    ///
+    /// # Errors
+    /// [`ShareError::Acknowledge`] if none has had an effect. After other errors all of them may have.
+    pub async fn acknowledge(
+        &self,
+        group: &str,
+        key: PartitionKey,
+        holder: Holder,
+        all: &[Acknowledgement],
+    ) -> Result<(), ShareError> {
+        let context = &self.replication.context;
+        let Some(first) = all.first() else { return Ok(()) };
+        let apply = |state: &mut SharePartition| {
+            let applied = state.acknowledge(context.monotonic_ms(), holder, all);
+            applied.map(|()| state.version())
+        };
+        let instance = self.find(group, key).filter(|instance| instance.check_alive().is_ok());
+        let Some((instance, applied)) = instance.as_ref().and_then(|i| Some((i, i.change(apply)?))) else {
+            instance::leadership(&self.replication, key)?;
+            let offset = first.offsets.start;
+            return Err(AcknowledgeError::NotHeld { offset }.into());
+        };
+        let version = applied?;
+        if instance.committed.get() >= version {
+            // A renewal writes nothing, so the share coordinator would not notice a later leader.
+            return Ok((instance.slot.check_not_deposed(&self.replication)).map_err(BrokerError::from)?);
+        }
+        let confirmed = instance.commits.wait(|| match instance.check_alive() {
+            _ if instance.committed.get() >= version => ControlFlow::Break(Ok(())),
+            Ok(()) => ControlFlow::Continue(version),
+            Err(end) => ControlFlow::Break(Err(end.into())),
+        });
+        let late = async {
+            context.sleep(context.settings().share_coordinator_write_timeout).await;
+            Err(ShareError::Unconfirmed)
+        };
+        future::or(confirmed, late).await
+    }
+
+    /// Releases the records that a session holds in this shard's partitions.
+    pub fn release(&self, group: &str, holder: Holder) {
+        let of_group = self.by_group.borrow().get(group).cloned().unwrap_or_default();
+        for instance in of_group.values() {
+            instance.change(|state| state.release(holder));
+        }
+    }
+
+    /// For metrics.
+    #[must_use]
+    pub fn totals(&self) -> Totals {
+        let memory = self.memory.usage();
+        let mut totals = Totals {
+            memory_bytes: memory.used,
+            memory_limit_bytes: memory.limit,
+            records: *self.counts.borrow(),
+            ..*self.totals.borrow()
+        };
+        for instance in self.by_group.borrow().values().flat_map(BTreeMap::values) {
+            totals.partitions += 1;
+            totals.locked += instance.look(SharePartition::locked).unwrap_or(0) as u64;
+            totals.waiting += instance.line_len() as u64;
+        }
+        totals
+    }
+}
+
+impl From<End> for ShareError {
+    fn from(end: End) -> Self {
+        match end {
+            End::Superseded => BrokerError::NotLeader.into(),
+            End::NotInitialized => Self::NotInitialized,
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Where a group begins in a partition that it has never used: `share.auto.offset.reset`.
+
+use bytes::Bytes;
+use millrace_cluster::group::settings::OffsetReset;
+use millrace_engine::{
+    BatchError, Offset,
+    host::Host,
+    kafka_batch::{BatchInfo, stored},
+    shard::RecordTimes,
+};
+use millrace_net::kafka::compression;
+
+use super::{SharePartitions, instance::Instance};
+use crate::{
+    error::BrokerError,
+    replication::{
+        partition_operations::{self, Lookup},
+        services::Platform,
+    },
+    shard::context::Context,
+};
+
+pub(super) async fn find<P: Platform>(shares: &SharePartitions<P>, of: &Instance<P>) -> Result<Offset, BrokerError> {
+    let (replication, context) = (&shares.replication, &shares.replication.context);
+    of.slot.wait_end_known(of.epoch).await?;
+    let times = Decompressed(context);
+    let look_up = async |lookup| {
+        let looked = partition_operations::lookup(replication, of.slot.key, of.epoch, lookup, &times).await;
+        looked.map(|looked| looked.offset)
+    };
+    let latest = look_up(Lookup::Latest).await?;
+    match context.group_settings(&of.group).share.auto_offset_reset {
+        OffsetReset::Latest => Ok(latest),
+        OffsetReset::Earliest => look_up(Lookup::Earliest).await,
+        OffsetReset::ByDuration { ms } => {
+            let _turn = shares.time_lookup.acquire(1).await;
+            let found = look_up(Lookup::Time(context.wall_ms().saturating_sub(ms).max(0))).await?;
+            // All records may be older.
+            Ok(if found < Offset(0) { latest } else { found })
+        }
+    }
+}
+
+/// Decompresses a batch on a helper thread, up to `decompress.max.bytes`.
+struct Decompressed<'a, H: Host>(&'a Context<H>);
+
+impl<H: Host> RecordTimes for Decompressed<'_, H> {
+    async fn each(
+        &self,
+        info: &BatchInfo,
+        packed: Bytes,
+        visit: &mut dyn FnMut(i32, i64) -> bool,
+    ) -> Result<(), BatchError> {
+        let (codec, limit) = (info.compression(), self.0.settings().decompress_max_bytes.as_usize());
+        let decompress = move || compression::decompress(codec, &packed, limit);
+        let records = self.0.host.spawn_blocking(decompress).await;
+        let records = records.map_err(|e| BatchError::Decompress { reason: e.to_string() })?;
+        stored::for_each_record(&records, info, |record| visit(record.offset_delta, record.timestamp))
+    }
+}

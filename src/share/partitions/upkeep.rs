@@ -1,0 +1,234 @@
+//! The task of one share partition. It loads the state, and then writes changes, expires locks, sends
+//! dead letters and watches the log, until the leader epoch ends or the partition is idle.
+
+use std::{future::poll_fn, rc::Rc, task::Poll, time::Duration};
+
+use futures_lite::future;
+use millrace_cluster::share::{
+    dead_letters::DeadLetterError,
+    partition::{SharePartition, Write},
+    state::{StateError, Update},
+};
+use millrace_engine::{Offset, host::Host};
+
+use super::{
+    SharePartitions,
+    instance::{End, Instance},
+    start,
+};
+use crate::replication::services::Platform;
+
+/// Pause after a failed read or write. The store has already retried unless it was refused.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// First pause until the followers have answered a new leader.
+const FOLLOWERS_PAUSE: Duration = Duration::from_millis(1);
+/// A share partition without fetches and locks is dropped after this time.
+const IDLE_MS: i64 = 60_000;
+/// Records whose dead letters are sent together.
+const DEAD_LETTERS_MAX: usize = 10_000;
+
+pub(super) async fn run<P: Platform>(shares: Rc<SharePartitions<P>>, instance: Rc<Instance<P>>) {
+    let serve = async {
+        // In a box, so that its memory is not kept for the instance's life.
+        let state_epoch = match Box::pin(load(&shares, &instance)).await {
+            Ok(state_epoch) => state_epoch,
+            Err(end) => return end,
+        };
+        let writes = write_changes(&shares, &instance, state_epoch);
+        let letters = send_dead_letters(&shares, &instance);
+        future::or(writes, future::or(letters, keep_time(&shares, &instance))).await
+    };
+    let end = future::or(watch_log(&instance), serve).await;
+    instance.end(end);
+    shares.remove(&instance);
+}
+
+/// Calls the first fetch when the log has news, and returns when the instance ends.
+async fn watch_log<P: Platform>(instance: &Instance<P>) -> End {
+    let partition = &instance.slot.partition;
+    let (upkeep, log) = (
+        instance.upkeep.registration(),
+        partition.waits.readable_bytes.registration(),
+    );
+    let mut log_start = Offset::MIN;
+    poll_fn(|cx| {
+        if let Err(end) = instance.check_alive() {
+            return Poll::Ready(end);
+        }
+        upkeep.register(cx);
+        instance.is_watching_log.set(instance.line_len() > 0);
+        // Each move of the high watermark reaches 0. A new role or log start wakes any threshold.
+        log.register(if instance.is_watching_log.get() { 0 } else { u64::MAX }, cx);
+        let before = std::mem::replace(&mut log_start, partition.status().log_start);
+        if before != log_start {
+            instance.refresh();
+        }
+        instance.call_next();
+        Poll::Pending
+    })
+    .await
+}
+
+/// Reads the stored state, for as long as fetches ask for it. Returns its state epoch.
+async fn load<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) -> Result<i32, End> {
+    let (context, group, key) = (&shares.replication.context, &instance.group, instance.slot.key);
+    // After a planned change the previous leader still has its lease. Until it knows of the change, it
+    // would deliver records again that were acknowledged here.
+    let mut pause = FOLLOWERS_PAUSE;
+    while !instance.slot.is_followed() {
+        context.sleep(pause).await;
+        pause = RETRY_PAUSE.min(2 * pause);
+    }
+    loop {
+        let failure = match shares.store.read(group, key, instance.epoch).await {
+            Ok(stored) => {
+                let counts = Rc::clone(&shares.counts);
+                let state = match stored.start_offset.map(Offset) {
+                    Some(start) => Ok(SharePartition::load(
+                        start,
+                        &stored.batches,
+                        instance.refresh_limits(),
+                        counts,
+                    )),
+                    None => (start::find(shares, instance).await)
+                        .map(|start| SharePartition::begin(start, instance.refresh_limits(), counts)),
+                };
+                match state {
+                    Ok(state) => {
+                        warn_if_beyond_log(instance, state.start_offset());
+                        instance.activate(state);
+                        return Ok(stored.state_epoch);
+                    }
+                    Err(error) => error.to_string(),
+                }
+            }
+            Err(error) => end_after(&error).map_or_else(|| Ok(error.to_string()), Err)?,
+        };
+        if let Some(before) = shares.store_failures.note() {
+            tracing::warn!(?group, partition = %key, before, "cannot load a share partition yet: {failure}");
+        }
+        context.sleep(RETRY_PAUSE).await;
+        if instance.line_len() == 0 {
+            return Err(End::Superseded);
+        }
+    }
+}
+
+fn warn_if_beyond_log<P: Platform>(instance: &Instance<P>, start: Offset) {
+    let log_end = instance.slot.partition.status().log_end;
+    if start > log_end {
+        tracing::warn!(
+            group = ?instance.group, partition = %instance.slot.key, %start, %log_end,
+            "a share group starts beyond the end of the log, and gets no records below its start offset: if the log \
+             has lost records, move the group back with `millrace group seek`"
+        );
+    }
+}
+
+/// What an error of the store means for the instance; `None` if another attempt may succeed.
+fn end_after(error: &StateError) -> Option<End> {
+    match error {
+        StateError::NotEnabled | StateError::NotInitialized | StateError::UnknownPartition => Some(End::NotInitialized),
+        StateError::FencedStateEpoch | StateError::FencedLeaderEpoch | StateError::Invalid { .. } => {
+            Some(End::Superseded)
+        }
+        StateError::NoRoom | StateError::Unavailable { .. } => None,
+    }
+}
+
+/// Runs after the tasks that were ready with the first change, so that one write has all of theirs.
+async fn write_changes<P: Platform>(
+    shares: &Rc<SharePartitions<P>>,
+    instance: &Rc<Instance<P>>,
+    state_epoch: i32,
+) -> End {
+    loop {
+        let is_due = || instance.look(SharePartition::has_write)?.then_some(());
+        instance.upkeep.wait(is_due).await;
+        if let Some(next) = instance.change(SharePartition::take_write).flatten() {
+            let writing = write(Rc::clone(shares), Rc::clone(instance), state_epoch, next);
+            shares.replication.context.host.spawn(writing);
+        }
+    }
+}
+
+async fn write<P: Platform>(shares: Rc<SharePartitions<P>>, instance: Rc<Instance<P>>, state_epoch: i32, write: Write) {
+    let (group, key, version) = (&instance.group, instance.slot.key, write.version);
+    let update = Update {
+        state_epoch,
+        leader_epoch: instance.epoch.0,
+        start_offset: write.start_offset.0,
+        batches: write.batches,
+    };
+    shares.totals.borrow_mut().writes += 1;
+    let Err(error) = shares.store.write(group, key, update).await else {
+        // After a core transfer the successor may have loaded the state before this write.
+        if instance.check_alive().is_ok() {
+            instance.change(|state| state.written(version));
+        }
+        return;
+    };
+    shares.totals.borrow_mut().failed_writes += 1;
+    let end = end_after(&error);
+    if (end.is_none() || matches!(error, StateError::Invalid { .. }))
+        && let Some(before) = shares.store_failures.note()
+    {
+        tracing::warn!(
+            ?group, partition = %key, before,
+            "cannot store the state of a share partition, and its workers get no new records meanwhile: {error}"
+        );
+    }
+    if let Some(end) = end {
+        return instance.end(end);
+    }
+    shares.replication.context.sleep(RETRY_PAUSE).await;
+    instance.change(|state| state.write_failed(version));
+}
+
+/// Archives records also if their dead letters could not be written, so that none stays for ever.
+async fn send_dead_letters<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) -> End {
+    loop {
+        let due = |state: &SharePartition| (state.dead_letters(DEAD_LETTERS_MAX), state.version());
+        let (due, version) = (instance.upkeep)
+            .wait(|| instance.look(due).filter(|(due, _)| !due.is_empty()))
+            .await;
+        // Until then the next leader would deliver the records again.
+        let is_committed = || (instance.committed.get() >= version).then_some(());
+        instance.upkeep.wait(is_committed).await;
+        let sent = Box::pin(shares.dead_letters.send(&instance.group, instance.slot.key, &due)).await;
+        if let Err(end) = instance.check_alive() {
+            return end;
+        }
+        let records: i64 = due.iter().map(|run| run.last_offset - run.first_offset + 1).sum();
+        match sent {
+            Ok(()) => shares.totals.borrow_mut().dead_letters += records as u64,
+            // The lease has lapsed, or the partition is about to leave this shard.
+            Err(DeadLetterError::NotLeader) => {
+                shares.replication.context.sleep(RETRY_PAUSE).await;
+                continue;
+            }
+            Err(_) => shares.totals.borrow_mut().dead_letters_dropped += records as u64,
+        }
+        instance.change(|state| state.archive(&due));
+    }
+}
+
+/// Expires locks with one timer, and returns when the instance is idle.
+async fn keep_time<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) -> End {
+    let context = &shares.replication.context;
+    let next_expiry_ms = || instance.look(SharePartition::next_expiry_ms).flatten();
+    loop {
+        let now_ms = context.monotonic_ms();
+        if next_expiry_ms().is_some_and(|due_ms| due_ms <= now_ms) {
+            instance.change(|state| state.expire(now_ms));
+        }
+        let is_unused = instance.line_len() == 0 && now_ms - instance.used_ms.get() >= IDLE_MS;
+        if is_unused && instance.look(SharePartition::is_at_rest) == Some(true) {
+            return End::Superseded;
+        }
+        let due_ms = next_expiry_ms().unwrap_or(i64::MAX).min(now_ms + IDLE_MS);
+        let is_sooner = || next_expiry_ms().filter(|next_ms| *next_ms < due_ms).map(drop);
+        let time = Duration::from_millis((due_ms - now_ms).max(1) as u64);
+        future::or(instance.upkeep.wait(is_sooner), context.sleep(time)).await;
+    }
+}
