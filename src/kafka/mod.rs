@@ -5,7 +5,8 @@
 //! 3. [`auth`] says who clients are and what they may do.
 //! 4. [`service`] is the state of a shard, and of each of its clients.
 //! 5. [`common`] is what handlers share.
-//! 6. [`access`] takes out of a request what its client may not do; [`fetch`] reads partitions.
+//! 6. [`access`] takes out of a request what its client may not do; [`fetch`] reads partitions,
+//!    and [`share`] acquires and acknowledges their records for share groups.
 //! 7. [`handlers`] has one file for each API.
 //! 8. [`connection`] reads requests, calls handlers and keeps the order of responses; [`browse`]
 //!    reads records for the console.
@@ -23,6 +24,7 @@ pub mod limits;
 pub mod listen;
 pub(crate) mod local_sockets;
 pub mod service;
+pub mod share;
 
 #[cfg(not(test))]
 mod compat;

@@ -71,6 +71,8 @@ pub(super) struct Sizes {
     pub(super) buffers: Buffers,
     /// Memory of all consumer groups, on the first shard.
     pub(super) groups: GroupMemory,
+    /// Memory of the share sessions of all shards.
+    pub(super) share_sessions: usize,
     /// Segment files that are open at once.
     pub(super) open_files: usize,
     /// Connections of clients on all shards: the rest of the open files, so that logs always have
@@ -105,6 +107,7 @@ impl Sizes {
                 members: (settings.memory.0 / 8) as usize,
                 offsets: (settings.memory.0 / 8) as usize,
             },
+            share_sessions: (settings.memory.0 / 64) as usize,
             producers: (whole / 16 / PRODUCER_BYTES) as usize,
             buffers: Buffers {
                 requests: part / 8,

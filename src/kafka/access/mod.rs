@@ -7,6 +7,7 @@
 pub mod cluster;
 mod configs;
 pub mod groups;
+pub mod share;
 pub mod topics;
 mod transactions;
 

@@ -87,7 +87,8 @@ async fn respond(service: &Rc<Service>, request: ClientRequest, held: RequestPer
             produce(service, version, id, prepared, held).await
         }
         RequestBody::Fetch(r) => h::fetch::handle(service, version, id, peer, held, r).await,
-        RequestBody::ShareFetch(_) | RequestBody::ShareAcknowledge(_) => Reply::Close,
+        RequestBody::ShareFetch(r) => h::share_fetch::handle(service, version, id, peer, held, r).await,
+        RequestBody::ShareAcknowledge(mut r) => answer!(r, h::share_acknowledge::handle(service, peer, r).await),
         RequestBody::ListOffsets(mut r) => answer!(r, h::list_offsets::handle(service, version, r).await),
         RequestBody::Metadata(mut r) => answer!(r, h::metadata::handle(service, version, peer, r).await),
         RequestBody::OffsetCommit(mut r) => answer!(

@@ -53,6 +53,7 @@ use super::{
     handlers::produce,
     limits::{connection_counts::RefusalReason, response_memory::ConnectionUnread},
     service::{Reply, Service, quotas},
+    share,
 };
 
 /// Bytes of responses that are sent with one write. With so much unsent, no further request is
@@ -331,6 +332,7 @@ async fn converse(
     let answers = Rc::new(Answers::new(unread));
     let sender = millrace_runtime::spawn(send_answers(Rc::clone(&answers), writer));
     let result = read_requests(service, &mut reader, &answers, &mut peer).await;
+    share::close_sessions(service, &peer).await;
     answers.end_subscription().await;
     answers.closed.set(true);
     answers.changed.wake_all();

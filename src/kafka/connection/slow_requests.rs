@@ -63,7 +63,10 @@ impl Stages {
         let now = Instant::now();
         service.stats.note(api, now - self.admitted);
         let limit = service.context.settings().slow_request_log;
-        let waits = matches!(api, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup);
+        let waits = matches!(
+            api,
+            ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup
+        );
         if limit.is_zero() || now - self.began < limit || waits {
             return;
         }

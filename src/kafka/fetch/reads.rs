@@ -19,9 +19,9 @@ use crate::{
 };
 
 /// Pause before a partition that this node leads, but that its shard did not have, is read again.
-pub(super) const MOVING_PAUSE: Duration = Duration::from_millis(3);
+pub(crate) const MOVING_PAUSE: Duration = Duration::from_millis(3);
 /// Number of such attempts.
-pub(super) const MOVING_LOOKS: usize = 10;
+pub(crate) const MOVING_LOOKS: usize = 10;
 
 /// Properties of a fetch that concern all its partitions.
 pub struct Asked {

@@ -49,6 +49,8 @@ pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
 pub mod remove_raft_voter;
+pub mod share_acknowledge;
+pub mod share_fetch;
 pub(crate) mod subscribe;
 pub mod sync_group;
 pub mod txn_offset_commit;

@@ -1,8 +1,9 @@
 //! The state of a shard that serves Kafka clients, and what connections and handlers exchange: the
 //! client ([`Peer`]) and the response ([`Reply`]).
 //!
-//! Its parts are [`endpoints`] (addresses that clients see), [`sessions`] (of fetches), [`quotas`]
-//! (how fast clients may be), [`idle`] (closes connections without traffic) and [`api_stats`].
+//! Its parts are [`endpoints`] (addresses that clients see), [`sessions`] (of fetches),
+//! [`share_sessions`], [`quotas`] (how fast clients may be), [`idle`] (closes connections without
+//! traffic) and [`api_stats`].
 
 pub mod api_stats;
 pub mod endpoints;
@@ -13,6 +14,7 @@ mod peer;
 pub mod quotas;
 mod reply;
 pub mod sessions;
+pub mod share_sessions;
 pub(crate) mod subscriptions;
 mod unappended;
 
@@ -31,6 +33,7 @@ use self::{
     endpoints::{Departures, Endpoints},
     idle::Connections,
     sessions::Sessions,
+    share_sessions::ShareSessions,
     subscriptions::Subscriptions,
 };
 pub use self::{local::Local, owner::Owner, peer::Peer, reply::Reply, unappended::Unappended};
@@ -63,6 +66,8 @@ pub struct Clients {
     pub listeners: Vec<Security>,
     /// Addresses of the listeners whose clients need not say who they are.
     pub open_at: Vec<IpAddr>,
+    /// Sessions of the members of share groups.
+    pub share_sessions: ShareSessions,
 }
 
 impl Clients {
@@ -120,6 +125,8 @@ pub struct Service {
     pub requests: RequestMemory,
     /// Memory for responses to fetches.
     pub answers: Rc<Budget>,
+    /// What share fetches that wait may add to that memory when they get records: half as much.
+    pub(crate) share_promises: Rc<Budget>,
     /// Memory for other responses, until clients have read them.
     pub unread: Rc<UnreadResponses>,
     /// Settings of topics and brokers that one response may hold.
@@ -176,6 +183,7 @@ impl Service {
             subscriptions: Rc::default(),
             requests: RequestMemory::new(buffers.requests),
             answers: Budget::new(buffers.answers),
+            share_promises: Budget::new(buffers.answers / 2),
             unread: Rc::clone(&unread),
             settings_told_max: buffers.settings_told,
             long_responses: LongResponses::new(unread),

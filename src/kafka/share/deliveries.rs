@@ -1,0 +1,186 @@
+//! The records of one ShareFetch, from all shards concerned.
+//!
+//! Records are acquired only if the response has room for them. A first pass takes response memory
+//! and visits one shard after the other, until the request's limits are reached. If it finds nothing,
+//! the fetch waits on all shards at once, with a smaller share of the memory, and the first shard that
+//! has records serves it.
+
+use std::{collections::BTreeMap, future::poll_fn, rc::Rc, sync::Arc, task::Poll, time::Duration};
+
+use futures_lite::future;
+use millrace_engine::{PartitionKey, host::Host, sync::Permit};
+
+use super::shard_of;
+use crate::{
+    error::BrokerError,
+    hangups::Hangup,
+    kafka::{
+        fetch::reads::{MOVING_LOOKS, MOVING_PAUSE},
+        limits::response_memory,
+        service::Service,
+    },
+    router::{Part, by_shard},
+    share::partitions::{Deliveries, Delivery, Fetch, ShareError, Ticket},
+};
+
+/// Most bytes of a response, beyond its first batch. The first pass holds so much while it runs.
+pub const RESPONSE_BYTES_MAX: usize = 8 << 20;
+/// A fetch that waits is promised this part of the memory that is not promised to others.
+const PROMISE_DIVISOR: u64 = 32;
+/// Longest wait of a fetch that has only errors which last. Java's consumer would repeat it at once.
+const REFUSED_PAUSE: Duration = Duration::from_millis(100);
+
+/// Records or an error, for the partitions that have either.
+pub type Outcomes = BTreeMap<PartitionKey, Result<Delivery, ShareError>>;
+
+/// Acquires records of the partitions of `fetch`, on any shards. Returns them with their memory.
+pub async fn acquire(service: &Rc<Service>, mut fetch: Fetch, hangup: &Hangup) -> (Outcomes, Permit) {
+    let context = &service.context;
+    let deadline = context.host.uptime() + fetch.wait;
+    let time_left = || deadline.saturating_sub(context.host.uptime());
+    if fetch.partitions.len() > 1 {
+        // Each partition, and with it each shard, has its turn to be the first.
+        let first = fastrand::usize(..fetch.partitions.len());
+        fetch.partitions.rotate_left(first);
+    }
+    let mut outcomes = Outcomes::new();
+    let mut permit = service.answers.nothing();
+    let (mut looks, mut has_looked) = (0, false);
+    // Records for a client that has gone would lose one of their deliveries.
+    while future::poll_once(hangup.wait()).await.is_none() {
+        let parts = plan(service, &fetch, &mut outcomes);
+        // The client is told at once where else to ask.
+        let is_urgent = outcomes.values().flat_map(|o| o.as_ref().err()).any(|e| !is_lasting(e));
+        if has_looked && (is_urgent || time_left().is_zero()) {
+            break;
+        }
+        let deliveries = if !has_looked {
+            permit = response_memory::take(&service.answers, fetch.max_bytes, |time| context.sleep(time)).await;
+            visit(service, &fetch, parts, permit.bytes() as usize).await
+        } else if parts.is_empty() {
+            future::or(context.sleep(time_left().min(REFUSED_PAUSE)), hangup.wait()).await;
+            break;
+        } else {
+            wait(service, &fetch, parts, time_left(), hangup).await
+        };
+        let has_waited = std::mem::replace(&mut has_looked, true);
+        let records = deliveries.iter().flat_map(|(_, delivery)| delivery);
+        permit.resize(records.map(|delivery| delivery.records.len() as u64).sum());
+        if permit.bytes() > 0 || has_waited && deliveries.is_empty() {
+            outcomes.extend(deliveries);
+            break;
+        }
+        // A core transfer or a new leader epoch takes less time than a client's retry.
+        let is_moving = |outcome: &Result<_, _>| matches!(outcome, Err(ShareError::Partition(e)) if e.is_elsewhere());
+        if looks < MOVING_LOOKS && deliveries.iter().any(|(_, outcome)| is_moving(outcome)) {
+            (looks, has_looked) = (looks + 1, false);
+            context.sleep(MOVING_PAUSE).await;
+        } else {
+            outcomes.extend(deliveries);
+        }
+    }
+    (outcomes, permit)
+}
+
+/// Whether new metadata would not help the client, so that its other partitions are waited for.
+fn is_lasting(error: &ShareError) -> bool {
+    use BrokerError::{UnknownPartition, UnknownTopicId};
+    matches!(
+        error,
+        ShareError::NotInitialized | ShareError::NoRoom | ShareError::Partition(UnknownPartition | UnknownTopicId)
+    )
+}
+
+/// The partitions without an outcome, by shard. Those that this node does not lead get one.
+fn plan(service: &Service, fetch: &Fetch, outcomes: &mut Outcomes) -> Vec<Part<PartitionKey>> {
+    let view = service.context.view();
+    by_shard(fetch.partitions.iter().enumerate().filter_map(|(place, key)| {
+        if outcomes.contains_key(key) {
+            return None;
+        }
+        let shard = shard_of(&view, *key).map_err(|error| outcomes.insert(*key, Err(error.into())));
+        Some((place, shard.ok()?, *key))
+    }))
+}
+
+async fn ask(service: &Rc<Service>, shard: usize, fetch: Fetch, ticket: Arc<Ticket>) -> Deliveries {
+    let first = fetch.partitions[0];
+    let there = move |service: Rc<Service>| async move { service.node.shares.fetch(&fetch, &ticket).await };
+    let deliveries = service.router.call(service, shard, there).await;
+    deliveries.unwrap_or_else(|_| vec![(first, Err(BrokerError::Stopping.into()))])
+}
+
+/// Takes what is there now, up to `room` bytes.
+async fn visit(service: &Rc<Service>, fetch: &Fetch, parts: Vec<Part<PartitionKey>>, mut room: usize) -> Deliveries {
+    let (mut all, mut records_left) = (Deliveries::new(), fetch.max_records);
+    for part in parts {
+        let at_least_one = records_left == fetch.max_records;
+        if records_left == 0 || room == 0 && !at_least_one {
+            break;
+        }
+        let here = Fetch {
+            group: Arc::clone(&fetch.group),
+            partitions: part.items,
+            max_records: records_left,
+            max_bytes: room,
+            at_least_one,
+            wait: Duration::ZERO,
+            ..*fetch
+        };
+        let deliveries = ask(service, part.shard, here, Arc::default()).await;
+        for delivery in deliveries.iter().flat_map(|(_, delivery)| delivery) {
+            records_left = records_left.saturating_sub(delivery.count());
+            room = room.saturating_sub(delivery.records.len());
+        }
+        all.extend(deliveries);
+    }
+    all
+}
+
+/// Waits until one shard has records or an error, until `time` is over, or until the client hangs up.
+async fn wait(
+    service: &Rc<Service>,
+    fetch: &Fetch,
+    parts: Vec<Part<PartitionKey>>,
+    time: Duration,
+    hangup: &Hangup,
+) -> Deliveries {
+    // Holding response memory while waiting would take it from fetches that have records.
+    let mut promise = service.share_promises.nothing();
+    let share = service.share_promises.free() / PROMISE_DIVISOR;
+    promise.resize(share.min(service.answers.free()).min(fetch.max_bytes as u64));
+    let first = Ticket::default();
+    let tickets: Vec<_> = parts.iter().map(|_| Arc::new(first.sibling())).collect();
+    let ask_there = |(part, ticket): (Part<PartitionKey>, &Arc<Ticket>)| {
+        let there = Fetch {
+            group: Arc::clone(&fetch.group),
+            partitions: part.items,
+            max_bytes: promise.bytes() as usize,
+            wait: time,
+            ..*fetch
+        };
+        Box::pin(ask(service, part.shard, there, Arc::clone(ticket)))
+    };
+    let mut running: Vec<_> = parts.into_iter().zip(&tickets).map(ask_there).collect();
+    let (mut all, mut is_cancelled) = (Deliveries::new(), false);
+    poll_fn(|cx| {
+        running.retain_mut(|call| match call.as_mut().poll(cx) {
+            Poll::Ready(deliveries) => {
+                all.extend(deliveries);
+                false
+            }
+            Poll::Pending => true,
+        });
+        if !is_cancelled && !running.is_empty() && (running.len() < tickets.len() || hangup.poll(cx).is_ready()) {
+            is_cancelled = true;
+            tickets.iter().for_each(|ticket| ticket.cancel());
+        }
+        // Until one has records, any other may still return some that it has acquired.
+        match running.is_empty() || all.iter().any(|(_, outcome)| outcome.is_ok()) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    })
+    .await;
+    all
+}
