@@ -179,6 +179,17 @@ fn records_1() {
     check("metadata-records-1", &all(), encode, decode);
 }
 
+#[test]
+fn group_settings_6() {
+    let setting = |value: Option<&str>| MetadataRecord::Config {
+        resource: ConfigResource::Group("a group with a long id".into()),
+        name: "consumer.session.timeout.ms".into(),
+        value: value.map(Into::into),
+    };
+    let records = [("set", setting(Some("50000"))), ("remove", setting(None))];
+    check("group-settings-6", &records, encode, decode);
+}
+
 /// An archive has a variant's position, not its code in Kafka's protocol.
 #[test]
 fn acls_1() {
