@@ -2,6 +2,7 @@
 
 use bytestring::ByteString;
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
+use millrace_net::kafka::errors::ResponseError;
 use millrace_net::kafka::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, FindCoordinatorRequest,
     FindCoordinatorResponse, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse,
@@ -11,7 +12,6 @@ use millrace_net::kafka::messages::{
     delete_groups::DeletableGroupResult,
     describe_groups::DescribedGroup,
     find_coordinator::Coordinator,
-    offset_commit::{OffsetCommitResponsePartition, OffsetCommitResponseTopic},
     offset_delete::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic},
     offset_fetch::{
         OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
@@ -23,7 +23,10 @@ use uuid::Uuid;
 use super::{
     Ask, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, take_denied, take_refused, topics::narrow,
 };
-use crate::kafka::common::operations::OF_GROUPS;
+use crate::kafka::common::{
+    commits::{self, Commit},
+    operations::OF_GROUPS,
+};
 
 impl Guarded for JoinGroupRequest {
     fn guard(&mut self, version: i16, ask: &Ask) -> Guard<JoinGroupResponse> {
@@ -69,36 +72,25 @@ impl Guarded for OffsetCommitRequest {
     }
 
     fn guard(&mut self, _: i16, ask: &Ask) -> Guard<OffsetCommitResponse> {
-        let may_group = ask.group(Operation::Read, &self.group_id);
-        let refused = if may_group {
-            let topics = &mut self.topics;
-            take_refused(ask, Operation::Read, topics, |t| (t.name.as_str(), t.topic_id))
-        } else {
-            self.topics.drain(..).map(|topic| (topic, GROUP_DENIED)).collect()
-        };
-        let refused = refused.into_iter().map(|(topic, error)| {
-            let partitions = topic.partitions.iter().map(|p| OffsetCommitResponsePartition {
-                partition_index: p.partition_index,
-                error_code: error.code(),
-            });
-            OffsetCommitResponseTopic {
-                partitions: partitions.collect(),
-                name: topic.name,
-                topic_id: topic.topic_id,
-            }
-        });
-        let topics: Vec<_> = refused.collect();
-        if may_group {
-            Guard::without(topics, |response: &mut OffsetCommitResponse, topic| {
-                response.topics.push(topic)
-            })
-        } else {
-            Guard::Closed(OffsetCommitResponse {
-                topics,
-                ..Default::default()
-            })
-        }
+        let denial = (!ask.group(Operation::Read, &self.group_id)).then_some(GROUP_DENIED);
+        guard_commit(self, denial, ask)
     }
+}
+
+/// Refuses all partitions of a commit with `denial`, or else those of topics that the client may not
+/// read.
+pub(super) fn guard_commit<Q: Commit + 'static>(
+    request: &mut Q,
+    denial: Option<ResponseError>,
+    ask: &Ask,
+) -> Guard<Q::Response> {
+    if let Some(error) = denial {
+        return Guard::Closed(commits::respond(request, Vec::new(), error.code()));
+    }
+    let refused = take_refused(ask, Operation::Read, request.topics_mut(), Q::name);
+    Guard::without(refused, |response, (topic, error)| {
+        Q::add_results(response, &topic, || error.code());
+    })
 }
 
 impl Guarded for OffsetFetchRequest {

@@ -11,13 +11,13 @@ use millrace_net::kafka::{
         InitProducerIdRequest, InitProducerIdResponse, ListTransactionsRequest, ListTransactionsResponse,
         TxnOffsetCommitRequest, TxnOffsetCommitResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
         describe_transactions::TransactionState,
-        txn_offset_commit::{TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic},
     },
 };
 use uuid::Uuid;
 
 use super::{
-    Ask, CLUSTER_DENIED, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, take_denied, take_refused,
+    Ask, CLUSTER_DENIED, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, groups::guard_commit,
+    take_denied,
 };
 use crate::kafka::common::transactions::{added, marked};
 
@@ -75,33 +75,7 @@ impl Guarded for TxnOffsetCommitRequest {
             true => (!ask.group(Operation::Read, &self.group_id)).then_some(GROUP_DENIED),
             false => Some(TRANSACTION_DENIED),
         };
-        let refused = match denial {
-            Some(error) => self.topics.drain(..).map(|topic| (topic, error)).collect(),
-            None => take_refused(ask, Operation::Read, &mut self.topics, |t| {
-                (t.name.as_str(), t.topic_id)
-            }),
-        };
-        let refused = refused.into_iter().map(|(topic, error)| {
-            let partitions = topic.partitions.iter().map(|p| TxnOffsetCommitResponsePartition {
-                partition_index: p.partition_index,
-                error_code: error.code(),
-            });
-            TxnOffsetCommitResponseTopic {
-                partitions: partitions.collect(),
-                name: topic.name,
-                topic_id: topic.topic_id,
-            }
-        });
-        let topics: Vec<_> = refused.collect();
-        match denial {
-            Some(_) => Guard::Closed(TxnOffsetCommitResponse {
-                topics,
-                ..Default::default()
-            }),
-            None => Guard::without(topics, |response: &mut TxnOffsetCommitResponse, topic| {
-                response.topics.push(topic)
-            }),
-        }
+        guard_commit(self, denial, ask)
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod acls;
 pub mod check;
+pub(super) mod commits;
 pub mod configs;
 pub mod core_dirs;
 pub mod create;

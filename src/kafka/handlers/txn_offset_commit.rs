@@ -5,23 +5,17 @@
 
 use std::{rc::Rc, sync::Arc};
 
-use millrace_cluster::group::{GroupError, coordinator::Caller};
+use millrace_cluster::group::GroupError;
 use millrace_net::kafka::{
     errors::ResponseError,
-    messages::{
-        TxnOffsetCommitRequest, TxnOffsetCommitResponse,
-        txn_offset_commit::{TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic},
-    },
+    messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse},
 };
 
 use crate::{
-    coordinator::{
-        groups::{RequestedOffset, TransactionalCommit},
-        transactions::Writer,
-    },
+    coordinator::{groups::TransactionalCommit, transactions::Writer},
     error::BrokerError,
     kafka::{
-        common::topics::view_for,
+        common::commits::{self, Commit},
         errors::{Failure, of_transactional_offsets},
         service::Service,
     },
@@ -43,22 +37,7 @@ pub async fn handle(
         Ok(codes) => codes,
         Err(Stopping) => (Vec::new(), Failure::coordinator_not_available().code()),
     };
-    let mut own = own.into_iter();
-    let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|p| TxnOffsetCommitResponsePartition {
-            partition_index: p.partition_index,
-            error_code: own.next().filter(|code| *code != 0).unwrap_or(shared),
-        });
-        TxnOffsetCommitResponseTopic {
-            name: topic.name.clone(),
-            topic_id: topic.topic_id,
-            partitions: partitions.collect(),
-        }
-    });
-    TxnOffsetCommitResponse {
-        topics: topics.collect(),
-        ..Default::default()
-    }
+    commits::respond(&request, own, shared)
 }
 
 /// The error code of each partition in the order of the request, and that of all which have none.
@@ -69,35 +48,11 @@ async fn commit(
     request: &TxnOffsetCommitRequest,
 ) -> (Vec<i16>, i16) {
     let (groups, group) = (&service.node.coordinator().groups, request.group_id.as_str());
-    let view = view_for(service, request.topics.iter().map(|t| (t.name.as_str(), t.topic_id))).await;
-    let (mut codes, mut offsets) = (Vec::new(), Vec::new());
-    let now = service.context.wall_ms();
-    for topic in &request.topics {
-        for p in &topic.partitions {
-            let requested = RequestedOffset {
-                topic: &topic.name,
-                topic_id: (version >= 6).then_some(topic.topic_id),
-                partition: p.partition_index,
-                offset: p.committed_offset,
-                leader_epoch: p.committed_leader_epoch,
-                metadata: p.committed_metadata.as_deref(),
-            };
-            let accepted = groups.accept(&view.image, &requested, now);
-            codes.push(
-                accepted
-                    .map(|offset| offsets.push(offset))
-                    .map_or_else(|error| Failure::from(error).code(), |()| 0),
-            );
-        }
-    }
+    let (codes, offsets) = commits::accept(service, version, request).await;
     let commit = TransactionalCommit {
         user,
         group,
-        caller: Caller {
-            member_id: &request.member_id,
-            instance_id: request.group_instance_id.as_deref(),
-            generation: request.generation_id_or_member_epoch,
-        },
+        caller: request.caller(),
         producer: (request.producer_id, request.producer_epoch),
         offsets,
     };
