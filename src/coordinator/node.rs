@@ -135,6 +135,7 @@ impl<P: NodePlatform> Node<P> {
     /// This shard runs the coordinator from here on.
     pub(super) fn coordinate(self: &Rc<Self>, coordinator: Coordinator<P>) {
         coordinator.groups.controlled_by(Handle(Rc::downgrade(self)));
+        coordinator.groups.keep_shares_in(Rc::clone(&self.share_store));
         self.coordinator.replace(Some(Rc::new(coordinator)));
     }
 

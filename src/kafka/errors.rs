@@ -2,7 +2,10 @@
 
 use bytestring::ByteString;
 use millrace_cluster::{
-    controller::ControllerError, group::GroupError, raft::QuorumError, share::state::StateError,
+    controller::ControllerError,
+    group::{GroupError, modern::HeartbeatError},
+    raft::QuorumError,
+    share::state::StateError,
     transaction::TransactionError,
 };
 use millrace_engine::{AppendError, BatchError, ReadError, StorageError};
@@ -154,6 +157,19 @@ fn transaction_code(e: TransactionError) -> ResponseError {
         TransactionError::InvalidState | TransactionError::NotEnlisted => ResponseError::InvalidTxnState,
         TransactionError::NoRoom | TransactionError::TooManyPartitions => ResponseError::PolicyViolation,
     }
+}
+
+/// The error of a ConsumerGroupHeartbeat or ShareGroupHeartbeat response.
+#[must_use]
+pub fn of_heartbeat(error: HeartbeatError) -> Failure {
+    let code = match &error {
+        HeartbeatError::Group(e) => group_code(*e),
+        HeartbeatError::Invalid { .. } => ResponseError::InvalidRequest,
+        HeartbeatError::UnsupportedAssignor { .. } => ResponseError::UnsupportedAssignor,
+        HeartbeatError::Pattern(_) => ResponseError::InvalidRegularExpression,
+        HeartbeatError::OtherType { .. } | HeartbeatError::NoUpgrade { .. } => ResponseError::GroupIdNotFound,
+    };
+    Failure::new(code, error.to_string())
 }
 
 /// The error of a partition in a Produce response of this version.

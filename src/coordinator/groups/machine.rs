@@ -3,6 +3,7 @@
 use millrace_cluster::group::{
     self, Coordinator, GroupError,
     coordinator::{Joined, Synced},
+    modern::HeartbeatResult,
 };
 use millrace_engine::kafka_batch::Marker;
 
@@ -11,12 +12,14 @@ use crate::{
     shard::topics::OFFSETS_TOPIC,
 };
 
-/// The response to a JoinGroup or SyncGroup request.
+/// The response to a request that may have to wait.
 pub enum Response {
     /// After an error with the member id.
     Joined(Result<Joined, (GroupError, String)>),
     /// With the member's assignment.
     Synced(Result<Synced, GroupError>),
+    /// Of a consumer or share group.
+    Heartbeat(HeartbeatResult),
 }
 
 impl From<Unavailable> for GroupError {
@@ -74,7 +77,7 @@ impl StateMachine for Coordinator {
             }
             group::Output::Joined(group, reply, answer) => (group, reply, Response::Joined(answer)),
             group::Output::Synced(group, reply, answer) => (group, reply, Response::Synced(answer)),
-            group::Output::Heartbeat(..) => unreachable!("the driver has no such request"),
+            group::Output::Heartbeat(group, reply, answer) => (group, reply, Response::Heartbeat(answer)),
         };
         Some(Output::Response { entry, reply, response })
     }
@@ -83,6 +86,7 @@ impl StateMachine for Coordinator {
         match response {
             Response::Joined(answer) => group::coordinator::revoke_join(answer),
             Response::Synced(answer) => group::coordinator::revoke_sync(answer),
+            Response::Heartbeat(answer) => group::coordinator::revoke_heartbeat(answer),
         }
     }
 

@@ -1,11 +1,16 @@
-//! Classic consumer groups on the coordinator [`runtime`](super::runtime): finds the instance that
-//! has a group, and turns requests into calls of its state machine, `cluster::group`.
+//! Groups of all types on the coordinator [`runtime`](super::runtime): finds the instance that has a
+//! group, and turns requests into calls of its state machine, `cluster::group`.
 //!
-//! `machine.rs` adapts the state machine to the runtime, `offsets.rs` commits and removes offsets,
-//! and `transactions.rs` has those of transactions.
+//! This file has the classic protocol, and `members.rs` the heartbeats of consumer and share groups.
+//! `machine.rs` adapts the state machine to the runtime, and `jobs.rs` runs what it asks for.
+//! `offsets.rs` commits and removes offsets, `transactions.rs` has those of transactions, and
+//! `share_offsets.rs` those of share groups.
 
+mod jobs;
 mod machine;
+mod members;
 mod offsets;
+mod share_offsets;
 mod transactions;
 
 use std::{cell::OnceCell, collections::HashSet, rc::Rc, sync::Arc};
@@ -24,7 +29,7 @@ use millrace_cluster::{
 use millrace_engine::{host::Host, sync::Budget};
 use uuid::Uuid;
 
-use self::machine::Response;
+use self::{jobs::Jobs, machine::Response};
 pub use self::{offsets::RequestedOffset, transactions::TransactionalCommit};
 use super::runtime::{Instance, Runtime};
 use crate::{
@@ -37,6 +42,7 @@ use crate::{
         services::{LinuxQuic, Platform},
     },
     shard::topics::{OFFSETS, OFFSETS_TOPIC},
+    share::store::Store,
 };
 
 /// Whose share of memory a call takes that names no user. No principal is empty.
@@ -64,6 +70,7 @@ pub struct GroupsDriver<P: Platform = LinuxQuic> {
     /// Has no groups. The states of all partitions are its siblings, and share its memory.
     empty: Coordinator,
     metadata: OnceCell<Rc<dyn Metadata>>,
+    jobs: Rc<Jobs<P>>,
     creating: Rc<Budget>,
     no_room: LogRateLimiter,
 }
@@ -111,6 +118,7 @@ impl<P: Platform> GroupsDriver<P> {
             runtime: Runtime::default(),
             empty: Coordinator::new(config(settings, memory_max)),
             metadata: OnceCell::new(),
+            jobs: Jobs::new(),
             creating: Budget::new(1),
             no_room: LogRateLimiter::default(),
         }
@@ -122,14 +130,19 @@ impl<P: Platform> GroupsDriver<P> {
         assert!(first.is_ok(), "there is one controller");
     }
 
+    /// Sets how the state of share partitions is reached. Call it once, before the first request.
+    pub fn keep_shares_in(&self, store: Rc<Store<P>>) {
+        assert!(self.jobs.store.set(store).is_ok(), "there is one store");
+    }
+
     fn metadata(&self) -> &Rc<dyn Metadata> {
         self.metadata.get().expect("set before the first request")
     }
 
-    /// Follows the shard's new view, whose metadata is `_image`: loads groups of partitions that it
+    /// Follows the shard's new view, whose metadata is `image`: loads groups of partitions that it
     /// now leads, drops those of others, and removes offsets of the topics that were `removed`,
-    /// given by name and id.
-    pub fn metadata_changed(&self, replication: &Rc<Replication<P>>, _image: &Image, removed: HashSet<(String, Uuid)>) {
+    /// given by name and id. Assignments follow at the next heartbeat.
+    pub fn metadata_changed(&self, replication: &Rc<Replication<P>>, image: &Image, removed: HashSet<(String, Uuid)>) {
         let context = &replication.context;
         for groups in self.runtime.follow(replication, || self.empty.sibling()) {
             // Topics as they are now: the log may have offsets of those that are deleted meanwhile.
@@ -139,9 +152,13 @@ impl<P: Platform> GroupsDriver<P> {
             let prepare = async move |groups: &Instance<Coordinator, P>| {
                 let topics = groups.look(|state| state.committed_topics(|_| true));
                 let deleted = offsets::deleted_among(&shard, &*metadata, topics, &before).await;
+                groups.with(|state, _| state.configure(|group| shard.group_settings(group)));
                 move |state: &mut Coordinator| state.topics_deleted(|_| true, &deleted)
             };
             context.host.spawn(async move { groups.run(prepare).await });
+        }
+        for groups in self.runtime.instances() {
+            groups.with(|state, _| state.set_image(image));
         }
         if !removed.is_empty() {
             self.topics_deleted(context, removed);
@@ -223,9 +240,12 @@ impl<P: Platform> GroupsDriver<P> {
             |state, reply, now| state.join_as(user, reply, join, now),
             |state, reply, now| state.hung_up(&group, reply, now),
         );
-        match response.await {
+        // A consumer group may ask for a job, and answers its classic members without waiting for it.
+        let response = response.await;
+        self.jobs.start(replication, &groups);
+        match response {
             Some(Response::Joined(answer)) => answer.inspect_err(|(error, _)| self.log_if_no_room(*error)),
-            Some(Response::Synced(_)) => unreachable!("reply ids are given once"),
+            Some(_) => unreachable!("reply ids are given once"),
             None => Err((GroupError::RebalanceInProgress, member_id)),
         }
     }
@@ -261,7 +281,7 @@ impl<P: Platform> GroupsDriver<P> {
         let sync = |state: &mut Coordinator, reply, now| state.sync(reply, group, caller, protocol, assignments, now);
         match groups.request(hangup, sync, |_, _, _| ()).await {
             Some(Response::Synced(answer)) => answer.inspect_err(|error| self.log_if_no_room(*error)),
-            Some(Response::Joined(_)) => unreachable!("reply ids are given once"),
+            Some(_) => unreachable!("reply ids are given once"),
             None => Err(GroupError::RebalanceInProgress),
         }
     }

@@ -194,7 +194,7 @@ impl<P: Platform> GroupsDriver<P> {
         let records = records_of(context, group, &offsets)?;
         let check = |state: &mut Coordinator, now| {
             check_topics(context, &offsets)?;
-            state.check_commit(group, caller, now)?;
+            state.check_commit_of(group, caller, true, &offsets, now)?;
             state.check_room_of(Some(user), group, &offsets)
         };
         let apply = |state: &mut Coordinator, now| {
@@ -257,6 +257,9 @@ impl<P: Platform> GroupsDriver<P> {
             let look_after = |groups: Groups<P>| async move {
                 expire(context, &groups).await;
                 groups.repair().await;
+                if groups.check_active().is_ok() {
+                    self.jobs.start(replication, &groups);
+                }
             };
             concurrently(all.len(), all.into_iter().map(look_after)).await;
         }

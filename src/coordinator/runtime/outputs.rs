@@ -100,6 +100,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
                         has_written |= is_written;
                         if !is_written && is_essential {
                             self.with(|state, _| state.refused(&entry));
+                            self.wake_clock();
                             refused.insert(entry);
                         }
                     }

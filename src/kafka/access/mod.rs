@@ -1,12 +1,13 @@
 //! What a client may do. [`guard`] takes out of a request what its client has no right to, before
 //! the handler sees it, and adds the errors for that to the response.
 //!
-//! Every API has an implementation of [`Guarded`]: [`topics`], [`groups`], `transactions` and
-//! [`cluster`] have those of their subjects. The rights are those that Kafka asks for.
+//! Every API has an implementation of [`Guarded`]: [`topics`], [`groups`], `members`, `transactions`
+//! and [`cluster`] have those of their subjects. The rights are those that Kafka asks for.
 
 pub mod cluster;
 mod configs;
 pub mod groups;
+mod members;
 pub mod share;
 pub mod topics;
 mod transactions;

@@ -8,9 +8,12 @@ use std::{
     sync::Arc,
 };
 
-use millrace_cluster::access::{
-    acl::{Acls, Decision, Operation, ResourceType, Subject},
-    principal::{Alias, User},
+use millrace_cluster::{
+    access::{
+        acl::{Acls, Decision, Operation, ResourceType, Subject},
+        principal::{Alias, User},
+    },
+    group::modern::MayDescribe,
 };
 
 use super::audit::{self, Deed};
@@ -67,6 +70,38 @@ pub struct Authorizer {
     pub allows_without_acl: bool,
     /// Whether reading and writing are noted in the audit log, too.
     pub notes_data_access: bool,
+}
+
+impl Authorizer {
+    /// Whether a client, which may have an alias, may do something.
+    fn judge(
+        &self,
+        acls: &Acls,
+        (client, alias): (Subject<'_>, Option<&Alias>),
+        wanted: Operation,
+        resource: ResourceType,
+        name: &str,
+    ) -> bool {
+        let granting = alias.filter(|alias| alias.grants);
+        let mut with_rights = [client.principal].into_iter().chain(granting.map(|alias| &*alias.name));
+        let is_super_user = |principal: &str| self.super_users.contains(principal);
+        if !self.is_on || with_rights.clone().any(is_super_user) {
+            return true;
+        }
+        let subject = |principal| Subject { principal, ..client };
+        let is_denied = |principal| acls.denies(subject(principal), wanted, resource, name);
+        // A denial under one name counts more than a permission under the other.
+        if alias.is_some_and(|alias| is_denied(&alias.name) || is_denied(client.principal)) {
+            return false;
+        }
+        with_rights.any(
+            |principal| match acls.decide(subject(principal), wanted, resource, name) {
+                Decision::Allowed => true,
+                Decision::Denied => false,
+                Decision::NoEntries => self.allows_without_acl,
+            },
+        )
+    }
 }
 
 /// What one client may do. A connection remembers decisions until an ACL changes.
@@ -169,27 +204,22 @@ impl Access {
         name: &str,
     ) -> bool {
         let (principal, alias) = (self.principal(), self.alias.borrow());
-        let granting = alias.as_ref().filter(|alias| alias.grants);
-        let mut with_rights = [&*principal].into_iter().chain(granting.map(|alias| &*alias.name));
-        if !rules.is_on
-            || with_rights
-                .clone()
-                .any(|principal| rules.super_users.contains(principal))
-        {
-            return true;
+        rules.judge(acls, (self.subject(&principal), alias.as_ref()), wanted, resource, name)
+    }
+
+    /// Judges for the client as it is now, later and on any thread, whether it may describe a topic.
+    /// That is neither audited nor remembered: a pattern is matched against every topic.
+    pub(in crate::kafka) fn may_describe_topics(&self, rules: &Authorizer) -> MayDescribe {
+        if !rules.is_on {
+            return Arc::new(|_, _| true);
         }
-        let is_denied = |principal: &str| acls.denies(self.subject(principal), wanted, resource, name);
-        // A denial under one name counts more than a permission under the other.
-        if (alias.as_ref()).is_some_and(|alias| is_denied(&alias.name) || is_denied(&principal)) {
-            return false;
-        }
-        with_rights.any(
-            |principal| match acls.decide(self.subject(principal), wanted, resource, name) {
-                Decision::Allowed => true,
-                Decision::Denied => false,
-                Decision::NoEntries => rules.allows_without_acl,
-            },
-        )
+        let (rules, host) = (rules.clone(), self.host.clone());
+        let (principal, alias) = (self.principal(), self.alias.borrow().clone());
+        Arc::new(move |image, topic| {
+            let (principal, host) = (&*principal, host.as_str());
+            let client = (Subject { principal, host }, alias.as_ref());
+            rules.judge(image.acls(), client, Operation::Describe, ResourceType::Topic, topic)
+        })
     }
 
     /// Writes to the log what the client does, or is not allowed to do.

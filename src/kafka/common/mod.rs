@@ -8,6 +8,7 @@ pub mod core_dirs;
 pub mod create;
 pub mod dead_letters;
 pub mod features;
+pub(super) mod members;
 pub mod operations;
 pub mod quota_entities;
 pub mod raft_voters;

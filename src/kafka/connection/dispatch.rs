@@ -80,7 +80,11 @@ async fn respond(service: &Rc<Service>, request: ClientRequest, held: RequestPer
         }};
     }
     // The client id keeps the memory of the whole request.
-    let client_id = request.client_id.filter(|_| request.api == ApiKey::JoinGroup);
+    let joins = matches!(
+        api,
+        ApiKey::JoinGroup | ApiKey::ConsumerGroupHeartbeat | ApiKey::ShareGroupHeartbeat
+    );
+    let client_id = request.client_id.filter(|_| joins);
     match request.body {
         RequestBody::Produce(r) => {
             let prepared = h::produce::prepare(service, version, peer, request.frame_len, r).await;
@@ -106,8 +110,15 @@ async fn respond(service: &Rc<Service>, request: ClientRequest, held: RequestPer
         RequestBody::Heartbeat(mut r) => answer!(r, h::heartbeat::handle(service, r).await),
         RequestBody::LeaveGroup(mut r) => answer!(r, h::leave_group::handle(service, version, r).await),
         RequestBody::SyncGroup(mut r) => answer!(r, h::sync_group::handle(service, peer, held, r).await),
-        RequestBody::ConsumerGroupHeartbeat(_) | RequestBody::ConsumerGroupDescribe(_) => Reply::Close,
-        RequestBody::ShareGroupHeartbeat(_) | RequestBody::ShareGroupDescribe(_) => Reply::Close,
+        RequestBody::ConsumerGroupHeartbeat(mut r) => answer!(
+            r,
+            h::consumer_group_heartbeat::handle(service, version, client_id, peer, r).await
+        ),
+        RequestBody::ConsumerGroupDescribe(mut r) => answer!(r, h::consumer_group_describe::handle(service, r).await),
+        RequestBody::ShareGroupHeartbeat(mut r) => {
+            answer!(r, h::share_group_heartbeat::handle(service, client_id, peer, r).await)
+        }
+        RequestBody::ShareGroupDescribe(mut r) => answer!(r, h::share_group_describe::handle(service, r).await),
         RequestBody::DescribeGroups(mut r) => answer!(r, h::describe_groups::handle(service, version, r).await),
         RequestBody::ListGroups(mut r) => answer!(r, h::list_groups::handle(service, version, r, peer).await),
         RequestBody::ApiVersions(mut r) => answer!(

@@ -1,4 +1,5 @@
-//! DeleteGroups, versions 0 to 3: deletes groups without members, and their offsets.
+//! DeleteGroups, versions 0 to 3: deletes groups without members, with their offsets or the state of
+//! their share partitions.
 
 use std::rc::Rc;
 
@@ -26,7 +27,7 @@ pub async fn handle(service: &Rc<Service>, request: DeleteGroupsRequest) -> Dele
                     .node
                     .coordinator()
                     .groups
-                    .remove(&service.replication, &group, |groups| groups.delete(&group))
+                    .delete(&service.replication, &group)
                     .await
             })
             .await;

@@ -1,5 +1,5 @@
-//! DescribeGroups, versions 0 to 6. An unknown group is `Dead`, from version 6 with
-//! GROUP_ID_NOT_FOUND (KIP-1043).
+//! DescribeGroups, versions 0 to 6. A group that is unknown or not classic is `Dead`, from version 6
+//! with GROUP_ID_NOT_FOUND (KIP-1043).
 
 use std::rc::Rc;
 
@@ -33,9 +33,9 @@ pub async fn handle(service: &Rc<Service>, version: i16, mut request: DescribeGr
             let mut found = Vec::with_capacity(asked.len());
             for id in asked {
                 let coordinator = service.node.coordinator();
-                let look = coordinator
-                    .groups
-                    .read(&service.replication, &id, |group| group.cloned());
+                let look = coordinator.groups.read(&service.replication, &id, |group| {
+                    group.filter(|g| g.modern().is_none()).cloned()
+                });
                 found.push(look.await.map_err(Failure::from));
             }
             found
@@ -64,7 +64,10 @@ pub async fn handle(service: &Rc<Service>, version: i16, mut request: DescribeGr
                     out.group_state = ByteString::from_static("Dead");
                     if version >= 6 {
                         out.error_code = ResponseError::GroupIdNotFound.code();
-                        out.error_message = Some(ByteString::from(format!("Group {} not found.", id.as_str())));
+                        out.error_message = Some(ByteString::from(format!(
+                            "Group {} not found, or not a classic group.",
+                            id.as_str()
+                        )));
                     }
                     out
                 }

@@ -1,5 +1,4 @@
-//! ListGroups, versions 0 to 5, with filters by state (KIP-518) and type (KIP-848). All groups are
-//! `classic`.
+//! ListGroups, versions 0 to 5, with filters by state (KIP-518) and type (KIP-848).
 
 use std::{collections::HashSet, rc::Rc};
 
@@ -24,7 +23,10 @@ pub async fn handle(
     if peer.to_core && !service.node.is_coordinator() {
         return ListGroupsResponse::default();
     }
-    let describe = |group: &Group| (group.id.clone(), group.protocol_type.clone(), group.state.name());
+    let describe = |group: &Group| {
+        let (state, of_type) = (group.state_name(), group.group_type().name());
+        (group.id.clone(), group.protocol_type.clone(), state, of_type)
+    };
     let groups = service
         .router
         .call(service, 0, move |service| async move {
@@ -50,8 +52,9 @@ pub async fn handle(
     let lower = |filter: &[ByteString]| filter.iter().map(|f| f.to_ascii_lowercase()).collect::<HashSet<_>>();
     let (states, types) = (lower(&request.states_filter), lower(&request.types_filter));
     let is_listed = |filter: &HashSet<String>, value: &str| filter.is_empty() || filter.contains(value);
-    groups.retain(|(_, _, state)| is_listed(&states, &state.to_ascii_lowercase()) && is_listed(&types, "classic"));
-    let listed = |(id, protocol_type, state): (String, Option<String>, &'static str)| {
+    groups
+        .retain(|(_, _, state, of_type)| is_listed(&states, &state.to_ascii_lowercase()) && is_listed(&types, of_type));
+    let listed = |(id, protocol_type, state, of_type): (String, Option<String>, &'static str, &'static str)| {
         let mut group = ListedGroup {
             group_id: ByteString::from(id),
             protocol_type: ByteString::from(protocol_type.unwrap_or_default()),
@@ -61,7 +64,7 @@ pub async fn handle(
             group.group_state = ByteString::from_static(state);
         }
         if version >= 5 {
-            group.group_type = ByteString::from_static("classic");
+            group.group_type = ByteString::from_static(of_type);
         }
         group
     };

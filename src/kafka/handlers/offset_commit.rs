@@ -1,5 +1,6 @@
 //! OffsetCommit, versions 2 to 10. The response is sent when the offsets are durable. Each
-//! partition has its own result. From version 10 topics are named by id.
+//! partition has its own result. Members of the consumer protocol need version 9. From version 10
+//! topics are named by id.
 
 use std::{rc::Rc, sync::Arc};
 
@@ -54,7 +55,9 @@ async fn commit(
     let (group, caller) = (request.group_id.as_str(), request.caller());
     let (groups, replication) = (&service.node.coordinator().groups, &service.replication);
     let (codes, offsets) = commits::accept(service, version, &request).await;
-    let may_commit = groups.with(replication, group, |state, now| state.check_commit(group, caller, now));
+    let may_commit = groups.with(replication, group, |state, now| {
+        state.check_commit_of(group, caller, version >= 9, &offsets, now)
+    });
     may_commit.await?;
     groups.commit_as(replication, user, group, caller, offsets).await?;
     Ok(codes)

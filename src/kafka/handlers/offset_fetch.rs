@@ -1,5 +1,6 @@
 //! OffsetFetch, versions 1 to 10; several groups from version 8 (KIP-709). Null topics mean all.
-//! From version 10 topics are named by id.
+//! From version 9 a member of a consumer group states its epoch (KIP-848). From version 10 topics are
+//! named by id.
 //!
 //! With `require_stable` (version 7, KIP-447) a partition that has an offset in an open transaction
 //! gets UNSTABLE_OFFSET_COMMIT. The request first waits a moment for that transaction's marker.
@@ -7,7 +8,7 @@
 use std::{rc::Rc, time::Duration};
 
 use bytestring::ByteString;
-use millrace_cluster::group::{classic::Group, offsets::Committed};
+use millrace_cluster::group::{GroupError, classic::Group, offsets::Committed};
 use millrace_engine::host::Host;
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -34,6 +35,12 @@ const MARKER_WAIT: Duration = Duration::from_millis(250);
 type Wanted = Option<Vec<(String, Vec<i32>)>>;
 /// For each topic: partitions and their committed offsets.
 type Found = Vec<(String, Vec<(i32, Stored)>)>;
+
+/// Member id and member epoch of a request.
+type Member = (Option<String>, i32);
+
+/// A client that is no member, or does not say so.
+const NO_MEMBER: Member = (None, -1);
 
 /// What a group has for a partition.
 enum Stored {
@@ -76,7 +83,8 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetFetchReq
         let mut groups = Vec::with_capacity(request.groups.len());
         for asked in request.groups {
             let (wanted, unknown) = wanted(&service.context, asked.topics, by_id);
-            let found = fetch(service, asked.group_id.to_string(), wanted, marker_wait()).await;
+            let member = (asked.member_id.map(String::from), asked.member_epoch);
+            let found = fetch(service, asked.group_id.to_string(), member, wanted, marker_wait()).await;
             let mut group = answer_group(asked.group_id, found);
             if by_id {
                 add_ids(&service.context, &mut group.topics);
@@ -98,7 +106,7 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetFetchReq
             .collect()
     });
     let asked = wanted.clone().unwrap_or_default();
-    match fetch(service, request.group_id.to_string(), wanted, marker_wait()).await {
+    match fetch(service, request.group_id.to_string(), NO_MEMBER, wanted, marker_wait()).await {
         Ok(found) => OffsetFetchResponse {
             topics: old_topics(found, 0),
             ..Default::default()
@@ -173,6 +181,7 @@ fn add_ids(context: &Context, topics: &mut Vec<OffsetFetchResponseTopics>) {
 async fn fetch(
     service: &Rc<Service>,
     id: String,
+    (member_id, member_epoch): Member,
     wanted: Wanted,
     marker_wait: Option<Duration>,
 ) -> Result<Found, Failure> {
@@ -180,7 +189,15 @@ async fn fetch(
         .router
         .call(service, 0, move |service| async move {
             let (groups, replication) = (&service.node.coordinator().groups, &service.replication);
-            let look = |group: Option<&Group>| find(group, &wanted, marker_wait.is_some());
+            let look = |group: Option<&Group>| {
+                match group.map(|group| group.check_fetch(member_id.as_deref(), member_epoch)) {
+                    // A share group has no committed offsets.
+                    None | Some(Ok(()) | Err(GroupError::GroupNotFound)) => {
+                        Ok(find(group, &wanted, marker_wait.is_some()))
+                    }
+                    Some(Err(error)) => Err(error),
+                }
+            };
             match marker_wait {
                 Some(wait) => {
                     groups
@@ -193,6 +210,7 @@ async fn fetch(
         .await
         // Java's consumers know this code, and not that the coordinator is not available.
         .map_err(|Stopping| Failure::from(ResponseError::NotCoordinator))?
+        .flatten()
         .map_err(Failure::from)
 }
 

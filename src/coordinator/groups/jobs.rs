@@ -1,0 +1,138 @@
+//! Runs what the state machine asks for and cannot do itself: large assignments and patterns on a
+//! helper thread, and the calls that create and delete the state of share partitions.
+
+use std::{cell::OnceCell, collections::BTreeMap, rc::Rc, time::Duration};
+
+use futures_lite::future;
+use millrace_cluster::{
+    group::{
+        Coordinator, GroupError,
+        modern::{Job, ShareWork},
+    },
+    share::state::StateError,
+};
+use millrace_engine::{PartitionKey, host::Host, sync::Budget};
+use uuid::Uuid;
+
+use super::{Groups, members::written};
+use crate::{
+    log_rate_limiter::LogRateLimiter,
+    replication::{Replication, services::Platform},
+    share::store::Store,
+};
+
+/// Time between two checks, during calls, that this node is still the coordinator.
+const LEADERSHIP_CHECK: Duration = Duration::from_millis(50);
+
+/// The partitions whose calls have failed.
+pub(super) type Failures = BTreeMap<PartitionKey, StateError>;
+
+/// The jobs of all groups of a shard. A group has one of each kind at a time.
+pub(super) struct Jobs<P: Platform> {
+    /// Each kind takes one of the shard's two helper threads at most, so that no number of patterns
+    /// delays an assignment.
+    assigning: Rc<Budget>,
+    resolving: Rc<Budget>,
+    pub(super) store: OnceCell<Rc<Store<P>>>,
+    failed: LogRateLimiter,
+}
+
+impl<P: Platform> Jobs<P> {
+    pub(super) fn new() -> Rc<Self> {
+        Rc::new(Self {
+            assigning: Budget::new(1),
+            resolving: Budget::new(1),
+            store: OnceCell::new(),
+            failed: LogRateLimiter::default(),
+        })
+    }
+
+    /// Starts a task for each job that the state machine has.
+    pub(super) fn start(self: &Rc<Self>, replication: &Rc<Replication<P>>, groups: &Groups<P>) {
+        while let Some(job) = groups.with(|state, _| state.poll_job()) {
+            let (jobs, own, groups) = (Rc::clone(self), Rc::clone(replication), Rc::clone(groups));
+            replication.context.host.spawn(async move {
+                jobs.run(&own.context.host, &groups, job).await;
+                if groups.check_active().is_ok() && !own.context.is_stopping() {
+                    jobs.start(&own, &groups);
+                }
+            });
+        }
+    }
+
+    async fn run(&self, host: &P::Host, groups: &Groups<P>, job: Job) {
+        match job {
+            Job::Assign(job) => compute(host, &self.assigning, groups, || job.run(), Coordinator::assigned).await,
+            Job::Resolve(job) => compute(host, &self.resolving, groups, || job.run(), Coordinator::resolved).await,
+            Job::ShareState(work) => {
+                let called = self.call_store(host, groups, &work, &[]).await;
+                report(groups, &work, &called).await;
+            }
+        }
+    }
+
+    /// Makes the calls of `work` once the log has its records, and then sets the start offsets in
+    /// `resets`. The caller must [`report`] the result.
+    pub(super) async fn call_store(
+        &self,
+        host: &P::Host,
+        groups: &Groups<P>,
+        work: &ShareWork,
+        resets: &[(PartitionKey, i64)],
+    ) -> Result<Failures, GroupError> {
+        let (store, group) = (self.store.get().expect("set before the first request"), &work.group);
+        written(groups, group).await?;
+        let calls = async {
+            let deleted = store.delete(group, &work.delete).await;
+            let initialized = store.initialize(group, &work.initialize).await;
+            let reset = store.reset(group, resets).await;
+            let results = (work.delete.iter().zip(deleted))
+                .chain(work.initialize.iter().map(|(key, _)| key).zip(initialized))
+                .chain(resets.iter().map(|(key, _)| key).zip(reset));
+            Ok(results
+                .filter_map(|(key, result)| Some((*key, result.err()?)))
+                .collect())
+        };
+        // The store repeats calls for seconds. By then the next coordinator may have made new state.
+        let deposed = async {
+            while groups.check_active().is_ok() {
+                host.sleep(LEADERSHIP_CHECK).await;
+            }
+            Err(GroupError::NotCoordinator)
+        };
+        let failures: Failures = future::or(deposed, calls).await?;
+        if let Some((partition, error)) = failures.first_key_value()
+            && let Some(before) = self.failed.note()
+        {
+            tracing::warn!(group, %partition, %error, before, "cannot create or delete the state of a share partition");
+        }
+        Ok(failures)
+    }
+}
+
+/// Runs `job` on a helper thread when it has the `turn`, and hands the state its result.
+async fn compute<P: Platform, T: Send + 'static>(
+    host: &P::Host,
+    turn: &Rc<Budget>,
+    groups: &Groups<P>,
+    job: impl FnOnce() -> T + Send + 'static,
+    take: impl FnOnce(&mut Coordinator, T, i64),
+) {
+    let turn = turn.acquire(1).await;
+    if groups.check_active().is_ok() {
+        let result = host.spawn_blocking(job).await;
+        drop(turn);
+        groups.change(|state, now| take(state, result, now)).await;
+    }
+}
+
+/// Tells the state machine how the calls of `work` have ended, and writes what follows.
+pub(super) async fn report<P: Platform>(groups: &Groups<P>, work: &ShareWork, called: &Result<Failures, GroupError>) {
+    let mut failed: Vec<Uuid> = match called {
+        Ok(failures) => failures.keys().map(|key| key.topic).collect(),
+        Err(_) => work.topics(),
+    };
+    failed.dedup();
+    let done = |state: &mut Coordinator, now| state.share_work_done(work, &failed, now);
+    groups.change(done).await;
+}

@@ -1,0 +1,114 @@
+//! Members of consumer groups (KIP-848) and share groups (KIP-932): their heartbeats, and reads of
+//! these groups.
+
+use std::{rc::Rc, sync::Arc};
+
+use millrace_cluster::{
+    group::{
+        Coordinator, GroupError,
+        classic::Group,
+        modern::{GroupType, Heartbeat, HeartbeatError, HeartbeatResult, MayDescribe, ModernGroup},
+    },
+    metadata::{CONSUMER_GROUPS_LEVEL, SHARE_GROUPS_LEVEL},
+};
+
+use super::{Groups, GroupsDriver, machine::Response};
+use crate::{
+    hangups::Hangup,
+    replication::{Replication, services::Platform},
+};
+
+impl<P: Platform> GroupsDriver<P> {
+    /// Fails if the cluster's feature level is too low for groups of this type.
+    ///
+    /// # Errors
+    /// [`GroupError::ConsumerGroupsNotEnabled`] or [`GroupError::ShareGroupsNotEnabled`].
+    pub async fn check_enabled(&self, replication: &Replication<P>, of_type: GroupType) -> Result<(), GroupError> {
+        let (level, error) = match of_type {
+            GroupType::Classic => return Ok(()),
+            GroupType::Consumer => (CONSUMER_GROUPS_LEVEL, GroupError::ConsumerGroupsNotEnabled),
+            GroupType::Share => (SHARE_GROUPS_LEVEL, GroupError::ShareGroupsNotEnabled),
+        };
+        let is_enabled = || replication.context.view().image.feature_level >= level;
+        // Clients give up after this error, and another node may have just raised the level.
+        let is_enabled = is_enabled() || (self.metadata().catch_up().await && is_enabled());
+        is_enabled.then_some(()).ok_or(error)
+    }
+
+    /// Handles ConsumerGroupHeartbeat and ShareGroupHeartbeat, within the share of memory of `user`.
+    /// It sets the heartbeat's `settings`, and returns once what the response shows is committed.
+    ///
+    /// # Errors
+    /// [`HeartbeatError`].
+    pub async fn member_heartbeat(
+        &self,
+        replication: &Rc<Replication<P>>,
+        user: &Arc<str>,
+        may_describe: &MayDescribe,
+        mut heartbeat: Heartbeat,
+    ) -> HeartbeatResult {
+        let of_type = match heartbeat.is_share {
+            true => GroupType::Share,
+            false => GroupType::Consumer,
+        };
+        self.check_enabled(replication, of_type).await?;
+        let groups = self.find_or_create(replication, &heartbeat.group).await?;
+        heartbeat.settings = replication.context.group_settings(&heartbeat.group);
+        let result: HeartbeatResult = match groups.with(|state, now| state.quick_heartbeat(&heartbeat, now)) {
+            Some(result) => result,
+            None => {
+                let act = |state: &mut Coordinator, reply, now| {
+                    state.member_heartbeat(user, may_describe, reply, &heartbeat, now);
+                };
+                // It waits only for the log, so a client that hangs up changes nothing.
+                match groups.request(&Hangup::default(), act, |_, _, _| ()).await {
+                    Some(Response::Heartbeat(result)) => result,
+                    _ => unreachable!("reply ids are given once"),
+                }
+            }
+        };
+        self.jobs.start(replication, &groups);
+        if let Err(HeartbeatError::Group(error)) = &result {
+            self.log_if_no_room(*error);
+        }
+        result
+    }
+
+    /// Reads a consumer or share group for a client, and returns once what `look` saw is committed.
+    ///
+    /// # Errors
+    /// [`GroupError::GroupNotFound`] also for a group of another type; [`GroupError::NotCoordinator`]
+    /// or [`GroupError::Loading`].
+    pub async fn read_modern<T>(
+        &self,
+        replication: &Rc<Replication<P>>,
+        group: &str,
+        of_type: GroupType,
+        look: impl FnOnce(&Group, &ModernGroup) -> T,
+    ) -> Result<T, GroupError> {
+        let groups = self.find(replication, group).await?.ok_or(GroupError::GroupNotFound)?;
+        let look = |state: &Coordinator| {
+            let found = state.group(group).filter(|found| found.group_type() == of_type)?;
+            Some(look(found, found.modern()?))
+        };
+        let seen = groups.read(group, look).await?.ok_or(GroupError::GroupNotFound)?;
+        written(&groups, group).await?;
+        Ok(seen)
+    }
+}
+
+/// Waits until the log has committed all changes that a consumer or share group has had so far.
+pub(super) async fn written<P: Platform>(groups: &Groups<P>, group: &str) -> Result<(), GroupError> {
+    groups.change(|_, _| ()).await;
+    groups.check_active()?;
+    let is_unwritten = |state: &Coordinator| {
+        state
+            .group(group)
+            .and_then(Group::modern)
+            .map(ModernGroup::is_unwritten)
+    };
+    match groups.look(is_unwritten) {
+        Some(true) => Err(GroupError::Loading),
+        _ => Ok(()),
+    }
+}

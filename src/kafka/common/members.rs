@@ -1,0 +1,120 @@
+//! What the APIs of consumer groups and share groups have in common: the way of a heartbeat to the
+//! coordinator, and descriptions.
+
+use std::rc::Rc;
+
+use bytestring::ByteString;
+use millrace_cluster::{
+    group::{
+        GroupError,
+        assignors::Assignment,
+        classic::Group,
+        modern::{GroupType, Heartbeat, HeartbeatResponse, ModernGroup},
+    },
+    metadata::Image,
+};
+use millrace_net::kafka::errors::ResponseError;
+use uuid::Uuid;
+
+use super::repeats;
+use crate::kafka::{
+    errors::{Failure, of_heartbeat},
+    service::{Peer, Service},
+};
+
+/// Bytes of subscribed topic names in one response. The coordinator keeps equal subscriptions once, so
+/// the memory of groups is no bound for their copies.
+const SUBSCRIPTION_BYTES_MAX: usize = 64 << 20;
+
+/// Adds to a heartbeat who has sent it, and hands it to the coordinator.
+pub(in crate::kafka) async fn heartbeat(
+    service: &Rc<Service>,
+    peer: &Peer,
+    client_id: Option<ByteString>,
+    mut heartbeat: Heartbeat,
+) -> Result<HeartbeatResponse, Failure> {
+    heartbeat.client_id = client_id.map(String::from).unwrap_or_default();
+    heartbeat.client_host = format!("/{}", peer.address.ip());
+    let user = peer.access.principal();
+    let may_describe = peer.access.may_describe_topics(&service.clients.authorizer);
+    let result = service.router.call(service, 0, move |service| async move {
+        (service.node.coordinator().groups)
+            .member_heartbeat(&service.replication, &user, &may_describe, heartbeat)
+            .await
+    });
+    let result = result.await.map_err(Failure::coordinator_stopping)?;
+    result.map_err(of_heartbeat)
+}
+
+/// Copies topic names: a member must not keep its whole request in memory.
+pub(in crate::kafka) fn copied(names: Option<Vec<ByteString>>) -> Option<Vec<String>> {
+    names.map(|names| names.into_iter().map(String::from).collect())
+}
+
+/// Each of these ids once, with what `describe` makes of the group if it has this type.
+pub(in crate::kafka) async fn describe<T: Send + 'static>(
+    service: &Rc<Service>,
+    of_type: GroupType,
+    mut ids: Vec<ByteString>,
+    describe: fn(&Group, &ModernGroup, &Image) -> T,
+) -> impl Iterator<Item = (ByteString, Result<T, Failure>)> {
+    repeats::leave_out(&mut ids, Clone::clone);
+    let asked = ids.clone();
+    let found = service.router.call(service, 0, move |service| async move {
+        let (groups, replication) = (&service.node.coordinator().groups, &service.replication);
+        let enabled = groups.check_enabled(replication, of_type).await;
+        let (mut found, mut bytes_left) = (Vec::with_capacity(asked.len()), SUBSCRIPTION_BYTES_MAX);
+        for id in asked {
+            let look = |group: &Group, modern: &ModernGroup| {
+                bytes_left = without_subscriptions(bytes_left, modern).ok_or_else(too_large)?;
+                Ok(describe(group, modern, &service.context.view().image))
+            };
+            let read = match enabled {
+                Ok(()) => groups.read_modern(replication, &id, of_type, look).await,
+                Err(error) => Err(error),
+            };
+            found.push(read.unwrap_or_else(|error| Err(refusal(error, &id, of_type))));
+        }
+        found
+    });
+    let mut found = found.await.unwrap_or_default().into_iter();
+    let unavailable = || Err(Failure::coordinator_not_available());
+    (ids.into_iter()).map(move |id| (id, found.next().unwrap_or_else(unavailable)))
+}
+
+/// What remains of so many bytes after a copy of each member's subscription.
+fn without_subscriptions(bytes: usize, group: &ModernGroup) -> Option<usize> {
+    let mut names = group.members().flat_map(|member| member.profile.topics.iter());
+    names.try_fold(bytes, |left, name| {
+        left.checked_sub(size_of::<ByteString>() + name.len())
+    })
+}
+
+fn too_large() -> Failure {
+    let message = "the subscriptions of the members take more than 64 MiB: describe fewer groups at once, or \
+                   subscribe with a regular expression";
+    Failure::new(ResponseError::PolicyViolation, message)
+}
+
+fn refusal(error: GroupError, id: &str, of_type: GroupType) -> Failure {
+    match error {
+        GroupError::GroupNotFound => Failure::new(
+            ResponseError::GroupIdNotFound,
+            format!("Group {id} not found, or not a {} group.", of_type.name()),
+        ),
+        error => error.into(),
+    }
+}
+
+/// What `make` makes of the id, name and partitions of each topic of an assignment that still exists.
+pub(in crate::kafka) fn named<T>(
+    image: &Image,
+    assignment: &Assignment,
+    make: impl Fn(Uuid, ByteString, Vec<i32>) -> T,
+) -> Vec<T> {
+    let with_name = |(id, partitions): (&Uuid, &Vec<i32>)| {
+        let name = image.topic_by_id(id)?.name.as_str();
+        Some(make(*id, name.into(), partitions.clone()))
+    };
+    assignment.iter().filter_map(with_name).collect()
+}
