@@ -50,6 +50,11 @@ impl Choice {
         self.is_cluster().then(|| self.nodes.min(3).cast_signed())
     }
 
+    /// Nodes of each side.
+    pub(crate) fn nodes(&self) -> u16 {
+        self.nodes
+    }
+
     fn is_cluster(&self) -> bool {
         self.nodes > 1
     }

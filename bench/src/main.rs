@@ -2,7 +2,7 @@
 //!
 //! `compare` runs Millrace, Apache Kafka and the floor in turn and writes a report. `run` drives
 //! one running broker, `report` writes the report of existing results again, and `floor` measures
-//! disk and network without a broker. `transactions` and `compaction` measure these two features.
+//! disk and network without a broker. `transactions`, `compaction` and `groups` measure these features.
 //! `latency` measures the paths from a producer to a consumer on one host, and `clients` compares
 //! `millrace-client` with rdkafka.
 
@@ -52,6 +52,8 @@ enum Command {
     Transactions(features::transactions::Options),
     /// Measures the log cleaners of Millrace and Apache Kafka in turn.
     Compaction(features::compaction::Options),
+    /// Measures consumer groups and share groups on Millrace and Apache Kafka in turn.
+    Groups(features::groups::Options),
     /// Measures the time from a producer to a consumer on this host for each durability level and
     /// transport, beside a bare relay, NATS and librdkafka, and draws a chart.
     Latency(latency::Options),
@@ -151,6 +153,7 @@ fn main() -> ExitCode {
         Command::Run(options) => run(&options),
         Command::Transactions(options) => features::transactions::run(&options),
         Command::Compaction(options) => features::compaction::run(&options),
+        Command::Groups(options) => features::groups::run(&options),
         Command::Latency(options) => latency::run(&options),
         #[cfg(feature = "rdkafka")]
         Command::Clients(options) => features::clients::run(&options),

@@ -1,4 +1,5 @@
-//! A producer of one partition, and single requests that watch a partition from outside.
+//! A producer of one partition, and single requests that change settings or watch a partition from
+//! outside.
 //!
 //! Fetch and FindCoordinator are sent without a consumer, which would read ahead, decode the records
 //! and hide the offsets and the coordinator's changes that are to be timed.
@@ -13,8 +14,9 @@ use std::{
 use bytestring::ByteString;
 use millrace_client::{Config, ProducerConfig, Transport, producer::Record, requests::wire};
 use millrace_net::kafka::messages::{
-    FetchRequest, FindCoordinatorRequest,
+    FetchRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
     fetch::{FetchPartition, FetchTopic, PartitionData},
+    incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
 };
 use millrace_records::kafka_batch::BATCH_HEADER_LEN;
 
@@ -22,19 +24,23 @@ use crate::Outcome;
 
 /// Bytes of a record's value.
 pub(super) const RECORD: usize = 1000;
-/// Bytes that a record takes in a batch, at most.
-const STORED: usize = RECORD + 16;
+/// Bytes that a record takes in a batch beside its value, at most.
+const OVERHEAD: usize = 16;
 /// Batches that a producer holds: five in flight, and the one that it fills.
 const BATCHES: usize = 6;
 /// So long that only full batches are sent, until a flush.
 const LINGER: Duration = Duration::from_secs(1);
 /// Pause before a retry. It is shorter than a stock client's, so that the broker's delay is measured.
-const BACKOFF: Duration = Duration::from_millis(5);
+pub(super) const BACKOFF: Duration = Duration::from_millis(5);
 /// How long anything is retried or waited for.
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 /// NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, NETWORK_EXCEPTION, the three codes of a coordinator
 /// that changes, the two of too few replicas, and CONCURRENT_TRANSACTIONS.
-const RETRIABLE: [i16; 9] = [6, 7, 13, 14, 15, 16, 19, 20, 51];
+pub(super) const RETRIABLE: [i16; 9] = [6, 7, 13, 14, 15, 16, 19, 20, 51];
+/// Kafka's numbers for kinds of resources.
+pub(super) const TOPIC: i8 = 2;
+pub(super) const BROKER: i8 = 4;
+pub(super) const GROUP: i8 = 32;
 
 /// Repeats a request until it returns the error code 0.
 fn retry<T>(what: &str, mut attempt: impl FnMut() -> Outcome<(i16, T)>) -> Outcome<T> {
@@ -45,6 +51,28 @@ fn retry<T>(what: &str, mut attempt: impl FnMut() -> Outcome<(i16, T)>) -> Outco
             (code, _) if RETRIABLE.contains(&code) && began.elapsed() < PATIENCE => thread::sleep(BACKOFF),
             (code, _) => return Err(format!("{what} failed with error {code}").into()),
         }
+    }
+}
+
+/// Changes one setting of a resource.
+pub(super) fn set(address: &str, resource_type: i8, resource: &str, name: &str, value: &str) -> Outcome<()> {
+    let config = AlterableConfig {
+        name: name.into(),
+        value: Some(value.into()),
+        ..Default::default()
+    };
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![AlterConfigsResource {
+            resource_type,
+            resource_name: resource.into(),
+            configs: vec![config],
+        }],
+        validate_only: false,
+    };
+    let response = wire::call(&mut wire::connect(address)?, 1, &request)?;
+    match response.responses.iter().find(|r| r.error_code != 0) {
+        Some(refused) => Err(format!("{name}={value} was refused with error {}", refused.error_code).into()),
+        None => Ok(()),
     }
 }
 
@@ -128,8 +156,22 @@ impl<'a> Producer<'a> {
         transactional_id: Option<ByteString>,
         batch_records: u32,
     ) -> Outcome<Self> {
+        Self::connect(partition, transactional_id, batch_records, RECORD)
+    }
+
+    /// One for [`Self::send_value`], whose batches have about `batch_records` of this size.
+    pub(super) fn of_values(partition: &'a Partition, batch_records: u32, value_bytes: usize) -> Outcome<Self> {
+        Self::connect(partition, None, batch_records, value_bytes)
+    }
+
+    fn connect(
+        partition: &'a Partition,
+        transactional_id: Option<ByteString>,
+        batch_records: u32,
+        value_bytes: usize,
+    ) -> Outcome<Self> {
         let config = (Config::new(&partition.leader).transport(Transport::Tcp)).retry_backoff(BACKOFF, BACKOFF);
-        let batch_bytes = batch_records as usize * STORED + BATCH_HEADER_LEN;
+        let batch_bytes = batch_records as usize * (value_bytes + OVERHEAD) + BATCH_HEADER_LEN;
         let mut settings = (ProducerConfig::default().linger(LINGER).call_timeout(PATIENCE))
             .batch_bytes(batch_bytes)
             .record_bytes_max(batch_bytes)
@@ -151,6 +193,12 @@ impl<'a> Producer<'a> {
         for key in keys {
             self.client.send(record.key(&key.to_be_bytes()))?;
         }
+        Ok(())
+    }
+
+    /// Sends a record without a key.
+    pub(super) fn send_value(&mut self, value: &[u8]) -> Outcome<()> {
+        (self.client).send(Record::new(&self.partition.topic, value).partition(self.partition.index))?;
         Ok(())
     }
 

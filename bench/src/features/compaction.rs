@@ -9,15 +9,11 @@ use std::{
 };
 
 use millrace_client::requests::wire;
-use millrace_net::kafka::messages::{
-    IncrementalAlterConfigsRequest,
-    incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
-};
 use millrace_records::fetched;
 
 use super::{
     Common, Subject,
-    client::{PATIENCE, Partition, Producer, RECORD},
+    client::{BROKER, PATIENCE, Partition, Producer, RECORD, TOPIC, set},
 };
 use crate::{Outcome, load, process, workload::Workload};
 
@@ -25,9 +21,6 @@ use crate::{Outcome, load, process, workload::Workload};
 const VERSIONS: u32 = 10;
 /// Records of a batch.
 const BATCH: u32 = 128;
-/// Kafka's numbers for kinds of resources.
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
 
 /// Options of `compaction`.
 #[derive(clap::Args)]
@@ -66,27 +59,6 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         }
         Ok(())
     })
-}
-
-fn set(address: &str, resource_type: i8, resource: &str, name: &str, value: &str) -> Outcome<()> {
-    let config = AlterableConfig {
-        name: name.into(),
-        value: Some(value.into()),
-        ..Default::default()
-    };
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type,
-            resource_name: resource.into(),
-            configs: vec![config],
-        }],
-        validate_only: false,
-    };
-    let response = wire::call(&mut wire::connect(address)?, 1, &request)?;
-    match response.responses.iter().find(|r| r.error_code != 0) {
-        Some(refused) => Err(format!("{name}={value} was refused with error {}", refused.error_code).into()),
-        None => Ok(()),
-    }
 }
 
 /// A partition whose records are all in closed segments, but for one.

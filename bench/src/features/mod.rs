@@ -1,10 +1,12 @@
 //! The commands that measure one feature on Millrace and Kafka in turn, each with its defaults:
-//! [`transactions`], [`compaction`] and `clients`. They print one table, and store it as JSON.
+//! [`transactions`], [`compaction`], [`groups`] and `clients`. They print one table, and store it as
+//! JSON.
 
 mod client;
 #[cfg(feature = "rdkafka")]
 pub(crate) mod clients;
 pub(crate) mod compaction;
+pub(crate) mod groups;
 pub(crate) mod transactions;
 
 use std::{
@@ -48,6 +50,9 @@ impl Common {
 
 /// A running target, and what has been measured on it.
 struct Subject {
+    target: Target,
+    /// Where its nodes keep their data and logs.
+    folder: PathBuf,
     running: Running,
     broker: Broker,
     replicas: i16,
@@ -86,7 +91,11 @@ impl Subject {
     }
 }
 
-/// A name for a topic or transactional id that is new, also on a broker that outlives this process.
+fn ms(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e3
+}
+
+/// A name or id that is new, also on a broker that outlives this process.
 fn unique_name() -> ByteString {
     static NAMES: AtomicU64 = AtomicU64::new(0);
     let number = NAMES.fetch_add(1, Ordering::Relaxed);
@@ -118,6 +127,8 @@ fn run(common: &Common, feature: &str, measure: impl Fn(&mut Subject) -> Outcome
         let mut subject = Subject {
             broker: running.broker(Protocol::Kafka),
             running,
+            target: entrant.target,
+            folder: folder.clone(),
             replicas: common.choice.replicas().unwrap_or(1),
             configs: variant.configs,
             figures: Vec::new(),

@@ -12,7 +12,7 @@ use millrace_records::fetched;
 use super::{
     Common, Subject,
     client::{self, PATIENCE, Partition, Producer, RECORD},
-    unique_name,
+    ms, unique_name,
 };
 use crate::Outcome;
 
@@ -52,10 +52,6 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
             _ => failover(subject),
         }
     })
-}
-
-fn ms(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e3
 }
 
 fn one_record_each(subject: &mut Subject, time: Duration) -> Outcome<()> {

@@ -106,6 +106,8 @@ fn properties(number: usize, ports: &[Ports], data: &Path) -> Result<String, std
             ("transaction.state.log.min.isr", 1),
             ("share.coordinator.state.topic.replication.factor", 1),
             ("share.coordinator.state.topic.min.isr", 1),
+            // It matters only for the broker of `add_absent_broker`.
+            ("broker.session.timeout.ms", 3_600_000),
         ] {
             writeln!(text, "{setting}={value}")?;
         }
@@ -144,14 +146,37 @@ pub(super) fn start(lib: &Path, heap: &str, nodes: usize, dir: &Path) -> Outcome
     }
     for (number, own) in ports.iter().enumerate() {
         let log = dir.join((number + 1).to_string()).join("broker.log");
-        let ready = || {
-            fs::read_to_string(&log).unwrap_or_default().contains(STARTED)
-                && TcpStream::connect(("127.0.0.1", own.clients)).is_ok()
-        };
+        let ready = || has_started(&log) && TcpStream::connect(("127.0.0.1", own.clients)).is_ok();
         wait_ready(&mut running.nodes[number], "Kafka", &log, ready)?;
     }
     running.start = began.elapsed();
     Ok(running)
+}
+
+/// Lets a second broker register with the lone node that was started in `dir`, kills it, and returns its
+/// id. Partitions that are placed on it exist only in the metadata. Kafka keeps a file open and maps two
+/// more for each log, so a host's usual limits do not allow 100,000.
+pub(crate) fn add_absent_broker(lib: &Path, dir: &Path) -> Outcome<i32> {
+    const ID: i32 = 2;
+    let first = fs::read_to_string(dir.join("1").join("server.properties"))?;
+    let (dir, port) = (dir.join(ID.to_string()), free_port()?);
+    fs::create_dir_all(&dir)?;
+    // A later line replaces an earlier one.
+    let properties = format!(
+        "{first}process.roles=broker\nnode.id={ID}\nlisteners=PLAINTEXT://127.0.0.1:{port}\n\
+         advertised.listeners=PLAINTEXT://127.0.0.1:{port}\nlog.dirs={}\n",
+        dir.join("data").display()
+    );
+    fs::write(dir.join("server.properties"), properties)?;
+    let (mut node, log) = (prepare(lib, "512m", &dir)?.spawn()?, dir.join("broker.log"));
+    let started = wait_ready(&mut node, "Kafka", &log, || has_started(&log));
+    node.kill()?;
+    node.wait()?;
+    started.map(|()| ID)
+}
+
+fn has_started(log: &Path) -> bool {
+    fs::read_to_string(log).unwrap_or_default().contains(STARTED)
 }
 
 /// Formats a node's folder; what starts it afterwards.

@@ -113,8 +113,26 @@ impl Running {
 
     /// Kills one node with SIGKILL; ids begin at 1.
     pub(crate) fn kill(&mut self, id: i32) -> Outcome<()> {
+        Ok(self.node(id)?.kill()?)
+    }
+
+    /// Waits until a killed node has ended.
+    pub(crate) fn wait(&mut self, id: i32) -> Outcome<()> {
+        self.node(id)?.wait()?;
+        Ok(())
+    }
+
+    /// Kills all nodes with SIGKILL, and waits until they have ended.
+    pub(crate) fn kill_all(&mut self) {
+        for mut node in self.nodes.drain(..) {
+            let _ = node.kill();
+            let _ = node.wait();
+        }
+    }
+
+    fn node(&mut self, id: i32) -> Outcome<&mut Child> {
         let node = usize::try_from(id - 1).ok().and_then(|n| self.nodes.get_mut(n));
-        Ok(node.ok_or_else(|| format!("node {id} was not started here"))?.kill()?)
+        Ok(node.ok_or_else(|| format!("node {id} was not started here"))?)
     }
 
     /// Stops it with SIGTERM.
