@@ -1,12 +1,15 @@
 //! Carries out operations. The records of calls that arrive together go into one append, and no
 //! append waits for the commit of the one before it.
 
+use std::{rc::Rc, time::Duration};
+
+use futures_lite::future;
 use millrace_cluster::share::state::{
     ShareKey, StateError, Step,
     calls::{Operation, Response},
     records,
 };
-use millrace_engine::{host::Host, kafka_batch::NewRecord};
+use millrace_engine::{host::Host, kafka_batch::NewRecord, sync::Permit};
 
 use super::{
     ShareCoordinator, States,
@@ -16,12 +19,15 @@ use crate::{coordinator::runtime::Unavailable, replication::services::Platform};
 
 /// Bytes of records at which an append waits for no further call.
 const GATHERED_BYTES: usize = 256 << 10;
+/// Longest wait for other exclusive operations. It is below the timeout of a call, so that a reset does
+/// not begin after its caller has given up.
+const EXCLUSIVE_PATIENCE: Duration = Duration::from_secs(3);
 
 impl<P: Platform> ShareCoordinator<P> {
     /// Returns once all records are committed. It must be run to its end.
     pub(super) async fn carry_out(&self, states: &States<P>, operations: Vec<(ShareKey, Operation)>) -> Response {
         let _exclusive = match operations.iter().any(|(_, operation)| operation.is_exclusive()) {
-            true => Some(states.look(|machine| machine.exclusive.clone()).acquire(1).await),
+            true => Some(self.exclude_others(states).await?),
             false => None,
         };
         if operations
@@ -57,6 +63,15 @@ impl<P: Platform> ShareCoordinator<P> {
         };
         let answer = |known: Option<_>| known.or_else(|| written.next()).expect("each record has an answer");
         Ok(answers.into_iter().map(answer).collect())
+    }
+
+    async fn exclude_others(&self, states: &States<P>) -> Result<Permit, Unavailable> {
+        let exclusive = states.look(|machine| Rc::clone(&machine.exclusive));
+        let late = async {
+            self.replication.context.sleep(EXCLUSIVE_PATIENCE).await;
+            Err(Unavailable::Loading)
+        };
+        future::or(async { Ok(exclusive.acquire(1).await) }, late).await
     }
 
     async fn write(&self, states: &States<P>, decided: Vec<Decided>, timestamp: i64) -> Response {

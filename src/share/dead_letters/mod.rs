@@ -130,6 +130,10 @@ impl<P: Platform> DeadLetters<P> {
                 self.send_batch(&sender, due).await
             })
             .await;
+            if self.replication.context.is_stopping() {
+                // The attempts were cut short, so the letters are left to the next leader.
+                return Err(DeadLetterError::NotLeader);
+            }
             due = sent.inspect_err(|error| {
                 if *error != DeadLetterError::NotLeader
                     && let Some(before) = self.dropped.note()
