@@ -9,6 +9,7 @@ mod configs;
 pub mod groups;
 mod members;
 pub mod share;
+mod share_offsets;
 pub mod topics;
 mod transactions;
 
@@ -227,6 +228,8 @@ fn is_administrative(api: ApiKey) -> bool {
             | ApiKey::ElectLeaders
             | ApiKey::DeleteGroups
             | ApiKey::OffsetDelete
+            | ApiKey::AlterShareGroupOffsets
+            | ApiKey::DeleteShareGroupOffsets
             | ApiKey::CreateAcls
             | ApiKey::DeleteAcls
             | ApiKey::AlterUserScramCredentials

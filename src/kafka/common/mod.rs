@@ -13,5 +13,6 @@ pub mod operations;
 pub mod quota_entities;
 pub mod raft_voters;
 pub mod repeats;
+pub mod share_offsets;
 pub mod topics;
 pub mod transactions;

@@ -174,9 +174,16 @@ async fn respond(service: &Rc<Service>, request: ClientRequest, held: RequestPer
         }
         RequestBody::DeleteGroups(mut r) => answer!(r, h::delete_groups::handle(service, r).await),
         RequestBody::OffsetDelete(mut r) => answer!(r, h::offset_delete::handle(service, r).await),
-        RequestBody::DescribeShareGroupOffsets(_)
-        | RequestBody::AlterShareGroupOffsets(_)
-        | RequestBody::DeleteShareGroupOffsets(_) => Reply::Close,
+        RequestBody::DescribeShareGroupOffsets(mut r) => {
+            answer!(r, h::describe_share_group_offsets::handle(service, version, r).await)
+        }
+        RequestBody::AlterShareGroupOffsets(mut r) => answer!(
+            r,
+            h::alter_share_group_offsets::handle(service, peer.access.principal(), r).await
+        ),
+        RequestBody::DeleteShareGroupOffsets(mut r) => {
+            answer!(r, h::delete_share_group_offsets::handle(service, r).await)
+        }
         RequestBody::DescribeCluster(mut r) => answer!(r, h::describe_cluster::handle(service, version, peer, &r)),
         RequestBody::DescribeProducers(mut r) => answer!(r, h::describe_producers::handle(service, r).await),
         RequestBody::ElectLeaders(mut r) => answer!(r, h::elect_leaders::handle(service, version, r).await),
