@@ -1,8 +1,9 @@
-//! Records of consumer and share groups in `__consumer_offsets`, in the format that Kafka's own tools read.
+//! Records of consumer and share groups in `__consumer_offsets`, in the format that Kafka's own
+//! tools read.
 //!
-//! A key is the record's type, the group id, and a member id or pattern where the type has one. A value is
-//! version 0 and flexible (KIP-482); a null value removes. Source: Kafka's ConsumerGroup*.json and
-//! ShareGroup*.json.
+//! A key is the record's type, the group id, and a member id or pattern where the type has one. A
+//! value is version 0 and flexible (KIP-482); a null value removes. Source: Kafka's
+//! ConsumerGroup*.json and ShareGroup*.json.
 //!
 //! | record | consumer | share |
 //! |---|---|---|
@@ -134,9 +135,11 @@ fn put_held(out: &mut Vec<u8>, held: &Held, has_epochs: bool) {
     });
 }
 
-fn classic_field(classic: &Classic) -> Vec<u8> {
-    // The length of a nullable structure, which is 1 unless it is null.
-    let mut out = vec![1];
+/// A nullable structure. Kafka takes a member without this field for a classic one, so null is
+/// written, too.
+fn classic_field(classic: Option<&Classic>) -> Vec<u8> {
+    let mut out = vec![u8::from(classic.is_some())];
+    let Some(classic) = classic else { return out };
     out.put_i32(classic.session_timeout_ms);
     put_list(&mut out, classic.protocols.iter(), |out, (name, subscription)| {
         put_text(out, name);
@@ -213,7 +216,7 @@ impl Keys {
                 out.put_i32(profile.rebalance_timeout_ms);
                 put_nullable(out, profile.assignor.map(Assignor::name));
             }
-            put_end(out, profile.classic.as_ref().map(classic_field));
+            put_end(out, (!self.is_share).then(|| classic_field(profile.classic.as_ref())));
         });
         (self.key(PROFILE, Some(id)), fields)
     }
@@ -265,7 +268,8 @@ impl Keys {
     }
 
     pub(super) fn share_topics(&self, topics: &BTreeMap<Uuid, ShareTopic>) -> Record {
-        // Each list has the topics for which its function gives something: partitions, or none for a deletion.
+        // Each list has the topics for which its function gives something: partitions, or none for
+        // a deletion.
         type Listed = fn(&ShareTopic) -> Option<Option<std::ops::Range<i32>>>;
         let lists: [Listed; 3] = [
             |topic| (topic.initialized < topic.wanted).then_some(Some(topic.initialized..topic.wanted)),
