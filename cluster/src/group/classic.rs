@@ -53,8 +53,8 @@ pub(super) fn group_bytes(id: &str) -> usize {
 /// One group of any type, with its offsets. The members of a consumer or share group are in its
 /// [`modern`](Self::modern) part, and its `state` is `Stable` while there are any.
 ///
-/// Invariants of a classic group: `leader` is a member or none; in `Stable` and `CompletingRebalance` a
-/// protocol is chosen; `Empty` has no members.
+/// Invariants of a classic group: `leader` is a member or none; in `Stable` and
+/// `CompletingRebalance` a protocol is chosen; `Empty` has no members.
 #[derive(Clone, Debug)]
 pub struct Group {
     /// Group id.

@@ -1,11 +1,11 @@
 //! Groups of all three types (classic, consumer and share) and committed offsets.
 //!
-//! [`coordinator`] holds all groups of a node, their timers and the waiting responses. [`classic`] is
-//! the state of one group, and [`member`] its members under the classic protocol (JoinGroup, SyncGroup,
-//! Heartbeat, LeaveGroup). [`modern`] has the members of consumer and share groups, which use
-//! [`assignors`], [`pattern`] and [`settings`]. [`offsets`] are the committed offsets, and [`pending`]
-//! those of open transactions. [`records`] is the format of offsets and classic groups in
-//! `__consumer_offsets`.
+//! [`coordinator`] holds all groups of a node, their timers and the waiting responses. [`classic`]
+//! is the state of one group, and [`member`] its members under the classic protocol (JoinGroup,
+//! SyncGroup, Heartbeat, LeaveGroup). [`modern`] has the members of consumer and share groups,
+//! which use [`assignors`], [`pattern`] and [`settings`]. [`offsets`] are the committed offsets,
+//! and [`pending`] those of open transactions. [`records`] is the format of offsets and classic
+//! groups in `__consumer_offsets`.
 
 pub mod assignors;
 pub mod classic;

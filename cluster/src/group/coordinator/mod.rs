@@ -302,8 +302,8 @@ impl Coordinator {
 
     /// The log did not take a new member id of a static member of this group. Told an id that the
     /// next coordinator does not know, the member would be fenced for good: whoever waits for a
-    /// response is asked to try again. So it is after a change of a consumer or share group, which is
-    /// then written whole before any member is told something new.
+    /// response is asked to try again. So it is after a change of a consumer or share group, which
+    /// is then written whole before any member is told something new.
     pub fn static_id_refused(&mut self, id: &str) {
         if let Some(group) = self.groups.get_mut(id) {
             group.has_unwritten_static_id = true;

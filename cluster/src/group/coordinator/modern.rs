@@ -1,4 +1,5 @@
-//! Consumer and share groups among all groups: heartbeats, jobs, loading, and changes of a group's type.
+//! Consumer and share groups among all groups: heartbeats, jobs, loading, and changes of a group's
+//! type.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -28,7 +29,7 @@ pub(super) struct Modern {
     pub(super) around: Surroundings,
     /// How many groups it has created. Loaded groups have the number 0.
     created: u64,
-    /// Each group has at most one assignment here, and one job for each pattern.
+    /// Each group has at most one assignment here, and eight jobs for patterns.
     jobs: VecDeque<Job>,
     /// Share groups whose calls may be due. Their work begins only when the driver asks for it.
     share_work: BTreeSet<String>,
@@ -50,8 +51,8 @@ impl Modern {
 }
 
 impl Coordinator {
-    /// Takes in the latest metadata; the first call comes before [`loaded`](Self::loaded). Each group follows
-    /// its topics at its next heartbeat.
+    /// Takes in the latest metadata; the first call comes before [`loaded`](Self::loaded). Each
+    /// group follows its topics at its next heartbeat.
     pub fn set_image(&mut self, image: &Image) {
         self.modern.around.set_image(image);
     }
@@ -66,8 +67,8 @@ impl Coordinator {
         }
     }
 
-    /// Answers a heartbeat if that needs no log: it has no [`Output`], and no deadline comes earlier. With
-    /// `None` the heartbeat goes to [`member_heartbeat`](Self::member_heartbeat).
+    /// Answers a heartbeat if that needs no log: it has no [`Output`], and no deadline comes
+    /// earlier. With `None` the heartbeat goes to [`member_heartbeat`](Self::member_heartbeat).
     pub fn quick_heartbeat(&mut self, heartbeat: &Heartbeat, now: i64) -> Option<HeartbeatResult> {
         if let Err(error) = heartbeat.check() {
             return Some(Err(error));
@@ -147,7 +148,8 @@ impl Coordinator {
         Ok(result)
     }
 
-    /// Leaves a group with this protocol type, no members, and the offsets of the one that is returned.
+    /// Leaves a group with this protocol type, no members, and the offsets of the one that is
+    /// returned.
     fn replace_type(&mut self, id: &str, protocol_type: &str, now: i64) -> Option<Group> {
         let mut group = Group::new(id.to_owned(), now);
         group.protocol_type = Some(protocol_type.to_owned());
@@ -281,9 +283,10 @@ impl Coordinator {
         self.arm(id);
     }
 
-    /// The next job. Jobs come of [`member_heartbeat`](Self::member_heartbeat), [`join`](Self::join),
-    /// [`loaded`](Self::loaded) and the results of jobs. After [`tick`](Self::tick), calls that have failed
-    /// may be due again. The calls of a [`ShareWork`] wait until the outputs before it are carried out.
+    /// The next job. Jobs come of [`member_heartbeat`](Self::member_heartbeat),
+    /// [`join`](Self::join), [`loaded`](Self::loaded) and the results of jobs. After
+    /// [`tick`](Self::tick), calls that have failed may be due again. The calls of a [`ShareWork`]
+    /// wait until the outputs before it are carried out.
     pub fn poll_job(&mut self) -> Option<Job> {
         while let Some(id) = self.modern.share_work.pop_first() {
             let modern = self.groups.get_mut(&id).and_then(|group| group.modern.as_mut());
@@ -304,7 +307,8 @@ impl Coordinator {
         self.change(&result.group.clone(), now, |modern, step| modern.resolved(step, result));
     }
 
-    /// Notes that the calls of a [`ShareWork`] are over. Those for the `failed` topics are made again later.
+    /// Notes that the calls of a [`ShareWork`] are over. Those for the `failed` topics are made
+    /// again later.
     pub fn share_work_done(&mut self, work: &ShareWork, failed: &[Uuid], now: i64) {
         self.change(&work.group, now, |modern, step| {
             modern.share_work_done(step, work, failed)
@@ -312,11 +316,13 @@ impl Coordinator {
     }
 
     /// Begins an operator's change of a share group's state. No member joins until
-    /// [`share_work_done`](Self::share_work_done). [`ShareChange::Alter`] creates the group if need be.
+    /// [`share_work_done`](Self::share_work_done). [`ShareChange::Alter`] creates the group if need
+    /// be.
     ///
     /// # Errors
-    /// [`GroupError::NonEmptyGroup`]; [`GroupError::GroupNotFound`], also for a group of another type;
-    /// [`GroupError::Loading`] while other calls are under way; [`GroupError::NoRoomForOffsets`].
+    /// [`GroupError::NonEmptyGroup`]; [`GroupError::GroupNotFound`], also for a group of another
+    /// type; [`GroupError::Loading`] while other calls are under way;
+    /// [`GroupError::NoRoomForOffsets`].
     pub fn begin_share_change(
         &mut self,
         user: &Arc<str>,
@@ -337,8 +343,9 @@ impl Coordinator {
         }
     }
 
-    /// Loads a record of a consumer or share group. One for a group of another type, outside a whole group,
-    /// is left out: a snapshot has overtaken it, or the log has refused the group itself.
+    /// Loads a record of a consumer or share group. One for a group of another type, outside a
+    /// whole group, is left out: a snapshot has overtaken it, or the log has refused the group
+    /// itself.
     pub(super) fn load_modern(&mut self, id: String, group_type: GroupType, entry: Entry, now: i64) {
         let has_type = |modern: &ModernGroup| modern.group_type() == group_type;
         let group = self.groups.get_mut(&id);

@@ -49,9 +49,9 @@ impl Coordinator {
         Ok(())
     }
 
-    /// As [`check_commit`](Self::check_commit), for these offsets. A member of a consumer group may then
-    /// state an earlier epoch if it has held all their partitions since (KIP-1251). `knows_epochs` says
-    /// that the request has version 9 or later.
+    /// As [`check_commit`](Self::check_commit), for these offsets. A member of a consumer group may
+    /// then state an earlier epoch if it has held all their partitions since (KIP-1251).
+    /// `knows_epochs` says that the request has version 9 or later.
     ///
     /// # Errors
     /// [`GroupError`].
@@ -130,8 +130,8 @@ impl Coordinator {
     /// Deletes a group without members, and its offsets.
     ///
     /// # Errors
-    /// [`GroupError::NonEmptyGroup`], [`GroupError::GroupNotFound`]; [`GroupError::HasShareState`] until a
-    /// [change](Self::begin_share_change) has deleted that.
+    /// [`GroupError::NonEmptyGroup`], [`GroupError::GroupNotFound`]; [`GroupError::HasShareState`]
+    /// until a [change](Self::begin_share_change) has deleted that.
     pub fn delete(&mut self, id: &str) -> Result<(), GroupError> {
         let group = self.groups.get(id).ok_or(GroupError::GroupNotFound)?;
         if group.state != GroupState::Empty {

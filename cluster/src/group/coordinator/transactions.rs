@@ -36,7 +36,8 @@ impl Coordinator {
     /// [`check_commit_of`](Self::check_commit_of).
     ///
     /// # Errors
-    /// [`GroupError`]. A stale member epoch is [`GroupError::IllegalGeneration`], which producers know.
+    /// [`GroupError`]. A stale member epoch is [`GroupError::IllegalGeneration`], which producers
+    /// know.
     pub fn check_transactional_commit_of(
         &self,
         id: &str,

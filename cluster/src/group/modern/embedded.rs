@@ -1,5 +1,5 @@
-//! The subscriptions and assignments that classic consumers embed in JoinGroup and SyncGroup. Source:
-//! Kafka's ConsumerProtocolSubscription.json and ConsumerProtocolAssignment.json.
+//! The subscriptions and assignments that classic consumers embed in JoinGroup and SyncGroup.
+//! Source: Kafka's ConsumerProtocolSubscription.json and ConsumerProtocolAssignment.json.
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]

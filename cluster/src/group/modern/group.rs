@@ -16,9 +16,9 @@ use crate::group::{
 
 /// The members and assignments of a consumer or share group.
 ///
-/// Invariants: member epochs ≤ `assignment_epoch` ≤ `epoch`; without members the last two are equal. In a
-/// consumer group a partition is in at most one member's assignment, and is given to a member only while no
-/// other has it or still has to revoke it.
+/// Invariants: member epochs ≤ `assignment_epoch` ≤ `epoch`; without members the last two are
+/// equal. In a consumer group a partition is in at most one member's assignment, and is given to a
+/// member only while no other has it or still has to revoke it.
 #[derive(Clone, Debug)]
 pub struct ModernGroup {
     pub(super) keys: Keys,
@@ -124,7 +124,8 @@ impl ModernGroup {
         self.roster.are_all_stable_at(self.epoch)
     }
 
-    /// The assignor that most members prefer, or the first of the settings; `None` in a share group.
+    /// The assignor that most members prefer, or the first of the settings; `None` in a share
+    /// group.
     pub(super) fn assignor(&self) -> Option<Assignor> {
         let supported = self.settings.consumer.assignors.iter().copied();
         let preferred = supported.min_by_key(|assignor| Reverse(self.roster.votes_for(*assignor)));
@@ -218,7 +219,8 @@ impl ModernGroup {
         if !knows_epochs && !member.is_classic() {
             return Err(GroupError::CommitVersion);
         }
-        // The commit may have crossed a heartbeat. Nobody else has had the partition since (KIP-1251).
+        // The commit may have crossed a heartbeat. Nobody else has had the partition since
+        // (KIP-1251).
         let is_held = |(_, index, offset): &(String, i32, Committed)| {
             let since = offset.topic_id.and_then(|topic| member.held_since(&(topic, *index)));
             since.is_some_and(|since| since <= epoch)

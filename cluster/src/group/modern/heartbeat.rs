@@ -1,5 +1,5 @@
-//! What a heartbeat does: it admits the member, takes in its profile, lets the group catch up with its
-//! topics, and moves the member towards the target. Only the third step looks at other members.
+//! What a heartbeat does: it admits the member, takes in its profile, lets the group catch up with
+//! its topics, and moves the member towards the target. Only the third step looks at other members.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ use crate::group::{GroupError, pattern::Pattern};
 type Owned<'a> = Option<&'a BTreeSet<Partition>>;
 
 impl ModernGroup {
-    /// Answers a heartbeat that changes nothing and is told nothing new, so that it need not wait for the
-    /// log. No deadline comes earlier through it.
+    /// Answers a heartbeat that changes nothing and is told nothing new, so that it need not wait
+    /// for the log. No deadline comes earlier through it.
     pub(crate) fn quick_heartbeat(
         &mut self,
         around: &Surroundings,
@@ -30,7 +30,8 @@ impl ModernGroup {
             let is_assigned = |owned: &BTreeSet<Partition>| owned.iter().eq(member.assigned.keys());
             member.is_told && (!heartbeat.is_full() || owned.as_ref().is_some_and(is_assigned))
         };
-        // While the log takes no records, the group's work is no reason to refuse a member that has none.
+        // While the log takes no records, the group's work is no reason to refuse a member that has
+        // none.
         let has_work = || !self.is_unwritten() && self.has_work(around, member, now);
         let is_quick = heartbeat.member_epoch > 0
             && heartbeat.member_epoch == member.epoch
@@ -92,7 +93,8 @@ impl ModernGroup {
             .ok_or(GroupError::UnknownMember)
     }
 
-    /// The member that a join continues: the same after it was fenced, or an earlier one of its instance.
+    /// The member that a join continues: the same after it was fenced, or an earlier one of its
+    /// instance.
     fn admit(&self, heartbeat: &Heartbeat) -> Result<Option<&ModernMember>, HeartbeatError> {
         if self.share.is_changing() {
             return Err(GroupError::Loading.into());
@@ -215,6 +217,7 @@ impl ModernGroup {
         let pattern = (member.profile.pattern.as_ref()).and_then(|text| self.roster.subscriptions.pattern(text));
         let expects_news = !self.is_stable() || self.share.is_pending() || pattern.is_some_and(|p| p.is_resolving);
         let calm_ms = if expects_news { 0 } else { now - self.changed_ms };
+        let is_waiting = member.phase != Phase::Stable || (member.assigned.is_empty() && member.epoch < self.epoch);
         let configured_ms = match self.is_share() {
             true => self.settings.share.heartbeat_interval_ms,
             false => self.settings.consumer.heartbeat_interval_ms,
@@ -222,7 +225,7 @@ impl ModernGroup {
         HeartbeatResponse {
             member_id: id.clone(),
             member_epoch: member.epoch,
-            interval_ms: around.pace.interval_ms(calm_ms, configured_ms, now),
+            interval_ms: around.pace.interval_ms(calm_ms, is_waiting, configured_ms, now),
             assignment: tells_assignment.then(|| member.assignment()),
         }
     }

@@ -21,8 +21,8 @@ use crate::group::{assignors::Assignor, member::Protocols};
 /// The epoch of a static member that has left, and keeps its partitions until its session ends.
 pub(super) const AWAY: i32 = -2;
 
-/// Memory of a member without names and partitions, bytes. The nodes of a map may be half empty, and its
-/// own three maps begin with a node each.
+/// Memory of a member without names and partitions, bytes. The nodes of a map may be half empty,
+/// and its own three maps begin with a node each.
 const MEMBER_BYTES: usize = 2 * size_of::<(String, ModernMember)>() + size_of::<Profile>() + 1024;
 /// Memory of a partition in a member's assignment, its target and the index of holders, bytes.
 pub(super) const PARTITION_BYTES: usize = 128;
@@ -133,7 +133,8 @@ pub struct ModernMember {
     pub epoch: i32,
     /// What it has said about itself.
     pub profile: Arc<Profile>,
-    /// The epoch that it stated when it was given `epoch`. It repeats that if the response was lost.
+    /// The epoch that it stated when it was given `epoch`. It repeats that if the response was
+    /// lost.
     pub(super) previous_epoch: i32,
     pub(super) phase: Phase,
     pub(super) assigned: Held,
@@ -142,7 +143,8 @@ pub struct ModernMember {
     /// Whether this coordinator has sent it its assignment.
     pub(super) is_told: bool,
     pub(super) session_deadline: i64,
-    /// When it is removed unless it has revoked its partitions or, as a classic member, joined or synced.
+    /// When it is removed unless it has revoked its partitions or, as a classic member, joined or
+    /// synced.
     pub(super) rebalance_deadline: i64,
     /// The time of its entry among the roster's timers. It is not after either deadline.
     pub(super) armed: i64,

@@ -1,7 +1,8 @@
 //! Classic members of a consumer group, and the conversions between the two types.
 //!
-//! Such a member's generation is its member epoch. It reconciles in JoinGroup, which is answered at once and
-//! names no leader, and fetches the result with SyncGroup. Heartbeat asks it to join when it can advance.
+//! Such a member's generation is its member epoch. It reconciles in JoinGroup, which is answered at
+//! once and names no leader, and fetches the result with SyncGroup. Heartbeat asks it to join when
+//! it can advance.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -48,7 +49,8 @@ fn profile_of(member: &Member, image: &Image) -> Option<(Profile, BTreeSet<Parti
 }
 
 impl ModernGroup {
-    /// Takes over the members of a classic group, with every partition that they may still be using.
+    /// Takes over the members of a classic group, with every partition that they may still be
+    /// using.
     ///
     /// # Errors
     /// Why the group has to stay classic.
@@ -91,14 +93,15 @@ impl ModernGroup {
         }
         self.roster.revoke_contested();
         self.begin_sessions(now);
-        // Also if the new member only takes the place of a static one: a rebalance may have been under way.
+        // Also if the new member only takes the place of a static one: a rebalance may have been
+        // under way.
         self.epoch = self.epoch.saturating_add(1);
         self.planning.is_urgent = true;
         Ok(())
     }
 
-    /// Whether only classic members are left, and the group may become classic. It waits until they have
-    /// one epoch: that is the generation, and a member with another would lose its partitions.
+    /// Whether only classic members are left, and the group may become classic. It waits until they
+    /// have one epoch: that is the generation, and a member with another would lose its partitions.
     pub(crate) fn should_downgrade(&self, classic_max_size: usize) -> bool {
         (1..=classic_max_size).contains(&self.member_count())
             && self.roster.are_all_classic()
@@ -242,7 +245,8 @@ impl ModernGroup {
         Ok(())
     }
 
-    /// Handles LeaveGroup, with which an operator may also remove a member of the consumer protocol.
+    /// Handles LeaveGroup, with which an operator may also remove a member of the consumer
+    /// protocol.
     pub(crate) fn classic_leave(
         &mut self,
         step: &mut Step<'_>,

@@ -1,10 +1,12 @@
 //! Consumer groups (KIP-848) and share groups (KIP-932), which Kafka calls modern: the coordinator
-//! computes a target assignment, and each member moves towards its part of it, heartbeat by heartbeat.
+//! computes a target assignment, and each member moves towards its part of it, heartbeat by
+//! heartbeat.
 //!
 //! `group` holds the state and `roster` its members. `heartbeat` admits a member and reconciles it,
-//! `target` computes assignments, `subscriptions` and `patterns` say which topics count, and `share`
-//! tracks which partitions have share state. `migration` serves classic members of a consumer group.
-//! `records` is the format in `__consumer_offsets`, and `storage` writes and loads a group.
+//! `target` computes assignments, `subscriptions` and `patterns` say which topics count, and
+//! `share` tracks which partitions have share state. `migration` serves classic members of a
+//! consumer group. `records` is the format in `__consumer_offsets`, and `storage` writes and loads
+//! a group.
 
 mod embedded;
 mod group;
@@ -56,7 +58,8 @@ impl GroupType {
     }
 }
 
-/// Work that the driver does for a group. Each job must be reported back, since its group waits for it.
+/// Work that the driver does for a group. Each job must be reported back, since its group waits for
+/// it.
 #[derive(Debug)]
 pub enum Job {
     /// A large target assignment.

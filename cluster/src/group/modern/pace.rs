@@ -1,8 +1,8 @@
 //! The heartbeat interval that a response names.
 //!
-//! A member learns of a change only at its next heartbeat, so a partition that moves has no owner for up
-//! to an interval. The interval is therefore short while a group changes, and returns to the configured
-//! one gradually, since changes come in series: a rolling restart is one.
+//! A member learns of a change only at its next heartbeat, so a partition that moves has no owner
+//! for up to an interval. The interval is therefore short while a group changes, and returns to the
+//! configured one gradually, since changes come in series: a rolling restart is one.
 
 use std::sync::{
     Arc,
@@ -13,26 +13,30 @@ use std::sync::{
 const SHORT_MS: i64 = 100;
 /// The interval of a stable group is the time since its last change, divided by this.
 const CALMING: i64 = 8;
-/// Time between two short heartbeats of a node, µs: 5,000 a second.
-const SPACING_US: i64 = 200;
+/// Time between two short heartbeats of a node, µs: about 3,000 a second, and 2,000 more of members
+/// that wait.
+const SPACING_US: [i64; 2] = [333, 500];
 
-/// Spaces the short heartbeats of all coordinators that share it.
+/// Spaces the short heartbeats of all coordinators that share it. Members that wait for partitions
+/// have a second lane, so that the others of a large group do not hold them up.
 #[derive(Clone, Default)]
 pub(super) struct Pace {
-    /// Until when heartbeats have been booked, µs.
-    booked_us: Arc<AtomicI64>,
+    /// Until when heartbeats have been booked in each lane, µs.
+    booked_us: Arc<[AtomicI64; 2]>,
 }
 
 impl Pace {
     /// The interval for a member of a group that has been stable for `calm_ms`.
-    pub(super) fn interval_ms(&self, calm_ms: i64, configured_ms: i32, now: i64) -> i32 {
+    pub(super) fn interval_ms(&self, calm_ms: i64, is_waiting: bool, configured_ms: i32, now: i64) -> i32 {
         let now_us = now.saturating_mul(1000);
-        let backlog_us = self.booked_us.load(Ordering::Relaxed).max(now_us) - now_us;
-        let wanted_ms = (calm_ms / CALMING).max(SHORT_MS).max(backlog_us / 1000);
+        let backlog_us = |lane: usize| self.booked_us[lane].load(Ordering::Relaxed).max(now_us) - now_us;
+        let lane = usize::from(is_waiting && backlog_us(1) < backlog_us(0));
+        let wanted_ms = (calm_ms / CALMING).max(SHORT_MS).max(backlog_us(lane) / 1000);
         let Some(short_ms) = i32::try_from(wanted_ms).ok().filter(|ms| *ms < configured_ms) else {
             return configured_ms;
         };
-        (self.booked_us).store(now_us.saturating_add(backlog_us + SPACING_US), Ordering::Relaxed);
+        let booked_us = now_us.saturating_add(backlog_us(lane) + SPACING_US[lane]);
+        self.booked_us[lane].store(booked_us, Ordering::Relaxed);
         short_ms
     }
 }

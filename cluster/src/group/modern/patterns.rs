@@ -1,13 +1,16 @@
-//! Subscriptions by regular expression. A job matches the names of all topics, under the rights of the
-//! member whose heartbeat found it due. The log holds the result but no principal.
+//! Subscriptions by regular expression. A job matches the names of all topics, under the rights of
+//! the member whose heartbeat found it due. The log holds the result but no principal.
 
 use std::{fmt, sync::Arc};
 
 use super::{Job, LONG_AGO, ModernGroup, ModernMember, Need, Step, Surroundings, subscriptions::list_bytes};
 use crate::{group::pattern::Pattern, metadata::Image};
 
-/// Least time between two jobs for one pattern while topics come and go, ms, unless heartbeats are closer.
+/// Least time between two jobs for one pattern while topics come and go, ms, unless heartbeats are
+/// closer.
 const PAUSE_MS: i32 = 1000;
+/// Jobs of one group at a time. Further patterns wait for a later heartbeat.
+const JOBS_MAX: usize = 8;
 
 /// Says whether a client may describe the topic with this name.
 pub type MayDescribe = Arc<dyn Fn(&Image, &str) -> bool + Send + Sync>;
@@ -113,7 +116,8 @@ impl ModernGroup {
             true => settings.regex_refresh_interval_ms,
             false => PAUSE_MS.min(settings.heartbeat_interval_ms),
         };
-        (!matches.is_resolving && now >= matches.asked_ms + i64::from(pause_ms)).then_some(text)
+        let is_free = !matches.is_resolving && self.planning.resolving < JOBS_MAX;
+        (is_free && now >= matches.asked_ms + i64::from(pause_ms)).then_some(text)
     }
 
     pub(super) fn resolve_if_due(&mut self, step: &mut Step<'_>, id: &str, may_describe: &MayDescribe) {
@@ -124,6 +128,7 @@ impl ModernGroup {
             matches.asked_ms = step.now;
             matches.names_version = Some(step.around.names_version);
         });
+        self.planning.resolving += 1;
         step.effects.jobs.push(Job::Resolve(ResolveJob {
             group: self.keys.group().to_owned(),
             incarnation: self.incarnation,
@@ -133,14 +138,19 @@ impl ModernGroup {
         }));
     }
 
-    /// Whether a new pattern is being resolved. A target without it would take its members' partitions away.
+    /// Whether a new pattern is being resolved. A target without it would take its members'
+    /// partitions away.
     pub(super) fn awaits_first_matches(&self) -> bool {
-        (self.roster.subscriptions.patterns()).any(|(_, matches)| matches.is_resolving && matches.found.is_none())
+        let mut patterns = self.roster.subscriptions.patterns();
+        self.planning.resolving > 0 && patterns.any(|(_, matches)| matches.found.is_none())
     }
 
     pub(crate) fn resolved(&mut self, step: &mut Step<'_>, result: Resolved) {
-        let matches = self.roster.subscriptions.pattern(&result.pattern);
-        let Some(matches) = matches.filter(|_| result.incarnation == self.incarnation) else {
+        if result.incarnation != self.incarnation {
+            return;
+        }
+        self.planning.resolving = self.planning.resolving.saturating_sub(1);
+        let Some(matches) = self.roster.subscriptions.pattern(&result.pattern) else {
             return;
         };
         let is_news = matches.found.as_ref().is_none_or(|found| found.topics != result.topics);

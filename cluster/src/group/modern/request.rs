@@ -15,17 +15,19 @@ const ID_BYTES_MAX: usize = i16::MAX as usize;
 /// The length of a UUID as text, bytes. Kafka allows no longer ids in share groups.
 const SHARE_MEMBER_ID_BYTES_MAX: usize = 36;
 
-/// A ConsumerGroupHeartbeat or ShareGroupHeartbeat request. `None` leaves a field as it is, except in a
-/// join, which states everything.
+/// A ConsumerGroupHeartbeat or ShareGroupHeartbeat request. `None` leaves a field as it is, except
+/// in a join, which states everything.
 #[derive(Clone, Debug, Default)]
 pub struct Heartbeat {
     /// Whether it is of a share group.
     pub is_share: bool,
     /// Group id.
     pub group: String,
-    /// Member id. Version 0 of ConsumerGroupHeartbeat may join without one; the caller draws it then.
+    /// Member id. Version 0 of ConsumerGroupHeartbeat may join without one; the caller draws it
+    /// then.
     pub member_id: String,
-    /// The epoch that the member knows. 0 joins, -1 leaves, and with -2 a static member leaves for a while.
+    /// The epoch that the member knows. 0 joins, -1 leaves, and with -2 a static member leaves for
+    /// a while.
     pub member_epoch: i32,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<String>,

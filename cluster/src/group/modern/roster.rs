@@ -1,5 +1,5 @@
-//! The members of a consumer or share group, with the indexes that keep a heartbeat's cost independent of
-//! their number.
+//! The members of a consumer or share group, with the indexes that keep a heartbeat's cost
+//! independent of their number.
 
 use std::{
     borrow::Borrow,
@@ -21,8 +21,8 @@ pub(super) fn uncount<K: Ord + Borrow<Q>, Q: Ord + ?Sized>(counts: &mut BTreeMap
     *count == 0 && counts.remove(key).is_some()
 }
 
-/// How many members hold each partition. More than one do only after a load or an upgrade has found them
-/// so, and all of them are then revoking it.
+/// How many members hold each partition. More than one do only after a load or an upgrade has found
+/// them so, and all of them are then revoking it.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Holders(HashMap<Partition, u32>);
 
@@ -219,7 +219,8 @@ impl Roster {
         Some(member)
     }
 
-    /// Changes a member's epoch, partitions or deadlines. The holders that `change` sees are the others.
+    /// Changes a member's epoch, partitions or deadlines. The holders that `change` sees are the
+    /// others.
     pub(super) fn update(&mut self, id: &str, change: impl FnOnce(&mut ModernMember, &Holders)) {
         let Some(member) = self.by_id.get_mut(id) else { return };
         self.tally.remove(member);

@@ -1,8 +1,8 @@
 //! Which partitions of a share group have state at the share coordinator.
 //!
-//! The group records what it is about to initialize or delete, the driver makes the calls, and the group
-//! records that they are done. The calls may be repeated, so the next coordinator finishes what it finds.
-//! Only initialized partitions are assigned.
+//! The group records what it is about to initialize or delete, the driver makes the calls, and the
+//! group records that they are done. The calls may be repeated, so the next coordinator finishes
+//! what it finds. Only initialized partitions are assigned.
 
 use std::collections::BTreeMap;
 
@@ -132,7 +132,8 @@ pub enum ShareChange {
 pub struct ShareWork {
     /// Group id.
     pub group: String,
-    /// Partitions that need state, with its start offset. Without one `share.auto.offset.reset` applies.
+    /// Partitions that need state, with its start offset. Without one `share.auto.offset.reset`
+    /// applies.
     pub initialize: Vec<(PartitionKey, Option<i64>)>,
     /// Partitions whose state has to go.
     pub delete: Vec<PartitionKey>,
@@ -150,8 +151,8 @@ impl ShareWork {
 }
 
 impl ModernGroup {
-    /// Id and name of each topic of a share group, and how many of its partitions, from 0, have state. A
-    /// topic may have been deleted since.
+    /// Id and name of each topic of a share group, and how many of its partitions, from 0, have
+    /// state. A topic may have been deleted since.
     pub fn initialized_topics(&self) -> impl Iterator<Item = (Uuid, &str, i32)> {
         let initialized = self.share.by_id.iter().filter(|(_, topic)| topic.initialized > 0);
         initialized.map(|(id, topic)| (*id, topic.name.as_str(), topic.initialized))

@@ -1,12 +1,13 @@
 //! How a group gets into the log and out of it.
 //!
-//! A change is one batch with the records that it has touched. The *whole* group is written when it is
-//! created, after the log has refused a change, and in a snapshot. It begins with the tombstone of the
-//! target's epoch and ends with the group's own record. A snapshot may end at any batch between the two:
+//! A change is one batch with the records that it has touched. The *whole* group is written when it
+//! is created, after the log has refused a change, and in a snapshot. It begins with the tombstone
+//! of the target's epoch and ends with the group's own record. A snapshot may end at any batch
+//! between the two:
 //!
 //! - If the log has no group of this type yet, nothing counts before the last record.
-//! - Otherwise each record replaces its key, and the members may be from different moments. Those that hold
-//!   a partition together then all revoke it, and the group computes a new target.
+//! - Otherwise each record replaces its key, and the members may be from different moments. Those
+//!   that hold a partition together then all revoke it, and the group computes a new target.
 
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ use super::{
     step::Record,
 };
 
-/// Least time between two writes of a whole group, ms. A tenth of a millisecond for each member is added.
+/// Least time between two writes of a whole group, ms. A tenth of a millisecond for each member is
+/// added.
 const REWRITE_PAUSE_MS: i64 = 20;
 /// Time after which a group that nobody changes is written again, ms.
 const REWRITE_TIMEOUT_MS: i64 = 5_000;
@@ -41,7 +43,8 @@ impl Default for Written {
 }
 
 impl ModernGroup {
-    /// Whether the log has refused a change that the group has. No client may be shown its state then.
+    /// Whether the log has refused a change that the group has. No client may be shown its state
+    /// then.
     #[must_use]
     pub fn is_unwritten(&self) -> bool {
         !self.written.is_whole
@@ -111,7 +114,8 @@ impl ModernGroup {
         out.push(self.group_record());
     }
 
-    /// Takes in a record other than the group's tombstone. A member's profile comes before its other records.
+    /// Takes in a record other than the group's tombstone. A member's profile comes before its
+    /// other records.
     pub(crate) fn load(&mut self, entry: Entry) {
         match entry {
             Entry::Group(Some((epoch, hash))) => {

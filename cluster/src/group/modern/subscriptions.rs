@@ -12,7 +12,8 @@ pub(super) fn list_bytes(topics: &[String]) -> usize {
     topics.iter().map(|name| size_of::<String>() + name.len()).sum()
 }
 
-/// Invariant: a list or pattern is here exactly while a member has it. Members with equal lists share one.
+/// Invariant: a list or pattern is here exactly while a member has it. Members with equal lists
+/// share one.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Subscriptions {
     /// With the number of members that have each.

@@ -1,8 +1,8 @@
 //! The target assignment: when a new one is due, and how it is computed and taken in.
 //!
-//! A group notices new metadata at its next heartbeat. A job's result becomes the target of the epoch that
-//! the job began in, also if the group has moved on: a large group that keeps changing would otherwise
-//! never get one. The next job then begins from it.
+//! A group notices new metadata at its next heartbeat. A job's result becomes the target of the
+//! epoch that the job began in, also if the group has moved on: a large group that keeps changing
+//! would otherwise never get one. The next job then begins from it.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -24,9 +24,11 @@ use crate::{
     metadata::{Image, TopicImage},
 };
 
-/// Cost (partitions, members and their topics) up to which a target is computed at once: about a millisecond.
+/// Cost (partitions, members and their topics) up to which a target is computed at once: about a
+/// millisecond.
 const INLINE_COST_MAX: usize = 5_000;
-/// After each target the next waits a millisecond for so much cost, which bounds a group's share of a core.
+/// After each target the next waits a millisecond for so much cost, which bounds a group's share of
+/// a core.
 const COST_PER_MS: usize = 1_000;
 /// Time after which a target that had no memory is tried again, ms.
 const NO_ROOM_PAUSE_MS: i64 = 1_000;
@@ -40,6 +42,8 @@ pub(super) struct Planning {
     pub(super) seen: Option<u64>,
     /// A partition may lack an owner, so the next target does not wait for the assignment interval.
     pub(super) is_urgent: bool,
+    /// Jobs for patterns that have not been reported yet.
+    pub(super) resolving: usize,
     not_before_ms: i64,
     running: Option<Running>,
     warned_ms: i64,
@@ -56,6 +60,7 @@ impl Default for Planning {
         Self {
             seen: None,
             is_urgent: false,
+            resolving: 0,
             not_before_ms: LONG_AGO,
             running: None,
             warned_ms: LONG_AGO,
