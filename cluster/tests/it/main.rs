@@ -3,6 +3,7 @@
 mod assignors;
 mod golden;
 mod group;
+mod group_modern;
 mod group_transactions;
 mod images;
 mod patterns;

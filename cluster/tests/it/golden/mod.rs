@@ -7,6 +7,7 @@
 mod frames;
 mod groups;
 mod metadata;
+mod modern_groups;
 mod quorum;
 mod share_state;
 mod transactions;
