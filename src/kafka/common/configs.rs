@@ -51,9 +51,6 @@ pub const SOURCE_DEFAULT: i8 = 5;
 /// Source: set on the group.
 pub const SOURCE_GROUP: i8 = 8;
 
-/// Maximum length of a group id: records store it with a 16-bit length.
-const GROUP_ID_BYTES_MAX: usize = i16::MAX as usize;
-
 /// The effective value of a setting.
 #[derive(Clone, Debug)]
 pub struct Effective {
@@ -281,7 +278,7 @@ fn check_group(shared: &Shared, image: &Image, group: &str, records: &[MetadataR
 /// The resource that a request names.
 ///
 /// # Errors
-/// INVALID_REQUEST for an unknown type or broker, or an invalid group id.
+/// INVALID_REQUEST for an unknown type or broker, or an empty group id.
 pub fn resource(kind: i8, name: &ByteString, service: &Service) -> Result<ConfigResource, Failure> {
     let invalid = |reason: String| Failure::new(ResponseError::InvalidRequest, reason);
     let is_known = |id: NodeId| service.context.view().image.broker(id).is_some();
@@ -292,9 +289,6 @@ pub fn resource(kind: i8, name: &ByteString, service: &Service) -> Result<Config
             Ok(ConfigResource::Topic(name.to_string()))
         }
         GROUP if name.is_empty() => Err(invalid("Default group resources are not allowed.".into())),
-        GROUP if name.len() > GROUP_ID_BYTES_MAX => {
-            Err(invalid(format!("A group id has at most {GROUP_ID_BYTES_MAX} bytes.")))
-        }
         GROUP => Ok(ConfigResource::Group(name.to_string())),
         BROKER if name.is_empty() => Ok(ConfigResource::Broker(None)),
         BROKER | BROKER_LOGGER => match name.parse::<i32>() {
