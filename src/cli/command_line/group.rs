@@ -1,4 +1,6 @@
-//! `millrace group`: consumer groups, their members and committed offsets.
+//! `millrace group`: groups of all types, their members and offsets.
+
+mod modern;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,13 +8,11 @@ use bytestring::ByteString;
 use clap::Subcommand;
 use millrace_net::kafka::{
     errors::ResponseError,
-    messages::{
-        DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest,
-        describe_groups::{DescribedGroup, DescribedGroupMember},
-    },
+    messages::{DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest},
 };
 use serde::Serialize;
 
+use self::modern::{CONSUMER, SHARE};
 use super::At;
 use crate::{
     cli::output::{Output, or_dash, show, table},
@@ -39,7 +39,8 @@ pub enum Group {
         #[command(flatten)]
         at: At,
     },
-    /// Shows the members of a group, its committed offsets, and how far they are behind.
+    /// Shows the members of a group, its committed offsets, and how far they are behind. A share group
+    /// has start offsets, and its lag counts the records that are not done yet.
     Describe {
         /// Name of the group.
         group: String,
@@ -51,7 +52,7 @@ pub enum Group {
         at: At,
     },
     /// Sets where a group goes on to read a topic, and prints the new and the old offsets. Its
-    /// consumers have to be stopped.
+    /// consumers have to be stopped. A group that does not exist becomes a consumer group.
     Seek {
         /// Name of the group.
         group: String,
@@ -66,7 +67,7 @@ pub enum Group {
         #[command(flatten)]
         at: At,
     },
-    /// Deletes a group with its committed offsets. Its consumers have to be stopped.
+    /// Deletes a group with its offsets. Its consumers have to be stopped.
     Delete {
         /// Name of the group.
         group: String,
@@ -82,13 +83,31 @@ struct Listed {
     group: String,
     state: String,
     protocol_type: String,
+    /// `None` for a classic group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group_type: Option<String>,
+}
+
+impl Listed {
+    fn row(&self) -> [String; 3] {
+        let shown_type = match self.group_type.as_deref() {
+            Some(CONSUMER) => "consumer (KIP-848)",
+            _ => &self.protocol_type,
+        };
+        [self.group.clone(), self.state.clone(), shown_type.to_owned()]
+    }
 }
 
 /// What `group describe` shows.
 #[derive(Serialize)]
 struct Described {
     group: String,
-    /// As Kafka calls it: Empty, Stable, `PreparingRebalance` or `CompletingRebalance`.
+    /// `None` for a classic group, as is the epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group_type: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    epoch: Option<i32>,
+    /// As Kafka calls it, such as Empty or Stable.
     state: String,
     /// The assignor that its members share.
     assignor: String,
@@ -101,6 +120,20 @@ struct Member {
     member: String,
     client_id: String,
     host: String,
+    /// `None` in a classic group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    epoch: Option<i32>,
+}
+
+impl Member {
+    fn new(member: &str, client_id: &str, host: &str) -> Self {
+        Self {
+            member: member.into(),
+            client_id: client_id.into(),
+            host: host.into(),
+            epoch: None,
+        }
+    }
 }
 
 /// A partition that is assigned or has a committed offset.
@@ -108,10 +141,27 @@ struct Member {
 struct Partition {
     topic: String,
     partition: i32,
+    /// For a share group its start offset.
     committed_offset: Option<i64>,
     log_end_offset: Option<i64>,
     lag: Option<i64>,
+    /// `None` in a share group, which has `members`.
     member: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    members: Option<Vec<String>>,
+}
+
+/// By topic and partition.
+type ByPartition<T> = BTreeMap<ByteString, BTreeMap<i32, T>>;
+/// Member ids.
+type Assigned = ByPartition<Vec<String>>;
+
+/// Where a group is in a partition.
+#[derive(Clone, Copy, Default)]
+struct Position {
+    offset: Option<i64>,
+    /// Only share groups report it: records behind their start offset may be done.
+    lag: Option<i64>,
 }
 
 impl Group {
@@ -124,8 +174,10 @@ impl Group {
             Self::List { output, at } => {
                 let groups = list(&mut Cluster::connect(&at.target()?)?)?;
                 Ok(show(output, &groups, |groups| {
-                    let row = |g: &Listed| [g.group.clone(), g.state.clone(), g.protocol_type.clone()];
-                    table(["group", "state", "type"], &groups.iter().map(row).collect::<Vec<_>>())
+                    table(
+                        ["group", "state", "type"],
+                        &groups.iter().map(Listed::row).collect::<Vec<_>>(),
+                    )
                 }))
             }
             Self::Describe { group, output, at } => {
@@ -160,7 +212,7 @@ fn list(cluster: &mut Cluster) -> Result<Vec<Listed>, ClientError> {
     for broker in cluster.brokers() {
         let mut attempts = Attempts::new(PATIENCE);
         let answer = loop {
-            let answer = cluster.broker(broker)?.call(4, &ListGroupsRequest::default())?;
+            let answer = cluster.broker(broker)?.call(5, &ListGroupsRequest::default())?;
             // After a start it loads them first.
             if !is_coordinator_elsewhere(answer.error_code) || !attempts.wait_next() {
                 break answer;
@@ -172,6 +224,7 @@ fn list(cluster: &mut Cluster) -> Result<Vec<Listed>, ClientError> {
                 group: group.group_id.to_string(),
                 state: group.group_state.to_string(),
                 protocol_type: group.protocol_type.to_string(),
+                group_type: Some(group.group_type.to_ascii_lowercase()).filter(|t| !t.is_empty() && t != "classic"),
             };
             groups.insert(group.group_id, listed);
         }
@@ -189,44 +242,67 @@ fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Described, Clie
     let found = found.ok_or_else(|| ClientError::Response("it does not have the group".to_owned()))?;
     // Before version 6 a group that does not exist is a dead one.
     let is_unknown = found.error_code == 0 && found.group_state == "Dead";
-    let error = if is_unknown {
-        ResponseError::GroupIdNotFound.code()
-    } else {
-        found.error_code
-    };
+    let not_found = ResponseError::GroupIdNotFound.code();
+    let error = if is_unknown { not_found } else { found.error_code };
+    if error == not_found {
+        for describe in [modern::describe_consumers, modern::describe_shared] {
+            if let Some(described) = describe(cluster, group)? {
+                return Ok(described);
+            }
+        }
+    }
     ClientError::check_about(&format!("group {group}"), error, None)?;
-    let partitions = partitions(cluster, group, &found)?;
-    let member = |m: DescribedGroupMember| Member {
-        member: m.member_id.to_string(),
-        client_id: m.client_id.to_string(),
-        host: m.client_host.to_string(),
-    };
+    let mut assigned = Assigned::new();
+    for member in &found.members {
+        // Groups that are not of consumers have something else there.
+        for (topic, partitions) in assignors::read_assignment(member.member_assignment.clone()).unwrap_or_default() {
+            assign(&mut assigned, &member.member_id, &topic, &partitions);
+        }
+    }
+    let members = (found.members.iter()).map(|m| Member::new(&m.member_id, &m.client_id, &m.client_host));
+    let positions = committed_positions(cluster, group)?;
     Ok(Described {
         group: group.to_string(),
+        group_type: None,
+        epoch: None,
         state: found.group_state.to_string(),
         assignor: found.protocol_data.to_string(),
-        members: found.members.into_iter().map(member).collect(),
-        partitions,
+        members: members.collect(),
+        partitions: partitions(cluster, &positions, assigned, false)?,
     })
+}
+
+fn assign<'a>(
+    assigned: &mut Assigned,
+    member: &str,
+    topic: &ByteString,
+    partitions: impl IntoIterator<Item = &'a i32>,
+) {
+    let of_topic = assigned.entry(topic.clone()).or_default();
+    for partition in partitions {
+        of_topic.entry(*partition).or_default().push(member.to_owned());
+    }
+}
+
+fn committed_positions(cluster: &mut Cluster, group: &ByteString) -> Result<ByPartition<Position>, ClientError> {
+    let position = |(partition, offset)| {
+        let offset = Some(offset);
+        (partition, Position { offset, lag: None })
+    };
+    let committed = committed::fetch(cluster, group)?.into_iter();
+    let positions = committed.map(|(topic, offsets)| (topic, offsets.into_iter().map(position).collect()));
+    Ok(positions.collect())
 }
 
 fn partitions(
     cluster: &mut Cluster,
-    group: &ByteString,
-    described: &DescribedGroup,
+    positions: &ByPartition<Position>,
+    mut members: Assigned,
+    is_shared: bool,
 ) -> Result<Vec<Partition>, ClientError> {
-    let committed = committed::fetch(cluster, group)?;
-    let mut members: BTreeMap<ByteString, BTreeMap<i32, Option<&ByteString>>> = BTreeMap::new();
-    for (topic, offsets) in &committed {
-        let of_topic = offsets.keys().map(|partition| (*partition, None));
-        members.entry(topic.clone()).or_default().extend(of_topic);
-    }
-    for member in &described.members {
-        // Groups that are not of consumers have something else there.
-        for (topic, partitions) in assignors::read_assignment(member.member_assignment.clone()).unwrap_or_default() {
-            let of_topic = partitions.into_iter().map(|p| (p, Some(&member.member_id)));
-            members.entry(topic).or_default().extend(of_topic);
-        }
+    for (topic, positions) in positions {
+        let of_topic = members.entry(topic.clone()).or_default();
+        positions.keys().for_each(|p| _ = of_topic.entry(*p).or_default());
     }
     let mut partitions = Vec::new();
     let mut attempts = Attempts::new(offsets::ELECTION);
@@ -237,18 +313,21 @@ fn partitions(
             Err(ClientError::UnknownTopic(_)) => BTreeMap::new(),
             ends => ends?,
         };
-        for (partition, member) in members {
-            let committed_offset = committed.get(&topic).and_then(|t| t.get(&partition)).copied();
+        for (partition, members) in members {
+            let position = positions.get(&topic).and_then(|t| t.get(&partition));
+            let Position { offset, lag } = position.copied().unwrap_or_default();
             let log_end_offset = ends.get(&partition).copied();
+            let behind = log_end_offset
+                .zip(offset)
+                .map(|(end, at)| end.saturating_sub(at).max(0));
             partitions.push(Partition {
                 topic: topic.to_string(),
                 partition,
-                committed_offset,
+                committed_offset: offset,
                 log_end_offset,
-                lag: log_end_offset
-                    .zip(committed_offset)
-                    .map(|(end, at)| end.saturating_sub(at).max(0)),
-                member: member.map(ToString::to_string),
+                lag: if is_shared { lag } else { behind },
+                member: members.last().filter(|_| !is_shared).cloned(),
+                members: is_shared.then_some(members),
             });
         }
     }
@@ -258,11 +337,15 @@ fn partitions(
 impl Described {
     fn to_text(&self) -> String {
         let mut text = format!(
-            "group {}: {}, members: {}\n",
+            "group {}: {}, members: {}",
             escaped(&self.group),
             self.state,
             self.members.len()
         );
+        if let Some((group_type, epoch)) = self.group_type.zip(self.epoch) {
+            text += &format!(", type: {group_type}, epoch: {epoch}, assignor: {}", self.assignor);
+        }
+        text.push('\n');
         if !self.members.is_empty() {
             let row = |m: &Member| [m.member.clone(), m.client_id.clone(), m.host.clone()];
             let rows: Vec<_> = self.members.iter().map(row).collect();
@@ -276,11 +359,14 @@ impl Described {
                     or_dash(p.committed_offset),
                     or_dash(p.log_end_offset),
                     or_dash(p.lag),
-                    or_dash(p.member.as_ref()),
+                    (p.members.as_ref()).map_or_else(|| or_dash(p.member.as_ref()), |all| all.len().to_string()),
                 ]
             };
             let rows: Vec<_> = self.partitions.iter().map(row).collect();
-            let head = ["topic", "partition", "committed", "log end", "lag", "member"];
+            let head = match self.group_type {
+                Some(SHARE) => ["topic", "partition", "start", "log end", "lag", "members"],
+                _ => ["topic", "partition", "committed", "log end", "lag", "member"],
+            };
             text += &format!("\n{}", table(head, &rows));
         }
         text
@@ -291,18 +377,15 @@ fn seek(cluster: &mut Cluster, group: &ByteString, topic: &ByteString, to: Place
     let partitions = cluster.topic(topic)?.partitions;
     let numbers = partitions.iter().map(|p| p.partition_index).collect();
     offsets::refuse_time_as_offset(cluster, topic, &numbers, to)?;
-    let before = committed::fetch(cluster, group)?.remove(topic).unwrap_or_default();
-    let offsets = offsets::resolve(cluster, topic, &numbers, to)?;
-    let request = committed::request(group, (&ByteString::new(), -1), topic, &offsets);
-    let answer = cluster.ask_coordinator(group, 9, &request, code)?;
-    let refused = match ResponseError::from_code(code(&answer)) {
-        // Only members may commit while there are any.
-        Some(
-            ResponseError::UnknownMemberId | ResponseError::IllegalGeneration | ResponseError::RebalanceInProgress,
-        ) => ResponseError::NonEmptyGroup.code(),
-        _ => code(&answer),
+    let is_shared = modern::find_shared(cluster, group)?.is_some();
+    let mut before = match is_shared {
+        true => modern::start_positions(cluster, group)?,
+        false => committed_positions(cluster, group)?,
     };
-    ClientError::check_about(&format!("group {group}"), refused, None)?;
+    let before = before.remove(topic).unwrap_or_default();
+    let offsets = offsets::resolve(cluster, topic, &numbers, to)?;
+    let set = if is_shared { modern::set_starts } else { commit };
+    set(cluster, group, topic, &offsets)?;
     if let Place::Offset(wanted) = to
         && offsets.values().all(|offset| *offset < wanted)
     {
@@ -313,7 +396,31 @@ fn seek(cluster: &mut Cluster, group: &ByteString, topic: &ByteString, to: Place
     }
     let rows: Vec<_> = offsets
         .iter()
-        .map(|(p, offset)| [p.to_string(), offset.to_string(), or_dash(before.get(p))])
+        .map(|(p, offset)| {
+            [
+                p.to_string(),
+                offset.to_string(),
+                or_dash(before.get(p).and_then(|old| old.offset)),
+            ]
+        })
         .collect();
     Ok(table(["partition", "offset", "old offset"], &rows))
+}
+
+fn commit(
+    cluster: &mut Cluster,
+    group: &ByteString,
+    topic: &ByteString,
+    offsets: &BTreeMap<i32, i64>,
+) -> Result<(), ClientError> {
+    let request = committed::request(group, (&ByteString::new(), -1), topic, offsets);
+    let answer = cluster.ask_coordinator(group, 9, &request, code)?;
+    let refused = match ResponseError::from_code(code(&answer)) {
+        // Only members may commit while there are any.
+        Some(
+            ResponseError::UnknownMemberId | ResponseError::IllegalGeneration | ResponseError::RebalanceInProgress,
+        ) => ResponseError::NonEmptyGroup.code(),
+        _ => code(&answer),
+    };
+    ClientError::check_about(&format!("group {group}"), refused, None)
 }
