@@ -21,6 +21,7 @@ use crate::{
     },
     kafka::browse::{Found, Start},
     replication::partition_operations::Isolation,
+    share::partitions::Totals,
 };
 
 /// Partitions that are shown, those with the most traffic.
@@ -67,6 +68,21 @@ struct State<'a> {
     requests: Vec<Requests>,
     settings: &'a [(String, String)],
     cluster: Option<ClusterState>,
+    shares: Shares,
+}
+
+/// Records of share groups, in the partitions that this broker leads.
+#[derive(Serialize)]
+struct Shares {
+    locked: u64,
+    delivered: u64,
+    accepted: u64,
+    released: u64,
+    rejected: u64,
+    renewed: u64,
+    expired: u64,
+    dead_letters: u64,
+    dead_letters_dropped: u64,
 }
 
 #[derive(Serialize)]
@@ -141,6 +157,7 @@ struct Partition {
 #[derive(Serialize)]
 struct Group {
     id: String,
+    group_type: &'static str,
     state: &'static str,
     members: usize,
     /// Of the partitions with a replica on this broker.
@@ -169,7 +186,23 @@ pub(super) fn state(
         requests: requests(reports),
         settings,
         cluster: coordinator(reports).map(|known| cluster(reports, known, groups)),
+        shares: shares(reports),
     })
+}
+
+fn shares(reports: &Reports) -> Shares {
+    let sum = |value: fn(&Totals) -> u64| reports.iter().flatten().map(|report| value(&report.shares)).sum();
+    Shares {
+        locked: sum(|t| t.locked),
+        delivered: sum(|t| t.records.delivered),
+        accepted: sum(|t| t.records.accepted),
+        released: sum(|t| t.records.released),
+        rejected: sum(|t| t.records.rejected),
+        renewed: sum(|t| t.records.renewed),
+        expired: sum(|t| t.records.expired),
+        dead_letters: sum(|t| t.dead_letters),
+        dead_letters_dropped: sum(|t| t.dead_letters_dropped),
+    }
 }
 
 fn core(report: &ShardReport) -> Core {
@@ -287,6 +320,7 @@ fn cluster(reports: &Reports, known: &CoordinatorReport, groups: Option<&Groups>
 fn most_behind(groups: &Groups) -> Vec<Group> {
     let listed = groups.all.iter().take(GROUPS_MAX).map(|group| Group {
         id: group.id.to_string(),
+        group_type: group.group_type,
         state: group.state,
         members: group.members,
         lag: group.lag,

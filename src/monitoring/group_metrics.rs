@@ -81,7 +81,7 @@ fn commits(page: &mut Page, groups: &Groups) {
     };
     page.gauges(
         "millrace_group_committed_offset",
-        "Offset that a consumer group has committed.",
+        "Offset that a consumer group has committed, or the start offset of a share group.",
         None,
         groups.commits.iter().map(|c| (labels(c), c.offset.0 as f64)),
     );

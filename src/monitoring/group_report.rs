@@ -1,13 +1,14 @@
-//! How far consumer groups are behind. This part runs on the first shard, after all shards have
-//! reported where their partitions end.
+//! How far groups are behind. This part runs on the first shard, after all shards have reported
+//! where their partitions end. The start offsets of a share group count as its committed offsets.
 
-use std::{cmp::Reverse, rc::Rc, sync::Arc};
+use std::{cell::RefCell, cmp::Reverse, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use millrace_cluster::{
-    group::classic::Group,
+    group::{classic::Group, modern::GroupType},
     metadata::{Image, TopicImage},
+    share::state::{StateError, Summary},
 };
-use millrace_engine::{Offset, PartitionKey, PartitionMap, host::Host};
+use millrace_engine::{Offset, PartitionKey, PartitionMap, host::Host, sync::concurrently};
 
 use crate::kafka::service::Service;
 
@@ -17,6 +18,13 @@ const LOOKED_AT_ONCE: usize = 1_000;
 pub(super) const COMMITS_MAX: usize = 5_000;
 /// Bytes of a group's id that are shown, as many as a topic's name may have.
 const GROUP_ID_MAX: usize = 249;
+
+/// Partitions of share groups whose state is asked for. Further ones count as without lag.
+const SHARED_MAX: usize = 10_000;
+/// Share groups that are asked for at the same time.
+const SHARED_AT_ONCE: usize = 16;
+/// Time for all these calls, so that a missing share coordinator does not hide the other groups.
+const SHARED_PATIENCE: Duration = Duration::from_secs(1);
 
 /// High watermarks of the partitions with a replica on this broker.
 pub(super) type Ends = PartitionMap<Offset>;
@@ -31,11 +39,13 @@ pub(super) struct Groups {
     pub commits: Vec<Commit>,
 }
 
-/// A consumer group.
+/// A group.
 #[derive(Debug)]
 pub(super) struct GroupReport {
     /// Its id, [shortened].
     pub id: Arc<str>,
+    /// Its type.
+    pub group_type: &'static str,
     /// Its state.
     pub state: &'static str,
     /// Number of members.
@@ -44,7 +54,7 @@ pub(super) struct GroupReport {
     pub offsets: usize,
     /// Records behind them, of the partitions with a replica on this broker.
     pub lag: i64,
-    /// Offsets of other partitions, which `lag` lacks.
+    /// Offsets of other partitions, and share states that are not known: `lag` lacks them.
     pub offsets_without_lag: usize,
     /// If there are any: for each topic of which it has committed every partition, the sum of the
     /// offsets.
@@ -66,14 +76,101 @@ pub(super) struct Commit {
     pub lag: Option<i64>,
 }
 
+/// Where a group is in a partition.
+#[derive(Clone, Copy)]
+struct Position<'a> {
+    topic: &'a str,
+    partition: i32,
+    offset: Offset,
+    /// Records from `offset` on that a share group has finished.
+    finished: i64,
+}
+
+impl Position<'_> {
+    /// The offset at which a partition would end if the group had no lag.
+    fn done(&self) -> i64 {
+        self.offset.0.saturating_add(self.finished)
+    }
+
+    fn lag(&self, ends: &Ends, topic: &TopicImage) -> Option<i64> {
+        let end = ends.get(&topic.key(u32::try_from(self.partition).ok()?))?;
+        // Clients may commit any offset.
+        Some(end.0.saturating_sub(self.done()).max(0))
+    }
+}
+
+type ShareState = (PartitionKey, Result<Option<Summary>, StateError>);
+
+/// What the share coordinators have answered, by group.
+#[derive(Default)]
+struct ShareStates(BTreeMap<String, Vec<ShareState>>);
+
+impl ShareStates {
+    async fn ask(service: &Service, image: &Image) -> Self {
+        let (mut wanted, mut left) = (Vec::new(), SHARED_MAX);
+        service.node.coordinator().groups.for_each(|group| {
+            let keys: Vec<PartitionKey> = shared_partitions(group, image).take(left).collect();
+            left -= keys.len();
+            wanted.extend((!keys.is_empty()).then(|| (group.id.clone(), keys)));
+        });
+        let states = RefCell::new(Self::default());
+        let calls = wanted.into_iter().map(|(id, keys)| {
+            let states = &states;
+            async move {
+                let summaries = service.node.share_store.summaries(&id, &keys).await;
+                (states.borrow_mut().0).insert(id, keys.into_iter().zip(summaries).collect());
+            }
+        });
+        let all = async { drop(concurrently(SHARED_AT_ONCE, calls).await) };
+        futures_lite::future::or(all, service.context.sleep(SHARED_PATIENCE)).await;
+        states.into_inner()
+    }
+
+    /// The committed offsets or start offsets of a group, topic by topic.
+    fn positions<'a>(&'a self, group: &'a Group, image: &'a Image) -> impl Iterator<Item = Position<'a>> {
+        let committed = group.offsets.iter().map(|(topic, partition, committed)| Position {
+            topic,
+            partition,
+            offset: committed.offset,
+            finished: 0,
+        });
+        let shared = self.0.get(&group.id).into_iter().flatten();
+        committed.chain(shared.filter_map(|(key, summary)| {
+            let summary = summary.as_ref().ok()?.as_ref()?;
+            Some(Position {
+                topic: &image.topic_by_id(&key.topic)?.name,
+                partition: key.partition as i32,
+                offset: Offset(summary.start_offset?),
+                finished: summary.delivery_complete_count,
+            })
+        }))
+    }
+
+    /// The number of a share group's partitions whose state is not known.
+    fn missing(&self, group: &Group, image: &Image) -> usize {
+        let answers = self.0.get(&group.id).into_iter().flatten();
+        let known = answers.filter(|(_, summary)| summary.is_ok()).count();
+        shared_partitions(group, image).count().saturating_sub(known)
+    }
+}
+
+/// The partitions for which a share group has state; none for other groups.
+fn shared_partitions(group: &Group, image: &Image) -> impl Iterator<Item = PartitionKey> {
+    let shared = group.modern().filter(|_| group.group_type() == GroupType::Share);
+    let topics = shared.into_iter().flat_map(|group| group.initialized_topics());
+    let topics = topics.filter(|(id, ..)| image.topic_by_id(id).is_some());
+    topics.flat_map(|(topic, _, count)| (0..count as u32).map(move |partition| PartitionKey { topic, partition }))
+}
+
 /// Looks at every group, a few at a time.
 pub(super) async fn of_node(service: Rc<Service>, ends: Ends) -> Groups {
     let (groups, view) = (&service.node.coordinator().groups, service.context.view());
+    let shares = ShareStates::ask(&service, &view.image).await;
     let mut ids = Vec::new();
     groups.for_each(|group| ids.push(group.id.clone()));
     let (mut reports, mut looked_at) = (Vec::with_capacity(ids.len()), 0);
     for id in ids {
-        let report = groups.look_at(&view.image, &id, |group| of_group(group, &view.image, &ends));
+        let report = groups.look_at(&view.image, &id, |group| of_group(group, &view.image, &ends, &shares));
         looked_at += 1 + report.as_ref().map_or(0, |report| report.offsets);
         reports.extend(report.map(|report| (id, report)));
         if looked_at >= LOOKED_AT_ONCE {
@@ -96,19 +193,13 @@ pub(super) async fn of_node(service: Rc<Service>, ends: Ends) -> Groups {
             break;
         }
         groups.look_at(&view.image, id, |group| {
-            commits.extend(
-                group
-                    .offsets
-                    .iter()
-                    .take(left)
-                    .map(|(topic, partition, committed)| Commit {
-                        group: Arc::clone(&report.id),
-                        topic: topic.to_owned(),
-                        partition,
-                        offset: committed.offset,
-                        lag: (view.image.topic(topic)).and_then(|topic| lag(&ends, topic, partition, committed.offset)),
-                    }),
-            );
+            commits.extend(shares.positions(group, &view.image).take(left).map(|at| Commit {
+                group: Arc::clone(&report.id),
+                topic: at.topic.to_owned(),
+                partition: at.partition,
+                offset: at.offset,
+                lag: view.image.topic(at.topic).and_then(|topic| at.lag(&ends, topic)),
+            }));
         });
     }
     Groups {
@@ -117,37 +208,31 @@ pub(super) async fn of_node(service: Rc<Service>, ends: Ends) -> Groups {
     }
 }
 
-fn lag(ends: &Ends, topic: &TopicImage, partition: i32, committed: Offset) -> Option<i64> {
-    let (topic, partition) = (topic.id, u32::try_from(partition).ok()?);
-    let end = ends.get(&PartitionKey { topic, partition })?;
-    // Clients may commit any offset.
-    Some(end.0.saturating_sub(committed.0).max(0))
-}
-
-fn of_group(group: &Group, image: &Image, ends: &Ends) -> GroupReport {
+fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates) -> GroupReport {
     let mut report = GroupReport {
         id: shortened(&group.id),
-        state: group.state.name(),
-        members: group.members.len(),
+        group_type: group.group_type().name(),
+        state: group.state_name(),
+        members: group.member_count(),
         offsets: 0,
         lag: 0,
-        offsets_without_lag: 0,
+        offsets_without_lag: shares.missing(group, image),
         sums: Vec::new(),
     };
-    let offsets: Vec<_> = group.offsets.iter().collect();
+    let offsets: Vec<_> = shares.positions(group, image).collect();
     report.offsets = offsets.len();
-    for of_topic in offsets.chunk_by(|(one, ..), (other, ..)| one == other) {
+    for of_topic in offsets.chunk_by(|one, other| one.topic == other.topic) {
         // Nobody is behind in a topic that was deleted.
-        let Some(topic) = image.topic(of_topic[0].0) else {
+        let Some(topic) = image.topic(of_topic[0].topic) else {
             continue;
         };
         let mut sum = 0_i64;
-        for (_, partition, committed) in of_topic {
-            match lag(ends, topic, *partition, committed.offset) {
+        for position in of_topic {
+            match position.lag(ends, topic) {
                 Some(lag) => report.lag = report.lag.saturating_add(lag),
                 None => report.offsets_without_lag += 1,
             }
-            sum = sum.saturating_add(committed.offset.0);
+            sum = sum.saturating_add(position.done());
         }
         if of_topic.len() == topic.partitions.len() {
             report.sums.push((topic.name.clone(), sum));

@@ -18,7 +18,7 @@ use super::{
     page::{Labels, Page},
     process,
     report::{CoordinatorReport, PartitionReport, ShardReport},
-    shard_metrics, transaction_metrics,
+    shard_metrics, share_metrics, transaction_metrics,
 };
 use crate::{kafka::limits::connection_counts::ConnectionCounts, shard::view::View};
 
@@ -128,6 +128,7 @@ pub(super) fn broker(
         requests(&mut page, reports);
         peers(&mut page, reports);
         transaction_metrics::add(&mut page, reports);
+        share_metrics::add(&mut page, reports);
         cleaner_metrics::add(&mut page, reports);
         if let Some(coordinator) = coordinator {
             totals.update(reports, &coordinator.view);
@@ -294,7 +295,7 @@ fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
     let groups = groups.map(|(state, count)| (vec![("state", (*state).to_owned())], *count as f64));
     page.gauges(
         "millrace_groups",
-        "Consumer groups that this broker coordinates.",
+        "Groups of all types that this broker coordinates.",
         None,
         groups,
     );
@@ -303,6 +304,13 @@ fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
         "Members of these groups.",
         None,
         one(coordinator.members as f64),
+    );
+    let types = coordinator.group_types.iter();
+    page.gauges(
+        "millrace_groups_by_type",
+        "These groups by type: classic, consumer or share.",
+        None,
+        types.map(|(name, count)| (vec![("type", (*name).to_owned())], *count as f64)),
     );
 }
 
@@ -470,6 +478,8 @@ mod tests {
             delays: [("journal write", Vec::new()), ("pause", Vec::new())],
             offline: None,
             transactions: Default::default(),
+            shares: Default::default(),
+            share_sessions: 0,
             cleaner: Default::default(),
             requests: vec![RequestReport {
                 api: ApiKey::Produce,

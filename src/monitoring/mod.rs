@@ -15,6 +15,7 @@ mod process;
 mod protection;
 mod report;
 mod shard_metrics;
+mod share_metrics;
 mod transaction_metrics;
 
 use std::{

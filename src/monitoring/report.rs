@@ -19,6 +19,7 @@ use crate::{
     kafka::service::{Service, api_stats::RequestReport, subscriptions::SubscriptionCounts},
     replication::Replication,
     shard::{cleaner_stats::CleanerStats, topics::METADATA_KEY, view::View},
+    share::partitions,
 };
 
 /// Partitions that are looked at before other tasks run: each takes some 100 ns.
@@ -58,6 +59,10 @@ pub(super) struct ShardReport {
     pub offline: Option<String>,
     /// What its transaction coordinators hold and have done.
     pub transactions: Totals,
+    /// What its share partitions hold and have done.
+    pub shares: partitions::Totals,
+    /// Share sessions of the whole node.
+    pub share_sessions: usize,
     /// What its cleaner has done, and has left to do.
     pub cleaner: CleanerStats,
     /// Requests by API.
@@ -102,8 +107,10 @@ pub(super) struct CoordinatorReport {
     pub elections: u64,
     /// Last committed index of the metadata log.
     pub committed: u64,
-    /// Consumer groups that this node coordinates, by state.
+    /// Groups that this node coordinates, by state.
     pub groups: BTreeMap<&'static str, usize>,
+    /// The same groups by type.
+    pub group_types: BTreeMap<&'static str, usize>,
     /// Members of these groups.
     pub members: usize,
 }
@@ -173,6 +180,8 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         ],
         offline: engine.offline_cause(),
         transactions: service.node.transactions.totals(),
+        shares: service.node.shares.totals(),
+        share_sessions: service.clients.share_sessions.count(),
         cleaner: service.context.cleaner_stats.get(),
         requests: service.stats.report(),
         partitions,
@@ -199,11 +208,12 @@ fn of_coordinator(node: &Node) -> CoordinatorReport {
     let coordinator = node.coordinator();
     let (quorum_leader, term, committed) =
         (coordinator.controller.quorum).with(|quorum| (quorum.leader(), quorum.term(), quorum.commit_index()));
-    let mut groups = BTreeMap::new();
+    let (mut groups, mut group_types) = (BTreeMap::new(), BTreeMap::new());
     let mut members = 0;
     coordinator.groups.for_each(|group| {
-        *groups.entry(group.state.name()).or_default() += 1;
-        members += group.members.len();
+        *groups.entry(group.state_name()).or_default() += 1;
+        *group_types.entry(group.group_type().name()).or_default() += 1;
+        members += group.member_count();
     });
     CoordinatorReport {
         view: node.context.view(),
@@ -212,6 +222,7 @@ fn of_coordinator(node: &Node) -> CoordinatorReport {
         elections: coordinator.controller.quorum.elections(),
         committed,
         groups,
+        group_types,
         members,
     }
 }

@@ -99,10 +99,10 @@ function show(state, at) {
       ['size here', t => bytes(traffic(t.name).bytes), true]
     ], cluster.topics, 'There are no topics.')
     table('group-table', [
-      [leftOut('Group', cluster.groups_left_out), g => g.id], ['state', g => g.state], ['members', g => number(g.members), true],
+      [leftOut('Group', cluster.groups_left_out), g => g.id], ['type', g => g.group_type], ['state', g => g.state], ['members', g => number(g.members), true],
       ['lag', g => number(g.lag) + (g.offsets_without_lag ? ` + that of ${number(g.offsets_without_lag)} partitions elsewhere` : ''), true]
     ], cluster.groups, cluster.groups_left_out
-      ? `${number(cluster.groups_left_out)} groups were not reported in time.` : 'This broker coordinates no consumer group.')
+      ? `${number(cluster.groups_left_out)} groups were not reported in time.` : 'This broker coordinates no group.')
     table('node-table', [
       ['Node', n => `${n.id}${n.id === cluster.me ? ' (this one)' : ''}`],
       ['state', n => n.is_up ? 'up' : element('span', { className: 'bad', textContent: 'down' })],
@@ -112,6 +112,7 @@ function show(state, at) {
     ], cluster.nodes, '')
     $('topic-names').replaceChildren(...cluster.topics.map(t => element('option', { value: t.name })))
   }
+  shares(state.shares, before?.shares, rate)
   table('setting-table', [['Setting', s => s[0]], ['value', s => s[1]]], state.settings, 'All settings have their defaults.')
 
   const offline = cluster?.offline ?? 0
@@ -123,6 +124,21 @@ function show(state, at) {
   $('status').textContent = trouble.join(', ') || `version ${state.version}, up for ${up}, ${number(state.connections)} connections`
   // Sums that lack a core would make the next ones seem to have grown by all that it ever did.
   if (state.cores.every(core => core)) last = { state, at }
+}
+
+const SHARE_EVENTS = {
+  delivered: 'delivered', accepted: 'accepted', released: 'released', rejected: 'rejected', renewed: 'renewed',
+  expired: 'lock expired', dead_letters: 'dead letter written', dead_letters_dropped: 'dead letter dropped'
+}
+
+function shares(now, before, rate) {
+  $('shares').hidden = !now.delivered
+  $('locked').textContent = `In the partitions that this broker leads. Locked now: ${number(now.locked)}.`
+  table('share-table', [
+    ['Records', name => SHARE_EVENTS[name]],
+    ['a second', name => number(rate(now[name], before?.[name])), true],
+    ['since the start', name => (name === 'dead_letters_dropped' ? flag : number)(now[name]), true]
+  ], Object.keys(SHARE_EVENTS), '')
 }
 
 function cores(state, before, seconds, partitions) {
