@@ -65,7 +65,7 @@ def check_operators_are_told(cluster):
         assert "`millrace cluster upgrade` enables transactions (level 3), compaction (level 4)" in text
         assert "latest record of each key: history, state. " in text and "cleanup.policy=`" in text
     assert "Invalid value long for configuration transaction.max.timeout.ms" in cluster.node(3).log_text()
-    assert "would go from 2 to 5" in cluster.command("upgrade", "--dry-run")
+    assert "would go from 2 to 7" in cluster.command("upgrade", "--dry-run")
     features = shown(cluster, "cluster", "status")["features"]
     assert (features["level"], features["compact_topics"]) == (2, ["history", "state"])
 
@@ -94,6 +94,8 @@ def test_new_capabilities_wait_for_their_levels(make_cluster):
     with pytest.raises(KafkaException, match="millrace cluster upgrade"):
         commit(cluster, "orders")
     assert "needs feature level 5" in command(cluster, "config", "set", "topic", "orders", "durability=memory", code=1)
+    of_group = ["config", "set", "group", "g"]
+    assert "needs feature level 6" in command(cluster, *of_group, "consumer.session.timeout.ms=50000", code=1)
     # Nothing new is written yet, so the previous build takes a folder back.
     replace(cluster, cluster.node(1), PREVIOUS)
     replace(cluster, cluster.node(1), BINARY)
@@ -105,12 +107,15 @@ def test_new_capabilities_wait_for_their_levels(make_cluster):
     assert {topic: read(cluster, topic) for topic in written} == written, "nothing is cleaned below level 4"
 
     command(cluster, "config", "set", "topic", "history", "cleanup.policy=")
-    raised = json.loads(cluster.command("upgrade", "--output", "json"))
-    assert (raised["is_raised"], raised["target_level"], raised["compact_topics"]) == (True, 5, ["state"])
+    raised = json.loads(cluster.command("upgrade", "--to", 6, "--output", "json"))
+    assert (raised["is_raised"], raised["target_level"], raised["compact_topics"]) == (True, 6, ["state"])
+    command(cluster, *of_group, "consumer.session.timeout.ms=50000")
+    assert "needs feature level 7" in command(cluster, *of_group, "share.auto.offset.reset=earliest", code=1)
+    assert cluster.command("upgrade") == "the feature level is now 7: share groups (level 7)\n"
     wait_for(cluster, "state", latest(written["state"]))
     assert read(cluster, "history") == written["history"]
     assert "feature level" not in cluster.command("status")
-    assert cluster.command("upgrade") == "the feature level is already 5\n"
+    assert cluster.command("upgrade") == "the feature level is already 7\n"
     assert "does not go down" in command(cluster, "cluster", "upgrade", "--to", 3, code=1)
     assert load.finish() > 500
     check_previous_build_refuses(cluster, cluster.node(cluster.partitions("state")[0].leader))

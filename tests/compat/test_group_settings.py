@@ -1,0 +1,123 @@
+"""Settings of groups: Kafka's APIs, `millrace config`, rights, and what older builds make of them."""
+
+import re
+import subprocess
+
+from confluent_kafka import KafkaError, KafkaException
+from confluent_kafka.admin import AdminClient, ConfigResource
+from frozen_folders import AUTHORIZER
+from kafka_tools import needs_java
+from kafka_tools import run as java
+from test_command_line import run, shown
+from test_feature_levels import PREVIOUS, needs_previous
+
+TOPIC = "errors.deadletterqueue.topic.name"
+COPY = "errors.deadletterqueue.copy.record.enable"
+
+
+def own(broker, group):
+    return {s["name"]: s["value"] for s in shown(broker, "config", "get", "group", group) if s["source"] == "group"}
+
+
+def replace(broker, group, settings):
+    """AlterConfigs. Returns the error's code."""
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    (future,) = admin.alter_configs([ConfigResource("group", group, set_config=settings)]).values()
+    try:
+        return future.result(60)
+    except KafkaException as error:
+        return error.args[0].code()
+
+
+def test_settings_are_set_shown_and_kept_through_a_kill(make_broker):
+    broker = make_broker(settings={"group.share.delivery.count.limit": 3})
+    settings = {"consumer.session.timeout.ms": "50000", "share.auto.offset.reset": "by_duration:PT1H", TOPIC: "dlq.g"}
+    run(broker, "config", "set", "group", "g", *map("=".join, settings.items()))
+    run(broker, "config", "set", "broker", 0, "group.share.assignment.interval.ms=7")
+    broker.kill()
+    broker.start()
+    assert own(broker, "g") == settings and own(broker, "other") == {}
+    found = {s["name"]: (s["value"], s["source"]) for s in shown(broker, "config", "get", "group", "g")}
+    assert found["share.delivery.count.limit"] == ("3", "static")
+    assert found["share.assignment.interval.ms"] == ("7", "dynamic")
+    assert found["share.isolation.level"] == ("read_uncommitted", "default")
+    assert [d["name"] for d in shown(broker, "config", "diff", "group", "g", "other")] == sorted(settings)
+    assert "is 45000 again (default)" in run(broker, "config", "unset", "group", "g", "consumer.session.timeout.ms")
+    assert replace(broker, "g", {COPY: "TRUE"}) is None
+    assert own(broker, "g") == {COPY: "true"}
+
+
+def test_bad_settings_are_refused_whole(broker):
+    for setting, why in [
+        ("share.delivery.count.limit=11", "between 2 (group.share.min.delivery.count.limit) and 10"),
+        ("consumer.session.timeout.ms=soon", "a whole number"),
+        ("share.auto.offset.reset=by_duration:1h", "by_duration:PnDTnHnMn.nS"),
+        ("share.isolation.levle=read_committed", 'did you mean "share.isolation.level"'),
+        ("retention.ms=1", "Unknown group config name"),
+        (f"{TOPIC}=orders", 'must begin with "dlq."'),
+        (f"{TOPIC}=__consumer_offsets", "internal topics"),
+        (f"{TOPIC}=dlq.a b", "only ASCII letters"),
+    ]:
+        assert why in run(broker, "config", "set", "group", "bad", f"{COPY}=true", setting, code=1)
+    assert own(broker, "bad") == {}
+    assert "Default group resources" in run(broker, "config", "set", "group", "", f"{COPY}=true", code=1)
+
+
+def test_dead_letters_need_the_rights_of_what_they_do(make_broker):
+    broker = make_broker(settings={**AUTHORIZER, "super.users": "User:ANONYMOUS"})
+    run(broker, "topic", "create", "dlq.g")
+    run(broker, "topic", "create", "secret")
+
+    def grant(operation, *resource):
+        run(broker, "acl", "add", "--user", "ANONYMOUS", "--operation", operation, *resource)
+
+    grant("alter", "--cluster")
+    broker.stop()
+    broker = make_broker(data_dir=broker.data_dir, settings=AUTHORIZER)
+
+    def refusal(*settings):
+        return run(broker, "config", "set", "group", "g", *settings, code=1)
+
+    assert "Group authorization failed" in run(broker, "config", "get", "group", "g", code=1)
+    assert "Group authorization failed" in refusal("share.delivery.count.limit=3")
+    assert replace(broker, "g", {}) == KafkaError.GROUP_AUTHORIZATION_FAILED
+    grant("alter-configs", "--group", "g")
+    assert "needs Write" in refusal(f"{TOPIC}=dlq.g")
+    assert replace(broker, "g", {TOPIC: "dlq.g"}) == KafkaError.TOPIC_AUTHORIZATION_FAILED
+    grant("write", "--topic", "*")
+    assert "Create if it does not exist" in refusal(f"{TOPIC}=dlq.new")
+    run(broker, "config", "set", "group", "g", f"{TOPIC}=dlq.g")
+    assert "Read on all topics" in refusal(f"{COPY}= True")
+    grant("read", "--topic", "*")
+    run(broker, "config", "set", "group", "g", f"{COPY}=true")
+    grant("read", "--topic", "secret", "--deny")
+    assert "Read on all topics" in refusal(f"{TOPIC}=secret")
+    run(broker, "config", "set", "group", "g", "share.delivery.count.limit=3")
+    assert own(broker, "g") == {TOPIC: "dlq.g", COPY: "true", "share.delivery.count.limit": "3"}
+
+
+@needs_java
+def test_kafkas_tool_finds_groups_by_their_settings(broker):
+    run(broker, "config", "set", "group", "listed", "share.isolation.level=read_committed")
+    server = ["--bootstrap-server", broker.bootstrap]
+    described = java("kafka.admin.ConfigCommand", *server, "--entity-type", "groups", "--describe")
+    assert re.search(r"listed.*\n.*DYNAMIC_GROUP_CONFIG:share.isolation.level=read_committed", described), described
+
+
+@needs_previous
+def test_the_previous_release_refuses_the_folder_and_leaves_it_whole(make_broker):
+    broker = make_broker()
+
+    def refusal():
+        broker.kill()
+        command = [PREVIOUS, "serve", "--data-dir", broker.data_dir, "--kafka-listen", "127.0.0.1:0"]
+        command += ["--set", "admin.listen="]
+        refused = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60)
+        assert refused.returncode == 1
+        broker.start()
+        return refused.stderr
+
+    assert "the cluster is at feature level 7" in refusal()
+    run(broker, "config", "set", "group", "g", f"{COPY}=true")
+    assert "has layout 2, this build uses 1; use the release that wrote it" in refusal()
+    assert own(broker, "g") == {COPY: "true"}
