@@ -1,0 +1,155 @@
+"""Dead letters (KIP-1191): what they hold, which topics take them, and that no topic blocks a group."""
+
+import pytest
+from confluent_kafka import Producer
+from conftest import Broker
+from group_requests import APIS
+from kafka.record import MemoryRecords
+from share_requests import ACCEPT, REJECT, RELEASE
+from test_share_offsets import SETTINGS, Offsets, Worker
+from transaction_requests import OK, unique, wait
+
+TOPIC, GROUP = 2, 32
+ACCEPTS = "errors.deadletterqueue.group.enable"
+REJECTED, EXHAUSTED = "Offset rejected by client.", "Offset delivery count exceeded the threshold."
+
+
+class Letters(Offsets):
+    def configure(self, kind, name, settings):
+        configs = [{"Name": name, "Value": str(value)} for name, value in settings.items()]
+        resources = [{"ResourceType": kind, "ResourceName": name, "Configs": configs}]
+        (told,) = self.ask_any(APIS["IncrementalAlterConfigs"], 1, Resources=resources).Responses
+        assert told.ErrorCode == 0, told
+
+    def receiving(self, settings=None, **options):
+        topic = self.create(name=unique("dlq.jobs"), **options)
+        self.configure(TOPIC, topic, {ACCEPTS: "true", **(settings or {})})
+        return topic
+
+    def worker(self, topic, letters, copies=True, partition=0):
+        group = unique("group")
+        self.configure(GROUP, group, {
+            "errors.deadletterqueue.topic.name": letters, "errors.deadletterqueue.copy.record.enable": str(copies).lower(),
+            "share.delivery.count.limit": 2,
+        })
+        assert set(self.alter(group, {(topic, index): 0 for index in range(partition + 1)}).values()) == {OK}
+        return Worker(self, group, topic, partition)
+
+    def wait_until_done(self, worker):
+        wait("all records are finished", lambda: self.offsets(worker.group)[worker.topic, worker.partition][1] == 0)
+
+    def letters(self, topic, partition=0):
+        """The records, each with its headers in a dictionary, and the batches."""
+        assert self.fetch(topic, partition) == OK
+        stored = MemoryRecords(bytes(self.response.responses[0].partitions[0].records or b""))
+        batches = list(iter(stored.next_batch, None))
+        named = [(r.key, r.value, {n.removeprefix("__dlq.errors."): v.decode() for n, v in r.headers}) for b in batches for r in b]
+        return named, batches
+
+
+@pytest.fixture(scope="module")
+def broker():
+    broker = Broker(settings=SETTINGS).start()
+    yield broker
+    assert broker.stop() == 0, broker.log_text()
+    broker.cleanup()
+
+
+@pytest.fixture
+def client(broker):
+    client = Letters(broker.bootstrap)
+    yield client
+    client.close()
+
+
+def reject_all(worker, count):
+    while count:
+        offsets = worker.offsets()
+        worker.settle(dict.fromkeys(offsets, REJECT))
+        count -= len(offsets)
+    worker.queue.client.wait_until_done(worker)
+
+
+@pytest.mark.parametrize("copies", [True, False])
+def test_rejected_and_exhausted_records_get_letters_with_kafkas_headers(client, copies):
+    topic, letters = client.filled(3), client.receiving()
+    worker = client.worker(topic, letters, copies)
+    assert worker.offsets() == [0, 1, 2]
+    worker.settle({0: ACCEPT, 1: REJECT, 2: RELEASE})
+    assert worker.offsets() == [2]
+    worker.settle({2: RELEASE})
+    client.wait_until_done(worker)
+    origin = {"topic": topic, "partition": "0", "group": worker.group}
+    assert client.letters(letters)[0] == [
+        (b"key" if copies else None, f"job {n}".encode() if copies else None,
+         {**origin, "offset": str(n), "delivery.count": str(n), "message": message})
+        for n, message in [(1, REJECTED), (2, EXHAUSTED)]
+    ]
+
+
+def test_letters_follow_the_settings_of_their_topic(client, broker):
+    topic = client.create(partitions=4)
+    letters = client.receiving({"max.message.bytes": 2_000, "compression.type": "gzip", "message.timestamp.type": "LogAppendTime"})
+    values = [b"%d" % n * 100 for n in range(40)] + [bytes(2_000), None]
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "compression.type": "zstd", "linger.ms": 1_000})
+    for value in values:
+        producer.produce(topic, value, b"k", partition=3)
+    assert producer.flush(30) == 0
+    reject_all(client.worker(topic, letters, partition=3), len(values))
+    found, batches = client.letters(letters, 1)
+    assert [(key, value) for key, value, _ in found] == [(b"k", value) for value in values[:40]] + [(None, None), (b"k", None)]
+    assert [int(headers["offset"]) for *_, headers in found] == list(range(len(values)))
+    assert len(batches) > 5 and {(b.compression_type, b.timestamp_type) for b in batches} == {(1, 1)}
+    assert "a dead letter has no copy of its record" in broker.log_text()
+
+
+@pytest.mark.parametrize("settings, told", [
+    (None, "does not exist: create it with"),
+    ({ACCEPTS: "false"}, "takes no dead letters"),
+    ({"cleanup.policy": "compact"}, "takes no records without a key"),
+])
+def test_a_topic_that_takes_no_letters_is_logged_and_blocks_nothing(make_broker, settings, told):
+    broker = make_broker(settings=SETTINGS)
+    client = Letters(broker.bootstrap)
+    letters = client.receiving(settings) if settings else "dlq.absent"
+    reject_all(client.worker(client.filled(3), letters, copies=False), 3)
+    wait("the cause is logged", lambda: told in broker.log_text())
+    assert client.letters(letters)[0] == [] if settings else client.topic_id(letters) == bytes(16)
+
+
+def test_a_group_writes_no_letters_to_the_topic_that_they_come_from(client):
+    topic = client.filled(3, name=unique("dlq.loop"))
+    client.configure(TOPIC, topic, {ACCEPTS: "true"})
+    reject_all(client.worker(topic, topic), 3)
+    assert client.offset_at(topic, -1, False) == 3
+
+
+def test_letters_reach_a_topic_that_is_created_for_them_and_one_on_another_node(make_cluster):
+    cluster = make_cluster(settings={**SETTINGS, "errors.deadletterqueue.auto.create.topics.enable": "true"})
+    client = Letters(cluster.bootstrap)
+    topic, letters = client.filled(2), client.receiving(partitions=1)
+    elsewhere = client.leader(topic, 0)[1].node_id % 3 + 1
+    cluster.reassign(letters, {0: [elsewhere]})
+    wait("another node leads the letters", lambda: getattr(client.leader(letters, 0)[1], "node_id", None) == elsewhere)
+    for name in (letters, "dlq.created"):
+        reject_all(client.worker(topic, name), 2)
+        assert [value for _, value, _ in client.letters(name)[0]] == [b"job 0", b"job 1"]
+
+
+@pytest.mark.soak(only=True)
+def test_letters_wait_for_a_topic_that_is_down_but_not_for_ever(make_cluster):
+    cluster = make_cluster(settings=SETTINGS)
+    client = Letters(cluster.bootstrap)
+    topic, letters = client.filled(2), client.receiving(partitions=1)
+    leader = cluster.node(client.leader(topic, 0)[1].node_id)
+    other = cluster.node(leader.number % 3 + 1)
+    cluster.reassign(letters, {0: [other.number]})
+    cluster.wait_in_sync(letters, 1)
+    patient, given_up = client.worker(topic, letters), client.worker(topic, letters)
+    other.kill()
+    reject_all(given_up, 2)
+    assert "records are archived without dead letters" in leader.log_text()
+    patient.settle(dict.fromkeys(patient.offsets(), REJECT))
+    other.launch().wait_ready()
+    client.wait_until_done(patient)
+    assert [headers["group"] for *_, headers in client.letters(letters)[0]] == [patient.group] * 2
