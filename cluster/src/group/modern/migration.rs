@@ -23,6 +23,9 @@ use crate::{
     metadata::Image,
 };
 
+/// Their members need no user data in an assignment, although librdkafka's leader puts some there.
+const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
 /// The subscription under a member's preferred protocol.
 fn preferred(protocols: &Protocols, image: &Image) -> Option<Subscription> {
     embedded::subscription(&protocols.iter().next()?.1, image)
@@ -80,7 +83,7 @@ impl ModernGroup {
         for member in classic.members.iter() {
             let (profile, mut held) = profile_of(member, image).ok_or(UNREADABLE)?;
             let (assigned, has_user_data) = embedded::assignment(&member.assignment, image).ok_or(UNREADABLE)?;
-            if has_user_data {
+            if has_user_data && !STANDARD_ASSIGNORS.contains(&classic.protocol.as_deref().unwrap_or_default()) {
                 return Err("its members use a custom assignor; change them to a standard one first");
             }
             held.extend(assigned);

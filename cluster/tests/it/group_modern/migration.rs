@@ -101,14 +101,21 @@ fn a_group_that_cannot_be_upgraded_stays_as_it_is() {
     connect
         .join("", &[], |join| join.protocol_type = "connect".into())
         .expect("joined");
-    let mut custom = Story::new(1);
-    let joined = custom.join("", &[], |_| ()).expect("joined");
-    let with_data = Bytes::from_static(b"\0\x01\0\0\0\0\0\0\0\x01x");
-    custom.begin_sync(
-        caller(&joined.member_id, 1),
-        vec![(joined.member_id.clone(), with_data)],
-    );
-    custom.drain();
+    let [custom, mut standard] = ["own", "cooperative-sticky"].map(|assignor| {
+        let mut story = Story::new(1);
+        let protocols = vec![(assignor.into(), subscription(&[]))].into();
+        let id = story
+            .join("", &[], |join| join.protocols = protocols)
+            .expect("joined")
+            .member_id;
+        let with_data = vec![(id.clone(), Bytes::from_static(b"\0\x01\0\0\0\0\0\0\0\x01x"))];
+        story
+            .groups
+            .sync(0, "g", caller(&id, 1), (None, None), with_data, story.now);
+        story.drain();
+        story
+    });
+    assert!(standard.send(Client::new("a").heartbeat()).is_ok());
 
     for (mut story, why) in [
         (unreadable, "format"),
