@@ -38,7 +38,8 @@ impl ModernGroup {
             && now + self.session_timeout_ms(member) >= member.armed
             && knows_assignment()
             && member.profile.updated(heartbeat) == *member.profile
-            && !self.can_reconcile(member, owned.as_ref())
+            && (member.disowned_ms.is_none() || owned.is_none())
+            && !self.can_reconcile(member, owned.as_ref(), now)
             && !has_work();
         is_quick.then(|| self.respond(around, heartbeat, heartbeat.is_full(), now))
     }
@@ -179,23 +180,30 @@ impl ModernGroup {
         (step.has_room)(need, more).then_some(()).ok_or(GroupError::NoRoom)
     }
 
-    pub(super) fn can_reconcile(&self, member: &ModernMember, owned: Owned<'_>) -> bool {
-        member.can_advance(self.assignment_epoch, owned, |p| self.roster.holders().is_free(p))
+    pub(super) fn can_reconcile(&self, member: &ModernMember, owned: Owned<'_>, now: i64) -> bool {
+        member.can_advance(self.assignment_epoch, owned, |p| self.roster.holders().is_free(p), now)
     }
 
     /// Moves a member, which has stated `epoch`, towards the target. Returns whether it has moved.
     pub(super) fn reconcile(&mut self, step: &mut Step<'_>, id: &str, epoch: i32, owned: Owned<'_>) -> bool {
-        if !self.member(id).is_some_and(|member| self.can_reconcile(member, owned)) {
+        if !self
+            .member(id)
+            .is_some_and(|member| self.can_reconcile(member, owned, step.now))
+        {
+            self.roster.touch(id, |member| {
+                // It has taken the partitions after all.
+                if member.disowned_ms.take_if(|_| owned.is_some()).is_some() {
+                    member.begin_rebalance(step.now);
+                }
+            });
             return false;
         }
+        let is_share = self.is_share();
         self.roster.update(id, |member, others| {
-            member.advance(self.assignment_epoch, owned, |partition| others.is_free(partition));
+            let is_idle = epoch == 0 || member.is_classic() || is_share;
+            member.advance(self.assignment_epoch, (owned, is_idle), |p| others.is_free(p), step.now);
             if member.epoch != epoch {
                 member.previous_epoch = epoch;
-            }
-            match member.phase {
-                Phase::Unrevoked => member.begin_rebalance(step.now),
-                Phase::Stable | Phase::Unreleased => member.rebalance_deadline = i64::MAX,
             }
             step.effects.records.push(self.keys.progress(member));
         });

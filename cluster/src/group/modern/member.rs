@@ -21,6 +21,10 @@ use crate::group::{assignors::Assignor, member::Protocols};
 /// The epoch of a static member that has left, and keeps its partitions until its session ends.
 pub(super) const AWAY: i32 = -2;
 
+/// Time after which a member that has [disowned](ModernMember::disowned_ms) partitions is believed,
+/// ms.
+const DOUBT_MS: i64 = 1000;
+
 /// Memory of a member without names and partitions, bytes. The nodes of a map may be half empty,
 /// and its own three maps begin with a node each.
 const MEMBER_BYTES: usize = 2 * size_of::<(String, ModernMember)>() + size_of::<Profile>() + 1024;
@@ -142,6 +146,10 @@ pub struct ModernMember {
     pub(super) target: Arc<Assignment>,
     /// Whether this coordinator has sent it its assignment.
     pub(super) is_told: bool,
+    /// When it was asked to revoke partitions that the same heartbeat did not list. It may have
+    /// been about to take them, so its next list decides. A client with nothing to revoke may send
+    /// none.
+    pub(super) disowned_ms: Option<i64>,
     pub(super) session_deadline: i64,
     /// When it is removed unless it has revoked its partitions or, as a classic member, joined or
     /// synced.
@@ -162,6 +170,7 @@ impl ModernMember {
             revoking: Held::new(),
             target: Arc::default(),
             is_told: false,
+            disowned_ms: None,
             session_deadline: i64::MAX,
             rebalance_deadline: i64::MAX,
             armed: i64::MAX,
@@ -229,8 +238,10 @@ impl ModernMember {
         target_epoch: i32,
         owned: Option<&BTreeSet<Partition>>,
         is_free: impl Fn(&Partition) -> bool,
+        now: i64,
     ) -> bool {
         match self.phase {
+            Phase::Unrevoked if owned.is_none() && self.disowned_ms.is_some_and(|at| now >= at + DOUBT_MS) => true,
             Phase::Unrevoked => self.has_revoked(owned),
             _ if self.epoch != target_epoch => true,
             Phase::Unreleased => partitions_of(&self.target).any(|partition| is_free(&partition)),
@@ -239,15 +250,22 @@ impl ModernMember {
     }
 
     /// Goes as far towards the target as it safely can. What it had to revoke counts as revoked.
+    /// `is_idle` says that it takes up no earlier assignment while it waits for the response.
     pub(super) fn advance(
         &mut self,
         target_epoch: i32,
-        owned: Option<&BTreeSet<Partition>>,
+        (owned, is_idle): (Option<&BTreeSet<Partition>>, bool),
         is_free: impl Fn(&Partition) -> bool,
+        now: i64,
     ) {
         self.revoking = self.take_unwanted();
+        (self.disowned_ms, self.rebalance_deadline) = (None, i64::MAX);
         if !self.has_revoked(owned) {
             self.phase = Phase::Unrevoked;
+            return self.begin_rebalance(now);
+        }
+        if !self.revoking.is_empty() && !is_idle {
+            (self.phase, self.disowned_ms) = (Phase::Unrevoked, Some(now));
             return;
         }
         self.revoking.clear();

@@ -240,7 +240,7 @@ impl ModernGroup {
         now: i64,
     ) -> Result<(), GroupError> {
         let member = self.find_classic(caller)?;
-        let can_advance = member.phase == Phase::Unrevoked || self.can_reconcile(member, None);
+        let can_advance = member.phase == Phase::Unrevoked || self.can_reconcile(member, None, now);
         self.prolong_session(caller.member_id, now);
         if can_advance || self.has_other_topics(around) || self.is_target_due(now) {
             return Err(self.ask_to_join(caller.member_id, now));

@@ -34,6 +34,32 @@ fn a_partition_moves_only_after_its_owner_has_revoked_it() {
 }
 
 #[test]
+fn a_member_that_is_about_to_take_a_partition_has_to_revoke_it() {
+    for takes_it in [true, false] {
+        let (mut story, mut a, mut b) = (Story::new(2), Client::new("a"), Client::new("b"));
+        let first = story.send(a.heartbeat()).expect("joined");
+        story.beat(&mut b);
+        let second = story.send(a.at(first.member_epoch)).expect("it lists no partition yet");
+        a.follow(&first);
+        if takes_it {
+            story.beat(&mut a);
+        }
+        a.has_news = false;
+        for (ms, is_free) in [(999, false), (1, !takes_it)] {
+            story.pass(ms);
+            story.beat(&mut a);
+            story.beat(&mut b);
+            assert_eq!(count(&b.owned()), usize::from(is_free));
+        }
+        if takes_it {
+            a.follow(&second);
+        }
+        story.settle(&mut [&mut a, &mut b]);
+        assert_eq!((count(&a.owned()), count(&b.owned())), (1, 1));
+    }
+}
+
+#[test]
 fn a_heartbeat_that_changes_nothing_needs_no_log() {
     let (mut story, mut a, mut b) = pair();
     let written = story.log.len();
