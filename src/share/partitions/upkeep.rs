@@ -222,11 +222,14 @@ async fn keep_time<P: Platform>(shares: &SharePartitions<P>, instance: &Instance
         if next_expiry_ms().is_some_and(|due_ms| due_ms <= now_ms) {
             instance.change(|state| state.expire(now_ms));
         }
-        let is_unused = instance.line_len() == 0 && now_ms - instance.used_ms.get() >= IDLE_MS;
-        if is_unused && instance.look(SharePartition::is_at_rest) == Some(true) {
-            return End::Superseded;
+        let mut idle_ms = instance.used_ms.get() + IDLE_MS;
+        if idle_ms <= now_ms {
+            if instance.line_len() == 0 && instance.look(SharePartition::is_at_rest) == Some(true) {
+                return End::Superseded;
+            }
+            idle_ms = now_ms + IDLE_MS;
         }
-        let due_ms = next_expiry_ms().unwrap_or(i64::MAX).min(now_ms + IDLE_MS);
+        let due_ms = next_expiry_ms().map_or(idle_ms, |expiry_ms| expiry_ms.min(idle_ms));
         let is_sooner = || next_expiry_ms().filter(|next_ms| *next_ms < due_ms).map(drop);
         let time = Duration::from_millis((due_ms - now_ms).max(1) as u64);
         future::or(instance.upkeep.wait(is_sooner), context.sleep(time)).await;
