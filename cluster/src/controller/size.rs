@@ -123,8 +123,8 @@ pub fn check_configs(image: &Image, records: &[MetadataRecord]) -> Result<(), Co
     }
     Err(ControllerError::PolicyViolation {
         reason: format!(
-            "The settings of all topics, brokers and groups would take more than {CONFIGS_BYTES_MAX} bytes: first remove \
-             those of unused groups, or long ones such as those for throttled replicas."
+            "The settings of all topics, brokers and groups would take more than {CONFIGS_BYTES_MAX} bytes: first \
+             remove those of unused groups, or long ones such as those for throttled replicas."
         ),
     })
 }

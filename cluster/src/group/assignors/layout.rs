@@ -136,17 +136,21 @@ impl<'a> Layout<'a> {
         }
         let mut numbers: BTreeMap<&str, usize> = BTreeMap::new();
         let mut known: BTreeMap<&[String], Rc<[usize]>> = BTreeMap::new();
+        let mut by_address: FxHashMap<*const [String], Rc<[usize]>> = FxHashMap::default();
         for topic in topics {
+            by_address.clear();
             for index in 0..topic.partition_count() {
                 let names: &[String] = topic.racks.get(index).map_or(&[], |names| names);
-                let racks = known.entry(names).or_insert_with(|| {
+                let number_all = || {
                     let used = names.iter().filter(|name| of_members.contains(name.as_str()));
                     let racks = used.map(|name| {
                         let next = numbers.len();
                         *numbers.entry(name).or_insert(next)
                     });
                     racks.collect::<BTreeSet<_>>().into_iter().collect()
-                });
+                };
+                let look_up = || Rc::clone(known.entry(names).or_insert_with(number_all));
+                let racks = by_address.entry(names).or_insert_with(look_up);
                 self.partition_racks.push(Rc::clone(racks));
             }
         }

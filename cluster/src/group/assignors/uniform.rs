@@ -5,7 +5,7 @@
 use super::{
     dealing::{Seat, Unit, deal},
     flow::{Network, UNLIMITED},
-    layout::{Layout, Pool},
+    layout::Layout,
 };
 
 /// The owner of each partition.
@@ -14,8 +14,10 @@ pub(super) fn assign(layout: &Layout<'_>) -> Vec<Option<usize>> {
     shares.balance();
     let Shares { network, mut loads } = shares;
     let mut owners = vec![None; layout.owners.len()];
+    let mut seat_of = vec![0; loads.len()];
     let mut edges = 0..;
     for pool in &layout.pools {
+        pool.members.iter().enumerate().for_each(|(seat, m)| seat_of[*m] = seat);
         // Any subscriber with the lowest load can take the last partition of one with a higher load,
         // and the balance stays the same.
         let lowest = pool.members.iter().map(|m| loads[*m]).min().unwrap_or(0);
@@ -31,8 +33,8 @@ pub(super) fn assign(layout: &Layout<'_>) -> Vec<Option<usize>> {
             }
         };
         let seats: Vec<Seat> = pool.members.iter().zip(&mut edges).map(seat).collect();
-        let unit = |partition| Unit {
-            owner: previous_seat(layout, pool, partition),
+        let unit = |partition: usize| Unit {
+            owner: layout.owners[partition].map(|member| seat_of[member]),
             racks: layout.partition_racks(partition),
         };
         let units: Vec<Unit<'_>> = pool.partitions().map(unit).collect();
@@ -42,10 +44,6 @@ pub(super) fn assign(layout: &Layout<'_>) -> Vec<Option<usize>> {
         }
     }
     owners
-}
-
-fn previous_seat(layout: &Layout<'_>, pool: &Pool, partition: usize) -> Option<usize> {
-    pool.members.binary_search(&layout.owners[partition]?).ok()
 }
 
 /// The nodes of the network are the members, and then the pools. An edge from each pool to each of
