@@ -6,6 +6,7 @@ import subprocess
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient, ConfigResource
 from frozen_folders import AUTHORIZER
+from group_requests import GroupClient, Member
 from kafka_tools import needs_java
 from kafka_tools import run as java
 from test_command_line import run, shown
@@ -45,6 +46,17 @@ def test_settings_are_set_shown_and_kept_through_a_kill(make_broker):
     assert "is 45000 again (default)" in run(broker, "config", "unset", "group", "g", "consumer.session.timeout.ms")
     assert replace(broker, "g", {COPY: "TRUE"}) is None
     assert own(broker, "g") == {COPY: "true"}
+
+
+def test_a_change_reaches_the_next_heartbeat(make_broker):
+    # Below 100 ms, to which the interval of a group that has just changed is cut.
+    broker = make_broker(settings={"group.consumer.heartbeat.interval.ms": 70, "group.consumer.min.heartbeat.interval.ms": 1})
+    client = GroupClient(broker.bootstrap)
+    members = [Member(client, group, SubscribedTopicNames=["t"]) for group in ("g", "other")]
+    name = "consumer.heartbeat.interval.ms"
+    for verb, setting, interval in [("set", f"{name}=50", 50), ("set", f"{name}=60", 60), ("unset", name, 70)]:
+        run(broker, "config", verb, "group", "g", setting)
+        assert [member.joined().client.response.HeartbeatIntervalMs for member in members] == [interval, 70]
 
 
 def test_bad_settings_are_refused_whole(broker):
