@@ -197,22 +197,35 @@ impl Watch<'_> {
         Ok((took, stall))
     }
 
-    /// Waits until the group is stable with this assignor, and `is_settled` holds for its owners.
-    fn settle(&mut self, assignor: &str, is_settled: impl Fn(&Owners) -> bool) -> Outcome<()> {
+    /// Waits until the first members have their shares.
+    fn settle(&mut self) -> Outcome<()> {
         let (group, (coordinators, bystander)) = (self.group, &mut self.bystander);
-        self.crew.wait("a stable group", Duration::from_millis(250), || {
-            bystander.heartbeat(coordinators)?;
-            group.tend(&mut self.coordinators, &mut self.joined)?;
-            if !is_settled(&group.owners) {
-                return Ok(false);
-            }
-            match self.coordinators.stable(&group.id, group.members + self.joined.len())? {
-                Some(found) if found.assignor_name != assignor => {
-                    Err(format!("the group's assignor is {}, not {assignor}", found.assignor_name).into())
-                }
-                found => Ok(found.is_some()),
-            }
-        })
+        self.crew
+            .wait("a stable, balanced group", Duration::from_millis(250), || {
+                bystander.heartbeat(coordinators)?;
+                Ok(group.owners.is_balanced(group.members) && self.coordinators.is_stable(&group.id, group.members)?)
+            })
+    }
+
+    /// Checks that this assignor's target gives every partition to one member.
+    fn check_target(&mut self, assignor: &str) -> Outcome<()> {
+        let found = self.coordinators.describe(&self.group.id)?;
+        if found.assignor_name != assignor {
+            return Err(format!("the group's assignor is {}, not {assignor}", found.assignor_name).into());
+        }
+        let target = Owners::new(TOPICS * self.group.members);
+        for (number, member) in found.members.into_iter().enumerate() {
+            let topics = member.target_assignment.topic_partitions.into_iter();
+            let topics = topics.map(|topic| OwnedPartitions {
+                topic_id: topic.topic_id,
+                partitions: topic.partitions,
+            });
+            target.take(number, self.group.numbers(&topics.collect::<Vec<_>>())?)?;
+        }
+        match target.is_complete() {
+            true => Ok(()),
+            false => Err(format!("the target of {assignor} leaves out partitions").into()),
+        }
     }
 }
 
@@ -264,7 +277,7 @@ fn measure(subject: &mut Subject, options: &Options) -> Outcome<Vec<ByteString>>
     };
     let began = Instant::now();
     crew.run(THREADS, work, || {
-        watch.settle("uniform", |owners| owners.is_balanced(group.members))?;
+        watch.settle()?;
         let end = group.owners.take_gaps().end.ok_or("nothing was assigned")?;
         subject.note("assignment: all members join, until balanced, ms", ms(end - began));
         let mut note = |case: &str, (took, stall): (Duration, Duration)| {
@@ -277,9 +290,10 @@ fn measure(subject: &mut Subject, options: &Options) -> Outcome<Vec<ByteString>>
         for _ in 0..options.common.rounds {
             note("one more member", watch.join(None)?);
         }
+        watch.check_target("uniform")?;
         // No other member has a preference, so this one decides, and nearly all partitions move.
         note("change to range", watch.join(Some("range"))?);
-        watch.settle("range", Owners::is_complete)
+        watch.check_target("range")
     })?;
     Ok([&group.topics[..], &[other_topic]].concat())
 }

@@ -129,14 +129,20 @@ impl Coordinators {
         })
     }
 
-    /// Describes a consumer group if it is stable and has so many members.
-    pub(super) fn stable(&mut self, group: &ByteString, members: usize) -> Outcome<Option<DescribedGroup>> {
+    /// Describes a consumer group.
+    pub(super) fn describe(&mut self, group: &ByteString) -> Outcome<DescribedGroup> {
         let request = ConsumerGroupDescribeRequest {
             group_ids: vec![group.clone()],
             ..Default::default()
         };
         let mut response = self.call(group, 0, &request, |r| r.groups.first().map_or(-1, |g| g.error_code))?;
-        Ok((response.groups.pop()).filter(|group| group.group_state == "Stable" && group.members.len() == members))
+        Ok(response.groups.swap_remove(0))
+    }
+
+    /// Whether a consumer group is stable and has so many members.
+    pub(super) fn is_stable(&mut self, group: &ByteString, members: usize) -> Outcome<bool> {
+        let found = self.describe(group)?;
+        Ok(found.group_state == "Stable" && found.members.len() == members)
     }
 
     /// How many members of a share group have an assignment. None has before the group exists.

@@ -68,7 +68,7 @@ pub(super) fn run(subject: &mut Subject, library: Library, options: &Options) ->
         crew.wait("a stable, balanced group", Duration::from_millis(100), || {
             Ok(started.load(Ordering::Acquire) == (restarts + 1) * members
                 && owners.is_balanced(members)
-                && coordinators.stable(&group, members)?.is_some())
+                && coordinators.is_stable(&group, members)?)
         })?;
         Outcome::Ok(owners.take_gaps())
     };
@@ -96,7 +96,7 @@ pub(super) fn run(subject: &mut Subject, library: Library, options: &Options) ->
                     "without an owner, mean per partition",
                     gaps.sum / u32::from(options.partitions),
                 ),
-                ("longest time without an owner", gaps.longest),
+                ("longest gap between two owners", gaps.longest),
                 ("from the last stop until balanced", tail),
             ] {
                 subject.note(&format!("{case}, {}: {figure}, ms", library.name()), ms(time));
