@@ -36,6 +36,7 @@ while [ "$SECONDS" -lt "$until" ]; do
   cargo run --quiet -p millrace-sim -- --seeds 5000 --from "$from"
   cargo test --quiet -p millrace-engine --test it
   cargo test --quiet -p millrace --test simulation
+  MILLRACE_TEST_GROUP_SEEDS=2000 cargo test --quiet -p millrace-cluster --test it histories
   cargo build --quiet
   MILLRACE_SEEDS=5000 cargo test --quiet -p millrace-client --test it -- seeded scripted
   from=$((from + 10000))
