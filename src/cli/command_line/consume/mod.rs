@@ -1,19 +1,21 @@
 //! `millrace consume`: prints the records of a topic.
 //!
 //! The start is checked with single requests, so that a wrong name or a missing leader fails at once.
-//! [`reading`] then runs the consumer.
+//! [`reading`] then runs the consumer, or [`working`] the member of a share group.
 
 mod printer;
 mod reading;
+mod working;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use bytestring::ByteString;
-use millrace_client::{Config, Consumer, ConsumerConfig, consumer::Seek};
+use millrace_client::{Config, Consumer, ConsumerConfig, ShareConfig, ShareConsumer, consumer::Seek};
 
 use self::{
     printer::Printer,
     reading::{Plan, Reading},
+    working::{Working, start_at_beginning},
 };
 use super::{At, client_errors::explained, signals::stop_on_signals, text::Format};
 use crate::{
@@ -46,12 +48,17 @@ pub struct Consume {
     /// print the last records again.
     #[arg(long, value_name = "GROUP", conflicts_with = "partition")]
     group: Option<String>,
+    /// Work in this share group: take records that no other member has, and accept each once it is
+    /// written to the output. Without --follow, end when none has come for a second.
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partition", "isolation"])]
+    share: Option<String>,
     /// End after this many records.
     #[arg(long, value_name = "N")]
     max_messages: Option<u64>,
     /// Where to begin: beginning, end, an offset, or a time such as 2026-01-31T12:00:00Z. A partition
     /// without that offset begins at the nearest one that it has. With --group it counts where
-    /// nothing is committed.
+    /// nothing is committed. With --share, beginning sets share.auto.offset.reset of a new group
+    /// that lacks it, and end leaves the group's settings alone.
     #[arg(long, value_name = "PLACE", default_value = "beginning")]
     from: Place,
     /// Only this partition.
@@ -91,6 +98,12 @@ impl Consume {
         let mut cluster = Cluster::connect(&target)?;
         // Before the ends are asked for, so that they are not taken for those of a later topic.
         let found = cluster.topic(&topic)?;
+        let config = Config::from(&target).request_timeout(SILENCE).metadata_max_age(REFRESH);
+        if let Some(group) = &self.share {
+            let consumer = self.join_share_group(&mut cluster, &config, group)?;
+            let follows = self.follow;
+            return Working::new(consumer, self.printer()?, follows, stop).run();
+        }
         let partitions: BTreeSet<i32> = match self.partition {
             Some(partition) => [cluster.partition(&topic, partition)?.partition_index].into(),
             None => found.partitions.iter().map(|p| p.partition_index).collect(),
@@ -105,11 +118,34 @@ impl Consume {
             topic_id: found.topic_id,
             topic,
         };
-        let config = Config::from(&target).request_timeout(SILENCE).metadata_max_age(REFRESH);
         let consumer = Consumer::new(&config, self.settings()).map_err(explained)?;
+        Reading::new(plan, consumer, cluster, self.printer()?, stop).run()
+    }
+
+    fn printer(self) -> Result<Printer, ClientError> {
         let format = (self.output == Output::Text).then_some(self.format);
-        let printer = Printer::new(format, self.max_messages.unwrap_or(u64::MAX))?;
-        Reading::new(plan, consumer, cluster, printer, stop).run()
+        Printer::new(format, self.max_messages.unwrap_or(u64::MAX))
+    }
+
+    fn join_share_group(
+        &self,
+        cluster: &mut Cluster,
+        config: &Config,
+        group: &str,
+    ) -> Result<ShareConsumer, ClientError> {
+        let mut consumer =
+            ShareConsumer::new(config, ShareConfig::new(group).stall_timeout(PATIENCE)).map_err(explained)?;
+        match self.from {
+            Place::Beginning => start_at_beginning(cluster, config, group)?,
+            Place::End => {}
+            Place::Offset(_) | Place::Time(_) => {
+                return Err(ClientError::Refused(
+                    "with --share, --from is beginning or end: move the group with `millrace group seek`".to_owned(),
+                ));
+            }
+        }
+        consumer.subscribe([self.topic.as_str()]).map_err(explained)?;
+        Ok(consumer)
     }
 
     fn settings(&self) -> ConsumerConfig {

@@ -33,16 +33,16 @@ use crate::{
 /// Time between commits.
 const COMMIT: Duration = Duration::from_secs(1);
 /// Longest wait before signals, the output and the ends are looked at.
-const TICK: Duration = Duration::from_millis(100);
+pub(super) const TICK: Duration = Duration::from_millis(100);
 /// How long a member without partitions waits for others to give some up.
 const SHARING: Duration = Duration::from_secs(4);
 /// Records are written out when they have so many bytes.
-const OUTPUT_BYTES: usize = 32 << 10;
+pub(super) const OUTPUT_BYTES: usize = 32 << 10;
 /// A member of a group writes in pieces that a pipe takes at once if it takes anything
 /// (`PIPE_BUF`), bytes.
-const PIECE_BYTES: usize = 4096;
+pub(super) const PIECE_BYTES: usize = 4096;
 /// How long the last commit is tried, and the one before a rebalance.
-const LEAVING: Duration = Duration::from_secs(5);
+pub(super) const LEAVING: Duration = Duration::from_secs(5);
 
 /// What is to be read.
 pub(super) struct Plan {
