@@ -1,0 +1,73 @@
+"""`millrace consume --share`, and the work queue of examples/."""
+
+import os
+import signal
+
+import pytest
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from faults import start_cluster
+from test_command_line import run, start, wait
+from test_examples import example
+
+QUICK = {"group.share.heartbeat.interval.ms": 200, "group.share.min.record.lock.duration.ms": 1000}
+
+
+@pytest.fixture(name="jobs")
+def broker_with_jobs(make_broker):
+    broker = make_broker(settings=QUICK)
+    run(broker, "topic", "create", "jobs", "--partitions", 1)
+    return broker
+
+
+def set_for_group(broker, group, settings):
+    entries = [ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET) for name, value in settings.items()]
+    resource = ConfigResource(ConfigResource.Type.GROUP, group, incremental_configs=entries)
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    admin.incremental_alter_configs([resource])[resource].result(30)
+
+
+def test_each_run_takes_the_next_records_and_uses_up_no_delivery_of_others(jobs):
+    run(jobs, "produce", "jobs", input="".join(f"{n}\n" for n in range(9)))
+    set_for_group(jobs, "g", {"share.delivery.count.limit": "2"})
+    taken = [run(jobs, "consume", "jobs", "--share", "g", "--max-messages", 2) for _ in range(3)]
+    assert taken == ["0\n1\n", "2\n3\n", "4\n5\n"]
+    assert run(jobs, "consume", "jobs", "--share", "g", "--format", r"%o=%v\n") == "6=6\n7=7\n8=8\n"
+
+    set_for_group(jobs, "own", {"share.auto.offset.reset": "latest"})
+    late = [start(jobs, "consume", "jobs", "--share", *more) for more in (["own"], ["new", "--from", "end"])]
+    assert [(*worker.communicate(timeout=60), worker.returncode) for worker in late] == [("", "", 0)] * 2
+    assert "beginning or end" in run(jobs, "consume", "jobs", "--share", "g", "--from", 3, code=1)
+    assert "does not exist" in run(jobs, "consume", "missing", "--share", "g", code=1)
+    for flag in (["--group", "h"], ["--partition", 0], ["--isolation", "read_committed"]):
+        refused = start(jobs, "consume", "jobs", "--share", "g", *flag)
+        assert "cannot be used with" in refused.communicate(timeout=60)[1]
+
+
+@pytest.mark.parametrize("end", [signal.SIGTERM, signal.SIGKILL])
+def test_only_what_was_written_to_the_output_is_accepted(jobs, end):
+    # Each line takes a page, so the pipe is full after a few.
+    lines = [f"{n:04}".ljust(4095, ".") for n in range(60)]
+    run(jobs, "produce", "jobs", input="".join(line + "\n" for line in lines))
+    worker = start(jobs, "consume", "jobs", "--share", "g", "--follow", text=False, pipesize=4 * 4096)
+    try:
+        first = b""
+        while len(first) < 5 * 4096:
+            first += os.read(worker.stdout.fileno(), 5 * 4096 - len(first)) or pytest.fail(worker.stderr.read())
+        worker.send_signal(end)
+        assert worker.wait(60) == (0 if end == signal.SIGTERM else -end)
+        written = (first + worker.stdout.read()).decode().splitlines()
+    finally:
+        worker.kill()
+    assert written == lines[: len(written)] and len(written) < 20
+    rest = []
+    wait("the rest", lambda: rest.extend(run(jobs, "consume", "jobs", "--share", "g").splitlines()) or {*written, *rest} == {*lines})
+    if end == signal.SIGTERM:
+        assert sorted(written + rest) == lines
+
+
+def test_the_example_retries_and_makes_dead_letters(make_cluster):
+    queue = example(start_cluster(make_cluster, 1), "queue")
+    attempts = {"ada": 1, "busy": 2, "always-busy": 3, "nobody": 1}
+    expected = [f"{to}: attempt {n + 1}" for to, count in attempts.items() for n in range(count)]
+    expected += ["always-busy: dead letter", "nobody: dead letter"]
+    queue.wait("all attempts", lambda: sorted(queue.printed().splitlines()) == sorted(expected), timeout=60)
