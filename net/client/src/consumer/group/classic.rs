@@ -378,9 +378,9 @@ impl Membership for Classic {
         matches!(self.state, State::Fenced)
     }
 
-    fn silence(&self) -> (Instant, Option<&Error>) {
+    fn silence(&self, since: Instant) -> (Instant, Option<&Error>) {
         let interval = if self.probe.is_some() { PROBE } else { Duration::ZERO };
-        (self.answered_at + interval, self.retries.failure.as_ref())
+        (since.max(self.answered_at) + interval, self.retries.failure.as_ref())
     }
 
     fn take_changes(&mut self) -> Vec<Change> {

@@ -96,7 +96,7 @@ pub(crate) struct Heartbeats {
     /// When a heartbeat without a connection or a response is given up.
     give_up_at: Option<Instant>,
     /// When the last heartbeat that succeeded was sent. The coordinator's session starts no earlier.
-    pub(crate) renewed_at: Instant,
+    pub(super) renewed_at: Instant,
     pub(crate) retries: Retries,
     leaving: Option<Leaving>,
     changes: Vec<Change>,

@@ -79,8 +79,11 @@ impl Membership for Incremental {
         self.heartbeats.state() == State::Fenced
     }
 
-    fn silence(&self) -> (Instant, Option<&Error>) {
-        (self.heartbeats.renewed_at, self.heartbeats.retries.failure.as_ref())
+    fn silence(&self, since: Instant) -> (Instant, Option<&Error>) {
+        (
+            since.max(self.heartbeats.renewed_at),
+            self.heartbeats.retries.failure.as_ref(),
+        )
     }
 
     fn take_changes(&mut self) -> Vec<Change> {

@@ -70,8 +70,8 @@ pub(super) trait Membership: Send {
     /// Whether another consumer has its instance id, which ends the membership for good.
     fn is_fenced(&self) -> bool;
 
-    /// Since when a healthy coordinator would have answered, and the last failure.
-    fn silence(&self) -> (Instant, Option<&Error>);
+    /// By when a healthy coordinator answers a join that is wanted since then, and the last failure.
+    fn silence(&self, since: Instant) -> (Instant, Option<&Error>);
 
     fn take_changes(&mut self) -> Vec<Change>;
 

@@ -341,8 +341,8 @@ impl Group {
         }
         let after = self.config.stall_timeout;
         let since = self.waiting_since.as_mut()?;
-        let (silent_since, failure) = self.member.silence();
-        if now < (*since).max(silent_since) + after {
+        let (silent_since, failure) = self.member.silence(*since);
+        if now < silent_since + after {
             return None;
         }
         *since = now;
