@@ -11,6 +11,28 @@ use millrace_client::{
 use crate::broker::{Cluster, eventually, unique};
 
 #[test]
+fn a_setting_of_a_group_is_changed_and_restored() {
+    const RESET: &str = "share.auto.offset.reset";
+    let cluster = Cluster::shared();
+    let (admin, group) = (cluster.admin(), unique("group"));
+    for (value, shown) in [(Some("earliest"), "earliest"), (None, "latest")] {
+        admin.set_group_settings(&group, &[(RESET, value)]).expect("changed");
+        eventually("the change shows", || {
+            let setting = &admin.group_settings(&group).expect("settings")[RESET];
+            (setting.value.as_deref(), setting.is_default) == (Some(shown), value.is_none())
+        });
+    }
+    let refusal = admin
+        .set_group_settings(&group, &[(RESET, Some("never"))])
+        .expect_err("no such value");
+    assert_eq!(refusal.code(), Some(ResponseError::InvalidConfig));
+    assert!(
+        refusal.to_string().starts_with(&format!("group {group}: ")),
+        "{refusal}"
+    );
+}
+
+#[test]
 fn a_topic_is_created_changed_and_deleted() {
     let cluster = Cluster::shared();
     let (admin, name) = (cluster.admin(), unique("orders"));

@@ -26,6 +26,15 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Ports of a node: for clients and for peers, each followed by those of further cores.
 const PORTS_OF_NODE: u16 = 8;
 
+/// Lets members of the newer groups learn of changes soon, and allows short locks.
+pub(crate) const QUICK_GROUPS: &[(&str, &str)] = &[
+    ("group.consumer.heartbeat.interval.ms", "200"),
+    ("group.consumer.assignment.interval.ms", "0"),
+    ("group.share.heartbeat.interval.ms", "200"),
+    ("group.share.assignment.interval.ms", "0"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
+];
+
 /// A name that no other test uses.
 pub(crate) fn unique(prefix: &str) -> String {
     format!("{prefix}-{:016x}", fastrand::u64(..))
@@ -164,7 +173,7 @@ impl Brokers {
 pub(crate) struct Cluster(Arc<Brokers>);
 
 impl Cluster {
-    /// One node with default settings, shared by the tests that run at the same time.
+    /// One node, shared by the tests that run at the same time.
     pub(crate) fn shared() -> Self {
         static SHARED: Mutex<Weak<Brokers>> = Mutex::new(Weak::new());
         if let Ok(bootstrap) = env::var("MILLRACE_TEST_BOOTSTRAP") {
@@ -176,7 +185,7 @@ impl Cluster {
             }));
         }
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-        let cluster = shared.upgrade().map_or_else(|| Self::start(1, &[]), Self);
+        let cluster = shared.upgrade().map_or_else(|| Self::start(1, QUICK_GROUPS), Self);
         *shared = Arc::downgrade(&cluster.0);
         cluster
     }

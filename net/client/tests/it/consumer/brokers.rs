@@ -17,7 +17,7 @@ use crate::broker::{Cluster, PATIENCE, eventually, unique};
 const MOMENT: Duration = Duration::from_millis(10);
 
 /// Writes each number as a value to each partition.
-fn write(producer: &Producer, topic: &str, partitions: i32, numbers: Range<i64>) {
+pub(super) fn write(producer: &Producer, topic: &str, partitions: i32, numbers: Range<i64>) {
     for (number, partition) in numbers.flat_map(|number| (0..partitions).map(move |partition| (number, partition))) {
         producer
             .send(Record::new(topic, &number.to_be_bytes()).partition(partition))
@@ -26,25 +26,25 @@ fn write(producer: &Producer, topic: &str, partitions: i32, numbers: Range<i64>)
     producer.flush().expect("written");
 }
 
-fn producer(cluster: &Cluster) -> Producer {
+pub(super) fn producer(cluster: &Cluster) -> Producer {
     Producer::new(&cluster.config(), ProducerConfig::default()).expect("a producer")
 }
 
-fn subscribed(cluster: &Cluster, topic: &str, config: ConsumerConfig) -> Consumer {
+pub(super) fn subscribed(cluster: &Cluster, topic: &str, config: ConsumerConfig) -> Consumer {
     let mut consumer = Consumer::new(&cluster.config(), config).expect("a consumer");
     consumer.subscribe([topic]).expect("a topic");
     consumer
 }
 
-fn member(group: &str) -> ConsumerConfig {
+pub(super) fn member(group: &str) -> ConsumerConfig {
     ConsumerConfig::new().group(group).heartbeat_interval(10 * MOMENT)
 }
 
-fn number(value: Option<&[u8]>) -> i64 {
+pub(super) fn number(value: Option<&[u8]>) -> i64 {
     i64::from_be_bytes(value.and_then(|value| value.try_into().ok()).expect("a number"))
 }
 
-fn next(consumer: &mut Consumer) -> i64 {
+pub(super) fn next(consumer: &mut Consumer) -> i64 {
     number(
         consumer
             .recv_timeout(PATIENCE)
@@ -134,14 +134,15 @@ fn after_a_drop_the_record_in_hand_is_read_again() {
 }
 
 /// Members that each take one record at a time, so that rebalances meet them in the middle of batches.
-struct Members {
-    consumers: Vec<Consumer>,
-    next: BTreeMap<i32, i64>,
-    revocations: usize,
+#[derive(Default)]
+pub(super) struct Members {
+    pub(super) consumers: Vec<Consumer>,
+    pub(super) next: BTreeMap<i32, i64>,
+    pub(super) revocations: usize,
 }
 
 impl Members {
-    fn poll_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
+    pub(super) fn poll_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         eventually(what, || {
             for consumer in &mut self.consumers {
                 match consumer.poll(Duration::ZERO).expect("no failure") {
@@ -168,7 +169,7 @@ impl Members {
         });
     }
 
-    fn has_shares(&self, share: usize) -> bool {
+    pub(super) fn has_shares(&self, share: usize) -> bool {
         self.consumers
             .iter()
             .all(|consumer| consumer.assignment().len() == share)

@@ -36,7 +36,7 @@ fn commit(script: &mut Script, offsets: Offsets) -> Result<(), Error> {
     panic!("a commit has outlasted its deadline");
 }
 
-fn commit_positions(script: &mut Script) -> Result<(), Error> {
+pub(super) fn commit_positions(script: &mut Script) -> Result<(), Error> {
     let positions = script.consumer.positions();
     commit(script, positions)
 }

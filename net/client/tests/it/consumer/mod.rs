@@ -2,7 +2,12 @@
 
 mod brokers;
 mod groups;
+mod incremental;
+mod incremental_brokers;
 mod reading;
 mod script;
+mod script_groups;
 mod seeded;
+mod share;
+mod share_brokers;
 mod typed;

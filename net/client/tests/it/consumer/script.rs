@@ -26,6 +26,8 @@ use millrace_wire::kafka::{
 };
 use uuid::Uuid;
 
+use super::script_groups::{Beats, Queue};
+
 pub(super) const TOPIC: &str = "t";
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
@@ -184,13 +186,15 @@ struct Connection {
     requests: VecDeque<(ClientRequest, Instant, Option<Fault>)>,
 }
 
-pub(super) struct Script {
-    pub(super) consumer: ConsumerMachine,
+pub(super) struct Script<M = ConsumerMachine> {
+    pub(super) consumer: M,
     pub(super) now: Instant,
     /// The topic; it does not exist while it has no partitions.
     pub(super) logs: Vec<Log>,
     pub(super) topic_id: Uuid,
     pub(super) group: Group,
+    pub(super) beats: Beats,
+    pub(super) queue: Queue,
     pub(super) is_down: bool,
     /// Each is used once, by the next request of its API.
     pub(super) faults: Vec<(ApiKey, Fault)>,
@@ -200,19 +204,7 @@ pub(super) struct Script {
 
 impl Script {
     pub(super) fn new(partitions: usize, config: ConsumerConfig) -> Self {
-        let now = Instant::now();
-        let network = Network::new(&Config::new("node:1").transport(Transport::Tcp), now, 1).expect("sound settings");
-        Self {
-            consumer: ConsumerMachine::new(network, config).expect("sound settings"),
-            now,
-            logs: (0..partitions).map(|_| Log::new()).collect(),
-            topic_id: Uuid::from_u128(1),
-            group: Group::default(),
-            is_down: false,
-            faults: Vec::new(),
-            requests: Vec::new(),
-            connections: BTreeMap::new(),
-        }
+        Self::around(partitions, |network| ConsumerMachine::new(network, config))
     }
 
     /// A consumer that has subscribed to partitions with `count` records each.
@@ -221,29 +213,6 @@ impl Script {
         script.logs.iter_mut().for_each(|log| log.write(count));
         script.consumer.subscribe([TOPIC]).expect("a topic");
         script
-    }
-
-    pub(super) fn count(&self, api: ApiKey) -> usize {
-        self.requests.iter().filter(|sent| **sent == api).count()
-    }
-
-    /// Lets time pass without a poll.
-    pub(super) fn run(&mut self, time: Duration) {
-        let end = self.now + time;
-        for _ in 0..1_000_000 {
-            self.consumer.step(self.now);
-            if self.exchange() {
-                continue;
-            }
-            if self.now >= end {
-                return;
-            }
-            let next = self.consumer.next_step().unwrap_or(end);
-            assert!(next > self.now, "a deadline that has passed would make a driver spin");
-            // Fetches that wait end on the cluster's time.
-            self.now = next.min(end).min(self.now + Duration::from_millis(50));
-        }
-        panic!("the consumer sends without end");
     }
 
     /// The next event within this time.
@@ -286,6 +255,49 @@ impl Script {
     /// The next event, in few words.
     pub(super) fn next(&mut self) -> String {
         tell(self.poll(60 * SECOND).expect("an event"))
+    }
+}
+
+impl<M: Machine> Script<M> {
+    pub(super) fn around(partitions: usize, build: impl FnOnce(Network) -> Result<M, Error>) -> Self {
+        let now = Instant::now();
+        let network = Network::new(&Config::new("node:1").transport(Transport::Tcp), now, 1).expect("sound settings");
+        Self {
+            consumer: build(network).expect("sound settings"),
+            now,
+            logs: (0..partitions).map(|_| Log::new()).collect(),
+            topic_id: Uuid::from_u128(1),
+            group: Group::default(),
+            beats: Beats::default(),
+            queue: Queue::default(),
+            is_down: false,
+            faults: Vec::new(),
+            requests: Vec::new(),
+            connections: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn count(&self, api: ApiKey) -> usize {
+        self.requests.iter().filter(|sent| **sent == api).count()
+    }
+
+    /// Lets time pass without a poll.
+    pub(super) fn run(&mut self, time: Duration) {
+        let end = self.now + time;
+        for _ in 0..1_000_000 {
+            self.consumer.step(self.now);
+            if self.exchange() {
+                continue;
+            }
+            if self.now >= end {
+                return;
+            }
+            let next = self.consumer.next_step().unwrap_or(end);
+            assert!(next > self.now, "a deadline that has passed would make a driver spin");
+            // Fetches that wait end on the cluster's time.
+            self.now = next.min(end).min(self.now + Duration::from_millis(50));
+        }
+        panic!("the consumer sends without end");
     }
 
     pub(super) fn close_all(&mut self) {
@@ -451,6 +463,24 @@ impl Script {
                 self.group.member.take_if(|member| *member == body.members[0].member_id);
                 encode(body, request, LeaveGroupResponse::default())
             }
+            RequestBody::ConsumerGroupHeartbeat(body) => {
+                let response = self.beats.of_consumer(body, self.topic_id, refused);
+                self.group.member = (self.beats.epoch > 0).then(|| body.member_id.clone());
+                encode(body, request, response)
+            }
+            RequestBody::ShareGroupHeartbeat(body) => {
+                encode(body, request, self.beats.of_worker(body, self.topic_id, refused))
+            }
+            RequestBody::ShareFetch(body) => {
+                let may_wait = self.now < since + Duration::from_millis(body.max_wait_ms as u64);
+                let response = self
+                    .queue
+                    .fetch(node, body, &self.logs, self.topic_id, refused, may_wait);
+                encode(body, request, response?)
+            }
+            RequestBody::ShareAcknowledge(body) => {
+                encode(body, request, self.queue.acknowledge(node, body, &self.logs, refused))
+            }
             RequestBody::OffsetCommit(body) => encode(body, request, self.commit(body, refused)),
             RequestBody::OffsetFetch(body) => encode(body, request, self.committed(body, refused)),
             other => panic!("a consumer has sent {other:?}"),
@@ -478,7 +508,8 @@ impl Script {
                 error_code: ResponseError::UnknownTopicOrPartition.code(),
                 ..Default::default()
             };
-            if asked.name.as_deref() == Some(TOPIC) && !self.logs.is_empty() {
+            if (asked.name.as_deref() == Some(TOPIC) || asked.topic_id == self.topic_id) && !self.logs.is_empty() {
+                topic.name = Some(TOPIC.into());
                 (topic.error_code, topic.topic_id, topic.partitions) = (0, self.topic_id, partitions.clone().collect());
             }
             topic
@@ -596,6 +627,8 @@ impl Script {
         let error_code = refused.unwrap_or(match () {
             () if topic.topic_id != self.topic_id => ResponseError::UnknownTopicId.code(),
             () if generation == -1 && self.group.member.is_none() => 0,
+            () if self.beats.epoch > 0 && generation == self.beats.epoch => 0,
+            () if self.beats.epoch > 0 => ResponseError::StaleMemberEpoch.code(),
             () => self.group.check(&request.member_id, generation),
         });
         let partitions = topic.partitions.iter().map(|asked| {
