@@ -1,5 +1,5 @@
-//! A work queue with retries and dead letters. It queues four mails, works until it is killed, and prints
-//! each attempt and each dead letter. Several copies share the work.
+//! A work queue with retries and dead letters. It queues four mails, works until it is killed, and
+//! prints each attempt and each dead letter. Several copies share the work.
 
 use std::time::Duration;
 

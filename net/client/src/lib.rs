@@ -1,9 +1,10 @@
 //! A client for Millrace and for Apache Kafka, on Linux.
 //!
 //! A [`Config`] says where the cluster is and how to connect. A [`Producer`] writes records, a
-//! [`Consumer`] reads them, and [`exactly_once`] joins the two. A [`ShareConsumer`] takes them as from a
-//! work queue, and [`Admin`] manages topics. Their methods block, or are async if they are created with
-//! an async [`Runtime`]. Every call fails with the one [`Error`] type, which says whether to retry.
+//! [`Consumer`] reads them, and [`exactly_once`] joins the two. A [`ShareConsumer`] takes them as
+//! from a work queue, and [`Admin`] manages topics. Their methods block, or are async if they are
+//! created with an async [`Runtime`]. Every call fails with the one [`Error`] type, which says
+//! whether to retry.
 //!
 //! # Features
 //!

@@ -1,5 +1,5 @@
-//! Creates, deletes and inspects topics, and changes the settings of topics and groups. `machine.rs`
-//! runs the operations of `operations.rs`.
+//! Creates, deletes and inspects topics, and changes the settings of topics and groups.
+//! `machine.rs` runs the operations of `operations.rs`.
 
 mod machine;
 mod operations;

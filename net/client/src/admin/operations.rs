@@ -246,8 +246,8 @@ enum ChangeKind {
     Settings(Resource, Vec<AlterableConfig>),
 }
 
-/// A change of a topic, or of a group's settings. Once it is made, the call waits until the metadata
-/// shows it, so that the caller's next call sees it too.
+/// A change of a topic, or of a group's settings. Once it is made, the call waits until the
+/// metadata shows it, so that the caller's next call sees it too.
 pub(super) struct Change {
     name: ByteString,
     kind: ChangeKind,

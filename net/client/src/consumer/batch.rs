@@ -136,8 +136,8 @@ impl<T> Batch<T> {
         self.reader.unread_count > 0 || self.reader.open_next()
     }
 
-    /// Skips the records before `offset`, and returns the offset of the next one. For records that cannot
-    /// be read, that is the first offset that they may have.
+    /// Skips the records before `offset`, and returns the offset of the next one. For records that
+    /// cannot be read, that is the first offset that they may have.
     #[inline]
     pub(super) fn find_from(&mut self, offset: i64) -> Option<i64> {
         let reader = &mut self.reader;

@@ -25,8 +25,8 @@ pub enum Reset {
     Fail,
 }
 
-/// How the members of a group agree on their partitions. A group may have members of both kinds while
-/// it migrates.
+/// How the members of a group agree on their partitions. A group may have members of both kinds
+/// while it migrates.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum GroupProtocol {

@@ -129,13 +129,13 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
         self.driver.with(|machine, _| machine.subscribe(topics))
     }
 
-    /// Reads the member's share of all topics whose whole name matches a regular expression, instead of
-    /// the earlier topics. The coordinator resolves it, in RE2's syntax, and a poll reports an invalid one.
-    /// `start_at` also applies to topics that are created later.
+    /// Reads the member's share of all topics whose whole name matches a regular expression,
+    /// instead of the earlier topics. The coordinator resolves it, in RE2's syntax, and a poll
+    /// reports an invalid one. `start_at` also applies to topics that are created later.
     ///
     /// # Errors
-    /// [`Error::Config`] without [`GroupProtocol::Consumer`](super::GroupProtocol), or if [`Self::assign`]
-    /// was used.
+    /// [`Error::Config`] without [`GroupProtocol::Consumer`](super::GroupProtocol), or if
+    /// [`Self::assign`] was used.
     pub fn subscribe_pattern(&mut self, pattern: &str) -> Result<(), Error> {
         self.driver.with(|machine, _| machine.subscribe_pattern(pattern))
     }

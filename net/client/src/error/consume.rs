@@ -93,9 +93,11 @@ pub enum ConsumeError {
     /// Too many commits wait for the coordinator.
     #[error("{limit} commits are pending: wait for one to finish")]
     TooManyCommits { limit: usize },
-    /// A verdict or renewal in a share group was not confirmed, so the records may be delivered again.
+    /// A verdict or renewal in a share group was not confirmed, so the records may be delivered
+    /// again.
     #[error(
-        "offsets {offset} to {last_offset} of {topic}-{partition} are not acknowledged, and may be delivered again: {cause}"
+        "offsets {offset} to {last_offset} of {topic}-{partition} are not acknowledged, and may be delivered \
+         again: {cause}"
     )]
     NotAcknowledged {
         topic: String,

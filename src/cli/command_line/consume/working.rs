@@ -138,8 +138,8 @@ impl Working {
         self.write()
     }
 
-    /// Fails with an error of the consumer, unless it only repeats records, or the topic is followed and
-    /// the cause may pass.
+    /// Fails with an error of the consumer, unless it only repeats records, or the topic is
+    /// followed and the cause may pass.
     fn bear(&mut self, error: Error) -> Result<(), ClientError> {
         if let Error::Consume(ConsumeError::NotAcknowledged { .. }) = error {
             // The flush at the end is then only about later records.
@@ -154,8 +154,8 @@ impl Working {
         Ok(())
     }
 
-    /// Writes out what was printed, and accepts each record whose last byte is written. However slowly a
-    /// pipe is read, the others stay locked.
+    /// Writes out what was printed, and accepts each record whose last byte is written. However
+    /// slowly a pipe is read, the others stay locked.
     fn write(&mut self) -> Result<(), ClientError> {
         let (mut written, mut renewed_at) = (0, Instant::now());
         loop {

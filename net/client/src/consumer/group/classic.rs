@@ -463,7 +463,8 @@ impl Membership for Classic {
         self.wants_join && matches!(self.state, State::Unjoined | State::Stable)
     }
 
-    /// KIP-429. If the group can choose an eager assignor, that would give it to another member at once.
+    /// KIP-429. If the group can choose an eager assignor, that would give it to another member at
+    /// once.
     fn may_keep(&self, key: &TopicPartition) -> bool {
         self.topics.contains(&key.topic) && self.config.assignors.iter().all(|a| *a == Assignor::CooperativeSticky)
     }

@@ -95,7 +95,8 @@ pub(crate) struct Heartbeats {
     due_at: Instant,
     /// When a heartbeat without a connection or a response is given up.
     give_up_at: Option<Instant>,
-    /// When the last heartbeat that succeeded was sent. The coordinator's session starts no earlier.
+    /// When the last heartbeat that succeeded was sent. The coordinator's session starts no
+    /// earlier.
     pub(super) renewed_at: Instant,
     pub(crate) retries: Retries,
     leaving: Option<Leaving>,

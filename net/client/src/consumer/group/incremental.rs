@@ -1,8 +1,8 @@
 //! Membership in the consumer protocol (KIP-848), in which the coordinator assigns.
 //!
-//! The coordinator's target waits here until the consumer has finished with the one before. Heartbeats
-//! claim a partition from when it is taken until its revocation is complete, and the coordinator gives
-//! it to no other member in that time.
+//! The coordinator's target waits here until the consumer has finished with the one before.
+//! Heartbeats claim a partition from when it is taken until its revocation is complete, and the
+//! coordinator gives it to no other member in that time.
 
 use std::{collections::BTreeSet, time::Instant};
 
@@ -137,7 +137,8 @@ impl Membership for Incremental {
 
     fn reconcile(&mut self) -> Option<BTreeSet<TopicPartition>> {
         if self.is_outdated && self.heartbeats.is_current() && !self.names.is_settling() {
-            // Even if nothing changes here, the coordinator may wait for partitions that were never taken.
+            // Even if nothing changes here, the coordinator may wait for partitions that were never
+            // taken.
             (self.is_outdated, self.owes_acknowledgement) = (false, true);
             let target = self.usable_target();
             if self.taken.as_ref() != Some(&target) {

@@ -70,7 +70,8 @@ pub(super) trait Membership: Send {
     /// Whether another consumer has its instance id, which ends the membership for good.
     fn is_fenced(&self) -> bool;
 
-    /// By when a healthy coordinator answers a join that is wanted since then, and the last failure.
+    /// By when a healthy coordinator answers a join that is wanted since then, and the last
+    /// failure.
     fn silence(&self, since: Instant) -> (Instant, Option<&Error>);
 
     fn take_changes(&mut self) -> Vec<Change>;
@@ -107,7 +108,8 @@ pub(super) trait Membership: Send {
     /// Sends what [`Self::reconcile`] has left to tell the coordinator.
     fn send_acknowledgement(&mut self, _now: Instant, _network: &mut Network) {}
 
-    /// Leaves the group, so that others get the partitions at once. A static member keeps its place.
+    /// Leaves the group, so that others get the partitions at once. A static member keeps its
+    /// place.
     fn leave(&mut self, now: Instant, network: &mut Network);
 }
 

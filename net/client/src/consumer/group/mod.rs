@@ -1,10 +1,11 @@
 //! A consumer's group: which partitions it has, how it gives them up, and its commits.
 //!
-//! The [`membership`] says what the group has decided, in the [`classic`] protocol or the [`incremental`]
-//! one. This file reconciles that with what the application was told. A partition is given up in three
-//! steps: the revocation is announced, the application polls again, and the commits from before that
-//! have finished. Only then does the coordinator hear of it. After a loss the member does not join
-//! before the application has heard of it, so old work is never committed under a new generation.
+//! The [`membership`] says what the group has decided, in the [`classic`] protocol or the
+//! [`incremental`] one. This file reconciles that with what the application was told. A partition
+//! is given up in three steps: the revocation is announced, the application polls again, and the
+//! commits from before that have finished. Only then does the coordinator hear of it. After a loss
+//! the member does not join before the application has heard of it, so old work is never committed
+//! under a new generation.
 
 mod classic;
 mod commits;
@@ -209,7 +210,8 @@ impl Group {
         }
     }
 
-    /// Takes the next assignment or the next step towards a join, or leaves if there is nothing to join for.
+    /// Takes the next assignment or the next step towards a join, or leaves if there is nothing to
+    /// join for.
     fn rebalance(&mut self, now: Instant, network: &mut Network, reads: &mut Reads) {
         let is_joining = self.member.has_topics() && !self.member.is_stable();
         if is_joining && self.giving_up.is_none() && !self.is_absent {

@@ -21,7 +21,8 @@ pub(super) struct Run {
     pub(super) delivery_count: u16,
 }
 
-/// Acquired records of one partition, in order. It owns its bytes and can be sent to another thread.
+/// Acquired records of one partition, in order. It owns its bytes and can be sent to another
+/// thread.
 ///
 /// A drop releases the records that were not taken. Until then their locks are renewed while the
 /// application is at work. If they end all the same, the batch ends early.
@@ -111,8 +112,8 @@ impl<T> ShareBatch<T> {
 impl<T: Readable> ShareBatch<T> {
     /// Lends the next record; `None` after the last.
     ///
-    /// An error stands in for the records that it names. They are released, and the next call goes on
-    /// after them.
+    /// An error stands in for the records that it names. They are released, and the next call goes
+    /// on after them.
     #[inline]
     pub fn next_record(&mut self) -> Option<Result<(Record<'_, T>, Lease), Error>> {
         self.has_next().then(|| self.take())

@@ -64,7 +64,8 @@ impl ShareConfig {
         self
     }
 
-    /// How long a broker holds a fetch that finds nothing. A close may wait as long. Default: 500 ms.
+    /// How long a broker holds a fetch that finds nothing. A close may wait as long. Default: 500
+    /// ms.
     pub fn fetch_wait(mut self, fetch_wait: Duration) -> Self {
         self.reading.fetch_wait = fetch_wait;
         self

@@ -1,7 +1,7 @@
 //! When to fetch, and how much.
 //!
-//! Every fetch takes locks and counts as a delivery, so nothing is fetched before the application has
-//! run out of records, and no more than it is likely to get through soon.
+//! Every fetch takes locks and counts as a delivery, so nothing is fetched before the application
+//! has run out of records, and no more than it is likely to get through soon.
 
 use std::time::{Duration, Instant};
 

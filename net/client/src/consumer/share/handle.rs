@@ -13,7 +13,8 @@ use crate::{
     typed::{Raw, Readable},
 };
 
-/// A worker of a share group. It takes records as bytes ([`Raw`]) or as archived values of type `T`.
+/// A worker of a share group. It takes records as bytes ([`Raw`]) or as archived values of type
+/// `T`.
 ///
 /// ```no_run
 /// use millrace_client::{Config, Raw, ShareConfig, ShareConsumer};
@@ -31,11 +32,12 @@ use crate::{
 /// # Ok::<(), millrace_client::Error>(())
 /// ```
 ///
-/// Each record is delivered at least once, and in no promised order. With a runtime the methods that wait
-/// are async, and dropping their futures loses no record. An error leaves the consumer usable. A drop
-/// does not block: the consumer closes in the background.
+/// Each record is delivered at least once, and in no promised order. With a runtime the methods
+/// that wait are async, and dropping their futures loses no record. An error leaves the consumer
+/// usable. A drop does not block: the consumer closes in the background.
 pub struct ShareConsumer<T = Raw, R: Runtime = Blocking> {
-    /// Its records are lent without the machine's lock. It is dropped first, so that they are released.
+    /// Its records are lent without the machine's lock. It is dropped first, so that they are
+    /// released.
     batch: Option<ShareBatch<T>>,
     driver: Driver<ShareMachine, R>,
 }
@@ -62,8 +64,8 @@ impl<T: Readable, R: Runtime> ShareConsumer<T, R> {
         Ok(Self { batch: None, driver })
     }
 
-    /// Takes records of these topics instead of the earlier ones. With no topics the member leaves its
-    /// group. Leases stay valid.
+    /// Takes records of these topics instead of the earlier ones. With no topics the member leaves
+    /// its group. Leases stay valid.
     ///
     /// # Errors
     /// [`Error::Config`] for an impossible name.
@@ -75,8 +77,9 @@ impl<T: Readable, R: Runtime> ShareConsumer<T, R> {
         Ok(())
     }
 
-    /// Changes [`ShareConfig::max_records`] for later fetches. A worker that will stop after a number of
-    /// records keeps it at what is left, so that it counts no deliveries for records it never sees.
+    /// Changes [`ShareConfig::max_records`] for later fetches. A worker that will stop after a
+    /// number of records keeps it at what is left, so that it counts no deliveries for records it
+    /// never sees.
     ///
     /// # Errors
     /// [`Error::Config`] for 0.
@@ -90,8 +93,8 @@ impl<T: Readable, R: Runtime> ShareConsumer<T, R> {
         self.driver.access(|machine| machine.assignment())
     }
 
-    /// Whether it has partitions, and the last fetch from each of their leaders has found nothing. Other
-    /// members may still hold records.
+    /// Whether it has partitions, and the last fetch from each of their leaders has found nothing.
+    /// Other members may still hold records.
     #[must_use]
     pub fn is_drained(&self) -> bool {
         self.driver.access(|machine| machine.is_drained())
@@ -121,8 +124,8 @@ macro_rules! waiting_methods {
         /// Waits for the next record.
         ///
         /// # Errors
-        /// A [`ConsumeError`](crate::consumer::ConsumeError), such as `NotAcknowledged` for an earlier
-        /// verdict, or why a broker refuses. The next call goes on.
+        /// A [`ConsumeError`](crate::consumer::ConsumeError), such as `NotAcknowledged` for an
+        /// earlier verdict, or why a broker refuses. The next call goes on.
         #[inline]
         pub $($async)? fn recv(&mut self) -> Result<(Record<'_, T>, Lease), Error> {
             self.fill(None)$($await)*?;
@@ -139,7 +142,8 @@ macro_rules! waiting_methods {
             has_record.then(|| self.take()).transpose()
         }
 
-        /// As [`recv_timeout`](Self::recv_timeout), with all acquired records of one partition at once.
+        /// As [`recv_timeout`](Self::recv_timeout), with all acquired records of one partition at
+        /// once.
         ///
         /// # Errors
         /// As [`recv`](Self::recv).
@@ -163,11 +167,12 @@ macro_rules! waiting_methods {
             Ok(true)
         }
 
-        /// Waits until the brokers have answered all verdicts and renewals so far. After `Ok`, all those
-        /// since the last flush are durable.
+        /// Waits until the brokers have answered all verdicts and renewals so far. After `Ok`, all
+        /// those since the last flush are durable.
         ///
         /// # Errors
-        /// `NotAcknowledged` for the first that has failed since then, even if it has been reported.
+        /// `NotAcknowledged` for the first that has failed since then, even if it has been
+        /// reported.
         pub $($async)? fn flush(&mut self) -> Result<(), Error> {
             let mut id = None;
             let flush = |machine: &mut ShareMachine, _| {
@@ -177,12 +182,12 @@ macro_rules! waiting_methods {
             self.driver.wait(None, flush)$($await)*.unwrap_or(Err(Error::Closed))
         }
 
-        /// Flushes, releases all records without a verdict, and leaves the group. Leases that are still
-        /// held are lost.
+        /// Flushes, releases all records without a verdict, and leaves the group. Leases that are
+        /// still held are lost.
         ///
         /// # Errors
-        /// As [`flush`](Self::flush), or [`Error::TimedOut`]. What is left then goes on in the background,
-        /// as after a drop.
+        /// As [`flush`](Self::flush), or [`Error::TimedOut`]. What is left then goes on in the
+        /// background, as after a drop.
         pub $($async)? fn close(mut self, timeout: Duration) -> Result<(), Error> {
             let deadline = Limit::new(timeout).deadline();
             self.batch = None;

@@ -1,4 +1,5 @@
-//! The right to decide what becomes of a record, and how decisions reach the machine without its lock.
+//! The right to decide what becomes of a record, and how decisions reach the machine without its
+//! lock.
 
 use std::{
     fmt,
@@ -103,7 +104,8 @@ pub(super) struct Claim {
     pub(super) broker: i32,
     pub(super) lock_duration: Duration,
     pub(super) mailbox: Arc<Mailbox>,
-    /// The records from this offset on have no lease yet. It passes an offset before that gets a verdict.
+    /// The records from this offset on have no lease yet. It passes an offset before that gets a
+    /// verdict.
     pub(super) waiting_from: AtomicI64,
     /// Whether the locks of those records have ended, so that they are not handed out.
     pub(super) is_lapsed: AtomicBool,
@@ -128,8 +130,8 @@ impl Claim {
 
 /// A record's lock. It can move to another thread, and does not keep the record's bytes.
 ///
-/// Only [`accept`](Self::accept) marks a record as done. A lease that is dropped, as by an early return
-/// or a panic, releases it. Verdicts are sent in the background within milliseconds, and
+/// Only [`accept`](Self::accept) marks a record as done. A lease that is dropped, as by an early
+/// return or a panic, releases it. Verdicts are sent in the background within milliseconds, and
 /// [`flush`](super::ShareConsumer::flush) waits until they are confirmed.
 #[must_use = "a lease that is dropped releases its record, which is then delivered again"]
 pub struct Lease {
@@ -155,7 +157,8 @@ impl Lease {
         self.verdict = Verdict::Accept;
     }
 
-    /// The record is to be tried again, by any member. After its last delivery it counts as rejected.
+    /// The record is to be tried again, by any member. After its last delivery it counts as
+    /// rejected.
     pub fn release(mut self) {
         self.verdict = Verdict::Release;
     }
@@ -165,7 +168,8 @@ impl Lease {
         self.verdict = Verdict::Reject;
     }
 
-    /// Starts the lock's time anew, for work that takes long. It needs Millrace, or Kafka 4.2 or later.
+    /// Starts the lock's time anew, for work that takes long. It needs Millrace, or Kafka 4.2 or
+    /// later.
     pub fn renew(&self) {
         self.claim.post(self.offset..self.offset + 1, Verdict::Renew);
     }
@@ -188,15 +192,15 @@ impl Lease {
         self.offset
     }
 
-    /// How long the group's locks last. Up to half of it may have passed when a record is handed out,
-    /// or all of it if the group allows no renewals. Renew at a third of it.
+    /// How long the group's locks last. Up to half of it may have passed when a record is handed
+    /// out, or all of it if the group allows no renewals. Renew at a third of it.
     #[must_use]
     pub fn lock_duration(&self) -> Duration {
         self.claim.lock_duration
     }
 
-    /// Whether the lock is known to be gone with its leader, connection or consumer. The record is then
-    /// delivered again whatever its verdict. A lock that has only run out does not show here.
+    /// Whether the lock is known to be gone with its leader, connection or consumer. The record is
+    /// then delivered again whatever its verdict. A lock that has only run out does not show here.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.claim.loss.get().is_some()

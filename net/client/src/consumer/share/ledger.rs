@@ -1,4 +1,5 @@
-//! What this member has acquired, from the response until each offset has a verdict with an outcome.
+//! What this member has acquired, from the response until each offset has a verdict with an
+//! outcome.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -49,7 +50,8 @@ pub struct ShareStats {
     pub rejected: u64,
     /// Verdicts and renewals of the application that have failed.
     pub failed: u64,
-    /// Records whose locks ended before they were handed out, or whose lease was dropped after that.
+    /// Records whose locks ended before they were handed out, or whose lease was dropped after
+    /// that.
     pub lapsed: u64,
     /// Typed values that were copied because their address did not fit their alignment.
     pub copied_values: u64,
@@ -66,8 +68,8 @@ pub(super) struct Acknowledgement {
     pub(super) verdict: Verdict,
     /// The first flush that waits for it.
     pub(super) flush: FlushId,
-    /// Whether its lock may have ended. A broker refuses a partition's verdicts together, so it is not
-    /// sent with those that are in time.
+    /// Whether its lock may have ended. A broker refuses a partition's verdicts together, so it is
+    /// not sent with those that are in time.
     pub(super) is_late: bool,
     pub(super) attempts: u32,
 }
@@ -126,8 +128,8 @@ pub(super) struct Ledger {
     pub(super) failures: VecDeque<Error>,
     /// The first failure since the last flush.
     unflushed_failure: Option<Error>,
-    /// Set once records have come that this build cannot decompress. More fetches would only use up their
-    /// deliveries.
+    /// Set once records have come that this build cannot decompress. More fetches would only use up
+    /// their deliveries.
     pub(super) missing_feature: Option<Error>,
     pub(super) stats: ShareStats,
 }
@@ -257,8 +259,8 @@ impl Ledger {
         }
     }
 
-    /// Renews the locks of waiting records, which would otherwise use up their deliveries unseen. An
-    /// application that hangs loses them.
+    /// Renews the locks of waiting records, which would otherwise use up their deliveries unseen.
+    /// An application that hangs loses them.
     fn tend_locks(&mut self, now: Instant) {
         for holding in self.holdings.values_mut() {
             let claim = &holding.claim;
@@ -359,7 +361,8 @@ impl Ledger {
         *counter = counter.saturating_add(count(&acknowledgement.offsets));
     }
 
-    /// Takes a failure. One of a verdict that the application did not give only lets a lock run out.
+    /// Takes a failure. One of a verdict that the application did not give only lets a lock run
+    /// out.
     pub(super) fn fail(&mut self, acknowledgement: &Acknowledgement, cause: &Error) {
         let Acknowledgement { claim, offsets, .. } = acknowledgement;
         if !acknowledgement.verdict.is_explicit() {

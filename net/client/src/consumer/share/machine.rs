@@ -34,11 +34,12 @@ use crate::{
 /// How long a fetch waits while verdicts may have to wait for it, or while other leaders do.
 const SHORT_WAIT: Duration = Duration::from_millis(50);
 
-/// What is behind a [`ShareConsumer`](super::ShareConsumer), for programs and simulations that do the I/O
-/// themselves.
+/// What is behind a [`ShareConsumer`](super::ShareConsumer), for programs and simulations that do
+/// the I/O themselves.
 ///
-/// Call [`Machine::step`] after every other call, after the use or drop of a lease or a batch, after
-/// I/O, and at [`Machine::next_step`]. The methods are those of the consumer, except that none waits.
+/// Call [`Machine::step`] after every other call, after the use or drop of a lease or a batch,
+/// after I/O, and at [`Machine::next_step`]. The methods are those of the consumer, except that
+/// none waits.
 pub struct ShareMachine {
     network: Network,
     config: ConsumerConfig,
@@ -147,8 +148,8 @@ impl ShareMachine {
         self.ledger.start_flush(self.network.now())
     }
 
-    /// The outcome of a [flush](super::ShareConsumer::flush), once the verdicts before its start have
-    /// theirs. A failure is given once.
+    /// The outcome of a [flush](super::ShareConsumer::flush), once the verdicts before its start
+    /// have theirs. A failure is given once.
     pub fn flush_result(&mut self, id: FlushId) -> Option<Result<(), Error>> {
         let is_held_up = self.ledger.outgoing.iter().any(|one| one.flush <= id)
             || self.sessions.values().any(|session| session.holds_up(id));
@@ -305,7 +306,8 @@ impl ShareMachine {
         }
     }
 
-    /// Problems are not queued, so an application that was busy during an outage hears nothing of it.
+    /// Problems are not queued, so an application that was busy during an outage hears nothing of
+    /// it.
     fn check_progress(&mut self, now: Instant) {
         // The news makes a waiting call poll again, which keeps the member in its group.
         (self.next_check, self.has_news) = (now + CHECK.min(self.config.max_poll_interval / 4), true);

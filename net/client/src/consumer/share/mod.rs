@@ -1,11 +1,13 @@
-//! Takes records from a share group (KIP-932): a work queue in which each record is acknowledged alone.
+//! Takes records from a share group (KIP-932): a work queue in which each record is acknowledged
+//! alone.
 //!
-//! [`ShareConsumer`] is the handle, and [`ShareMachine`] the state machine behind it, which does no I/O.
-//! Each record comes with a [`Lease`], through which any thread accepts, releases or rejects it.
+//! [`ShareConsumer`] is the handle, and [`ShareMachine`] the state machine behind it, which does no
+//! I/O. Each record comes with a [`Lease`], through which any thread accepts, releases or rejects
+//! it.
 //!
-//! Inside the machine, `sources` knows the assigned partitions and their leaders, `session` speaks to one
-//! leader, and `ledger` keeps what was acquired until its verdicts have an outcome. `demand` decides when
-//! and how much is fetched.
+//! Inside the machine, `sources` knows the assigned partitions and their leaders, `session` speaks
+//! to one leader, and `ledger` keeps what was acquired until its verdicts have an outcome. `demand`
+//! decides when and how much is fetched.
 
 mod batch;
 mod config;

@@ -1,10 +1,11 @@
 //! The share session with one broker: ShareFetch, ShareAcknowledge, and the epoch that orders them.
 //!
-//! A session lives as long as its connection, and the broker releases its records when that closes. So
-//! after any failure of a whole request the connection is closed, and all its locks count as lost.
+//! A session lives as long as its connection, and the broker releases its records when that closes.
+//! So after any failure of a whole request the connection is closed, and all its locks count as
+//! lost.
 //!
-//! Verdicts never ride on a fetch, whose response may wait for records. The fetch is sent right behind
-//! them instead.
+//! Verdicts never ride on a fetch, whose response may wait for records. The fetch is sent right
+//! behind them instead.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -36,7 +37,8 @@ use crate::{
     network::{Expect, Network, RequestId, Response, Route},
 };
 
-/// The first version of both requests with renewals (KIP-1222) and an exact limit of records (KIP-1206).
+/// The first version of both requests with renewals (KIP-1222) and an exact limit of records
+/// (KIP-1206).
 const VERSION: i16 = 2;
 const RECORD_LIMIT_MODE: i8 = 1;
 /// The epochs that open and close a session.
@@ -157,8 +159,8 @@ impl Session {
         }
     }
 
-    /// Takes verdicts that fit into one request, ordered by partition and offset. Renewals go first and
-    /// alone: a group may refuse them, and none may follow the final verdict on its record.
+    /// Takes verdicts that fit into one request, ordered by partition and offset. Renewals go first
+    /// and alone: a group may refuse them, and none may follow the final verdict on its record.
     fn take_request(&mut self) -> Vec<Acknowledgement> {
         let class = |one: &Acknowledgement| (!one.verdict.is_renewal(), one.is_late);
         self.pending
@@ -207,7 +209,8 @@ impl Session {
         context.network.send(self.route, version, &request)
     }
 
-    /// Whether a fetch would go now. It never goes ahead of a verdict, which would have to wait for it.
+    /// Whether a fetch would go now. It never goes ahead of a verdict, which would have to wait for
+    /// it.
     pub(super) fn can_fetch(&self, network: &mut Network) -> bool {
         self.asked() == 0 && self.pending.is_empty() && self.can_send(network)
     }
@@ -259,7 +262,8 @@ impl Session {
         }
     }
 
-    /// Closes the session once all its requests have their outcome. The broker releases what is left.
+    /// Closes the session once all its requests have their outcome. The broker releases what is
+    /// left.
     pub(super) fn close(&mut self, context: &mut Context<'_>) {
         if self.epoch != OPEN && self.in_flight.is_empty() && self.pending.is_empty() && self.can_send(context.network)
         {
@@ -452,7 +456,8 @@ impl Session {
     }
 }
 
-/// Whether the partition has a new leader, or the old one in a new epoch, which knows none of the locks.
+/// Whether the partition has a new leader, or the old one in a new epoch, which knows none of the
+/// locks.
 fn has_moved(error: &Error) -> bool {
     use ResponseError::{FencedLeaderEpoch, NotLeaderOrFollower, UnknownTopicId, UnknownTopicOrPartition};
     matches!(

@@ -50,7 +50,8 @@ pub(super) struct Sources {
     retry_at: Option<Instant>,
     /// When to report a topic that cannot be read.
     topic_report_at: Option<Instant>,
-    /// An error for the next poll. Later ones are dropped while it waits; they recur if they still hold.
+    /// An error for the next poll. Later ones are dropped while it waits; they recur if they still
+    /// hold.
     pub(super) error: Option<Error>,
 }
 
@@ -130,7 +131,8 @@ impl Sources {
         }
     }
 
-    /// Leaves a partition out of the fetches for a while. The broker would otherwise answer them at once.
+    /// Leaves a partition out of the fetches for a while. The broker would otherwise answer them at
+    /// once.
     pub(super) fn fail(&mut self, network: &mut Network, key: &Key, error: &Error) {
         match error.is_retriable() {
             true => network.refresh_metadata(),
@@ -142,7 +144,8 @@ impl Sources {
         }
     }
 
-    /// Looks for a partition that has made no progress for too long, while the application has waited.
+    /// Looks for a partition that has made no progress for too long, while the application has
+    /// waited.
     pub(super) fn check_progress(
         &mut self,
         network: &mut Network,
@@ -177,7 +180,8 @@ impl Sources {
         stalled
     }
 
-    /// Looks for a topic that is missing or may not be read. It is reported again each `stall_timeout`.
+    /// Looks for a topic that is missing or may not be read. It is reported again each
+    /// `stall_timeout`.
     pub(super) fn check_topics(
         &mut self,
         network: &Network,

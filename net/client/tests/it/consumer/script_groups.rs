@@ -1,4 +1,5 @@
-//! The scripted cluster's side of consumer groups and share groups, for the one member that is tested.
+//! The scripted cluster's side of consumer groups and share groups, for the one member that is
+//! tested.
 
 use std::collections::{BTreeMap, BTreeSet};
 

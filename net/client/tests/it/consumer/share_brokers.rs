@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, thread, time::Duration};
 
 use millrace_client::{
-    Consumer, ConsumerConfig, Error, Producer, ProducerConfig, Raw, ShareConfig, ShareConsumer, Value,
+    Consumer, ConsumerConfig, Error, Producer, ProducerConfig, ShareConfig, ShareConsumer, Value,
     consumer::{ConsumeError, GroupProtocol},
     producer::Record,
     share::Lease,
@@ -245,7 +245,8 @@ async fn work<R: millrace_client::AsyncRuntime>(runtime: R) {
     let cluster = Cluster::shared();
     let (topic, config) = (cluster.topic(1), ShareConfig::new(group(&cluster, &[])).max_records(3));
     write(&producer(&cluster), &topic, 1, 0..10);
-    let mut worker = ShareConsumer::<Raw, R>::with_runtime(&cluster.config(), config, runtime).expect("a consumer");
+    let mut worker =
+        ShareConsumer::<millrace_client::Raw, R>::with_runtime(&cluster.config(), config, runtime).expect("a consumer");
     worker.subscribe([topic]).expect("a topic");
     for expected in 0..10 {
         let (number, lease) = match futures_lite::future::poll_once(worker.recv()).await {
@@ -280,7 +281,8 @@ fn a_worker_runs_on_tokio() {
         // Its futures can move between threads.
         let cluster = Cluster::shared();
         let config = ShareConfig::new("unused");
-        let mut idle = ShareConsumer::<Raw, _>::with_runtime(&cluster.config(), config, millrace_client::Tokio);
+        let mut idle =
+            ShareConsumer::<millrace_client::Raw, _>::with_runtime(&cluster.config(), config, millrace_client::Tokio);
         let idle = idle.as_mut().expect("a consumer");
         assert!(idle.recv_timeout(Duration::ZERO).await.expect("no failure").is_none());
         idle.flush().await.expect("nothing to confirm");
