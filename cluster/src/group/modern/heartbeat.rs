@@ -39,9 +39,9 @@ impl ModernGroup {
             && knows_assignment()
             && member.profile.updated(heartbeat) == *member.profile
             && (member.disowned_ms.is_none() || owned.is_none())
-            && !self.can_reconcile(member, owned.as_ref(), now)
+            && (!self.can_reconcile(member, owned.as_ref(), now) || self.is_taking_up(member, owned.as_ref(), now))
             && !has_work();
-        is_quick.then(|| self.respond(around, heartbeat, heartbeat.is_full(), now))
+        is_quick.then(|| self.respond(around, heartbeat, owned.as_ref(), heartbeat.is_full(), now))
     }
 
     fn has_work(&self, around: &Surroundings, member: &ModernMember, now: i64) -> bool {
@@ -80,10 +80,14 @@ impl ModernGroup {
         self.place(step, before.as_deref(), id, profile)?;
         self.resolve_if_due(step, id, may_describe);
         self.catch_up(step);
-        let has_advanced = self.reconcile(step, id, epoch, owned.as_ref());
+        let waits = epoch > 0
+            && self
+                .member(id)
+                .is_some_and(|m| self.is_taking_up(m, owned.as_ref(), step.now));
+        let has_advanced = !waits && self.reconcile(step, id, epoch, owned.as_ref());
         let is_informed = self.member(id).is_some_and(|m| m.is_told && m.epoch == epoch);
         let tells_assignment = has_advanced || !is_informed || heartbeat.is_full();
-        Ok(self.respond(step.around, heartbeat, tells_assignment, step.now))
+        Ok(self.respond(step.around, heartbeat, owned.as_ref(), tells_assignment, step.now))
     }
 
     /// The member that sends a heartbeat other than a join.
@@ -180,6 +184,18 @@ impl ModernGroup {
         (step.has_room)(need, more).then_some(()).ok_or(GroupError::NoRoom)
     }
 
+    /// Whether a member would have to give up partitions before it has taken up its last ones. It
+    /// has the configured heartbeat interval for that, as with Kafka: librdkafka drops an
+    /// assignment that is taken back while it looks up the topics, and then never says that it has
+    /// revoked anything.
+    fn is_taking_up(&self, member: &ModernMember, owned: Owned<'_>, now: i64) -> bool {
+        let patience_ms = i64::from(self.settings.consumer.heartbeat_interval_ms);
+        !self.is_share()
+            && member.given_ms.is_some_and(|at| now < at + patience_ms)
+            && !member.lists_all(owned)
+            && member.has_unwanted()
+    }
+
     pub(super) fn can_reconcile(&self, member: &ModernMember, owned: Owned<'_>, now: i64) -> bool {
         member.can_advance(self.assignment_epoch, owned, |p| self.roster.holders().is_free(p), now)
     }
@@ -215,12 +231,20 @@ impl ModernGroup {
         &mut self,
         around: &Surroundings,
         heartbeat: &Heartbeat,
+        owned: Owned<'_>,
         tells_assignment: bool,
         now: i64,
     ) -> HeartbeatResponse {
         let id = &heartbeat.member_id;
         self.prolong_session(id, now);
-        self.roster.touch(id, |member| member.is_told |= tells_assignment);
+        self.roster.touch(id, |member| {
+            member.is_told |= tells_assignment;
+            if member.lists_all(owned) {
+                member.given_ms = None;
+            } else if heartbeat.member_epoch == 0 {
+                member.given_ms = Some(now);
+            }
+        });
         let member = self.member(id).expect("it was found or placed");
         let pattern = (member.profile.pattern.as_ref()).and_then(|text| self.roster.subscriptions.pattern(text));
         let expects_news = !self.is_stable() || self.share.is_pending() || pattern.is_some_and(|p| p.is_resolving);

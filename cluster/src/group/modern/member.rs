@@ -150,6 +150,8 @@ pub struct ModernMember {
     /// been about to take them, so its next list decides. A client with nothing to revoke may send
     /// none.
     pub(super) disowned_ms: Option<i64>,
+    /// When it was last given partitions, until it lists them all.
+    pub(super) given_ms: Option<i64>,
     pub(super) session_deadline: i64,
     /// When it is removed unless it has revoked its partitions or, as a classic member, joined or
     /// synced.
@@ -170,6 +172,7 @@ impl ModernMember {
             revoking: Held::new(),
             target: Arc::default(),
             is_told: false,
+            given_ms: None,
             disowned_ms: None,
             session_deadline: i64::MAX,
             rebalance_deadline: i64::MAX,
@@ -272,7 +275,10 @@ impl ModernMember {
         (self.epoch, self.phase) = (target_epoch, Phase::Stable);
         for partition in partitions_of(&self.target) {
             if is_free(&partition) {
-                self.assigned.entry(partition).or_insert(target_epoch);
+                self.assigned.entry(partition).or_insert_with(|| {
+                    self.given_ms = Some(now);
+                    target_epoch
+                });
             } else if !self.assigned.contains_key(&partition) {
                 self.phase = Phase::Unreleased;
             }
@@ -281,11 +287,21 @@ impl ModernMember {
 
     /// Takes the partitions that are not in the target out of its assignment.
     pub(super) fn take_unwanted(&mut self) -> Held {
-        let is_wanted = |(topic, index): &Partition| {
-            (self.target.get(topic)).is_some_and(|indexes| indexes.binary_search(index).is_ok())
-        };
-        self.assigned
-            .extract_if(.., |partition, _| !is_wanted(partition))
-            .collect()
+        (self
+            .assigned
+            .extract_if(.., |partition, _| !contains(&self.target, partition)))
+        .collect()
     }
+
+    pub(super) fn has_unwanted(&self) -> bool {
+        self.assigned.keys().any(|partition| !contains(&self.target, partition))
+    }
+
+    pub(super) fn lists_all(&self, owned: Option<&BTreeSet<Partition>>) -> bool {
+        owned.is_some_and(|owned| self.assigned.keys().all(|partition| owned.contains(partition)))
+    }
+}
+
+fn contains(assignment: &Assignment, (topic, index): &Partition) -> bool {
+    (assignment.get(topic)).is_some_and(|indexes| indexes.binary_search(index).is_ok())
 }

@@ -34,11 +34,27 @@ fn a_partition_moves_only_after_its_owner_has_revoked_it() {
 }
 
 #[test]
+fn a_member_has_a_heartbeat_interval_to_take_up_its_partitions() {
+    for lists_them in [true, false] {
+        let (mut story, mut a) = (Story::new(2), Client::new("a"));
+        story.beat(&mut a);
+        story.beat(&mut Client::new("b"));
+        a.has_news = false;
+        story.pass(4999);
+        assert_eq!(story.beat(&mut a).assignment, None);
+        a.has_news = lists_them;
+        story.pass(i64::from(!lists_them));
+        assert_eq!(story.beat(&mut a).assignment.as_ref().map(count), Some(1));
+    }
+}
+
+#[test]
 fn a_member_that_is_about_to_take_a_partition_has_to_revoke_it() {
     for takes_it in [true, false] {
         let (mut story, mut a, mut b) = (Story::new(2), Client::new("a"), Client::new("b"));
         let first = story.send(a.heartbeat()).expect("joined");
         story.beat(&mut b);
+        story.pass(5000);
         let second = story.send(a.at(first.member_epoch)).expect("it lists no partition yet");
         a.follow(&first);
         if takes_it {
