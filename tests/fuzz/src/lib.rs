@@ -9,6 +9,7 @@
 pub mod answers;
 mod calls;
 mod memory_journal;
+mod modern_group_record;
 mod share_state;
 mod stored;
 mod transaction_record;
@@ -491,6 +492,7 @@ fn group_record(data: &[u8]) {
     let at = data.first().map_or(0, |n| usize::from(*n)).min(data.len());
     let (key, value) = data.split_at(at);
     let key = key.get(1..).unwrap_or(&[]);
+    modern_group_record::run(key, value);
     let _ = group::records::decode(key, None, 0);
     match group::records::decode(key, Some(value), 0) {
         Some(GroupRecord::Offset {
@@ -809,5 +811,8 @@ fn group_record_seeds() -> Vec<Vec<u8>> {
     };
     let key = group::records::offset_key("group", "topic", 3);
     let value = group::records::offset_value(&committed);
-    vec![[&[key.len() as u8 + 1][..], &key, &value].concat()]
+    let records = modern_group_record::seeds().into_iter().chain([(key, Some(value))]);
+    let seed =
+        |(key, value): (Bytes, Option<Bytes>)| [&[key.len() as u8 + 1][..], &key, &value.unwrap_or_default()].concat();
+    records.map(seed).collect()
 }
