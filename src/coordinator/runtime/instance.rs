@@ -300,7 +300,18 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         hung_up: impl FnOnce(&mut M, ReplyId, i64),
     ) -> Option<M::Response> {
         let awaited = self.replies.expect();
-        self.change(|state, now| act(state, awaited.id, now)).await;
+        self.with(|state, now| act(state, awaited.id, now));
+        self.wake_clock();
+        // The instance's own task writes. A request that queued for the turn would wait for the
+        // flushes of later ones, with its response already there.
+        self.are_outputs_due.set();
+        if self.phase() == Phase::Active
+            && let Some(response) = awaited.response(hangup).await
+        {
+            return Some(response);
+        }
+        // A client that has only stopped sending still gets a response that waits for nothing else.
+        self.drain().await;
         let response = awaited.response(hangup).await;
         if response.is_none() {
             self.with(|state, now| hung_up(state, awaited.id, now));
