@@ -88,6 +88,27 @@ impl Admin {
         });
     }
 
+    /// Adds a partition to [`SCRATCH`], if it exists.
+    pub(crate) fn grow_topic(&self, member: &Member) {
+        self.spawn(member, |member| async move {
+            let grow = |image: &Image| {
+                let count = image
+                    .topic(SCRATCH)
+                    .map_or(0, |topic| topic.partitions.len() as i32 + 1);
+                topics::grow(image, &controller::defaults(&member, image), SCRATCH, count, None).unwrap_or_default()
+            };
+            change(&member, grow).await;
+        });
+    }
+
+    /// Commits records that fit any image.
+    pub(crate) fn apply(&self, member: &Member, records: Vec<MetadataRecord>) {
+        self.spawn(
+            member,
+            |member| async move { change(&member, |_| records.clone()).await },
+        );
+    }
+
     /// Removes the followers of a partition whose bit is set, if the others are enough, and takes them
     /// on again at once.
     pub(crate) fn replace_followers(&self, member: &Member, key: PartitionKey, bits: u64) {

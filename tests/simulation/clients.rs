@@ -259,19 +259,17 @@ impl Clients {
 }
 
 /// Deletes the first records of a partition if the broker leads it: often up to the middle of a
-/// batch.
-pub(crate) fn delete_records(broker: &Broker, partition: u32, rng: &mut SimRng) {
+/// batch. Returns the log start offset that it asks for.
+pub(crate) fn delete_records(broker: &Broker, partition: u32, rng: &mut SimRng) -> Option<Offset> {
     let epoch = leader_epoch(broker, partition);
-    let slot = broker.slot(&key(partition));
-    let Some(slot) = slot.filter(|slot| slot.check_leads(epoch).is_ok()) else {
-        return;
-    };
+    let slot = (broker.slot(&key(partition))).filter(|slot| slot.check_leads(epoch).is_ok())?;
     let to = slot.partition.status().log_start + 1 + rng.below(5) as i64;
     let broker = Rc::clone(broker);
     broker.context.host.clone().spawn(async move {
         // A log that has failed keeps them.
         _ = broker.context.engine.delete_records(&slot.partition, to).await;
     });
+    Some(to)
 }
 
 fn check_same(clients: &Clients, partition: u32, offset: Offset, value: u64, other: Option<&u64>) {

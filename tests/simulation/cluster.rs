@@ -86,6 +86,12 @@ impl Cluster {
         }
     }
 
+    /// The leader of a partition by the latest metadata, if it accepts clients.
+    pub(crate) fn leader(&self, key: PartitionKey) -> Option<Member> {
+        let leader = self.image.borrow().partition(&key.topic, key.partition)?.leader?;
+        self.serving(leader.0 as usize)
+    }
+
     pub(crate) fn image(&self) -> Image {
         self.image.borrow().clone()
     }

@@ -18,33 +18,46 @@
 //! And in the end: all replicas are in sync and hold the same records, every acknowledged one that
 //! was not deleted among them. No offset of a deleted topic is left, and no healthy broker is fenced.
 //!
-//! `exactly_once` has histories with transactions and compaction on the same cluster, and
-//! `real_clients` has histories with the state machines of `millrace-client`.
+//! On the same cluster, `exactly_once` has histories with transactions and compaction, `real_clients`
+//! with the state machines of `millrace-client`, and `consumer_groups` and `share_groups` with those
+//! groups. `snapshots` cuts their coordinators' snapshots short.
 //!
 //! `cluster/sim` has the same histories of the state machines alone: hundreds of times as many in
 //! the same time, with consumer groups, idempotent producers and planted bugs.
 //!
 //! `MILLRACE_SEED=7 cargo test --test simulation -- --nocapture` repeats one history of each kind,
-//! with the brokers' logs.
+//! with the brokers' logs. `MILLRACE_SEEDS=60` runs so many of each kind, as `scripts/soak.sh` does.
 
 mod admin;
 mod call_faults;
 mod calls;
 mod clients;
 mod cluster;
+mod consumer_groups;
+mod coordinator_faults;
 mod exactly_once;
 mod groups;
+mod heartbeats;
+mod logs;
 mod network;
 mod node;
 mod peers;
 mod real_clients;
+mod share_groups;
+mod snapshots;
+mod stage;
+mod tally;
+mod wire;
 mod world;
 
 use std::{fmt::Debug, thread};
 
-use self::world::{Mistake, Outcome, World};
+use self::{
+    tally::assert_happened,
+    world::{Mistake, Outcome, World},
+};
 
-/// Seeds of a run without `MILLRACE_SEED`.
+/// Seeds of a run without `MILLRACE_SEED` or `MILLRACE_SEEDS`.
 const SEEDS: u64 = 60;
 /// The same for histories with transactions.
 const EXACTLY_ONCE_SEEDS: u64 = 24;
@@ -52,6 +65,13 @@ const EXACTLY_ONCE_SEEDS: u64 = 24;
 const REAL_CLIENT_SEEDS: u64 = 8;
 /// The same for histories with `durability=memory`.
 const MEMORY_SEEDS: u64 = 4;
+/// The same for histories of consumer groups, and of share groups.
+const GROUP_SEEDS: u64 = 16;
+
+fn number_in(variable: &str) -> Option<u64> {
+    let number = std::env::var(variable).ok()?.parse();
+    Some(number.unwrap_or_else(|error| panic!("{variable} is not a number: {error}")))
+}
 
 fn history<T>(seed: u64, run: fn(u64) -> Result<T, String>) -> T {
     run(seed).unwrap_or_else(|violation| {
@@ -61,15 +81,16 @@ fn history<T>(seed: u64, run: fn(u64) -> Result<T, String>) -> T {
 
 /// Runs the histories of so many seeds on all cores. `None` if `MILLRACE_SEED` has chosen one.
 fn histories<T: Debug + Send>(seeds: u64, run: fn(u64) -> Result<T, String>) -> Option<Vec<T>> {
-    if let Ok(seed) = std::env::var("MILLRACE_SEED") {
+    if let Some(seed) = number_in("MILLRACE_SEED") {
         let level = std::env::var("MILLRACE_LOGGING_LEVEL").unwrap_or_else(|_| "info".into());
         let level: tracing::Level = level.parse().expect("MILLRACE_LOGGING_LEVEL is a level");
         let logging = tracing_subscriber::fmt().with_ansi(false).with_max_level(level);
         let _logs = tracing::subscriber::set_default(logging.without_time().finish());
-        println!("{:?}", history(seed.parse().expect("MILLRACE_SEED is a number"), run));
+        println!("{:?}", history(seed, run));
         return None;
     }
-    let from: u64 = std::env::var("MILLRACE_SEEDS_FROM").map_or(1, |seed| seed.parse().expect("a seed is a number"));
+    let from = number_in("MILLRACE_SEEDS_FROM").unwrap_or(1);
+    let seeds = number_in("MILLRACE_SEEDS").unwrap_or(seeds);
     let threads = thread::available_parallelism().map_or(1, |cores| cores.get()) as u64;
     Some(thread::scope(|scope| {
         let run_from = |first: u64| {
@@ -101,12 +122,10 @@ fn nothing_acknowledged_is_lost_by_brokers() {
     let (acknowledged, elections, crashes) = (sum(|o| o.acknowledged), sum(|o| o.elections), sum(|o| o.crashes));
     let (commits, reads) = (sum(|o| o.commits), sum(|o| o.reads));
     println!("{acknowledged} records, {commits} commits, {reads} reads, {elections} elections, {crashes} crashes");
-    assert!(commits > 2_000 && reads > 5_000, "{commits} {reads}");
     // The histories are worth something only if things happen in them.
-    assert!(
-        acknowledged > 10_000 && elections > 500 && crashes > 100,
-        "{acknowledged} {elections} {crashes}"
-    );
+    let seeds = outcomes.len();
+    assert!(commits > 34 * seeds && reads > 84 * seeds);
+    assert!(acknowledged > 170 * seeds && 2 * elections > 17 * seeds && 3 * crashes > 5 * seeds);
 }
 
 #[test]
@@ -121,8 +140,9 @@ fn transactions_are_atomic_and_compaction_keeps_last_values() {
         "{committed} committed, {aborted} aborted, {excused} excused, {repeated} messages repeated, {ambushes} \
          crashes at a marker, {purged} keys purged"
     );
-    assert!(committed > 600 && aborted > 400 && excused < committed / 4);
-    assert!(repeated > 1_000 && ambushes > 6 && purged > 100);
+    let seeds = outcomes.len();
+    assert!(committed > 25 * seeds && aborted > 17 * seeds && excused < committed / 4);
+    assert!(repeated > 42 * seeds && 4 * ambushes > seeds && 6 * purged > 25 * seeds);
 }
 
 #[test]
@@ -131,6 +151,54 @@ fn a_topic_in_memory_survives_all_kills_and_one_loss_at_a_time() {
         return;
     };
     assert!(staged.iter().all(|batches| *batches > 0), "{staged:?}");
+}
+
+#[test]
+fn consumer_groups_have_one_owner_for_each_partition_and_migrate() {
+    let Some(tallies) = histories(GROUP_SEEDS, consumer_groups::run) else {
+        return;
+    };
+    let in_ten_histories = [
+        ("commits", 1_200),
+        ("late commits refused", 10),
+        ("partitions assigned", 500),
+        ("revocations", 80),
+        ("leaves", 15),
+        ("static leaves", 3),
+        ("members fenced", 12),
+        ("classic syncs", 120),
+        ("upgrades", 6),
+        ("downgrades", 5),
+        ("heartbeats put off", 200),
+        ("ambushes", 12),
+        ("elections", 300),
+        ("quiet ends", 6),
+    ];
+    assert_happened(&tallies, &in_ten_histories);
+}
+
+#[test]
+fn share_groups_finish_each_record_and_deliver_none_after_its_acknowledgement() {
+    let Some(tallies) = histories(GROUP_SEEDS, share_groups::run) else {
+        return;
+    };
+    let in_ten_histories = [
+        ("confirmed acknowledgements", 3_500),
+        ("unconfirmed acknowledgements", 40),
+        ("refused acknowledgements", 10),
+        ("renewals", 5),
+        ("expired locks", 4),
+        ("locks dropped by new leaders", 100),
+        ("records released by hang-ups", 120),
+        ("dead letters of rejections", 100),
+        ("dead letters at the limit", 50),
+        ("aborted records skipped", 180),
+        ("records compacted", 400),
+        ("records deleted", 400),
+        ("ambushes", 7),
+        ("elections", 200),
+    ];
+    assert_happened(&tallies, &in_ten_histories);
 }
 
 fn with_real_clients(seed: u64) -> Result<real_clients::Outcome, String> {
@@ -186,4 +254,6 @@ fn a_seed_gives_one_history() {
     assert_eq!(history(1, plain), history(1, plain));
     assert_eq!(history(1, exactly_once::run), history(1, exactly_once::run));
     assert_eq!(history(1, with_real_clients), history(1, with_real_clients));
+    assert_eq!(history(1, consumer_groups::run), history(1, consumer_groups::run));
+    assert_eq!(history(1, share_groups::run), history(1, share_groups::run));
 }

@@ -56,11 +56,19 @@ pub(crate) const TOPIC: Uuid = Uuid::from_u128(7);
 pub(crate) const TOPIC_NAME: &str = "records";
 /// The compacted topic, in the histories that have one.
 pub(crate) const TABLE_NAME: &str = "table";
+pub(crate) const TABLE: PartitionKey = PartitionKey {
+    topic: Uuid::from_u128(8),
+    partition: 0,
+};
 pub(crate) const PARTITIONS: u32 = 3;
 /// `min.insync.replicas`.
 pub(crate) const MIN_INSYNC: usize = 2;
 /// `broker.session.timeout.ms`.
 pub(crate) const SESSION_MS: i64 = 450;
+/// Session timeout of consumer groups and share groups, ms.
+pub(crate) const GROUP_SESSION_MS: i64 = 700;
+/// `group.share.record.lock.duration.ms`, at its lower bound.
+pub(crate) const LOCK_MS: i64 = 1_000;
 /// Free space below which clients' appends are refused.
 pub(crate) const FREE_BYTES_MIN: u64 = 4 << 20;
 
@@ -80,8 +88,20 @@ fn settings() -> StaticSettings {
     for (name, value) in [
         ("broker.session.timeout.ms", SESSION_MS),
         ("controller.quorum.election.timeout.ms", 100),
+        ("group.consumer.assignment.interval.ms", 20),
+        ("group.consumer.heartbeat.interval.ms", 40),
+        ("group.consumer.min.heartbeat.interval.ms", 1),
+        ("group.consumer.min.session.timeout.ms", 100),
+        ("group.consumer.session.timeout.ms", GROUP_SESSION_MS),
         ("group.initial.rebalance.delay.ms", 0),
         ("group.min.session.timeout.ms", 100),
+        ("group.share.assignment.interval.ms", 20),
+        ("group.share.heartbeat.interval.ms", 100),
+        ("group.share.min.heartbeat.interval.ms", 1),
+        ("group.share.min.record.lock.duration.ms", LOCK_MS),
+        ("group.share.min.session.timeout.ms", 100),
+        ("group.share.record.lock.duration.ms", LOCK_MS),
+        ("group.share.session.timeout.ms", GROUP_SESSION_MS),
         ("log.cleaner.backoff.ms", 50),
         ("memory", 64 << 20),
         ("min.insync.replicas", MIN_INSYNC as i64),
@@ -135,23 +155,40 @@ pub(crate) fn shared(node: usize) -> Arc<Shared> {
     })
 }
 
+pub(crate) fn setting(resource: ConfigResource, name: &str, value: impl ToString) -> MetadataRecord {
+    MetadataRecord::Config {
+        resource,
+        name: name.into(),
+        value: Some(value.to_string()),
+    }
+}
+
 /// The records of a topic whose partitions are led by different brokers.
 pub(crate) fn topic(id: Uuid, name: &str, partitions: u32, configs: &[(&str, &str)]) -> Vec<MetadataRecord> {
     let mut records = vec![MetadataRecord::Topic {
         id: id.into_bytes(),
         name: name.into(),
     }];
-    records.extend(configs.iter().map(|&(setting, value)| MetadataRecord::Config {
-        resource: ConfigResource::Topic(name.into()),
-        name: setting.into(),
-        value: Some(value.into()),
-    }));
+    let of_topic = |&(key, value): &(&str, &str)| setting(ConfigResource::Topic(name.into()), key, value);
+    records.extend(configs.iter().map(of_topic));
     records.extend((0..partitions).map(|partition| MetadataRecord::Partition {
         topic: id.into_bytes(),
         partition,
         state: PartitionImage::new(all_replicas(partition)),
     }));
     records
+}
+
+/// The records of the compacted topic, whose cleaner is busy.
+pub(crate) fn table() -> Vec<MetadataRecord> {
+    let configs = [
+        ("segment.bytes", "16384"),
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "100"),
+        ("max.compaction.lag.ms", "200"),
+        ("min.cleanable.dirty.ratio", "0.1"),
+    ];
+    topic(TABLE.topic, TABLE_NAME, 1, &configs)
 }
 
 /// The first record of every node's metadata log: three voters, a topic, and `more`.

@@ -161,11 +161,7 @@ impl World {
     /// # Errors
     /// The check that failed.
     pub(crate) fn run_in_memory(seed: u64) -> Result<u64, String> {
-        let durability = MetadataRecord::Config {
-            resource: ConfigResource::Topic(TOPIC_NAME.into()),
-            name: "durability".into(),
-            value: Some("memory".into()),
-        };
+        let durability = node::setting(ConfigResource::Topic(TOPIC_NAME.into()), "durability", "memory");
         let mut world = Self::new(seed, Mistake::None, vec![durability]);
         world.keeps_unflushed = true;
         while world.now < FAULTS_MS / 2 {
@@ -360,7 +356,7 @@ impl World {
                 0 => self.clients.consume(broker, partition),
                 1 | 2 => self.clients.produce(broker, partition, &mut self.rng),
                 _ => match self.rng.below(100) {
-                    0 => clients::delete_records(broker, partition, &mut self.rng),
+                    0 => _ = clients::delete_records(broker, partition, &mut self.rng),
                     1..=5 => self.clients.use_scratch(broker),
                     6..=30 => self.clients.look_up_end(broker, partition),
                     _ => {}

@@ -8,12 +8,8 @@ use millrace_engine::{
     kafka_batch::{self, BATCH_HEADER_LEN, stored},
 };
 
-use super::{
-    CLIENTS, Shared, group_partition, identity,
-    ledger::Found,
-    requests,
-    wire::{PATIENCE_MS, To},
-};
+use super::{CLIENTS, Shared, group_partition, identity, ledger::Found, requests};
+use crate::wire::{PATIENCE_MS, To};
 
 /// Bits of a batch's attributes.
 const TRANSACTIONAL: i16 = 0x10;

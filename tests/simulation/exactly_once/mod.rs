@@ -25,41 +25,31 @@ mod consumer;
 mod ledger;
 mod producer;
 mod requests;
-mod wire;
 
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
-    time::Duration,
 };
 
 use millrace::{
     coordinator::groups::partition_of,
-    replication::{
-        calls,
-        services::{ReceiveFrames, SendFrames},
-    },
     shard::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC},
 };
 use millrace_cluster::metadata::MetadataRecord;
-use millrace_engine::{Offset, PartitionKey, disk::sim::Process, host::Host};
+use millrace_engine::{Offset, PartitionKey, host::Host};
 use uuid::Uuid;
 
-use self::{ledger::Ledger, requests::Identity, wire::Wire};
+use self::{ledger::Ledger, requests::Identity};
 use crate::{
-    call_faults::Repeated,
     cluster::NODES,
-    node::{self, PARTITIONS, TABLE_NAME, key},
-    world::{RECOVERY_MS, World},
+    node::{self, PARTITIONS, TABLE, key},
+    stage::Stage,
+    wire::Wire,
+    world::World,
 };
 
 /// Transactional ids. Those with an even index speak version 2.
 const CLIENTS: usize = 6;
-/// The compacted partition.
-const TABLE: PartitionKey = PartitionKey {
-    topic: Uuid::from_u128(8),
-    partition: 0,
-};
 const OFFSETS: Uuid = Uuid::from_u128(9);
 const TRANSACTIONS: Uuid = Uuid::from_u128(10);
 /// Partitions of each internal topic.
@@ -98,16 +88,9 @@ fn consumed() -> impl Iterator<Item = PartitionKey> {
 /// What the cluster is founded with. Producer ids would begin at random otherwise.
 fn founding() -> Vec<MetadataRecord> {
     let small = ("segment.bytes", "16384");
-    let compacted = [
-        small,
-        ("cleanup.policy", "compact"),
-        ("delete.retention.ms", "100"),
-        ("max.compaction.lag.ms", "200"),
-        ("min.cleanable.dirty.ratio", "0.1"),
-    ];
     [
         vec![MetadataRecord::ProducerIds { next: 1_000 }],
-        node::topic(TABLE.topic, TABLE_NAME, 1, &compacted),
+        node::table(),
         node::topic(OFFSETS, OFFSETS_TOPIC, INTERNAL_PARTITIONS, &[small]),
         node::topic(TRANSACTIONS, TRANSACTIONS_TOPIC, INTERNAL_PARTITIONS, &[small]),
     ]
@@ -116,24 +99,17 @@ fn founding() -> Vec<MetadataRecord> {
 
 /// What all clients share.
 struct Shared {
-    wire: Wire,
+    wire: Rc<Wire>,
     ledger: RefCell<Ledger>,
     /// For each client, its latest process that has fenced the earlier ones.
     initialized: [Cell<u64>; CLIENTS],
-    /// Tasks that have not ended.
-    running: Cell<usize>,
     /// Deleted keys that a replica had no trace of in the end.
     purged: Cell<usize>,
 }
 
 impl Shared {
     fn spawn<F: Future<Output = ()> + 'static>(self: &Rc<Self>, task: impl FnOnce(Rc<Self>) -> F) {
-        let (task, shared) = (task(Rc::clone(self)), Rc::clone(self));
-        self.running.update(|running| running + 1);
-        self.wire.host.spawn(async move {
-            task.await;
-            shared.running.update(|running| running - 1);
-        });
+        self.wire.spawn(task(Rc::clone(self)));
     }
 
     fn check(&self, check: impl FnOnce(&mut Ledger) -> Result<(), String>) {
@@ -157,12 +133,10 @@ pub(crate) struct Outcome {
 }
 
 struct History {
-    world: World,
+    stage: Stage,
     shared: Rc<Shared>,
-    clients: Process,
     /// A node that is about to crash, and when.
     doomed: Option<(usize, i64)>,
-    repeated: usize,
     ambushes: usize,
 }
 
@@ -174,45 +148,46 @@ pub(crate) fn run(seed: u64) -> Result<Outcome, String> {
     let mut history = History::new(seed);
     let shared = Rc::clone(&history.shared);
     shared.wire.cluster.call_faults.is_on.set(true);
-    while history.world.now < FAULTS_MS {
-        history.world.inject_fault();
+    while history.stage.world.now < FAULTS_MS {
+        history.stage.world.inject_fault();
         history.inject_fault();
-        history.step()?;
+        history.stage.step()?;
     }
-    shared.wire.cluster.call_faults.is_on.set(false);
-    history.world.heal();
-    history.step_until("all replicas are in sync", |h| h.world.is_restored())?;
+    let stage = &mut history.stage;
+    stage.heal()?;
     let committed = || shared.ledger.borrow().count(true);
     let before = committed();
-    history.step_until("transactions commit again", |_| committed() > before + CLIENTS)?;
-    shared.wire.is_closing.set(true);
-    history.step_until("the clients end", |_| shared.running.get() == 0)?;
+    stage.step_until("transactions commit again", |_| committed() > before + CLIENTS)?;
+    stage.close()?;
     history.check_end()?;
     let ledger = shared.ledger.borrow();
     Ok(Outcome {
         committed: ledger.count(true),
         aborted: ledger.count(false),
         excused: ledger.transactions.iter().filter(|t| t.is_excused).count(),
-        repeated: history.repeated,
+        repeated: history.stage.repeated,
         ambushes: history.ambushes,
         purged: shared.purged.get(),
     })
 }
 
-/// Takes one of the messages that wait to come again, each after 150 ms on average.
-fn take_due<T>(wire: &Wire, waiting: &RefCell<Vec<T>>) -> Option<T> {
-    let (index, mut waiting) = (wire.below(150) as usize, waiting.borrow_mut());
-    (index < waiting.len()).then(|| waiting.swap_remove(index))
+/// The end of a partition, if it is the last stable offset of every replica.
+fn stable_end(world: &World, key: PartitionKey) -> Option<Offset> {
+    let mut ends = (0..NODES).map(|node| {
+        let slot = world.cluster.serving(node)?.replication.slot(&key)?;
+        Some(slot.partition.last_stable_offset()).filter(|stable| *stable == slot.partition.status().log_end)
+    });
+    let first = ends.next()??;
+    ends.all(|end| end == Some(first)).then_some(first)
 }
 
 impl History {
     fn new(seed: u64) -> Self {
-        let world = World::without_clients(seed, founding());
+        let stage = Stage::new(seed, founding());
         let shared = Rc::new(Shared {
-            wire: Wire::new(seed ^ 0x7a, &world.cluster),
+            wire: Rc::clone(&stage.wire),
             ledger: RefCell::default(),
             initialized: Default::default(),
-            running: Cell::new(0),
             purged: Cell::new(0),
         });
         (0..CLIENTS).for_each(|client| producer::start(&shared, client, 1, 0));
@@ -220,35 +195,16 @@ impl History {
         shared.spawn(consumer::follow_offsets);
         shared.spawn(producer::write_plainly);
         Self {
-            world,
-            clients: Process::new(&shared.wire.host),
+            stage,
             shared,
             doomed: None,
-            repeated: 0,
             ambushes: 0,
         }
     }
 
-    fn step(&mut self) -> Result<(), String> {
-        self.shared.wire.host.advance(Duration::from_millis(1));
-        self.clients.turn();
-        self.world.step()
-    }
-
-    fn step_until(&mut self, what: &str, is_reached: impl Fn(&Self) -> bool) -> Result<(), String> {
-        let until = self.world.now + RECOVERY_MS;
-        while !is_reached(self) {
-            self.step()?;
-            if self.world.now > until {
-                return Err(format!("it does not come about that {what}: {}", self.world.state()));
-            }
-        }
-        Ok(())
-    }
-
     fn inject_fault(&mut self) {
-        self.repeat_messages();
-        let (wire, world) = (&self.shared.wire, &mut self.world);
+        self.stage.repeat_messages();
+        let (wire, world) = (&self.shared.wire, &mut self.stage.world);
         if let Some((node, _)) = self.doomed.take_if(|(_, at)| *at <= world.now) {
             world.crash(node);
             self.ambushes += 1;
@@ -274,55 +230,23 @@ impl History {
         }
     }
 
-    fn repeat_messages(&mut self) {
-        let (wire, cluster) = (&self.shared.wire, &self.shared.wire.cluster);
-        if let Some(send) = take_due(wire, &wire.repeated) {
-            send(wire);
-            self.repeated += 1;
-        }
-        if let Some(Repeated { to, frame, stray }) = take_due(wire, &cluster.call_faults.repeated)
-            && let Some(member) = cluster.member(to)
-            && let Ok((_, (mut tx, mut rx), theirs)) = cluster.network.connect(to, to)
-        {
-            let host = member.context.host.clone();
-            host.spawn(async move { drop(calls::serve_stream(&member.replication, theirs.0, theirs.1).await) });
-            host.spawn(async move {
-                let is_answered = tx.send(vec![vec![frame]]).await.is_ok() && rx.next().await.is_ok();
-                if !is_answered {
-                    // The handler may still run.
-                    std::future::pending::<()>().await;
-                }
-                drop(stray);
-            });
-            self.repeated += 1;
-        }
-    }
-
-    /// The end of a partition, if it is the last stable offset of every replica.
-    fn stable_end(&self, key: PartitionKey) -> Option<Offset> {
-        let mut ends = (0..NODES).map(|node| {
-            let slot = self.world.cluster.serving(node)?.replication.slot(&key)?;
-            Some(slot.partition.last_stable_offset()).filter(|stable| *stable == slot.partition.status().log_end)
-        });
-        let first = ends.next()??;
-        ends.all(|end| end == Some(first)).then_some(first)
-    }
-
     fn check_end(&mut self) -> Result<(), String> {
         let offsets = (0..INTERNAL_PARTITIONS).map(|partition| PartitionKey {
             topic: OFFSETS,
             partition,
         });
         let all: Vec<_> = consumed().chain(offsets).collect();
-        let is_stable = |h: &Self| h.world.is_restored() && all.iter().all(|key| h.stable_end(*key).is_some());
-        self.step_until("the last stable offsets reach the log ends", is_stable)?;
+        let is_stable = |world: &World| world.is_restored() && all.iter().all(|key| stable_end(world, *key).is_some());
+        let stage = &mut self.stage;
+        stage.step_until("the last stable offsets reach the log ends", is_stable)?;
         // The cleaner has time to remove what it may. Followers report once a second.
-        (0..2_500).try_for_each(|_| self.step())?;
-        self.step_until("the last stable offsets stay at the log ends", is_stable)?;
+        stage.step_for(2_500)?;
+        stage.step_until("the last stable offsets stay at the log ends", is_stable)?;
         let ends: Vec<_> = consumed()
-            .filter_map(|key| Some((key, self.stable_end(key)?)))
+            .filter_map(|key| Some((key, stable_end(&stage.world, key)?)))
             .collect();
-        self.shared.spawn(|shared| async move {
+        let shared = Rc::clone(&self.shared);
+        stage.finish("all replicas and stable offsets are read", async move {
             let mut logs = Vec::new();
             for (key, end) in ends {
                 for node in 0..NODES {
@@ -339,9 +263,6 @@ impl History {
             for client in 0..CLIENTS {
                 while !consumer::check_offset(&shared, client).await {}
             }
-        });
-        self.step_until("all replicas and stable offsets are read", |h| {
-            h.shared.running.get() == 0
         })
     }
 }

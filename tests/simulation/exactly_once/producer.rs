@@ -18,11 +18,11 @@ use super::{
     Shared, TABLE, coordinator_partition, group_partition, identity,
     ledger::{Number, Written},
     requests::{self, Identity},
-    wire::{PATIENCE_MS, To},
 };
 use crate::{
     cluster::Member,
     node::{PARTITIONS, TABLE_NAME, TOPIC_NAME, key},
+    wire::{PATIENCE_MS, To},
 };
 
 /// `transaction.timeout.ms`.

@@ -21,6 +21,7 @@ use super::ledger::Number;
 use crate::{
     cluster::{Cluster, Member},
     groups::NO_MEMBER,
+    logs::leader_epoch,
     node::{MIN_INSYNC, TOPIC, TOPIC_NAME},
 };
 
@@ -39,11 +40,6 @@ impl Client for Anonymous {
 pub(super) struct Identity {
     pub(super) id: Rc<str>,
     pub(super) is_version_2: bool,
-}
-
-fn leader_epoch(member: &Member, key: PartitionKey) -> LeaderEpoch {
-    let view = member.context.view();
-    (view.image.partition(&key.topic, key.partition)).map_or(LeaderEpoch::NONE, |p| p.leader_epoch)
 }
 
 /// Returns the batch's base offset.

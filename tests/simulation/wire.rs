@@ -19,11 +19,11 @@ use crate::{
 };
 
 /// Time that a client waits for a response unless it is impatient, ms.
-pub(super) const PATIENCE_MS: u64 = 300;
+pub(crate) const PATIENCE_MS: u64 = 300;
 
 /// Where a request goes.
 #[derive(Clone, Copy)]
-pub(super) enum To {
+pub(crate) enum To {
     /// Mostly to the leader of this partition. Now and then the client's metadata is wrong.
     Leader(PartitionKey),
     Node(usize),
@@ -32,19 +32,21 @@ pub(super) enum To {
 /// Sends a request again.
 type Resend = Box<dyn FnOnce(&Wire)>;
 
-pub(super) struct Wire {
-    pub(super) host: SimHost,
-    pub(super) cluster: Rc<Cluster>,
+pub(crate) struct Wire {
+    pub(crate) host: SimHost,
+    pub(crate) cluster: Rc<Cluster>,
     rng: RefCell<SimRng>,
-    pub(super) repeated: RefCell<Vec<Resend>>,
+    pub(crate) repeated: RefCell<Vec<Resend>>,
     /// Requests of version 1 that nothing tells from those of the next transaction.
-    pub(super) strays: Strays,
+    pub(crate) strays: Strays,
     /// Clients begin nothing new.
-    pub(super) is_closing: Cell<bool>,
+    pub(crate) is_closing: Cell<bool>,
+    /// Every client holds a clone until it ends.
+    running: Rc<()>,
 }
 
 impl Wire {
-    pub(super) fn new(seed: u64, cluster: &Rc<Cluster>) -> Self {
+    pub(crate) fn new(seed: u64, cluster: &Rc<Cluster>) -> Self {
         Self {
             host: SimHost::new(),
             cluster: Rc::clone(cluster),
@@ -52,38 +54,82 @@ impl Wire {
             repeated: RefCell::default(),
             strays: Strays::default(),
             is_closing: Cell::new(false),
+            running: Rc::new(()),
         }
     }
 
-    pub(super) fn below(&self, n: u64) -> u64 {
+    /// Starts a client.
+    pub(crate) fn spawn(&self, client: impl Future<Output = ()> + 'static) {
+        let running = Rc::clone(&self.running);
+        self.host.spawn(async move {
+            client.await;
+            drop(running);
+        });
+    }
+
+    pub(crate) fn has_clients(&self) -> bool {
+        Rc::strong_count(&self.running) > 1
+    }
+
+    pub(crate) fn below(&self, n: u64) -> u64 {
         self.rng.borrow_mut().below(n)
     }
 
-    pub(super) fn one_in(&self, n: u64) -> bool {
+    pub(crate) fn one_in(&self, n: u64) -> bool {
         self.below(n) == 0
     }
 
-    pub(super) async fn sleep(&self, ms: u64) {
+    /// As [`one_in`](Self::one_in) while there are faults, and false afterwards.
+    pub(crate) fn strikes(&self, n: u64) -> bool {
+        self.cluster.call_faults.is_on.get() && self.one_in(n)
+    }
+
+    /// The time, ms.
+    pub(crate) fn now(&self) -> i64 {
+        self.host.now_ms()
+    }
+
+    pub(crate) async fn sleep(&self, ms: u64) {
         self.host.sleep(Duration::from_millis(ms)).await;
     }
 
-    pub(super) fn any_node(&self) -> usize {
+    pub(crate) fn any_node(&self) -> usize {
         self.below(NODES as u64) as usize
     }
 
     fn find(&self, to: To) -> Option<Member> {
-        self.cluster.serving(match to {
-            To::Node(node) => node,
-            To::Leader(_) if self.one_in(30) => self.any_node(),
-            To::Leader(key) => self.cluster.image().partition(&key.topic, key.partition)?.leader?.0 as usize,
-        })
+        match to {
+            To::Node(node) => self.cluster.serving(node),
+            To::Leader(_) if self.one_in(30) => self.cluster.serving(self.any_node()),
+            To::Leader(key) => self.cluster.leader(key),
+        }
     }
 
     /// Has a node run `handle`. `None` if no response has come in time; the node may still act.
-    pub(super) async fn ask<T: 'static, F: Future<Output = T> + 'static>(
+    pub(crate) async fn ask<T: 'static, F: Future<Output = T> + 'static>(
         &self,
         to: To,
         patience_ms: u64,
+        handle: impl Fn(Member) -> F + 'static,
+    ) -> Option<T> {
+        self.exchange(to, patience_ms, true, handle).await
+    }
+
+    /// As [`ask`](Self::ask), for a request that never comes again.
+    pub(crate) async fn ask_once<T: 'static, F: Future<Output = T> + 'static>(
+        &self,
+        to: To,
+        patience_ms: u64,
+        handle: impl Fn(Member) -> F + 'static,
+    ) -> Option<T> {
+        self.exchange(to, patience_ms, false, handle).await
+    }
+
+    async fn exchange<T: 'static, F: Future<Output = T> + 'static>(
+        &self,
+        to: To,
+        patience_ms: u64,
+        may_repeat: bool,
         handle: impl Fn(Member) -> F + 'static,
     ) -> Option<T> {
         let (tx, rx) = flume::bounded(1);
@@ -98,7 +144,7 @@ impl Wire {
         };
         send(self, Some(tx));
         let has_faults = self.cluster.call_faults.is_on.get();
-        match has_faults && self.one_in(15) {
+        match may_repeat && has_faults && self.one_in(15) {
             true => (self.repeated.borrow_mut()).push(Box::new(move |wire| send(wire, None))),
             false => drop(send),
         }

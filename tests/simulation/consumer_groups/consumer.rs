@@ -1,0 +1,162 @@
+//! A member of the consumer protocol. Like Java's, it sends only the fields that have changed, and all
+//! of them after a failure.
+
+use std::{collections::BTreeSet, rc::Rc};
+
+use millrace_cluster::group::{
+    GroupError,
+    modern::{Heartbeat, HeartbeatError, HeartbeatResponse},
+};
+use millrace_engine::PartitionKey;
+
+use super::{GROUPS, INTERESTS, Interest, MIGRATING, REBALANCE_MS, Shared, coordinator, holdings::Holdings};
+use crate::{
+    heartbeats::{self, assignment_of, keys_of},
+    node::GROUP_SESSION_MS,
+};
+
+struct Consumer {
+    shared: Rc<Shared>,
+    holdings: Holdings,
+    interest: Interest,
+    /// The subscription and the partitions that the coordinator has heard of; `None` after a failure.
+    reported: Option<(Interest, BTreeSet<PartitionKey>)>,
+    /// The last assignment.
+    assigned: BTreeSet<PartitionKey>,
+    /// When it revokes the partitions that are not assigned.
+    revokes_at: Option<i64>,
+    /// When it sent the last request that left it nothing to revoke.
+    settled_at: i64,
+}
+
+/// Runs a process until it leaves or dies.
+pub(super) async fn run(mut holdings: Holdings) {
+    holdings.me.member_id = holdings.new_member_id();
+    let (shared, group) = (Rc::clone(&holdings.shared), holdings.group);
+    let wire = &shared.wire;
+    let any_interest = || match group {
+        MIGRATING => INTERESTS[0],
+        _ => INTERESTS[wire.below(INTERESTS.len() as u64) as usize],
+    };
+    let mut consumer = Consumer {
+        shared: Rc::clone(&shared),
+        holdings,
+        interest: any_interest(),
+        reported: None,
+        assigned: BTreeSet::new(),
+        revokes_at: None,
+        settled_at: 0,
+    };
+    while !wire.is_closing.get() && !wire.strikes(80) && !shared.is_outdated(group, false) {
+        if wire.strikes(60) {
+            consumer.interest = any_interest();
+        }
+        let pause_ms = consumer.beat().await;
+        consumer.holdings.stall().await;
+        consumer.holdings.work().await;
+        wire.sleep(pause_ms).await;
+        if consumer.revokes_at.take_if(|at| *at <= wire.now()).is_some() {
+            consumer.holdings.keep(&consumer.assigned);
+            shared.count("revocations");
+        }
+    }
+    if !wire.strikes(4) {
+        consumer.leave().await;
+    }
+}
+
+impl Consumer {
+    fn header(&self) -> Heartbeat {
+        let me = &self.holdings.me;
+        Heartbeat {
+            group: GROUPS[self.holdings.group].into(),
+            member_id: me.member_id.clone(),
+            member_epoch: me.epoch,
+            instance_id: me.instance_id.clone(),
+            ..Heartbeat::default()
+        }
+    }
+
+    /// Sends one heartbeat, and returns the time until the next, ms.
+    async fn beat(&mut self) -> u64 {
+        let (shared, group, owned) = (Rc::clone(&self.shared), self.holdings.group, self.holdings.owned());
+        let (mut request, reported) = (self.header(), self.reported.take());
+        if reported.is_none() {
+            request.rebalance_timeout_ms = Some(REBALANCE_MS as i32);
+            request.assignor = (GROUPS[group] == "range").then(|| "range".into());
+        }
+        if reported.as_ref().is_none_or(|(interest, _)| *interest != self.interest) {
+            request.topics = Some(self.interest.0.iter().map(|name| (*name).into()).collect());
+            request.pattern = Some(self.interest.1.into());
+        }
+        if reported.is_none_or(|(_, partitions)| partitions != owned) {
+            request.owned = Some(assignment_of(&owned));
+        }
+        let sent = shared.wire.now();
+        match heartbeats::send(&shared.wire, coordinator(group), request).await {
+            Some(Ok(response)) => {
+                self.reported = Some((self.interest, owned));
+                self.follow(&response, sent);
+                return response.interval_ms as u64;
+            }
+            Some(Err(HeartbeatError::Group(GroupError::UnknownMember | GroupError::FencedMemberEpoch))) => {
+                self.start_over();
+            }
+            // The group is a classic one again, or its members are gone.
+            Some(Err(HeartbeatError::OtherType { .. } | HeartbeatError::Group(GroupError::GroupNotFound)))
+                if self.holdings.me.epoch > 0 =>
+            {
+                self.start_over();
+            }
+            // A late join of an earlier process has taken the instance id.
+            Some(Err(HeartbeatError::Group(GroupError::FencedInstance))) => self.start_over(),
+            Some(Err(HeartbeatError::Group(GroupError::UnreleasedInstance))) => shared.count("unreleased instances"),
+            Some(Err(HeartbeatError::Group(GroupError::Loading))) => shared.count("heartbeats put off"),
+            Some(Err(HeartbeatError::Group(GroupError::NotCoordinator))) | None => {}
+            Some(Err(error)) => shared
+                .wire
+                .cluster
+                .violate(format!("{} is told {error:?}", self.holdings.me.member_id)),
+        }
+        10
+    }
+
+    fn follow(&mut self, response: &HeartbeatResponse, sent: i64) {
+        let (wire, me) = (&self.shared.wire, &mut self.holdings.me);
+        if response.member_epoch < me.epoch.max(1) {
+            (wire.cluster).violate(format!("{} is told {response:?} in epoch {}", me.member_id, me.epoch));
+        }
+        me.epoch = response.member_epoch;
+        if let Some(assignment) = &response.assignment {
+            self.assigned = keys_of(assignment);
+            self.holdings.take(&self.assigned);
+        }
+        if self.holdings.owned() == self.assigned {
+            (self.settled_at, self.revokes_at) = (sent, None);
+        } else if self.revokes_at.is_none() {
+            let longest_ms = if wire.strikes(15) { 2 * REBALANCE_MS } else { 80 };
+            self.revokes_at = Some(wire.now() + wire.below(longest_ms as u64) as i64);
+        }
+        let until = (sent + GROUP_SESSION_MS).min(self.settled_at + REBALANCE_MS);
+        self.holdings.trust(self.interest.2, false, until);
+    }
+
+    fn start_over(&mut self) {
+        self.shared.count("members fenced");
+        self.holdings.lose();
+        self.assigned.clear();
+        (self.holdings.me.epoch, self.revokes_at) = (0, None);
+    }
+
+    async fn leave(mut self) {
+        self.holdings.keep(&BTreeSet::new());
+        let is_static = self.holdings.me.instance_id.is_some();
+        let request = Heartbeat {
+            member_epoch: if is_static { -2 } else { -1 },
+            ..self.header()
+        };
+        if let Some(Ok(_)) = heartbeats::send(&self.shared.wire, coordinator(self.holdings.group), request).await {
+            self.shared.count(if is_static { "static leaves" } else { "leaves" });
+        }
+    }
+}

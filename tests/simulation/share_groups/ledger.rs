@@ -1,0 +1,283 @@
+//! What became of each record in each group, as the brokers' responses show it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use millrace::share::partitions::Delivery;
+use millrace_cluster::{
+    metadata::NodeId,
+    share::partition::{Holder, Verdict},
+};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
+use millrace_records::Record;
+
+use super::{COMMITTED, DELIVERY_LIMIT, GROUPS, LETTERED, producers::is_aborted};
+use crate::{
+    logs::{self, Log},
+    node::{LOCK_MS, TABLE, TABLE_NAME, key},
+    tally::Tally,
+};
+
+/// A fetch or acknowledgement of one partition, as it arrives at a broker.
+pub(super) struct Request {
+    pub(super) group: usize,
+    pub(super) key: PartitionKey,
+    pub(super) holder: Holder,
+    /// The broker, and the leader epoch that it knows.
+    pub(super) leadership: (NodeId, LeaderEpoch),
+    pub(super) event: u64,
+    pub(super) at: i64,
+}
+
+pub(super) enum Answer {
+    Confirmed,
+    /// The worker does not hold the records.
+    Refused(String),
+    Unknown,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Lock {
+    holder: Holder,
+    leadership: (NodeId, LeaderEpoch),
+    /// It does not expire earlier.
+    until: i64,
+}
+
+#[derive(Default, Debug)]
+struct Fate {
+    value: Option<Bytes>,
+    /// The highest of its deliveries.
+    delivery_count: i16,
+    lock: Option<Lock>,
+    /// Verdicts that a broker has received and not refused.
+    accepts: usize,
+    rejects: usize,
+    /// The event at which a broker first confirmed an acceptance or rejection, and that broker.
+    confirmed: Option<(u64, (NodeId, LeaderEpoch))>,
+    /// A confirmed verdict of the worker that had the lock. That of another worker is confirmed, too,
+    /// if the record is below the start offset.
+    decided: Option<Verdict>,
+    dead_letters: usize,
+    has_letter_without_copy: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Ledger {
+    fates: BTreeMap<(usize, PartitionKey, Offset), Fate>,
+    events: u64,
+    /// Sessions that have ended. A fetch may return records that this has already released.
+    parted: BTreeSet<Holder>,
+    /// The log start offsets that leaders were asked for. The next leader may have the records still.
+    pub(super) deleted_below: BTreeMap<PartitionKey, Offset>,
+    /// All start offsets were seen at the log ends.
+    pub(super) is_drained: bool,
+    pub(super) tally: Tally,
+}
+
+impl Request {
+    fn name(&self, offset: Offset) -> String {
+        format!(
+            "record {offset} of {} in {} at {:?}",
+            self.key, GROUPS[self.group], self.leadership
+        )
+    }
+
+    fn lock(&self) -> Lock {
+        Lock {
+            holder: self.holder,
+            leadership: self.leadership,
+            until: self.at + LOCK_MS,
+        }
+    }
+}
+
+impl Ledger {
+    /// A number above all earlier ones.
+    pub(super) fn event(&mut self) -> u64 {
+        self.events += 1;
+        self.events
+    }
+
+    /// `has_lasted` says that the leader epoch is still that of the request.
+    pub(super) fn deliver(
+        &mut self,
+        request: &Request,
+        has_lasted: bool,
+        delivery: &Delivery,
+        now: i64,
+    ) -> Result<(), String> {
+        let records: BTreeMap<Offset, Record> = logs::records(delivery.records.clone()).into_iter().collect();
+        let is_current = has_lasted && !self.parted.contains(&request.holder);
+        for run in &delivery.acquired {
+            for offset in (run.offsets.start.0..run.offsets.end.0).map(Offset) {
+                let fate = self.fates.entry((request.group, request.key, offset)).or_default();
+                let record = records.get(&offset);
+                let is_after = |(event, by)| event < request.event || is_current && by == request.leadership;
+                let is_locked = |lock: Lock| is_current && lock.leadership == request.leadership && now < lock.until;
+                let wrong = match record {
+                    _ if fate.confirmed.is_some_and(is_after) => Some("after a confirmed acknowledgement"),
+                    _ if self.is_drained => Some("below the stored start offset"),
+                    _ if fate.lock.is_some_and(is_locked) => Some("while a worker has its lock"),
+                    _ if !(1..=DELIVERY_LIMIT).contains(&run.delivery_count) => Some("beyond the delivery limit"),
+                    None if request.key != TABLE => Some("as a marker or without its bytes"),
+                    Some(record) if request.group == COMMITTED && is_aborted(record) => Some("although it is aborted"),
+                    _ => None,
+                };
+                if let Some(wrong) = wrong {
+                    return Err(format!(
+                        "{} is delivered {wrong} at {now}: {run:?}, {fate:?}",
+                        request.name(offset)
+                    ));
+                }
+                self.tally.add("deliveries", 1);
+                match is_current.then(|| fate.lock.replace(request.lock())).flatten() {
+                    Some(lock) if lock.leadership == request.leadership => self.tally.add("expired locks", 1),
+                    Some(_) => self.tally.add("locks dropped by new leaders", 1),
+                    None => {}
+                }
+                fate.delivery_count = fate.delivery_count.max(run.delivery_count);
+                fate.value = record.and_then(|record| record.value.clone()).or(fate.value.take());
+            }
+        }
+        Ok(())
+    }
+
+    /// A session has ended.
+    pub(super) fn part(&mut self, holder: Holder) {
+        self.parted.insert(holder);
+        for fate in self.fates.values_mut() {
+            if fate.lock.take_if(|lock| lock.holder == holder).is_some() {
+                self.tally.add("records released by hang-ups", 1);
+            }
+        }
+    }
+
+    /// Returns until when the worker has all these locks for certain.
+    pub(super) fn begin_acknowledgement(&mut self, request: &Request, verdicts: &[(Offset, Verdict)]) -> i64 {
+        let mut until = i64::MAX;
+        for &(offset, verdict) in verdicts {
+            let fate = self.fates.entry((request.group, request.key, offset)).or_default();
+            fate.accepts += usize::from(verdict == Verdict::Accept);
+            fate.rejects += usize::from(verdict == Verdict::Reject);
+            let is_own = |lock: &Lock| lock.holder == request.holder && lock.leadership == request.leadership;
+            until = until.min(fate.lock.filter(is_own).map_or(0, |lock| lock.until));
+            fate.lock.take_if(|lock| is_own(lock) && verdict != Verdict::Renew);
+        }
+        until
+    }
+
+    /// `had_locks` says that the worker's locks cannot have expired before the answer.
+    pub(super) fn end_acknowledgement(
+        &mut self,
+        request: &Request,
+        verdicts: &[(Offset, Verdict)],
+        had_locks: bool,
+        answer: Answer,
+    ) -> Result<(), String> {
+        let event = self.event();
+        for &(offset, verdict) in verdicts {
+            let fate = self.fates.entry((request.group, request.key, offset)).or_default();
+            match (&answer, verdict) {
+                (Answer::Refused(error), _) if had_locks => {
+                    return Err(format!("the holder of {} is refused: {error}", request.name(offset)));
+                }
+                (Answer::Refused(_), _) => {
+                    fate.accepts -= usize::from(verdict == Verdict::Accept);
+                    fate.rejects -= usize::from(verdict == Verdict::Reject);
+                    self.tally.add("refused acknowledgements", 1);
+                }
+                (Answer::Confirmed, Verdict::Accept | Verdict::Reject) => {
+                    fate.confirmed.get_or_insert((event, request.leadership));
+                    fate.decided = fate.decided.or(had_locks.then_some(verdict));
+                    self.tally.add("confirmed acknowledgements", 1);
+                }
+                (Answer::Confirmed, Verdict::Renew) if had_locks => {
+                    fate.lock = fate.lock.map(|_| request.lock());
+                    self.tally.add("renewals", 1);
+                }
+                (Answer::Confirmed, _) => {}
+                (Answer::Unknown, _) => self.tally.add("unconfirmed acknowledgements", 1),
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes a record of the dead-letter topic. A new leader may write it again.
+    pub(super) fn dead_letter(&mut self, letter: &Record) -> Result<(), String> {
+        let header = |name: &str| {
+            let (_, value) = (letter.headers.iter()).find(|(key, _)| *key == format!("__dlq.errors.{name}"))?;
+            String::from_utf8(value.as_ref()?.to_vec()).ok()
+        };
+        let origin = || {
+            let partition = header("partition")?.parse().ok()?;
+            let key = if header("topic")? == TABLE_NAME {
+                TABLE
+            } else {
+                key(partition)
+            };
+            let group = GROUPS
+                .iter()
+                .position(|group| header("group").as_deref() == Some(group))?;
+            Some((group, key, Offset(header("offset")?.parse().ok()?)))
+        };
+        let origin = origin().filter(|(group, ..)| *group == LETTERED);
+        let fate = origin.and_then(|origin| self.fates.get_mut(&origin));
+        let fate = fate.ok_or_else(|| format!("a dead letter is of no record that was delivered: {letter:?}"))?;
+        fate.dead_letters += 1;
+        fate.has_letter_without_copy |= letter.value.is_none();
+        let is_due = fate.rejects > 0 || fate.delivery_count == DELIVERY_LIMIT;
+        // The letter of a record that is gone has only headers.
+        let is_copy = letter.value.is_none() || letter.value == fate.value;
+        if !is_due || !is_copy || fate.decided == Some(Verdict::Accept) {
+            return Err(format!("a dead letter is wrong: {letter:?}, {fate:?}"));
+        }
+        self.tally
+            .add("dead letters with a copy", usize::from(letter.value.is_some()));
+        self.tally.add(
+            if fate.rejects > 0 {
+                "dead letters of rejections"
+            } else {
+                "dead letters at the limit"
+            },
+            1,
+        );
+        Ok(())
+    }
+
+    /// Checks the records that a partition has kept, once the dead letters are noted.
+    pub(super) fn check_end(&mut self, key: PartitionKey, log: &Log) -> Result<(), String> {
+        let start = self.deleted_below.get(&key).copied().unwrap_or_default();
+        let mut kept: BTreeMap<Offset, &Record> = log.records.iter().map(|(at, record)| (*at, record)).collect();
+        self.tally.add("records deleted", log.start.0 as usize);
+        kept.retain(|offset, _| *offset >= start);
+        if key == TABLE {
+            self.tally.add("records compacted", log.end.0 as usize - kept.len());
+            // Another replica may have removed all but the last record of each key.
+            let last: BTreeMap<_, _> = kept.iter().map(|(offset, record)| (&record.key, *offset)).collect();
+            kept.retain(|offset, record| last[&record.key] == *offset);
+        }
+        for (&offset, record) in &kept {
+            for (group, name) in GROUPS.iter().enumerate() {
+                if group == COMMITTED && is_aborted(record) {
+                    self.tally.add("aborted records skipped", 1);
+                    continue;
+                }
+                let fate = self.fates.entry((group, key, offset)).or_default();
+                let is_given_up = match group {
+                    LETTERED => fate.dead_letters > 0,
+                    _ => fate.rejects > 0 || fate.delivery_count == DELIVERY_LIMIT,
+                };
+                let wrong = match fate.decided {
+                    _ if fate.value != record.value => "was not delivered",
+                    _ if fate.has_letter_without_copy => "has a dead letter without its value",
+                    Some(Verdict::Reject) if !is_given_up => "was rejected, and has no dead letter",
+                    _ if fate.accepts == 0 && !is_given_up => "was neither accepted nor given up",
+                    _ => continue,
+                };
+                return Err(format!("record {offset} of {key} in {name} {wrong}: {fate:?}"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,218 @@
+//! Histories of share groups, under the faults of `world.rs` and `coordinator_faults.rs`. Share
+//! partitions, their stored state, dead letters and the group coordinator are the code that brokers run.
+//!
+//! Workers accept, release, reject and renew, outlast their locks, hang up and die. Some records are
+//! released by all. One partition has transactions, one loses its oldest records, and one is compacted.
+//!
+//! Checked all the time (`ledger.rs`):
+//!
+//! 1. No record is delivered after a confirmed acknowledgement, or more often than the limit.
+//! 2. No record is delivered while a worker has its lock, and that worker's acknowledgement is not
+//!    refused. A new leader drops the locks.
+//! 3. No marker is delivered, and no aborted record to the group that reads committed ones.
+//!
+//! And in the end: the start offsets reach the log ends, and stay there through a crash of all brokers.
+//! Every record was accepted, rejected or delivered as often as allowed. The last two kinds have a dead
+//! letter, and no others do. After AlterShareGroupOffsets records come from the new offset.
+
+mod ledger;
+mod producers;
+mod worker;
+
+use std::{cell::RefCell, rc::Rc};
+
+use millrace_cluster::{
+    metadata::{ConfigResource, MetadataRecord},
+    share::partition::Holder,
+};
+use millrace_engine::{Offset, PartitionKey};
+use uuid::Uuid;
+
+use self::ledger::Ledger;
+use crate::{
+    cluster::{Member, NODES},
+    coordinator_faults::{CoordinatorFaults, OFFSETS, SHARE_STATE, internal_topics},
+    logs,
+    node::{self, PARTITIONS, TABLE, key},
+    stage::Stage,
+    tally::Tally,
+    wire::{PATIENCE_MS, To, Wire},
+};
+
+/// The first group has dead letters. The second has none, and reads only committed records.
+const GROUPS: [&str; 2] = ["lettered", "committed"];
+const LETTERED: usize = 0;
+const COMMITTED: usize = 1;
+/// Workers of each group, each a series of processes.
+const WORKERS: [usize; 2] = [5, 3];
+const DELIVERY_LIMIT: i16 = 4;
+const LETTERS: PartitionKey = PartitionKey {
+    topic: Uuid::from_u128(12),
+    partition: 0,
+};
+const LETTERS_NAME: &str = "dlq.letters";
+/// Partitions of the state topic. The offsets topic has one.
+const STATE_PARTITIONS: u32 = 2;
+/// Time with faults, ms.
+const FAULTS_MS: i64 = 6_000;
+
+/// The partitions that the groups consume.
+fn consumed() -> impl Iterator<Item = PartitionKey> {
+    (0..PARTITIONS).map(key).chain([TABLE])
+}
+
+const COORDINATOR: To = To::Leader(PartitionKey {
+    topic: OFFSETS,
+    partition: 0,
+});
+
+fn founding() -> Vec<MetadataRecord> {
+    let of_group =
+        |group: usize, name, value: &str| node::setting(ConfigResource::Group(GROUPS[group].into()), name, value);
+    let of_both = |name, value: &str| [LETTERED, COMMITTED].map(|group| of_group(group, name, value)).to_vec();
+    [
+        node::table(),
+        node::topic(
+            LETTERS.topic,
+            LETTERS_NAME,
+            1,
+            &[("errors.deadletterqueue.group.enable", "true")],
+        ),
+        internal_topics(1, STATE_PARTITIONS),
+        of_both("share.auto.offset.reset", "earliest"),
+        of_both("share.delivery.count.limit", &DELIVERY_LIMIT.to_string()),
+        vec![
+            of_group(LETTERED, "errors.deadletterqueue.topic.name", LETTERS_NAME),
+            of_group(LETTERED, "errors.deadletterqueue.copy.record.enable", "true"),
+            of_group(COMMITTED, "share.isolation.level", "read_committed"),
+        ],
+    ]
+    .concat()
+}
+
+/// What all clients share.
+struct Shared {
+    wire: Rc<Wire>,
+    ledger: RefCell<Ledger>,
+}
+
+impl Shared {
+    fn check(&self, check: impl FnOnce(&mut Ledger, i64) -> Result<(), String>) {
+        if let Err(violation) = check(&mut self.ledger.borrow_mut(), self.wire.now()) {
+            self.wire.cluster.violate(violation);
+        }
+    }
+
+    fn count(&self, event: &'static str) {
+        self.ledger.borrow_mut().tally.add(event, 1);
+    }
+
+    fn new_holder(&self) -> Holder {
+        Holder(self.ledger.borrow_mut().event())
+    }
+}
+
+/// Runs the history of a seed.
+///
+/// # Errors
+/// The check that failed.
+pub(crate) fn run(seed: u64) -> Result<Tally, String> {
+    let mut stage = Stage::new(seed, founding());
+    let shared = Rc::new(Shared {
+        wire: Rc::clone(&stage.wire),
+        ledger: RefCell::default(),
+    });
+    stage.heal()?;
+    let producers = producers::start(&shared, FAULTS_MS);
+    for (group, workers) in WORKERS.into_iter().enumerate() {
+        (0..workers).for_each(|_| stage.wire.spawn(worker::run(Rc::clone(&shared), group)));
+    }
+    let state = (0..STATE_PARTITIONS).map(|partition| PartitionKey {
+        topic: SHARE_STATE,
+        partition,
+    });
+    let mut faults = CoordinatorFaults::new(state.chain([LETTERS]).collect());
+    faults.strike(&mut stage, FAULTS_MS, |_| ())?;
+    stage.finish("the producers end", producers)?;
+    stage.finish("the start offsets reach the log ends", drain(Rc::clone(&shared)))?;
+    check_nothing_returns(&mut stage, &shared)?;
+    stage.close()?;
+    stage.finish("the logs are read", check_logs(Rc::clone(&shared)))?;
+    stage.finish("a start offset is altered", check_alter(Rc::clone(&shared)))?;
+    let mut tally = shared.ledger.take().tally;
+    tally.add("ambushes", faults.ambushes);
+    tally.add("elections", stage.wire.cluster.elections());
+    Ok(tally)
+}
+
+/// Waits until the stored start offsets of both groups are the ends of the partitions.
+async fn drain(shared: Rc<Shared>) {
+    let wire = &shared.wire;
+    for key in consumed() {
+        let end = logs::read(wire, key).await.end;
+        for group in GROUPS {
+            let summary = move |member: Member| async move { member.share_store.summaries(group, &[key]).await };
+            while !matches!(
+                wire.ask_once(To::Leader(key), PATIENCE_MS, summary).await.as_deref(),
+                Some([Ok(Some(summary))]) if summary.start_offset == Some(end.0)
+            ) {
+                wire.sleep(20).await;
+            }
+        }
+    }
+}
+
+/// All brokers crash, and the workers go on fetching.
+fn check_nothing_returns(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), String> {
+    shared.ledger.borrow_mut().is_drained = true;
+    (0..NODES).for_each(|node| stage.world.crash(node));
+    stage.heal()?;
+    let fetches = || shared.ledger.borrow().tally.get("empty fetches");
+    let before = fetches();
+    stage.step_until("the workers fetch again", |_| fetches() > before + 40)?;
+    stage.finish("the start offsets are still the log ends", drain(Rc::clone(shared)))
+}
+
+async fn check_logs(shared: Rc<Shared>) {
+    let letters = logs::read(&shared.wire, LETTERS).await;
+    shared.check(|ledger, _| (letters.records.iter()).try_for_each(|(_, letter)| ledger.dead_letter(letter)));
+    for key in consumed() {
+        let log = logs::read(&shared.wire, key).await;
+        shared.check(|ledger, _| ledger.check_end(key, &log));
+    }
+}
+
+/// Moves a start offset back, while the partition's leader has the state in memory.
+async fn check_alter(shared: Rc<Shared>) {
+    let (wire, key, holder) = (&shared.wire, key(1), shared.new_holder());
+    let start = Offset(wire.below(logs::read(wire, key).await.end.0 as u64) as i64);
+    let fetch = move |member: Member| async move {
+        let fetch = worker::fetch_request(LETTERED, holder, &[key], 1);
+        member.shares.fetch(&fetch, &Default::default()).await
+    };
+    wire.ask_once(To::Leader(key), PATIENCE_MS, fetch).await;
+    let alter = move |member: Member| async move {
+        let (groups, user) = (&member.coordinator().groups, "User:ANONYMOUS".into());
+        (groups.alter_share_offsets(&member.replication, &user, GROUPS[LETTERED], vec![(key, start)])).await
+    };
+    // The group has members until the sessions of dead workers end.
+    while !matches!(wire.ask_once(COORDINATOR, 10 * PATIENCE_MS, alter).await, Some(Ok(all)) if all == [Ok(())]) {
+        wire.sleep(50).await;
+    }
+    loop {
+        let first = match wire.ask_once(To::Leader(key), 10 * PATIENCE_MS, fetch).await.as_deref() {
+            Some([(_, Ok(delivery))]) => delivery
+                .acquired
+                .first()
+                .map(|run| (run.offsets.start, run.delivery_count)),
+            Some([]) => None,
+            _ => continue,
+        };
+        if first != Some((start, 1)) {
+            wire.cluster.violate(format!(
+                "{key} delivers {first:?} after its start offset was set to {start}"
+            ));
+        }
+        return;
+    }
+}
