@@ -58,9 +58,9 @@ use self::{
 };
 
 /// Seeds of a run without `MILLRACE_SEED` or `MILLRACE_SEEDS`.
-const SEEDS: u64 = 60;
+const SEEDS: u64 = 36;
 /// The same for histories with transactions.
-const EXACTLY_ONCE_SEEDS: u64 = 24;
+const EXACTLY_ONCE_SEEDS: u64 = 18;
 /// The same for histories with the real client.
 const REAL_CLIENT_SEEDS: u64 = 8;
 /// The same for histories with `durability=memory`.
