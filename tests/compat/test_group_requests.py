@@ -114,6 +114,12 @@ def test_unknown_assignors_and_invalid_patterns_are_refused(client, group, topic
     settle([member], [4])
 
 
+def test_a_large_assignment_is_computed_off_the_shard(client, group, topic):
+    # Subscribed names count towards its size as partitions do.
+    names = [topic, *(f"absent-{number}" for number in range(6_000))]
+    settle([Member(client, group, SubscribedTopicNames=names) for _ in range(2)], [2, 2])
+
+
 def test_version_0_gets_its_member_id_from_the_broker(client, group, topic):
     member = Member(client, group, SubscribedTopicNames=[topic])
     assert member.beat(version=0, MemberId="") == OK
@@ -318,7 +324,8 @@ def test_huge_heartbeats_stay_within_the_memory_of_groups(make_broker):
 
 @pytest.mark.soak
 def test_a_new_coordinator_has_all_groups_as_their_members_know_them(make_cluster):
-    cluster = make_cluster(settings={**SETTINGS, "offsets.topic.num.partitions": 3})
+    sessions = {f"group.{kind}.{limit}session.timeout.ms": 600_000 for kind in ("consumer", "share") for limit in ("", "max.")}
+    cluster = make_cluster(settings={**SETTINGS, **sessions, "offsets.topic.num.partitions": 3})
     client = GroupClient(cluster.bootstrap)
     cluster.clients.append(client)
     topic, groups = client.create(4), range(1_500 if SOAK else 6)
