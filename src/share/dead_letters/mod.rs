@@ -153,7 +153,10 @@ impl<P: Platform> DeadLetters<P> {
     /// attempts, and no batch is kept meanwhile, so a stuck topic takes no memory from others.
     async fn send_batch<'a>(&self, sender: &Sender<'_>, due: Due<'a>) -> Result<Due<'a>, DeadLetterError> {
         let context = &self.replication.context;
-        let leads = (self.replication.slot(&sender.key)).is_some_and(|slot| slot.check_leads(sender.epoch).is_ok());
+        // A leader that is cut off must not take its own outage for one of the topic, and give up.
+        let leads = (self.replication.slot(&sender.key)).is_some_and(|slot| {
+            slot.check_leads(sender.epoch).is_ok() && slot.check_not_deposed(&self.replication).is_ok()
+        });
         let source = (context.view().image.topic_by_id(&sender.key.topic)).map(|topic| topic.name.clone());
         let source = source.filter(|_| leads).ok_or(DeadLetterError::NotLeader)?;
         let settings = context.group_settings(sender.group);
