@@ -1,5 +1,8 @@
 """Dead letters (KIP-1191): what they hold, which topics take them, and that no topic blocks a group."""
 
+import signal
+import time
+
 import pytest
 from confluent_kafka import Producer
 from conftest import Broker
@@ -153,3 +156,26 @@ def test_letters_wait_for_a_topic_that_is_down_but_not_for_ever(make_cluster):
     other.launch().wait_ready()
     client.wait_until_done(patient)
     assert [headers["group"] for *_, headers in client.letters(letters)[0]] == [patient.group] * 2
+
+
+@pytest.mark.soak(only=True)
+def test_a_leader_without_its_lease_gives_up_no_letters(make_cluster):
+    cluster = make_cluster(settings=SETTINGS)
+    client = Letters(cluster.bootstrap)
+    topic, letters = client.filled(2), client.receiving(partitions=1)
+    leader = cluster.node(client.leader(topic, 0)[1].node_id)
+    other, third = (node for node in cluster.nodes if node is not leader)
+    cluster.reassign(letters, {0: [other.number]})
+    cluster.wait_in_sync(letters, 1)
+    worker = client.worker(topic, letters)
+    # A dead node refuses connections, which would let the leader renew its lease.
+    other.signal(signal.SIGSTOP)
+    cluster.wait_in_sync(topic, 2)
+    worker.settle(dict.fromkeys(worker.offsets(), REJECT))
+    third.signal(signal.SIGSTOP)
+    # Longer than letters wait for their topic.
+    time.sleep(35)
+    for node in (other, third):
+        node.signal(signal.SIGCONT)
+    client.wait_until_done(worker)
+    assert {value for _, value, _ in client.letters(letters)[0]} == {b"job 0", b"job 1"}, cluster.logs()

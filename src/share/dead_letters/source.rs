@@ -88,7 +88,7 @@ impl<'a, P: Platform> Source<'a, P> {
         Ok(match given.expect("a result for each read") {
             Ok(given) if given.bytes.is_empty() => return Err(unavailable(BrokerError::EndUnknown)),
             Ok(given) => self.open(offset, given.bytes).await,
-            Err(error) if error.is_elsewhere() => return Err(unavailable(error)),
+            Err(error) if error.is_elsewhere() => return Err(DeadLetterError::NotLeader),
             Err(error) => Err(error.to_string()),
         })
     }
