@@ -30,6 +30,8 @@ pub struct SessionKey {
     pub group: Arc<str>,
     /// The core, if clients see each as a broker (`core.endpoints`); else 0.
     pub endpoint: usize,
+    /// The user. Member ids are no secret, and whoever ends a session uses up deliveries of its records.
+    pub principal: Arc<str>,
     /// The member id.
     pub member: Arc<str>,
 }
@@ -137,7 +139,7 @@ pub struct ShareSessions {
 }
 
 fn bytes_of(key: &SessionKey, partitions: &[PartitionKey]) -> usize {
-    SESSION_BYTES + key.group.len() + key.member.len() + size_of_val(partitions)
+    SESSION_BYTES + key.group.len() + key.principal.len() + key.member.len() + size_of_val(partitions)
 }
 
 impl Change<'_> {
@@ -201,6 +203,7 @@ impl ShareSessions {
         let replaced = table.entries.get(key).map(|entry| entry.session.clone());
         if replaced.is_none() {
             let first = SessionKey {
+                principal: Arc::default(),
                 member: Arc::default(),
                 ..key.clone()
             };
@@ -284,6 +287,7 @@ mod tests {
         SessionKey {
             group: group.into(),
             endpoint: 0,
+            principal: format!("User:{member}").into(),
             member: member.into(),
         }
     }

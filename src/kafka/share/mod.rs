@@ -45,6 +45,7 @@ pub fn identify(
     Ok(SessionKey {
         group: id(group, "group")?,
         endpoint: if peer.to_core { service.context.shard } else { 0 },
+        principal: peer.access.principal(),
         member: id(member, "member")?,
     })
 }
