@@ -50,7 +50,10 @@ pub enum ShareError {
     #[error(transparent)]
     Acknowledge(#[from] AcknowledgeError),
     /// The group has no state for the partition.
-    #[error("the share group has not been assigned this partition: join it with ShareGroupHeartbeat first")]
+    #[error(
+        "the share group has no stored state for this partition. If the partition is assigned to it, \
+         __share_group_state has lost the state: stop the group's workers and run `millrace group seek`"
+    )]
     NotInitialized,
     /// The acknowledgements were not committed in time. They may still take effect.
     #[error("the share coordinator has not stored the acknowledgements in share.coordinator.write.timeout.ms")]
@@ -103,6 +106,7 @@ pub struct SharePartitions<P: Platform = LinuxQuic> {
     /// The counters of writes and dead letters.
     totals: RefCell<Totals>,
     store_failures: LogRateLimiter,
+    no_state: LogRateLimiter,
     no_room: LogRateLimiter,
 }
 
@@ -122,6 +126,7 @@ impl<P: Platform> SharePartitions<P> {
             counts: Rc::default(),
             totals: RefCell::default(),
             store_failures: LogRateLimiter::default(),
+            no_state: LogRateLimiter::default(),
             no_room: LogRateLimiter::default(),
         });
         let weak = Rc::downgrade(&shares);

@@ -12,7 +12,7 @@ use millrace_cluster::share::{
 use millrace_engine::{Offset, host::Host};
 
 use super::{
-    SharePartitions,
+    ShareError, SharePartitions,
     instance::{End, Instance},
     start,
 };
@@ -101,6 +101,13 @@ async fn load<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) 
                     }
                     Err(error) => error.to_string(),
                 }
+            }
+            Err(StateError::NotInitialized) => {
+                if let Some(before) = shares.no_state.note() {
+                    let error = ShareError::NotInitialized;
+                    tracing::warn!(?group, partition = %key, before, "refused a share fetch: {error}");
+                }
+                return Err(End::NotInitialized);
             }
             Err(error) => end_after(&error).map_or_else(|| Ok(error.to_string()), Err)?,
         };
