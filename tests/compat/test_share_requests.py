@@ -8,7 +8,7 @@ import pytest
 from compacted import PROMPT, WHOLE_LOG, latest, versions, wait_for, write
 from conftest import Broker
 from faults import Faults, start_cluster
-from group_requests import APIS
+from group_requests import APIS, LEAVE
 from share_requests import ACCEPT, CLOSING, GAP, REJECT, RELEASE, RENEW, SETTINGS, Queue
 from test_command_line import run
 from test_security import ADMIN
@@ -115,14 +115,47 @@ def test_unknown_topics_and_groups_do_not_disturb_others(queue):
 
 def test_a_worker_that_hangs_up_or_never_acknowledges_loses_its_records(broker, make_queue):
     queue = make_queue(broker, share_delivery_count_limit=2)
-    queue.add(3)
+    queue.add(1)
     gone, silent = queue.worker(), queue.worker()
-    assert gone.take() == [(0, 2, 1)]
+    assert gone.take() == [(0, 0, 1)]
     queue.configure(share_record_lock_duration_ms=1_000)
     gone.client.close()
-    assert silent.take(wait_ms=20_000) == [(0, 2, 2)]
-    wait("the records are given up", lambda: queue.start_offset() == 3)
+    assert silent.take(wait_ms=20_000) == [(0, 0, 2)]
+    wait("the record is given up", lambda: queue.start_offset() == 1)
     assert silent.take(**BRIEFLY) == []
+
+
+@pytest.mark.parametrize("limit", [2, 5])
+def test_only_the_record_that_crashes_workers_is_given_up(broker, make_queue, limit):
+    """Four partitions, so that one response has records of the same core and of another."""
+    queue = make_queue(broker, partitions=4, share_delivery_count_limit=limit)
+    worker, accepted = queue.worker(), set()
+    wait("all are loaded", lambda: worker.fetch(**BRIEFLY) == OK and all(queue.start_offset(p) == 0 for p in range(4)))
+    for partition in range(4):
+        queue.add(2, partition)
+    while any(queue.start_offset(partition) < 2 for partition in range(4)):
+        assert worker.fetch(wait_ms=30_000) == OK
+        held = {p: worker.acquired(p) for p in range(4) if worker.acquired(p)}
+        records = {(p, offset) for p, ranges in held.items() for first, last, _ in ranges for offset in range(first, last + 1)}
+        verdict = RELEASE if (0, 0) in records else ACCEPT
+        accepted |= records if verdict == ACCEPT else set()
+        verdicts = {p: [(first, last, verdict) for first, last, _ in ranges] for p, ranges in held.items()}
+        assert worker.send("ShareAcknowledge", verdicts) == OK
+    assert accepted == {(partition, offset) for partition in range(4) for offset in range(2)} - {(0, 0)}
+
+
+def test_a_group_whose_state_is_lost_is_told_how_to_go_on(make_broker, make_queue):
+    broker = make_broker(settings=SETTINGS)
+    queue = make_queue(broker)
+    queue.add(2)
+    queue.client.delete("__share_group_state")
+    worker = queue.worker()
+    assert worker.fetch(wait_ms=30_000) == "UNKNOWN_TOPIC_OR_PARTITION"
+    assert "millrace group seek" in worker.told[0].ErrorMessage
+    wait("the warning", lambda: "millrace group seek" in broker.log_text())
+    assert queue.member.send(MemberEpoch=LEAVE) == OK
+    run(broker, "group", "seek", queue.group, "--topic", queue.topic, "--to", "1")
+    assert worker.take() == [(1, 1, 1)]
 
 
 def test_a_renewal_begins_the_lock_again_with_the_present_duration(broker, make_queue):
@@ -232,8 +265,17 @@ def test_a_worker_needs_the_group_and_the_topic_at_each_request(make_broker, mak
     assert [alice.fetch(), alice.acknowledge()] == [GROUP_DENIED] * 2
     secured.allow("read", "--group", queue.group)
     assert [alice.fetch(), alice.fetch(), alice.acknowledge((0, 0, ACCEPT))] == [TOPIC_DENIED] * 3
+
+    # She cannot end or replace the session of another user's member.
+    other, namesake = queue.worker(ADMIN.values()), queue.worker(("alice", "a"))
+    namesake.id = other.id
+    assert other.take() == [(0, 0, 1)]
+    assert [namesake.acknowledge(ShareSessionEpoch=CLOSING), namesake.fetch(Topics=[])] == [NO_SESSION, OK]
+    assert [namesake.acknowledge(ShareSessionEpoch=CLOSING), other.acknowledge((0, 0, RELEASE))] == [OK, OK]
+    assert other.acknowledge(ShareSessionEpoch=CLOSING) == OK
+
     secured.allow("read", "--topic", queue.topic)
-    assert alice.take() == [(0, 0, 1)]
+    assert alice.take() == [(0, 0, 2)]
 
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(alice.fetch, wait_ms=35_000)

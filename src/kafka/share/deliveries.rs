@@ -129,7 +129,7 @@ async fn visit(service: &Rc<Service>, fetch: &Fetch, parts: Vec<Part<PartitionKe
         };
         let deliveries = ask(service, part.shard, here, Arc::default()).await;
         for delivery in deliveries.iter().flat_map(|(_, delivery)| delivery) {
-            records_left = records_left.saturating_sub(delivery.count());
+            records_left = delivery.leaves_of(records_left);
             room = room.saturating_sub(delivery.records.len());
         }
         all.extend(deliveries);

@@ -196,6 +196,7 @@ mod tests {
         let acquired = ranges.iter().map(|(first, end)| Acquired {
             offsets: Offset(*first)..Offset(*end),
             delivery_count: 1,
+            is_suspect: false,
         });
         let mut bytes = batches.with(&acquired.collect::<Vec<_>>());
         let mut found = Vec::new();

@@ -45,7 +45,8 @@ pub struct Fetch {
     pub is_record_limit: bool,
     /// Most bytes of all partitions.
     pub max_bytes: usize,
-    /// The first batch may exceed `max_bytes` (KIP-74).
+    /// The response has no records yet. Its first batch may exceed `max_bytes` (KIP-74), and may have
+    /// suspect records.
     pub at_least_one: bool,
     /// Longest wait for a first record.
     pub wait: Duration,
@@ -66,6 +67,16 @@ impl Delivery {
     pub fn count(&self) -> usize {
         let each = self.acquired.iter().map(|run| run.offsets.end - run.offsets.start);
         each.sum::<i64>() as usize
+    }
+
+    /// What is left of a response's limit of records after this delivery. Nothing may join suspect
+    /// records, or it would use up its deliveries with them.
+    #[must_use]
+    pub fn leaves_of(&self, max_records: usize) -> usize {
+        match self.acquired.iter().any(|run| run.is_suspect) {
+            true => 0,
+            false => max_records.saturating_sub(self.count()),
+        }
     }
 }
 
@@ -258,6 +269,7 @@ impl<P: Platform> Fetching<'_, P> {
             holder: self.fetch.holder,
             max_records: self.records_left,
             is_record_limit: self.fetch.is_record_limit,
+            has_other_records: !at_least_one,
         };
         let now_ms = replication.context.monotonic_ms();
         let acquired = instance.change(|state| state.acquire(now_ms, demand, &batches.supply));
@@ -268,7 +280,7 @@ impl<P: Platform> Fetching<'_, P> {
             records: batches.with(&acquired),
             acquired,
         };
-        self.records_left = self.records_left.saturating_sub(delivery.count());
+        self.records_left = delivery.leaves_of(self.records_left);
         self.bytes_left = self.bytes_left.saturating_sub(delivery.records.len());
         Ok(Some(delivery))
     }

@@ -18,6 +18,8 @@ pub struct Demand {
     pub max_records: usize,
     /// Whether `max_records` is exact (KIP-1206).
     pub is_record_limit: bool,
+    /// The response already has records of another partition, so it gets no suspect ones.
+    pub has_other_records: bool,
 }
 
 /// What a read of the log has found.
@@ -37,6 +39,8 @@ pub struct Acquired {
     pub offsets: Range<Offset>,
     /// Which delivery this is, from 1.
     pub delivery_count: i16,
+    /// They are near the delivery limit, so the response must get no further records.
+    pub is_suspect: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,6 +54,7 @@ struct Plan {
     steps: Vec<(Range<Offset>, Step)>,
     max_records: usize,
     is_record_limit: bool,
+    has_other_records: bool,
     taken: usize,
     /// The end of the batch from which records were last taken.
     batch_end: Offset,
@@ -116,6 +121,7 @@ impl SharePartition {
                 _ => acquired.push(Acquired {
                     offsets: run.first..run.end,
                     delivery_count: run.delivery_count,
+                    is_suspect: plan.suspect_count.is_some(),
                 }),
             }
         });
@@ -131,6 +137,7 @@ impl SharePartition {
             steps: Vec::new(),
             max_records: demand.max_records,
             is_record_limit: demand.is_record_limit,
+            has_other_records: demand.has_other_records,
             taken: 0,
             batch_end: Offset::MIN,
             suspect_count: None,
@@ -173,7 +180,7 @@ impl SharePartition {
     fn take(&self, plan: &mut Plan, run: &Run, batch_end: Offset, is_new: bool) -> usize {
         let suspect_size = self.suspect_size(run);
         let suspect_count = suspect_size.map(|_| run.delivery_count);
-        if plan.taken > 0 && suspect_count != plan.suspect_count {
+        if (plan.taken > 0 || plan.has_other_records) && suspect_count != plan.suspect_count {
             return 0;
         }
         if let Some(size) = suspect_size {
@@ -205,7 +212,7 @@ impl SharePartition {
     /// only that one is given up. Returns how many go together.
     fn suspect_size(&self, run: &Run) -> Option<usize> {
         let deliveries_max = self.limits.deliveries_max;
-        if run.delivery_count < (deliveries_max - deliveries_max / 2).max(2) {
+        if run.delivery_count < deliveries_max - deliveries_max / 2 {
             return None;
         }
         let is_last = run.delivery_count + 1 >= deliveries_max;

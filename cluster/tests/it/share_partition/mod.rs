@@ -70,6 +70,7 @@ impl Queue {
             holder,
             max_records,
             is_record_limit: self.is_record_limit,
+            has_other_records: false,
         };
         let acquired = self.state.acquire(self.now_ms, demand, &supply).into_iter();
         (acquired.map(|run| (run.offsets.start.0..run.offsets.end.0, run.delivery_count))).collect()

@@ -187,6 +187,7 @@ impl World {
             holder: self.holder(),
             max_records: 1 + self.below(12),
             is_record_limit: self.below(2) == 0,
+            has_other_records: self.below(4) == 0,
         };
         let Some((from, _)) = self.state.acquirable() else {
             return Vec::new();
@@ -213,8 +214,9 @@ impl World {
                 self.model[offset as usize] = (held, run.delivery_count);
                 taken.push(offset);
             }
-            let is_last = run.delivery_count == self.limits.deliveries_max && run.delivery_count > 2;
-            assert!(!is_last || taken.len() == 1, "a last delivery is alone");
+            let is_last = run.delivery_count == self.limits.deliveries_max;
+            let is_alone = taken.len() == 1 && run.is_suspect && !demand.has_other_records;
+            assert!(!is_last || is_alone, "a last delivery is alone");
         }
         assert!(taken.is_sorted() && (!demand.is_record_limit || taken.len() <= demand.max_records));
         let is_passed_over = |offset: &i64| self.has_record(*offset) && self.model[*offset as usize].0 == Fate::Free;
