@@ -1,5 +1,5 @@
-//! A member of the consumer protocol. Like Java's, it sends only the fields that have changed, and all
-//! of them after a failure.
+//! A member of the consumer protocol. Like Java's, it sends only the fields that have changed, and
+//! all of them after a failure.
 
 use std::{collections::BTreeSet, rc::Rc};
 
@@ -19,7 +19,8 @@ struct Consumer {
     shared: Rc<Shared>,
     holdings: Holdings,
     interest: Interest,
-    /// The subscription and the partitions that the coordinator has heard of; `None` after a failure.
+    /// The subscription and the partitions that the coordinator has heard of; `None` after a
+    /// failure.
     reported: Option<(Interest, BTreeSet<PartitionKey>)>,
     /// The last assignment.
     assigned: BTreeSet<PartitionKey>,

@@ -79,8 +79,9 @@ async fn commit(shared: &Rc<Shared>, group: usize, who: Identity, key: Partition
     shared.ask(group, handle).await
 }
 
-/// Delivers a commit of a partition's previous owner again, once a later one has moved on. As in Kafka, a
-/// member may commit any partition in its current epoch, so the commit waits until that is over.
+/// Delivers a commit of a partition's previous owner again, once a later one has moved on. As in
+/// Kafka, a member may commit any partition in its current epoch, so the commit waits until that is
+/// over.
 async fn commit_late(shared: Rc<Shared>, seat: Seat, who: Identity, key: PartitionKey, offset: i64) {
     for _ in 0..20 {
         shared.wire.sleep(20).await;

@@ -1,19 +1,22 @@
-//! Histories of consumer groups (KIP-848), under the faults of `world.rs` and `coordinator_faults.rs`.
+//! Histories of consumer groups (KIP-848), under the faults of `world.rs` and
+//! `coordinator_faults.rs`.
 //!
 //! Members join, leave, die, stand still and go on as zombies, are slow to revoke, and change their
 //! subscriptions, some of which are patterns. One member of each group is static. A topic grows, is
 //! deleted and is created again. One group changes between the classic and the consumer protocol by
-//! rolling restarts. Owners commit all the time, and some commits arrive when the partition has moved.
+//! rolling restarts. Owners commit all the time, and some commits arrive when the partition has
+//! moved.
 //!
-//! A member trusts a response until the coordinator may have removed it: for the session timeout from
-//! its request, or the rebalance timeout if it has to revoke. Checked all the time (`ledger.rs`):
+//! A member trusts a response until the coordinator may have removed it: for the session timeout
+//! from its request, or the rebalance timeout if it has to revoke. Checked all the time
+//! (`ledger.rs`):
 //!
 //! 1. No two members that trust their last response own one partition.
 //! 2. The coordinator has each such member, at the epoch that it was told or a later one.
 //! 3. No commit is accepted below an acknowledged one, and no read gives an earlier offset.
 //!
-//! And in the end: every group is stable in time, each partition has one owner that subscribes to it,
-//! and heartbeats write nothing.
+//! And in the end: every group is stable in time, each partition has one owner that subscribes to
+//! it, and heartbeats write nothing.
 
 mod classic;
 mod consumer;
@@ -58,8 +61,8 @@ const REBALANCE_MS: i64 = GROUP_SESSION_MS + 200;
 const FAULTS_MS: i64 = 8_000;
 /// Time between two changes of the protocol that new members of [`MIGRATING`] speak, ms.
 const PHASE_MS: i64 = 1_600;
-/// Longest time from the end of the faults until all groups are stable, ms: a member stands still, its
-/// session ends, its static successor joins, and others revoke.
+/// Longest time from the end of the faults until all groups are stable, ms: a member stands still,
+/// its session ends, its static successor joins, and others revoke.
 const STABLE_MS: i64 = 3 * GROUP_SESSION_MS + 2 * REBALANCE_MS;
 
 /// What a member may subscribe to: names, a pattern, and the topics that this comes to.

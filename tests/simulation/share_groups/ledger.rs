@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use millrace::share::partitions::Delivery;
 use millrace_cluster::{
-    metadata::NodeId,
+    metadata::{Image, NodeId},
     share::partition::{Holder, Verdict},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
@@ -18,13 +18,38 @@ use crate::{
     tally::Tally,
 };
 
+/// What locks last for. A leader without followers begins again in the same epoch when it gets one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Leadership {
+    leader: NodeId,
+    epoch: LeaderEpoch,
+    has_followers: bool,
+}
+
+impl Leadership {
+    /// That of `node`, who may not be the leader.
+    pub(super) fn of(node: NodeId, image: &Image, key: PartitionKey) -> Self {
+        let partition = image.partition(&key.topic, key.partition).expect("it was founded");
+        Self {
+            leader: node,
+            epoch: partition.leader_epoch,
+            has_followers: partition.replicas.len() > 1,
+        }
+    }
+
+    /// Whether it is that of the latest metadata. A broker may not know that it is not.
+    pub(super) fn has_lasted(self, latest: &Image, key: PartitionKey) -> bool {
+        self == Self::of(self.leader, latest, key)
+    }
+}
+
 /// A fetch or acknowledgement of one partition, as it arrives at a broker.
 pub(super) struct Request {
     pub(super) group: usize,
     pub(super) key: PartitionKey,
     pub(super) holder: Holder,
-    /// The broker, and the leader epoch that it knows.
-    pub(super) leadership: (NodeId, LeaderEpoch),
+    /// As that broker knows it.
+    pub(super) leadership: Leadership,
     pub(super) event: u64,
     pub(super) at: i64,
 }
@@ -39,7 +64,7 @@ pub(super) enum Answer {
 #[derive(Clone, Copy, Debug)]
 struct Lock {
     holder: Holder,
-    leadership: (NodeId, LeaderEpoch),
+    leadership: Leadership,
     /// It does not expire earlier.
     until: i64,
 }
@@ -54,9 +79,9 @@ struct Fate {
     accepts: usize,
     rejects: usize,
     /// The event at which a broker first confirmed an acceptance or rejection, and that broker.
-    confirmed: Option<(u64, (NodeId, LeaderEpoch))>,
-    /// A confirmed verdict of the worker that had the lock. That of another worker is confirmed, too,
-    /// if the record is below the start offset.
+    confirmed: Option<(u64, Leadership)>,
+    /// A confirmed verdict of the worker that had the lock. That of another worker is confirmed,
+    /// too, if the record is below the start offset.
     decided: Option<Verdict>,
     dead_letters: usize,
     has_letter_without_copy: bool,
@@ -68,7 +93,8 @@ pub(super) struct Ledger {
     events: u64,
     /// Sessions that have ended. A fetch may return records that this has already released.
     parted: BTreeSet<Holder>,
-    /// The log start offsets that leaders were asked for. The next leader may have the records still.
+    /// The log start offsets that leaders were asked for. The next leader may have the records
+    /// still.
     pub(super) deleted_below: BTreeMap<PartitionKey, Offset>,
     /// All start offsets were seen at the log ends.
     pub(super) is_drained: bool,
@@ -99,7 +125,7 @@ impl Ledger {
         self.events
     }
 
-    /// `has_lasted` says that the leader epoch is still that of the request.
+    /// `has_lasted` says that the leadership is still that of the request.
     pub(super) fn deliver(
         &mut self,
         request: &Request,

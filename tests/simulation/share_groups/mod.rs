@@ -1,8 +1,10 @@
 //! Histories of share groups, under the faults of `world.rs` and `coordinator_faults.rs`. Share
-//! partitions, their stored state, dead letters and the group coordinator are the code that brokers run.
+//! partitions, their stored state, dead letters and the group coordinator are the code that brokers
+//! run.
 //!
-//! Workers accept, release, reject and renew, outlast their locks, hang up and die. Some records are
-//! released by all. One partition has transactions, one loses its oldest records, and one is compacted.
+//! Workers accept, release, reject and renew, outlast their locks, hang up and die. Some records
+//! are released by all. One partition has transactions, one loses its oldest records, and one is
+//! compacted.
 //!
 //! Checked all the time (`ledger.rs`):
 //!
@@ -11,9 +13,10 @@
 //!    refused. A new leader drops the locks.
 //! 3. No marker is delivered, and no aborted record to the group that reads committed ones.
 //!
-//! And in the end: the start offsets reach the log ends, and stay there through a crash of all brokers.
-//! Every record was accepted, rejected or delivered as often as allowed. The last two kinds have a dead
-//! letter, and no others do. After AlterShareGroupOffsets records come from the new offset.
+//! And in the end: the start offsets reach the log ends, and stay there through a crash of all
+//! brokers. Every record was accepted, rejected or delivered as often as allowed. The last two
+//! kinds have a dead letter, and no others do. After AlterShareGroupOffsets records come from the
+//! new offset.
 
 mod ledger;
 mod producers;

@@ -92,8 +92,8 @@ async fn write_plainly(shared: Rc<Shared>, until: i64) {
     }
 }
 
-/// Deletes about as many records as were written, so the log start offset now and then overtakes the
-/// workers.
+/// Deletes about as many records as were written, so the log start offset now and then overtakes
+/// the workers.
 fn delete_oldest(shared: &Shared, key: PartitionKey) {
     let mut rng = SimRng::new(shared.wire.below(u64::MAX));
     if let Some(leader) = shared.wire.cluster.leader(key)

@@ -1,5 +1,5 @@
-//! A member of a share group. It does what the handlers of ShareFetch and ShareAcknowledge would, and
-//! tells the ledger from the broker's side, so a lost response hides nothing.
+//! A member of a share group. It does what the handlers of ShareFetch and ShareAcknowledge would,
+//! and tells the ledger from the broker's side, so a lost response hides nothing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,12 +19,12 @@ use millrace_engine::{Offset, PartitionKey, host::Host};
 
 use super::{
     COORDINATOR, GROUPS, Shared,
-    ledger::{Answer, Request},
+    ledger::{Answer, Leadership, Request},
 };
 use crate::{
     cluster::{Member, NODES},
     heartbeats::{self, keys_of},
-    logs::{self, leader_epoch},
+    logs,
     node::{LOCK_MS, TABLE_NAME, TOPIC_NAME},
     wire::{PATIENCE_MS, To},
 };
@@ -232,16 +232,10 @@ fn arrive(shared: &Shared, member: &Member, (group, holder): (usize, Holder), ke
         group,
         key,
         holder,
-        leadership: (member.context.shared.node_id, leader_epoch(member, key)),
+        leadership: Leadership::of(member.context.shared.node_id, &member.context.view().image, key),
         event: shared.ledger.borrow_mut().event(),
         at: shared.wire.now(),
     }
-}
-
-/// Whether the leader epoch of a request is still the latest. A broker may not know that it is not.
-fn has_lasted(shared: &Shared, request: &Request) -> bool {
-    let (image, key) = (shared.wire.cluster.image(), request.key);
-    (image.partition(&key.topic, key.partition)).is_some_and(|p| p.leader_epoch == request.leadership.1)
 }
 
 async fn fetch(shared: Rc<Shared>, member: Member, group: usize, fetch: Fetch) -> Vec<(PartitionKey, Delivery)> {
@@ -255,7 +249,7 @@ async fn fetch(shared: Rc<Shared>, member: Member, group: usize, fetch: Fetch) -
     for (key, result) in results {
         match result {
             Ok(delivery) => {
-                let has_lasted = has_lasted(&shared, &requests[&key]);
+                let has_lasted = requests[&key].leadership.has_lasted(&shared.wire.cluster.image(), key);
                 shared.check(|ledger, now| ledger.deliver(&requests[&key], has_lasted, &delivery, now));
                 deliveries.push((key, delivery));
             }
@@ -291,7 +285,7 @@ async fn acknowledge(
     let request = arrive(&shared, &member, who, key);
     let locked_until = shared.ledger.borrow_mut().begin_acknowledgement(&request, &verdicts);
     let result = member.shares.acknowledge(GROUPS[who.0], key, who.1, &runs).await;
-    let has_lasted = has_lasted(&shared, &request);
+    let has_lasted = request.leadership.has_lasted(&shared.wire.cluster.image(), key);
     let answer = match result {
         Ok(()) => Answer::Confirmed,
         Err(ShareError::Acknowledge(error)) => Answer::Refused(error.to_string()),

@@ -1,5 +1,6 @@
-//! After any cut groups have their offsets and members, no partition has two owners, and the members
-//! go on to a stable group. That holds also if the snapshot has changes that the log had refused.
+//! After any cut groups have their offsets and members, no partition has two owners, and the
+//! members go on to a stable group. That holds also if the snapshot has changes that the log had
+//! refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -250,7 +251,8 @@ fn change_in_vain(bench: &mut Bench, mut members: Vec<Scripted>) -> Vec<Scripted
     members
 }
 
-/// The members go on with a coordinator that has just loaded, until those that stay have all partitions.
+/// The members go on with a coordinator that has just loaded, until those that stay have all
+/// partitions.
 async fn go_on(wire: &Wire, mut members: Vec<Scripted>) -> Result<(), String> {
     members.retain(|member| member.request.group != UPGRADED);
     for _ in 0..10 {

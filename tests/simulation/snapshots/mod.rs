@@ -1,8 +1,8 @@
 //! A crash at every batch of a snapshot, for consumer groups, share groups and share state.
 //!
-//! A crash leaves the old log with the first batches of the snapshot behind it. The coordinators write
-//! both here, and each such log is then given to the real runtime to load. Cuts are made at every
-//! record, since a batch may end at any.
+//! A crash leaves the old log with the first batches of the snapshot behind it. The coordinators
+//! write both here, and each such log is then given to the real runtime to load. Cuts are made at
+//! every record, since a batch may end at any.
 
 mod groups;
 mod share_state;
@@ -23,7 +23,8 @@ use crate::{
     wire::{To, Wire},
 };
 
-/// The logs that a crash may leave: the old one with each part of the snapshot, and the snapshot alone.
+/// The logs that a crash may leave: the old one with each part of the snapshot, and the snapshot
+/// alone.
 fn remains(old: &[NewRecord], snapshot: &[NewRecord]) -> Vec<Vec<NewRecord>> {
     let cuts = (0..=snapshot.len()).map(|cut| [old, &snapshot[..cut]].concat());
     cuts.chain([snapshot.to_vec()]).collect()
