@@ -2,15 +2,17 @@
 
 import re
 import subprocess
+import threading
 
 from confluent_kafka import KafkaError, KafkaException
-from confluent_kafka.admin import AdminClient, ConfigResource
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from frozen_folders import AUTHORIZER
 from group_requests import GroupClient, Member
 from kafka_tools import needs_java
 from kafka_tools import run as java
-from test_command_line import run, shown
+from test_command_line import run, shown, wait
 from test_feature_levels import PREVIOUS, needs_previous
+from test_security import ADMIN, client, command_config, start
 
 TOPIC = "errors.deadletterqueue.topic.name"
 COPY = "errors.deadletterqueue.copy.record.enable"
@@ -106,6 +108,47 @@ def test_dead_letters_need_the_rights_of_what_they_do(make_broker):
     assert "Read on all topics" in refusal(f"{TOPIC}=secret")
     run(broker, "config", "set", "group", "g", "share.delivery.count.limit=3")
     assert own(broker, "g") == {TOPIC: "dlq.g", COPY: "true", "share.delivery.count.limit": "3"}
+
+
+def test_two_changes_at_once_copy_no_records_to_a_users_own_topic(make_broker, tmp_path):
+    broker = start(make_broker, "SASL_PLAINTEXT", **AUTHORIZER, super_users="User:admin")
+    as_admin = command_config(tmp_path, client(broker, **ADMIN))
+    run(broker, "user", "add", "bob", *as_admin, input="secret\n")
+    run(broker, "topic", "create", "dlq.bob", *as_admin)
+    run(broker, "acl", "add", "--user", "bob", "--operation", "alter-configs", "--group", "g", *as_admin)
+    run(broker, "acl", "add", "--user", "bob", "--operation", "write", "--topic", "dlq.bob", *as_admin)
+    admin = AdminClient(client(broker, **ADMIN))
+
+    def change(user, settings):
+        entries = [ConfigEntry(*pair, incremental_operation=AlterConfigOpType.SET) for pair in settings.items()]
+        (done,) = user.incremental_alter_configs([ConfigResource("group", "g", incremental_configs=entries)]).values()
+        return done.exception(60) is None
+
+    is_over, accepted = threading.Event(), []
+
+    def insist():
+        bob = AdminClient(client(broker, **{"sasl.username": "bob", "sasl.password": "secret"}))
+        while not is_over.is_set():
+            accepted.append(change(bob, {TOPIC: "dlq.bob"}))
+
+    threads = [threading.Thread(target=insist) for _ in range(2)]
+    for thread in threads:
+        thread.start()
+    try:
+        for _ in range(30):
+            assert change(admin, {TOPIC: "dlq.bob", COPY: "false"})
+            before = sum(accepted)
+            wait("a change of bob's", lambda before=before: sum(accepted) > before + 2)
+            assert change(admin, {TOPIC: "dlq.secure", COPY: "true"})
+            before = len(accepted)
+            wait("those under way", lambda before=before: len(accepted) > before + 2)
+            (described,) = admin.describe_configs([ConfigResource("group", "g")]).values()
+            settings = described.result(60)
+            assert (settings[TOPIC].value, settings[COPY].value) != ("dlq.bob", "true")
+    finally:
+        is_over.set()
+        for thread in threads:
+            thread.join()
 
 
 @needs_java

@@ -12,7 +12,8 @@ use millrace_net::kafka::{
     messages::{
         AlterConfigsRequest, AlterConfigsResponse, DescribeConfigsRequest, DescribeConfigsResponse,
         IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs,
-        describe_configs::DescribeConfigsResult, incremental_alter_configs,
+        describe_configs::DescribeConfigsResult,
+        incremental_alter_configs::{self, AlterConfigsResource, AlterableConfig},
     },
 };
 
@@ -21,6 +22,10 @@ use crate::{
     config::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC},
     kafka::common::configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC},
 };
+
+/// Operations of IncrementalAlterConfigs.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
 
 /// An error code with its message.
 type Denial = (ResponseError, Option<ByteString>);
@@ -86,14 +91,40 @@ impl<'a> Changes<'a> {
         }
         // Also without a topic, which another request may be setting right now.
         let starts_copying = copy.eq_ignore_ascii_case("true") && (is_new_copy || is_new_topic && !topic.is_empty());
-        let reads_all = || {
-            let reads = |name: &str| ask.would(Operation::Read, ResourceType::Topic, name);
-            ask.topic(Operation::Read, "*") && view.image.topics().all(|topic| reads(&topic.name))
-        };
-        if starts_copying && !self.reads_all_topics.get_or_init(reads_all) {
+        if starts_copying && !(ask.topic(Operation::Read, "*") && self.reads_all_topics()) {
             return denied("Copying records to a dead-letter topic needs Read on all topics.");
         }
         Ok(())
+    }
+
+    fn reads_all_topics(&self) -> bool {
+        let reads = |name: &str| self.ask.would(Operation::Read, ResourceType::Topic, name);
+        let view = self.ask.service.context.view();
+        *(self.reads_all_topics).get_or_init(|| reads("*") && view.image.topics().all(|topic| reads(&topic.name)))
+    }
+
+    /// Makes a change of one dead-letter setting also state the other, as it was judged. Another
+    /// request may change that first, and the pair would then copy records that this client may not
+    /// read.
+    fn complete(&self, resource: &mut AlterConfigsResource) {
+        let names = |setting: &&str| resource.configs.iter().any(|config| config.name == **setting);
+        let missing: Vec<&str> = [DEAD_LETTER_TOPIC, DEAD_LETTER_COPY]
+            .into_iter()
+            .filter(|s| !names(s))
+            .collect();
+        let is_judged = resource.resource_type == GROUP && self.ask.service.clients.authorizer.is_on;
+        if let [other] = missing[..]
+            && is_judged
+            && !self.reads_all_topics()
+        {
+            let view = self.ask.service.context.view();
+            let value = (view.image.group_configs(&resource.resource_name)).and_then(|own| own.get(other));
+            resource.configs.push(AlterableConfig {
+                name: other.into(),
+                config_operation: if value.is_some() { SET } else { DELETE },
+                value: value.map(|value| value.as_str().into()),
+            });
+        }
     }
 }
 
@@ -136,7 +167,6 @@ impl Guarded for AlterConfigsRequest {
 
 impl Guarded for IncrementalAlterConfigsRequest {
     fn guard(&mut self, _: i16, ask: &Ask) -> Guard<IncrementalAlterConfigsResponse> {
-        const DELETE: i8 = 1;
         let changes = Changes::new(ask);
         let denied = take_failing(&mut self.resources, |r| {
             changes.check(r.resource_type, &r.resource_name, |name| {
@@ -145,6 +175,9 @@ impl Guarded for IncrementalAlterConfigsRequest {
                 Some(value.unwrap_or_default())
             })
         });
+        self.resources
+            .iter_mut()
+            .for_each(|resource| changes.complete(resource));
         Guard::without(
             denied,
             |response: &mut IncrementalAlterConfigsResponse, (resource, denial)| {
