@@ -8,6 +8,7 @@ use millrace_cluster::{
     group::{
         Coordinator, GroupError,
         modern::{Job, ShareWork},
+        pattern::{Pattern, PatternError},
     },
     share::state::StateError,
 };
@@ -58,6 +59,12 @@ impl<P: Platform> Jobs<P> {
                 }
             });
         }
+    }
+
+    /// Checks a pattern on a helper thread: a long one takes tens of milliseconds to compile.
+    pub(super) async fn check_pattern(&self, host: &P::Host, text: String) -> Result<(), PatternError> {
+        let _turn = self.resolving.acquire(1).await;
+        host.spawn_blocking(move || Pattern::check(&text)).await
     }
 
     async fn run(&self, host: &P::Host, groups: &Groups<P>, job: Job) {

@@ -52,6 +52,11 @@ impl<P: Platform> GroupsDriver<P> {
             false => GroupType::Consumer,
         };
         self.check_enabled(replication, of_type).await?;
+        let states_pattern = |text: &&String| !text.is_empty() && heartbeat.member_epoch >= 0;
+        if let Some(text) = heartbeat.pattern.as_ref().filter(states_pattern).cloned() {
+            self.jobs.check_pattern(&replication.context.host, text).await?;
+        }
+        heartbeat.is_pattern_checked = true;
         let groups = self.find_or_create(replication, &heartbeat.group).await?;
         heartbeat.settings = replication.context.group_settings(&heartbeat.group);
         let result: HeartbeatResult = match groups.with(|state, now| state.quick_heartbeat(&heartbeat, now)) {

@@ -72,6 +72,7 @@ impl ModernGroup {
             }
         };
         if let Some(text) = &profile.pattern
+            && !heartbeat.is_pattern_checked
             && self.roster.subscriptions.pattern(text).is_none()
         {
             Pattern::check(text)?;

@@ -43,6 +43,8 @@ pub struct Heartbeat {
     pub topics: Option<Vec<String>>,
     /// The regular expression that it subscribes to; an empty one removes it.
     pub pattern: Option<String>,
+    /// Whether the driver has found `pattern` valid, so that it need not be compiled on the shard.
+    pub is_pattern_checked: bool,
     /// Name of the assignor that it prefers.
     pub assignor: Option<String>,
     /// The partitions that it owns, in any order.
