@@ -136,6 +136,9 @@ impl Coordinator {
         if modern.group_type() == GroupType::Share && !self.has_room_to(id, Need::ShareTopics, uncounted) {
             return Err(GroupError::NoRoomForOffsets.into());
         }
+        if !self.has_room_to(id, Need::Growth, uncounted) {
+            return Err(GroupError::NoRoom.into());
+        }
         let (result, effects) = self.run(id, &mut modern, uncounted, now, act);
         let result = result?;
         self.modern.created += 1;
@@ -192,10 +195,13 @@ impl Coordinator {
         now: i64,
         act: impl FnOnce(&mut ModernGroup, &mut Step<'_>) -> T,
     ) -> (T, Effects) {
+        let left = ModernGroup::BYTES_MAX.saturating_sub(modern.members_bytes());
         let mut step = Step {
             around: &self.modern.around,
             now,
-            has_room: &|need, more| self.has_room_to(id, need, if more > 0 { more + uncounted } else { 0 }),
+            has_room: &|need, more| {
+                more <= left && self.has_room_to(id, need, if more > 0 { more + uncounted } else { 0 })
+            },
             effects: Effects::default(),
         };
         (act(modern, &mut step), step.effects)

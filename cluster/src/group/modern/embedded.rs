@@ -16,6 +16,8 @@ use crate::{
 
 /// The latest version of both. Later ones only add fields at the end.
 const VERSION_MAX: i16 = 3;
+/// Topics of a subscription, as in a heartbeat's array. In memory a name takes 24 bytes more.
+const TOPICS_MAX: i32 = 100_000;
 
 pub(super) struct Subscription {
     pub(super) topics: Vec<String>,
@@ -27,7 +29,8 @@ pub(super) struct Subscription {
 pub(super) fn subscription(bytes: &[u8], image: &Image) -> Option<Subscription> {
     let mut from = Reader(bytes);
     let version = from.i16().filter(|version| *version >= 0)?;
-    let topics = (0..from.i32()?).map(|_| from.string()).collect::<Option<_>>()?;
+    let count = from.i32().filter(|count| *count <= TOPICS_MAX)?;
+    let topics = (0..count).map(|_| from.string()).collect::<Option<_>>()?;
     has_user_data(&mut from)?;
     let owned = if version >= 1 {
         partitions(&mut from, image)?

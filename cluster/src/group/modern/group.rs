@@ -40,6 +40,10 @@ pub struct ModernGroup {
 }
 
 impl ModernGroup {
+    /// Limit of [`members_bytes`](Self::members_bytes), whatever the node's memory. A whole group
+    /// may be written as one batch, which has to fit into a frame between nodes.
+    pub(crate) const BYTES_MAX: usize = 128 << 20;
+
     /// A group without members. Its epochs begin at 1, since a member that states 0 is joining.
     pub(crate) fn new(id: &str, group_type: GroupType, incarnation: u64, now: i64) -> Self {
         Self {
@@ -155,7 +159,12 @@ impl ModernGroup {
 
     /// Memory of the group and its members, bytes.
     pub(crate) fn members_bytes(&self) -> usize {
-        size_of::<Self>() + self.keys.group().len() + self.roster.bytes()
+        size_of::<Self>() + self.keys.group().len() + self.roster.bytes() + self.roster.len() * self.key_bytes()
+    }
+
+    /// The copies of the group's id in the keys of one member's three records and its pattern's.
+    pub(super) fn key_bytes(&self) -> usize {
+        4 * self.keys.group().len()
     }
 
     /// The topics that members subscribe to; `None` while a pattern is not resolved.

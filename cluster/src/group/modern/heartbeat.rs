@@ -175,11 +175,15 @@ impl ModernGroup {
             return Err(GroupError::GroupFull);
         }
         let mut more = (profile.bytes(id)).saturating_sub(earlier.map_or(0, |m| m.profile.bytes(&m.id)));
+        more += earlier.map_or(self.key_bytes(), |_| 0);
         if !self.roster.subscriptions.has_list(&profile.topics) {
             let topics = profile.topics.iter().filter_map(|name| step.around.image.topic(name));
             let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
             more += list_bytes(&profile.topics);
             more += partitions.saturating_sub(self.roster.target_partitions()) * PARTITION_BYTES;
+        }
+        if more > 0 && self.members_bytes() + more > Self::BYTES_MAX {
+            return Err(GroupError::GroupFull);
         }
         let need = earlier.map_or(Need::NewMember, |_| Need::Growth);
         (step.has_room)(need, more).then_some(()).ok_or(GroupError::NoRoom)

@@ -106,13 +106,15 @@ impl Profile {
         }
     }
 
-    /// Memory of a member with this profile and id, bytes, without its topics and partitions.
+    /// Memory of a member with this profile and id, bytes, without its partitions. Members share
+    /// equal lists of topics, but each one's record has a copy, which a snapshot holds in memory.
     pub(super) fn bytes(&self, id: &str) -> usize {
         let optional = [&self.instance_id, &self.rack, &self.pattern];
         let names = optional.into_iter().flatten().map(String::len).sum::<usize>();
         let protocols = self.classic.as_ref().map_or(0, |classic| classic.protocols.bytes());
+        let topics = self.topics.iter().map(|name| name.len() + 1).sum::<usize>();
         // The ids are in maps, too.
-        MEMBER_BYTES + 4 * id.len() + 2 * names + self.client_id.len() + self.client_host.len() + protocols
+        MEMBER_BYTES + 4 * id.len() + 2 * names + self.client_id.len() + self.client_host.len() + protocols + topics
     }
 }
 

@@ -93,6 +93,9 @@ impl ModernGroup {
                 member.assigned = held.iter().map(|partition| (*partition, generation)).collect();
                 member.target = Arc::new(assignment_of(held));
             });
+            if self.members_bytes() > Self::BYTES_MAX {
+                return Err("its members would take more than 128 MiB; stop some of them first");
+            }
         }
         self.roster.revoke_contested();
         self.begin_sessions(now);

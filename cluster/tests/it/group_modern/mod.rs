@@ -6,6 +6,7 @@ mod histories;
 mod migration;
 mod offsets;
 mod shares;
+mod sizes;
 mod storage;
 
 use std::{collections::HashMap, sync::Arc};
