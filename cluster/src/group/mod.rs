@@ -11,12 +11,14 @@ pub mod assignors;
 pub mod classic;
 pub mod coordinator;
 mod error;
+mod fields;
 pub mod member;
 pub mod modern;
 pub mod offsets;
 pub mod pattern;
 pub mod pending;
 pub mod records;
+mod requests;
 pub mod settings;
 
 pub use coordinator::{Coordinator, GroupConfig, GroupMemory, Output, ReplyId};

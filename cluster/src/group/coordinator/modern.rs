@@ -13,8 +13,8 @@ use super::{
         classic::{Group, GroupState, group_bytes},
         error::GroupError,
         modern::{
-            Assigned, Effects, GroupType, Heartbeat, HeartbeatError, HeartbeatResult, Job, MayDescribe, ModernGroup,
-            Need, Resolved, ShareChange, ShareWork, Step, Surroundings, records::Entry,
+            Assigned, ClassicGroup, Effects, GroupType, Heartbeat, HeartbeatError, HeartbeatResult, Job, MayDescribe,
+            ModernGroup, Need, Resolved, ShareChange, ShareWork, Step, Surroundings, records::Entry,
         },
         records,
         settings::GroupSettings,
@@ -116,6 +116,12 @@ impl Coordinator {
         };
         let mut modern = ModernGroup::new(id, wanted, self.modern.created + 1, now);
         if let Some(classic) = classic {
+            let classic = ClassicGroup {
+                generation: classic.generation,
+                protocol_type: classic.protocol_type.as_deref(),
+                protocol: classic.protocol.as_deref(),
+                members: &classic.members,
+            };
             let upgraded = modern.upgrade(classic, &heartbeat.settings, self.modern.around.image(), now);
             upgraded.map_err(|reason| HeartbeatError::NoUpgrade { reason })?;
         }
@@ -273,7 +279,15 @@ impl Coordinator {
         let before = self.replace_type(id, GroupType::Consumer.name(), now);
         let modern = before.and_then(|group| group.modern).expect("it is a consumer group");
         let group = self.groups.get_mut(id).expect("just replaced");
-        modern.downgrade(group, self.modern.around.image());
+        group.generation = modern.assignment_epoch();
+        for member in modern.classic_members(self.modern.around.image()) {
+            if let Some(instance) = &member.instance_id {
+                group.instances.insert(instance.clone(), member.id.clone());
+            }
+            group.members.insert(member);
+        }
+        group.protocol = group.members.vote();
+        group.leader = modern.members().next().map(|member| member.id.clone());
         if !group.members.is_empty() {
             group.rebalance_deadline = now + group.rebalance_timeout_ms();
             group.enter(GroupState::PreparingRebalance, now);

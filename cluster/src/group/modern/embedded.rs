@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{Assignment, member::Partition, target::partition_count};
 use crate::{
-    group::records::{Reader, put_string},
+    group::fields::{Reader, put_string},
     metadata::Image,
 };
 

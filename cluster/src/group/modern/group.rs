@@ -9,8 +9,8 @@ use super::{
 use crate::group::{
     GroupError,
     assignors::{Assignor, SIMPLE},
-    coordinator::Caller,
     offsets::Committed,
+    requests::Caller,
     settings::GroupSettings,
 };
 

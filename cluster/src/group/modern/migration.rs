@@ -15,9 +15,8 @@ use super::{
 use crate::{
     group::{
         GroupError,
-        classic::Group,
-        coordinator::{Caller, Join, Joined, Synced},
-        member::{Member, Protocols},
+        member::{Member, Members, Protocols},
+        requests::{Caller, Join, Joined, Synced},
         settings::GroupSettings,
     },
     metadata::Image,
@@ -25,6 +24,15 @@ use crate::{
 
 /// Their members need no user data in an assignment, although librdkafka's leader puts some there.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
+/// What an upgrade takes from a classic group.
+#[derive(Clone, Copy)]
+pub(crate) struct ClassicGroup<'a> {
+    pub(crate) generation: i32,
+    pub(crate) protocol_type: Option<&'a str>,
+    pub(crate) protocol: Option<&'a str>,
+    pub(crate) members: &'a Members,
+}
 
 /// The subscription under a member's preferred protocol.
 fn preferred(protocols: &Protocols, image: &Image) -> Option<Subscription> {
@@ -59,7 +67,7 @@ impl ModernGroup {
     /// Why the group has to stay classic.
     pub(crate) fn upgrade(
         &mut self,
-        classic: &Group,
+        classic: ClassicGroup<'_>,
         settings: &Arc<GroupSettings>,
         image: &Image,
         now: i64,
@@ -74,7 +82,7 @@ impl ModernGroup {
         if !settings.consumer.migration_policy.allows_upgrade() {
             return Err("group.consumer.migration.policy does not allow it; stop the classic members first");
         }
-        if classic.protocol_type.as_deref() != Some(GroupType::Consumer.name()) {
+        if classic.protocol_type != Some(GroupType::Consumer.name()) {
             return Err("its members are not consumers; use another group.id");
         }
         if classic.members.len() > settings.consumer.max_size {
@@ -83,7 +91,7 @@ impl ModernGroup {
         for member in classic.members.iter() {
             let (profile, mut held) = profile_of(member, image).ok_or(UNREADABLE)?;
             let (assigned, has_user_data) = embedded::assignment(&member.assignment, image).ok_or(UNREADABLE)?;
-            if has_user_data && !STANDARD_ASSIGNORS.contains(&classic.protocol.as_deref().unwrap_or_default()) {
+            if has_user_data && !STANDARD_ASSIGNORS.contains(&classic.protocol.unwrap_or_default()) {
                 return Err("its members use a custom assignor; change them to a standard one first");
             }
             held.extend(assigned);
@@ -115,16 +123,11 @@ impl ModernGroup {
             && self.settings.consumer.migration_policy.allows_downgrade()
     }
 
-    /// Gives a classic group this one's epoch and classic members.
-    pub(crate) fn downgrade(&self, group: &mut Group, image: &Image) {
-        group.generation = self.assignment_epoch;
-        for member in self.members() {
-            let profile = &member.profile;
-            let Some(classic) = &profile.classic else { continue };
-            if let Some(instance) = &profile.instance_id {
-                group.instances.insert(instance.clone(), member.id.clone());
-            }
-            group.members.insert(Member {
+    /// Its classic members as those of a classic group.
+    pub(crate) fn classic_members(&self, image: &Image) -> impl Iterator<Item = Member> {
+        self.members().filter_map(|member| {
+            let (profile, classic) = (&member.profile, member.profile.classic.as_ref()?);
+            Some(Member {
                 id: member.id.clone(),
                 instance_id: profile.instance_id.clone(),
                 client_id: profile.client_id.clone(),
@@ -137,10 +140,8 @@ impl ModernGroup {
                 awaiting_sync: None,
                 has_hung_up: false,
                 session_deadline: member.session_deadline,
-            });
-        }
-        group.protocol = group.members.vote();
-        group.leader = self.members().next().map(|member| member.id.clone());
+            })
+        })
     }
 
     /// Handles JoinGroup. An error may come with the member id to use.

@@ -24,6 +24,7 @@ mod storage;
 mod subscriptions;
 mod target;
 
+pub(crate) use self::migration::ClassicGroup;
 pub(super) use self::step::{Effects, Need, Step, Surroundings};
 pub use self::{
     group::ModernGroup,

@@ -33,7 +33,7 @@ use super::{
 use crate::{
     group::{
         assignors::Assignor,
-        records::{Reader, put_string},
+        fields::{Reader, put_string},
     },
     record_fields::{for_each_tagged, put_tagged, put_varint, varint},
 };
