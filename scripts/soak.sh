@@ -28,6 +28,8 @@ if [ $# -gt 1 ] || [[ ! "${1:-60}" =~ ^[0-9]+$ ]]; then
   exit 2
 fi
 until=$((SECONDS + ${1:-60} * 60))
+# More of the first seeds than CI runs.
+MILLRACE_SEEDS=60 cargo test --quiet -p millrace --test simulation
 # Other seeds in each run.
 from=$(date +%s)
 while [ "$SECONDS" -lt "$until" ]; do
@@ -35,7 +37,7 @@ while [ "$SECONDS" -lt "$until" ]; do
   export MILLRACE_SEEDS_FROM=$from
   cargo run --quiet -p millrace-sim -- --seeds 5000 --from "$from"
   cargo test --quiet -p millrace-engine --test it
-  cargo test --quiet -p millrace --test simulation
+  MILLRACE_SEEDS=60 cargo test --quiet -p millrace --test simulation
   MILLRACE_TEST_GROUP_SEEDS=2000 cargo test --quiet -p millrace-cluster --test it histories
   cargo build --quiet
   MILLRACE_SEEDS=5000 cargo test --quiet -p millrace-client --test it -- seeded scripted
