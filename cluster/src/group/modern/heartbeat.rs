@@ -28,7 +28,8 @@ impl ModernGroup {
         let owned = heartbeat.owned_partitions();
         let knows_assignment = || {
             let is_assigned = |owned: &BTreeSet<Partition>| owned.iter().eq(member.assigned.keys());
-            member.is_told && (!heartbeat.is_full() || owned.as_ref().is_some_and(is_assigned))
+            self.is_informed(member, owned.as_ref())
+                && (!heartbeat.is_full() || owned.as_ref().is_some_and(is_assigned))
         };
         // While the log takes no records, the group's work is no reason to refuse a member that has
         // none.
@@ -39,9 +40,16 @@ impl ModernGroup {
             && knows_assignment()
             && member.profile.updated(heartbeat) == *member.profile
             && (member.disowned_ms.is_none() || owned.is_none())
-            && (!self.can_reconcile(member, owned.as_ref(), now) || self.is_taking_up(member, owned.as_ref(), now))
+            && !self.can_reconcile(member, owned.as_ref(), now)
             && !has_work();
         is_quick.then(|| self.respond(around, heartbeat, owned.as_ref(), heartbeat.is_full(), now))
+    }
+
+    /// Whether a member is known to have its assignment. A change within an epoch is repeated until
+    /// the member confirms it, because librdkafka drops a late response and does not ask again.
+    fn is_informed(&self, member: &ModernMember, owned: Owned<'_>) -> bool {
+        let has_confirmed = member.phase != Phase::Unrevoked && (member.given_ms.is_none() || member.lists_all(owned));
+        member.is_told && (self.is_share() || has_confirmed)
     }
 
     fn has_work(&self, around: &Surroundings, member: &ModernMember, now: i64) -> bool {
@@ -86,7 +94,9 @@ impl ModernGroup {
                 .member(id)
                 .is_some_and(|m| self.is_taking_up(m, owned.as_ref(), step.now));
         let has_advanced = !waits && self.reconcile(step, id, epoch, owned.as_ref());
-        let is_informed = self.member(id).is_some_and(|m| m.is_told && m.epoch == epoch);
+        let is_informed = self
+            .member(id)
+            .is_some_and(|m| self.is_informed(m, owned.as_ref()) && m.epoch == epoch);
         let tells_assignment = has_advanced || !is_informed || heartbeat.is_full();
         Ok(self.respond(step.around, heartbeat, owned.as_ref(), tells_assignment, step.now))
     }

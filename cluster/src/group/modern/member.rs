@@ -227,10 +227,11 @@ impl ModernMember {
         self.profile.bytes(&self.id) + partitions * PARTITION_BYTES
     }
 
-    /// Whether a heartbeat states the member's epoch, or the one before a lost response.
+    /// Whether a heartbeat states the member's epoch, or the one before a lost response. Without a
+    /// list it owns what it last listed, and nothing of that has gone to another member.
     pub(super) fn accepts_epoch(&self, epoch: i32, owned: Option<&BTreeSet<Partition>>) -> bool {
         let owns_no_more = |owned: &BTreeSet<Partition>| owned.iter().all(|p| self.held_since(p).is_some());
-        epoch == self.epoch || (epoch < self.epoch && epoch == self.previous_epoch && owned.is_some_and(owns_no_more))
+        epoch == self.epoch || (epoch < self.epoch && epoch == self.previous_epoch && owned.is_none_or(owns_no_more))
     }
 
     fn has_revoked(&self, owned: Option<&BTreeSet<Partition>>) -> bool {

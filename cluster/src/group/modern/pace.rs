@@ -9,8 +9,9 @@ use std::sync::{
     atomic::{AtomicI64, Ordering},
 };
 
-/// The interval of a group that is not stable, ms.
-const SHORT_MS: i64 = 100;
+/// The interval of a group that is not stable, ms. librdkafka also takes it as the timeout of its
+/// next heartbeat, so it has to cover a long round trip and a flush.
+const SHORT_MS: i64 = 1000;
 /// The interval of a stable group is the time since its last change, divided by this.
 const CALMING: i64 = 8;
 /// Time between two short heartbeats of a node, µs: about 3,000 a second, and 2,000 more of members

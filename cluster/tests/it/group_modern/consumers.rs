@@ -41,7 +41,7 @@ fn a_member_has_a_heartbeat_interval_to_take_up_its_partitions() {
         story.beat(&mut Client::new("b"));
         a.has_news = false;
         story.pass(4999);
-        assert_eq!(story.beat(&mut a).assignment, None);
+        assert_eq!(story.beat(&mut a).assignment, Some(of_t(&[0, 1])));
         a.has_news = lists_them;
         story.pass(i64::from(!lists_them));
         assert_eq!(story.beat(&mut a).assignment.as_ref().map(count), Some(1));
@@ -58,12 +58,12 @@ fn a_member_that_is_about_to_take_a_partition_has_to_revoke_it() {
         let second = story.send(a.at(first.member_epoch)).expect("it lists no partition yet");
         a.follow(&first);
         if takes_it {
-            story.beat(&mut a);
+            story.send(a.heartbeat()).expect("it lists both");
         }
         a.has_news = false;
         for (ms, is_free) in [(999, false), (1, !takes_it)] {
             story.pass(ms);
-            story.beat(&mut a);
+            story.send(a.heartbeat()).expect("it revokes nothing yet");
             story.beat(&mut b);
             assert_eq!(count(&b.owned()), usize::from(is_free));
         }
@@ -113,15 +113,17 @@ fn only_the_current_epoch_and_the_one_before_a_lost_response_pass() {
     assert_eq!(story.send(a.at(epoch)).expect("accepted").member_epoch, epoch + 2);
     let again = story.send(a.at(epoch)).expect("accepted");
     assert_eq!(
-        (again.member_epoch, again.assignment),
+        (again.member_epoch, again.assignment.clone()),
         (epoch + 2, Some(of_t(&[0, 1, 2, 3, 4])))
     );
 
     assert_eq!(story.send(a.at(epoch - 1)), refused(GroupError::FencedMemberEpoch));
-    for owned in [None, Some(of_t(&[5]))] {
-        let unsure = a.clone().with(|full| full.owned = owned);
-        assert_eq!(story.send(unsure.at(epoch)), refused(GroupError::FencedMemberEpoch));
-    }
+    let owning = |owned| a.clone().with(|full| full.owned = owned).at(epoch);
+    assert_eq!(story.send(owning(None)), Ok(again));
+    assert_eq!(
+        story.send(owning(Some(of_t(&[5])))),
+        refused(GroupError::FencedMemberEpoch)
+    );
 }
 
 #[test]
@@ -383,7 +385,7 @@ fn the_assignment_interval_delays_a_join_but_not_a_leave() {
 #[test]
 fn heartbeats_are_quick_around_a_change_and_bounded_for_the_node() {
     let (mut story, mut a, mut b) = pair();
-    for (ms, interval_ms) in [(0, 100), (8000, 1000), (32_000, 5000)] {
+    for (ms, interval_ms) in [(0, 1000), (16_000, 2000), (24_000, 5000)] {
         story.pass(ms);
         assert_eq!(
             [&mut a, &mut b].map(|client| story.beat(client).interval_ms),
@@ -395,10 +397,25 @@ fn heartbeats_are_quick_around_a_change_and_bounded_for_the_node() {
 
     story.set().consumer.heartbeat_interval_ms = 5000;
     let intervals: Vec<i32> = (0..16_000).map(|_| story.beat(&mut a).interval_ms).collect();
-    assert_eq!([intervals[0], intervals[3004], intervals[15_999]], [100, 1000, 5000]);
+    assert_eq!([intervals[0], intervals[6007], intervals[15_999]], [1000, 2000, 5000]);
     story.topic("u", 1);
     let mut waiting = b.with(|full| full.topics = Some(vec!["u".into()]));
-    assert_eq!(story.beat(&mut waiting).interval_ms, 100, "it has to revoke");
+    assert_eq!(story.beat(&mut waiting).interval_ms, 1000, "it has to revoke");
+}
+
+#[test]
+fn a_client_that_drops_every_other_response_reaches_its_target() {
+    let (mut story, mut a, mut b) = (Story::new(4), Client::new("a"), Client::new("b"));
+    story.settle(&mut [&mut a]);
+    story.beat(&mut b);
+    for _ in 0..6 {
+        for client in [&mut a, &mut b] {
+            // As librdkafka after a timeout: the next heartbeat is the same, and not a full one.
+            story.send(client.heartbeat()).expect("it is accepted");
+            story.beat(client);
+        }
+    }
+    assert_eq!((story.state(), count(&a.owned()), count(&b.owned())), ("Stable", 2, 2));
 }
 
 #[test]
