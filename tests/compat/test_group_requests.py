@@ -295,6 +295,16 @@ def test_a_silent_member_loses_its_partitions(make_broker, kind):
     client.close()
 
 
+def test_a_description_of_huge_subscriptions_is_refused(make_broker):
+    broker = make_broker(settings={**SETTINGS, "memory": "1GiB", "group.consumer.max.size": 1_000})
+    client = GroupClient(broker.bootstrap)
+    same = [f"{index}".ljust(249, "t") for index in range(4_000)]
+    for _ in range(60):
+        Member(client, "alike", SubscribedTopicNames=same).joined()
+    assert client.described("alike") == "POLICY_VIOLATION"
+    client.close()
+
+
 def test_huge_heartbeats_stay_within_the_memory_of_groups(make_broker):
     broker = make_broker(settings={**SETTINGS, "memory": "128MiB", "group.consumer.max.size": 1_000})
     client, greedy = GroupClient(broker.bootstrap), GroupClient(broker.bootstrap, repeats=set())
@@ -303,11 +313,6 @@ def test_huge_heartbeats_stay_within_the_memory_of_groups(make_broker):
     for pattern in ["(.{1000}){1000}", "(" * 16_000 + ")" * 16_000, "[a-z]{1000}" * 2_900]:
         assert Member(client, "g", SubscribedTopicRegex=pattern).beat() == "INVALID_REGULAR_EXPRESSION"
         assert len(client.response.ErrorMessage) < 1_100
-
-    same = [f"{index}".ljust(249, "t") for index in range(4_000)]
-    for _ in range(60):
-        Member(client, "alike", SubscribedTopicNames=same).joined()
-    assert client.described("alike") == "POLICY_VIOLATION"
 
     def join(number):
         names = [f"{number}-{index}".ljust(249, "t") for index in range(4_000)]

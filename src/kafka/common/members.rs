@@ -22,8 +22,8 @@ use crate::kafka::{
     service::{Peer, Service},
 };
 
-/// Bytes of subscribed topic names in one response. The coordinator keeps equal subscriptions once, so
-/// the memory of groups is no bound for their copies.
+/// Bytes of subscribed topic names in one response. A copy of a short name takes many times what the
+/// memory of groups counts for it.
 const SUBSCRIPTION_BYTES_MAX: usize = 64 << 20;
 
 /// Adds to a heartbeat who has sent it, and hands it to the coordinator.
