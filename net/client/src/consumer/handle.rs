@@ -163,7 +163,7 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
         self.driver.with(|machine, _| machine.rewind());
     }
 
-    /// Hands out no records of a partition until it is resumed, or assigned anew by the group.
+    /// Hands out no records of a partition until it is resumed, or the group assigns it again.
     ///
     /// # Errors
     /// `NotAssigned`.

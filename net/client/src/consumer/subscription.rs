@@ -179,7 +179,7 @@ impl Subscriptions {
         match taken {
             Ok(true) if !subscription.partitions.is_empty() => {}
             Ok(is_accepted) => {
-                // The broker pushes nothing more. What is still wanted is asked for anew.
+                // The broker pushes nothing more. What is still wanted is requested again.
                 network.end_stream(subscription.id);
                 self.open.remove(&route);
                 if !is_accepted {

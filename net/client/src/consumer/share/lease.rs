@@ -168,7 +168,7 @@ impl Lease {
         self.verdict = Verdict::Reject;
     }
 
-    /// Starts the lock's time anew, for work that takes long. It needs Millrace, or Kafka 4.2 or
+    /// Restarts the lock's timeout, for work that takes long. It needs Millrace, or Kafka 4.2 or
     /// later.
     pub fn renew(&self) {
         self.claim.post(self.offset..self.offset + 1, Verdict::Renew);
