@@ -67,6 +67,26 @@ fn strings_and_arrays_are_bounded_where_their_encoding_is_not() {
 }
 
 #[test]
+fn a_member_can_list_all_partitions_of_a_cluster() {
+    use millrace_net::kafka::messages::{ConsumerGroupHeartbeatRequest, consumer_group_heartbeat::OwnedPartitions};
+    let is_decoded = |names: usize, topics: usize| {
+        let topic = OwnedPartitions {
+            partitions: (0..10_000).collect(),
+            ..Default::default()
+        };
+        let request = ConsumerGroupHeartbeatRequest {
+            subscribed_topic_names: Some(vec!["t".into(); names]),
+            topic_partitions: Some(vec![topic; topics]),
+            ..Default::default()
+        };
+        let frame = encode_request(&request, 1, 7, "").expect("encodes").freeze();
+        check(frame.slice(4..)).and_then(|checked| checked.decode()).is_ok()
+    };
+    assert!(is_decoded(ELEMENTS_MAX - 20, 20));
+    assert!(!is_decoded(0, 30) && !is_decoded(ELEMENTS_MAX + 1, 0));
+}
+
+#[test]
 fn a_request_that_ends_early_is_refused_and_what_is_behind_it_left_alone() {
     let request = MetadataRequest {
         topics: None,

@@ -113,7 +113,7 @@ pub fn check(frame: Bytes) -> Result<Checked, DecodeError> {
     header.flexible = flexible;
     header.skip_tags().map_err(DecodeError::Header)?;
     let body = frame.slice(header.position()..);
-    let mut checking = Reader::checking(&body, version, flexible);
+    let mut checking = Reader::checking(&body, version, flexible).of_api(api.api);
     RequestBody::read(api.api, &mut checking).map_err(|reason| malformed(api.api, version, reason))?;
     Ok(Checked {
         api,
@@ -144,7 +144,7 @@ impl Checked {
     /// [`DecodeError::Body`].
     pub fn decode(self) -> Result<ClientRequest, DecodeError> {
         let (api, version) = (self.api.api, self.version);
-        let mut reader = Reader::new(&self.body, version, version >= self.api.flexible_from);
+        let mut reader = Reader::new(&self.body, version, version >= self.api.flexible_from).of_api(api);
         let body = RequestBody::read(api, &mut reader).map_err(|reason| malformed(api, version, reason))?;
         Ok(ClientRequest {
             api,

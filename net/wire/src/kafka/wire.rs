@@ -9,11 +9,16 @@ use bytestring::ByteString;
 use thiserror::Error;
 use uuid::Uuid;
 
+use super::versions::ApiKey;
+
 /// Bytes of a request's string; Kafka's limit, which only the compact encoding could exceed.
 pub const STRING_MAX: usize = i16::MAX as usize;
 /// Elements of all arrays of a request. Most requests are handled without a pause, which takes up
 /// to 4 µs for each element: with Kafka's 1,000,000 nobody else would be served for seconds.
 pub const ELEMENTS_MAX: usize = 100_000;
+/// Partition indexes that a ConsumerGroupHeartbeat may have beyond that. It cannot be split, and a
+/// member may own all partitions of a cluster.
+const OWNED_MAX: usize = 200_000;
 /// Tagged fields of one structure; Kafka 4.4's limit.
 const TAGS_MAX: u64 = 10_000;
 
@@ -151,6 +156,8 @@ pub struct Reader<'a> {
     string_max: usize,
     /// Elements of arrays that there may still be.
     elements_left: usize,
+    /// Further elements of arrays of 32-bit numbers.
+    indexes_left: usize,
 }
 
 impl<'a> Reader<'a> {
@@ -164,6 +171,16 @@ impl<'a> Reader<'a> {
             keeps: true,
             string_max: STRING_MAX,
             elements_left: ELEMENTS_MAX,
+            indexes_left: 0,
+        }
+    }
+
+    /// With the limits of this API's requests.
+    pub(super) fn of_api(self, api: ApiKey) -> Self {
+        let is_heartbeat = api == ApiKey::ConsumerGroupHeartbeat;
+        Self {
+            indexes_left: if is_heartbeat { OWNED_MAX } else { 0 },
+            ..self
         }
     }
 
@@ -527,7 +544,10 @@ impl<T: Wire> Wire for Vec<T> {
                 left: r.left.len(),
             });
         }
-        r.elements_left = r.elements_left.checked_sub(count).ok_or(ReadError::Elements)?;
+        match r.indexes_left.checked_sub(count) {
+            Some(left) if size_of::<T>() == size_of::<i32>() => r.indexes_left = left,
+            _ => r.elements_left = r.elements_left.checked_sub(count).ok_or(ReadError::Elements)?,
+        }
         if !r.keeps {
             (0..count).try_for_each(|_| T::read(r).map(drop))?;
             return Ok(Some(Self::new()));
