@@ -18,6 +18,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "group {{ $labels.group }} is {{ $value }} records behind, and its lag grows"
+      - alert: MillraceDroppedDeadLetters
+        expr: increase(millrace_share_dropped_dead_letters_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has archived records of a share group without their dead letters"
       - alert: MillraceDown
         expr: up{job="millrace"} == 0
         for: 1m
