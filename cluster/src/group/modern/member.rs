@@ -22,8 +22,8 @@ use crate::group::{assignors::Assignor, member::Protocols};
 pub(super) const AWAY: i32 = -2;
 
 /// Time after which a member that has [disowned](ModernMember::disowned_ms) partitions is believed,
-/// ms.
-const DOUBT_MS: i64 = 1000;
+/// ms. The request to revoke is repeated twice meanwhile.
+const DOUBT_MS: i64 = 3000;
 
 /// Memory of a member without names and partitions, bytes. The nodes of a map may be half empty,
 /// and its own three maps begin with a node each.

@@ -61,7 +61,7 @@ fn a_member_that_is_about_to_take_a_partition_has_to_revoke_it() {
             story.send(a.heartbeat()).expect("it lists both");
         }
         a.has_news = false;
-        for (ms, is_free) in [(999, false), (1, !takes_it)] {
+        for (ms, is_free) in [(2999, false), (1, !takes_it)] {
             story.pass(ms);
             story.send(a.heartbeat()).expect("it revokes nothing yet");
             story.beat(&mut b);
