@@ -84,6 +84,13 @@ impl Subscriptions {
         all.flatten().map(String::as_str).collect()
     }
 
+    /// The most sets of topics that differ in their subscribers.
+    pub(super) fn pools_max(&self) -> usize {
+        (u32::try_from(self.lists.len()).ok())
+            .and_then(|lists| 1_usize.checked_shl(lists))
+            .map_or(usize::MAX, |n| n - 1)
+    }
+
     /// The sum of the members' numbers of topics.
     pub(super) fn weight(&self) -> usize {
         let by_name = self.lists.iter().map(|(list, members)| list.len() * members);

@@ -245,7 +245,13 @@ impl ModernGroup {
     }
 
     fn begin_target(&mut self, step: &mut Step<'_>, partitions: usize) {
-        let more = partitions.saturating_sub(self.roster.target_partitions()) * PARTITION_BYTES;
+        // A share group gives each member a partition of every set of topics with the same subscribers.
+        let subscriptions = &self.roster.subscriptions;
+        let shared = match self.is_share() && partitions > 0 {
+            true => (subscriptions.pools_max().min(partitions) * self.member_count()).min(subscriptions.weight()),
+            false => 0,
+        };
+        let more = (partitions + shared).saturating_sub(self.roster.target_partitions()) * PARTITION_BYTES;
         if !(step.has_room)(Need::Growth, more) {
             self.planning.not_before_ms = step.now + NO_ROOM_PAUSE_MS;
             return self.warn_of_no_room(step.now, "the partitions of its topics");

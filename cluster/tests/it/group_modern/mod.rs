@@ -29,9 +29,10 @@ pub(crate) type Record = (Bytes, Option<Bytes>);
 const SESSION_MS: i64 = 45_000;
 const REBALANCE_MS: i32 = 300_000;
 
-/// The id of a topic follows from the first letter of its name.
+/// The id of a topic follows from the first letter of its name, and a number after that.
 pub(crate) fn id_of(topic: &str) -> Uuid {
-    Uuid::from_bytes([topic.as_bytes()[0]; 16])
+    let number: u128 = topic[1..].parse().unwrap_or(0);
+    Uuid::from_u128(u128::from_be_bytes([topic.as_bytes()[0]; 16]) + number)
 }
 
 /// Partitions of the topic `t`.

@@ -71,3 +71,25 @@ fn a_classic_group_that_would_be_too_large_is_not_converted() {
     let answer = story.send(Client::new("new").with(|heartbeat| heartbeat.group = id.clone()).at(0));
     assert!(matches!(answer, Err(HeartbeatError::NoUpgrade { reason }) if reason.contains("128 MiB")));
 }
+
+#[test]
+fn a_share_group_gets_no_target_that_it_has_no_memory_for() {
+    let mut story = Story::new(1);
+    story.groups.set_config(config(1 << 20));
+    (0..256).for_each(|topic| story.topic(&format!("u{topic}"), 1));
+    // Each of the first eight members omits another half, so no two topics have the same subscribers.
+    let worker = |n: u32| {
+        let topics = (0..256).filter(|topic| n >= 8 || topic & (1 << n) == 0);
+        let topics = topics.map(|topic| format!("u{topic}")).collect();
+        Client::worker(&format!("w{n}")).with(|full| full.topics = Some(topics))
+    };
+    let mut workers: Vec<Client> = (0..60).map(worker).collect();
+    for _ in 0..3 {
+        workers.iter_mut().for_each(|worker| _ = story.beat(worker));
+        story.run_jobs();
+        story.pass(1000);
+    }
+    assert_eq!(story.modern().initialized_topics().count(), 256);
+    let taken = story.groups.taken().members;
+    assert!(taken <= 1 << 20, "{taken}");
+}
