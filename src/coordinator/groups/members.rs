@@ -52,12 +52,15 @@ impl<P: Platform> GroupsDriver<P> {
             false => GroupType::Consumer,
         };
         self.check_enabled(replication, of_type).await?;
-        let states_pattern = |text: &&String| !text.is_empty() && heartbeat.member_epoch >= 0;
-        if let Some(text) = heartbeat.pattern.as_ref().filter(states_pattern).cloned() {
-            self.jobs.check_pattern(&replication.context.host, text).await?;
+        let mut groups = self.find_or_create(replication, &heartbeat.group).await?;
+        if let Some(text) = &heartbeat.pattern
+            && heartbeat.member_epoch >= 0
+            && !(text.is_empty() || groups.look(|state| state.has_pattern(&heartbeat.group, text)))
+        {
+            self.jobs.check_pattern(&replication.context.host, text.clone()).await?;
+            groups = self.find_or_create(replication, &heartbeat.group).await?;
         }
         heartbeat.is_pattern_checked = true;
-        let groups = self.find_or_create(replication, &heartbeat.group).await?;
         heartbeat.settings = replication.context.group_settings(&heartbeat.group);
         let result: HeartbeatResult = match groups.with(|state, now| state.quick_heartbeat(&heartbeat, now)) {
             Some(result) => result,

@@ -67,6 +67,12 @@ impl Coordinator {
         }
     }
 
+    /// Whether a member of the group has this pattern, which is therefore valid.
+    #[must_use]
+    pub fn has_pattern(&self, group: &str, text: &str) -> bool {
+        self.modern(group).is_some_and(|modern| modern.has_pattern(text))
+    }
+
     /// Answers a heartbeat if that needs no log: it has no [`Output`], and no deadline comes
     /// earlier. With `None` the heartbeat goes to [`member_heartbeat`](Self::member_heartbeat).
     pub fn quick_heartbeat(&mut self, heartbeat: &Heartbeat, now: i64) -> Option<HeartbeatResult> {

@@ -167,6 +167,10 @@ impl ModernGroup {
         4 * self.keys.group().len()
     }
 
+    pub(crate) fn has_pattern(&self, text: &str) -> bool {
+        self.roster.subscriptions.pattern(text).is_some()
+    }
+
     /// The topics that members subscribe to; `None` while a pattern is not resolved.
     pub(crate) fn subscribed_topics(&self) -> Option<HashSet<String>> {
         let subscriptions = &self.roster.subscriptions;

@@ -81,7 +81,7 @@ impl ModernGroup {
         };
         if let Some(text) = &profile.pattern
             && !heartbeat.is_pattern_checked
-            && self.roster.subscriptions.pattern(text).is_none()
+            && !self.has_pattern(text)
         {
             Pattern::check(text)?;
         }
