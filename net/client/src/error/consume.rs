@@ -74,6 +74,9 @@ pub enum ConsumeError {
         after: Duration,
         cause: Option<Box<Error>>,
     },
+    /// A member of a share group has had no partition for `stall_timeout`. It keeps trying.
+    #[error("share group {group} has assigned no partition for {} s: the log of its coordinator says why", after.as_secs())]
+    Unassigned { group: String, after: Duration },
     /// No coordinator has answered for `stall_timeout`. The consumer keeps trying.
     #[error("group {group} could not be joined for {} s: {}", after.as_secs(), because(cause, "it has no coordinator"))]
     NoCoordinator {
@@ -119,6 +122,7 @@ impl ConsumeError {
             self,
             Self::Stalled { .. }
                 | Self::NoCoordinator { .. }
+                | Self::Unassigned { .. }
                 | Self::UnknownPartition { .. }
                 | Self::TooManyCommits { .. }
                 | Self::NotAcknowledged { .. }

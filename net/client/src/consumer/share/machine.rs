@@ -313,7 +313,10 @@ impl ShareMachine {
         (self.next_check, self.has_news) = (now + CHECK.min(self.config.max_poll_interval / 4), true);
         let has_waited = std::mem::replace(&mut self.checked_polls, self.demand.empty_polls()) != self.checked_polls;
         let stalled = self.sources.check_progress(&mut self.network, &self.config, has_waited);
-        if self.member.state() != State::Joining {
+        let is_joining = self.member.state() == State::Joining;
+        // A share group gives every member a partition, unless it cannot store their state.
+        let is_waiting = is_joining || (self.is_reading() && self.sources.is_empty());
+        if !is_waiting {
             self.joining_since = None;
         }
         if !has_waited {
@@ -323,16 +326,18 @@ impl ShareMachine {
         self.problem = (self.network.fatal_error().cloned())
             .or_else(|| self.sources.check_topics(&self.network, &self.config, topics))
             .or(stalled);
-        if self.member.state() == State::Joining {
+        if is_waiting {
             let (since, after) = (self.joining_since.get_or_insert(now), self.config.stall_timeout);
             if *since + after <= now {
                 *since = now;
-                let cause = self.member.retries.failure.as_ref().or(self.network.last_failure());
-                self.problem = Some(Error::Consume(ConsumeError::NoCoordinator {
-                    group: self.member.identity.group_id.to_string(),
-                    after,
-                    cause: cause.cloned().map(Box::new),
-                }));
+                let group = self.member.identity.group_id.to_string();
+                if is_joining {
+                    let cause = self.member.retries.failure.as_ref().or(self.network.last_failure());
+                    let cause = cause.cloned().map(Box::new);
+                    self.problem = Some(Error::Consume(ConsumeError::NoCoordinator { group, after, cause }));
+                } else {
+                    (self.problem).get_or_insert(Error::Consume(ConsumeError::Unassigned { group, after }));
+                }
             }
         }
     }

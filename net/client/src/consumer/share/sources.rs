@@ -62,6 +62,10 @@ impl Sources {
         partitions
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
     pub(super) fn are_drained(&self) -> bool {
         !self.all.is_empty() && self.all.values().all(|source| source.is_drained)
     }

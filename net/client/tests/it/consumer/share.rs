@@ -386,6 +386,19 @@ fn refusals_are_reported_at_once_and_outages_after_the_stall_timeout() {
 }
 
 #[test]
+fn a_member_that_gets_no_partition_says_so() {
+    let mut script = worker(1, 1, ShareConfig::new("g"));
+    script.beats.assign(&[]);
+    let stall = script.poll(120 * SECOND).map(|polled| polled.map(drop));
+    assert!(
+        matches!(stall, Some(Err(Error::Consume(ConsumeError::Unassigned { .. })))),
+        "{stall:?}"
+    );
+    script.beats.assign(&[0]);
+    lease(&mut script.batch()).accept();
+}
+
+#[test]
 fn a_flush_without_verdicts_needs_no_broker() {
     let mut script = worker(1, 1, ShareConfig::new("g"));
     script.is_down = true;
