@@ -65,6 +65,18 @@ def test_only_what_was_written_to_the_output_is_accepted(jobs, end):
         assert sorted(written + rest) == lines
 
 
+def test_a_worker_that_ends_says_if_others_have_partitions(jobs):
+    run(jobs, "topic", "create", "wide", "--partitions", 4)
+    run(jobs, "produce", "wide", input="first\n")
+    killed = start(jobs, "consume", "wide", "--share", "g", "--follow")
+    try:
+        assert killed.stdout.readline() == "first\n"
+    finally:
+        killed.kill()
+    worker = start(jobs, "consume", "wide", "--share", "g")
+    assert "read 2 of 4 partitions" in worker.communicate(timeout=60)[1] and worker.returncode == 0
+
+
 def test_the_example_retries_and_makes_dead_letters(make_cluster):
     queue = example(start_cluster(make_cluster, 1), "queue")
     attempts = {"ada": 1, "busy": 2, "always-busy": 3, "nobody": 1}

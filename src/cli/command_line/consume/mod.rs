@@ -102,7 +102,7 @@ impl Consume {
         if let Some(group) = &self.share {
             let consumer = self.join_share_group(&mut cluster, &config, group)?;
             let follows = self.follow;
-            return Working::new(consumer, self.printer()?, follows, stop).run();
+            return Working::new(consumer, self.printer()?, found.partitions.len(), follows, stop).run();
         }
         let partitions: BTreeSet<i32> = match self.partition {
             Some(partition) => [cluster.partition(&topic, partition)?.partition_index].into(),

@@ -63,6 +63,8 @@ pub(super) struct Working {
     printer: Printer,
     /// The leases of the records in the printer's buffer, each with the end of its bytes there.
     unwritten: VecDeque<(usize, Lease)>,
+    /// How many the topic has.
+    partitions: usize,
     follows: bool,
     /// Whether the user was told that reading fails, and no record has come since.
     is_told: bool,
@@ -70,11 +72,18 @@ pub(super) struct Working {
 }
 
 impl Working {
-    pub(super) fn new(consumer: ShareConsumer, printer: Printer, follows: bool, stop: Arc<AtomicBool>) -> Self {
+    pub(super) fn new(
+        consumer: ShareConsumer,
+        printer: Printer,
+        partitions: usize,
+        follows: bool,
+        stop: Arc<AtomicBool>,
+    ) -> Self {
         Self {
             consumer,
             printer,
             unwritten: VecDeque::new(),
+            partitions,
             follows,
             is_told: false,
             stop,
@@ -110,7 +119,10 @@ impl Working {
                 Ok(None) if self.printer.is_closed().map_err(output_failed)? => break,
                 Ok(None) if !self.follows && self.consumer.is_drained() => match busy_at.elapsed() < IDLE {
                     true => continue,
-                    false => break,
+                    false => {
+                        self.tell_of_other_partitions();
+                        break;
+                    }
                 },
                 Ok(None) => {}
                 Err(error) => self.bear(error)?,
@@ -118,6 +130,17 @@ impl Working {
             busy_at = Instant::now();
         }
         Ok(())
+    }
+
+    /// Finding nothing does not mean that the queue is empty while others have partitions.
+    fn tell_of_other_partitions(&self) {
+        let (all, own) = (self.partitions, self.consumer.assignment().len());
+        if own < all {
+            tell(format_args!(
+                "millrace: read {own} of {all} partitions; other members have the rest, and one that was killed keeps \
+                 its own until its session ends: add --follow to wait for them"
+            ));
+        }
     }
 
     fn print(&mut self, mut batch: ShareBatch) -> Result<(), ClientError> {
