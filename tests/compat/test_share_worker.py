@@ -37,6 +37,7 @@ def test_each_run_takes_the_next_records_and_uses_up_no_delivery_of_others(jobs)
     late = [start(jobs, "consume", "jobs", "--share", *more) for more in (["own"], ["new", "--from", "end"])]
     assert [(*worker.communicate(timeout=60), worker.returncode) for worker in late] == [("", "", 0)] * 2
     assert "beginning or end" in run(jobs, "consume", "jobs", "--share", "g", "--from", 3, code=1)
+    assert "with --share" in run(jobs, "consume", "jobs", "--group", "g", code=1)
     assert "does not exist" in run(jobs, "consume", "missing", "--share", "g", code=1)
     for flag in (["--group", "h"], ["--partition", 0], ["--isolation", "read_committed"]):
         refused = start(jobs, "consume", "jobs", "--share", "g", *flag)

@@ -23,7 +23,7 @@ pub(super) fn explained(error: Error) -> ClientError {
         Error::Broker { code, about, message } => ClientError::Refused(match ResponseError::from_code(code) {
             Some(ResponseError::InconsistentGroupProtocol) if message.is_none() => format!(
                 "{about}: its members are no consumers, or share partitions neither by `range` nor by \
-                 `cooperative-sticky`: read with another group"
+                 `cooperative-sticky`: read with another group, or with --share if it is a share group"
             ),
             _ => format!("{about}: {}", explain(code, message.map(Into::into).as_ref())),
         }),
