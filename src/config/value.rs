@@ -80,7 +80,10 @@ impl Kind {
     pub(super) fn check(self, name: &str, value: &str) -> Result<String, String> {
         let text = value.trim();
         let invalid = |expected: String| Err(format!("Invalid value {value} for configuration {name}: {expected}"));
-        let one_of = |allowed: &[&str]| format!("String must be one of: {}", allowed.join(", "));
+        let one_of = |allowed: &[&str]| {
+            let named: Vec<&str> = allowed.iter().copied().filter(|word| !word.is_empty()).collect();
+            format!("String must be one of: {}", named.join(", "))
+        };
         match self {
             Self::Int(min, max) | Self::Long(min, max) => match text.parse::<i64>() {
                 Ok(n) if n >= min && n <= max => Ok(n.to_string()),

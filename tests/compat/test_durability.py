@@ -89,7 +89,7 @@ def test_a_kill_loses_nothing_and_a_lost_tmpfs_is_reported(make_broker, tmpfs):
 
 def test_without_a_tmpfs_records_wait_for_their_writes(make_broker, tmpfs):
     broker = make_broker(settings={"cores": 1, "memory.journal.dir": tmpfs / "missing"})
-    assert "must be one of" in run(broker, "topic", "create", "ticks", "--config", "durability=none", code=1)
+    assert "must be one of: flushed, written, memory" in run(broker, "topic", "create", "ticks", "--config", "durability=none", code=1)
     run(broker, "topic", "create", "ticks", "--partitions", 1, "--config", "durability=memory")
     wait("the warning", lambda: "there is no usable memory journal" in broker.log_text())
     run(broker, "produce", "ticks", input="kept\n")
