@@ -10,6 +10,7 @@ use std::{rc::Rc, sync::Arc};
 
 use bytestring::ByteString;
 use millrace_cluster::{
+    group::GroupError,
     metadata::SHARE_GROUPS_LEVEL,
     share::partition::{AcknowledgeError, Holder},
 };
@@ -34,9 +35,7 @@ pub fn identify(
     member: Option<&ByteString>,
 ) -> Result<SessionKey, Failure> {
     if service.context.view().image.feature_level < SHARE_GROUPS_LEVEL {
-        let message =
-            format!("share groups need feature level {SHARE_GROUPS_LEVEL}: raise it with `millrace cluster upgrade`");
-        return Err(Failure::new(ResponseError::UnsupportedVersion, message));
+        return Err(GroupError::ShareGroupsNotEnabled.into());
     }
     let id = |id: Option<&ByteString>, what| match id {
         Some(id) if !id.is_empty() => Ok(Arc::from(&**id)),
