@@ -83,7 +83,7 @@ impl<P: Platform> Store<P> {
         self.persist(async || match self.leadership(key) {
             Some((_, epoch)) if epoch < read_in => Err(StateError::unavailable("this broker's metadata is behind")),
             Some((true, _)) => self.ask_leader(key, &request).await.map(drop),
-            // A next leader reads the state anew.
+            // A next leader reads the state again.
             Some((false, _)) | None => Ok(()),
         })
         .await

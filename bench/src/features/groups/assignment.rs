@@ -44,7 +44,7 @@ const PROBE: Duration = Duration::from_millis(1);
 /// Pause between two looks for due heartbeats.
 const TICK: Duration = Duration::from_millis(20);
 
-/// The large group.
+/// The group whose assignment is timed, with the owner of each of its partitions.
 struct Group {
     id: ByteString,
     topics: Arc<[ByteString]>,

@@ -38,7 +38,7 @@ impl Member {
         self.client.owned().into_values().flatten().collect()
     }
 
-    /// Gives up its partitions, and joins anew.
+    /// Gives up its partitions, and joins again.
     fn lose(&mut self) {
         (self.client.full.member_epoch, self.client.full.owned) = (0, Some(of_t(&[])));
         (self.client.is_full, self.awaited, self.delayed) = (true, None, None);

@@ -156,9 +156,9 @@ fn an_operator_sets_up_a_group_and_deletes_one_topic() {
     let mut w = Client::worker("w");
     assert_eq!(story.beat(&mut w).assignment, Some(of_t(&[])));
     story.fail_over();
-    let anew = work(&mut story);
-    assert_eq!(calls(&anew), (vec![(0, None), (1, None)], vec![0, 1]));
-    done(&mut story, &anew, &[]);
+    let renewed = work(&mut story);
+    assert_eq!(calls(&renewed), (vec![(0, None), (1, None)], vec![0, 1]));
+    done(&mut story, &renewed, &[]);
     assert_eq!(story.beat(&mut w).assignment, Some(of_t(&[0, 1])));
 
     let (mut consumers, ..) = pair();
