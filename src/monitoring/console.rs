@@ -1,6 +1,8 @@
 //! The console: a page that shows the state of this broker and its cluster. The page asks for the
 //! state again and again, and derives rates from the counters in it.
 
+pub(super) mod files;
+
 use std::{collections::HashMap, num::NonZeroUsize};
 
 use bytes::Bytes;
@@ -38,21 +40,6 @@ const UNPACKED_MAX: usize = 16 << 20;
 const HEADERS_MAX: usize = 100;
 /// Characters of a key or value that are shown.
 const TEXT_MAX: usize = 10_000;
-
-/// Files of the page: their paths, types and contents.
-pub(super) const FILES: [(&str, &str, &str); 3] = [
-    ("/", "text/html; charset=utf-8", include_str!("console/console.html")),
-    (
-        "/console.css",
-        "text/css; charset=utf-8",
-        include_str!("console/console.css"),
-    ),
-    (
-        "/console.js",
-        "text/javascript; charset=utf-8",
-        include_str!("console/console.js"),
-    ),
-];
 
 /// All that the page shows but records. Counters begin when the broker starts.
 #[derive(Serialize)]

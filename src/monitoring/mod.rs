@@ -313,7 +313,7 @@ impl Server {
                 return refused;
             }
         };
-        if let Some((_, kind, content)) = console::FILES.iter().find(|(known, ..)| *known == path) {
+        if let Some((kind, content)) = console::files::find(path) {
             return page_file(kind, content);
         }
         match path {
