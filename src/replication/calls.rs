@@ -128,6 +128,17 @@ impl Calls {
         assert!(before.is_none(), "{kind:?} has one handler");
     }
 
+    /// As [`serve`](Self::serve), for a kind of call to nodes. Only the first shard gets those.
+    ///
+    /// # Panics
+    /// The kind has a handler.
+    pub fn serve_node<F>(&self, kind: CallKind, handler: impl Fn(Bytes) -> F + 'static)
+    where
+        F: Future<Output = Bytes> + 'static,
+    {
+        self.serve(kind, move |_, request| handler(request));
+    }
+
     pub(super) fn view_changed(&self) {
         self.views.wake_all();
     }
@@ -195,7 +206,7 @@ pub async fn call<P: Platform>(
 }
 
 /// Finds the shard of `node` that has the partition, and calls it.
-async fn reach<P: Platform>(
+pub(super) async fn reach<P: Platform>(
     replication: &Rc<Replication<P>>,
     node: NodeId,
     request: Request,

@@ -45,7 +45,9 @@ fn accept<P: Platform>(replication: &Replication<P>, request: Request) -> Result
 impl Accepted {
     /// The response, with the memory that it takes.
     async fn run<P: Platform>(mut self, replication: &Replication<P>) -> Result<(Bytes, Permit), Refusal> {
-        check_leads(replication, &self.request).await?;
+        if !self.request.kind.is_for_nodes() {
+            check_leads(replication, &self.request).await?;
+        }
         let response = (self.handler.run)(self.request.partition, self.request.payload).await;
         if response.len() > PAYLOAD_MAX {
             let bytes = response.len() as u64;

@@ -3,7 +3,7 @@
 //! A [`slot`] is one replica: its log and its state machine. [`leading`] runs leaderships, [`link`]
 //! sends to followers, [`following`] handles what leaders send, [`partition_operations`] is what
 //! clients' requests do with a partition, and [`high_watermark_checkpoints`] keeps high watermarks
-//! over a restart. [`calls`] reach a partition's leader from any shard.
+//! over a restart. [`calls`] reach a partition's leader from any shard, and [`node_calls`] a node.
 
 pub mod calls;
 pub mod following;
@@ -11,6 +11,7 @@ pub mod high_watermark_checkpoints;
 mod incoming_calls;
 pub mod leading;
 mod link;
+pub mod node_calls;
 mod outgoing_calls;
 pub mod partition_operations;
 pub mod services;

@@ -14,12 +14,13 @@ use millrace::{
     replication::{
         Replication,
         calls::{self, CallError, CallKind, PAYLOAD_MAX, Refusal, Request, Shards, TIMEOUT},
+        node_calls::{NodeCallError, call_node},
         services::{Connector, Stream},
     },
     shard::{context::Context, install::Roles, view::View},
 };
 use millrace_cluster::{
-    metadata::{Delta, Image, MetadataRecord, NodeId, PartitionImage},
+    metadata::{CLUSTER_WIDE_LEVEL, Delta, Image, MetadataRecord, NodeId, PartitionImage, Registration},
     peer::VERSIONS,
 };
 use millrace_engine::{
@@ -129,7 +130,7 @@ impl Bench {
         let wires = Wires(Rc::downgrade(self), number / SHARDS);
         shard.connect_by(wires.clone());
         calls::start(&shard, wires.clone());
-        for kind in [CallKind::Enlist, CallKind::Marker] {
+        for kind in [CallKind::Enlist, CallKind::Marker, CallKind::Scrub] {
             let wires = wires.clone();
             shard.calls.serve(kind, move |_, request: Bytes| {
                 let bench = wires.bench();
@@ -317,5 +318,44 @@ fn calls_are_bounded_for_each_kind() {
         bench.shard(2).calls.serve(CallKind::Cleaned, oversized);
         let response = bench.call(CallKind::Cleaned, 2, 0, &[]).await;
         assert_eq!(response, Err(CallError::TooLarge { bytes: PAYLOAD_MAX + 1 }));
+    });
+}
+
+#[test]
+fn a_call_to_a_node_needs_it_up_and_new_enough() {
+    check(async |bench| {
+        let register = async |level| {
+            bench.commit(&[MetadataRecord::Broker(Registration {
+                node: NodeId(1),
+                incarnation: [1; 16],
+                directory: [2; 16],
+                clients: Vec::new(),
+                peers: Vec::new(),
+                rack: None,
+                min_insync: 1,
+                start: 1,
+                levels: (1, level),
+            })]);
+            bench.install(0..4).await;
+        };
+        let ask = async |node, wait_ms: u32| {
+            let request = wait_ms.to_le_bytes().to_vec().into();
+            let response = call_node(&bench.shard(1), CallKind::Scrub, NodeId(node), request).await;
+            response.map(|bytes| bytes[0])
+        };
+        assert_eq!(ask(0, 0).await, Ok(0));
+        assert_eq!(ask(1, 0).await, Err(NodeCallError::Down));
+        register(CLUSTER_WIDE_LEVEL - 1).await;
+        assert_eq!(ask(1, 0).await, Err(NodeCallError::OlderVersion));
+        assert!(bench.opened.borrow().is_empty());
+        register(CLUSTER_WIDE_LEVEL).await;
+        assert_eq!(ask(1, 0).await, Ok(2));
+        assert_eq!(ask(1, 6_000).await, Err(NodeCallError::TimedOut));
+        let fence = async {
+            bench.host.sleep(50 * MS).await;
+            bench.commit(&[MetadataRecord::Fence { node: NodeId(1) }]);
+            bench.install([1]).await;
+        };
+        assert_eq!(future::zip(ask(1, 1_000), fence).await.0, Err(NodeCallError::Down));
     });
 }

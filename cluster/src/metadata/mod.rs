@@ -16,7 +16,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 7);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 8);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -29,3 +29,5 @@ pub const DURABILITY_LEVEL: u16 = 5;
 pub const CONSUMER_GROUPS_LEVEL: u16 = 6;
 /// Since this level there are share groups.
 pub const SHARE_GROUPS_LEVEL: u16 = 7;
+/// Since this level there are cluster-wide defaults. Builds that support it serve calls to nodes.
+pub const CLUSTER_WIDE_LEVEL: u16 = 8;

@@ -1,5 +1,5 @@
-//! Frames of calls: requests with a response, from any shard to the shard that leads a partition.
-//! The payloads belong to whoever makes and serves a [`CallKind`].
+//! Frames of calls: requests with a response, from any shard to the shard that leads a partition, or
+//! to a node. The payloads belong to whoever makes and serves a [`CallKind`].
 //!
 //! ```text
 //! ┌─────────────┬────────────────────────┬─────────┐
@@ -38,6 +38,25 @@ pub enum CallKind {
     ShareLeader,
     /// To a partition of a dead-letter topic: append a batch.
     DeadLetters,
+    /// To a node, for the console: its cores and replicas.
+    ConsoleState,
+    /// To a node, for the console: the groups and transactions that it coordinates.
+    ConsoleGroups,
+    /// To a node, for the console: records of partitions that it leads.
+    ConsoleRecords,
+    /// To a node, for the scrubber.
+    Scrub,
+}
+
+impl CallKind {
+    /// Whether the call is for a node as a whole. Its partition and epoch then mean nothing.
+    #[must_use]
+    pub const fn is_for_nodes(self) -> bool {
+        matches!(
+            self,
+            Self::ConsoleState | Self::ConsoleGroups | Self::ConsoleRecords | Self::Scrub
+        )
+    }
 }
 
 /// What precedes a request.

@@ -8,6 +8,7 @@ mod frames;
 mod groups;
 mod metadata;
 mod modern_groups;
+mod node_calls;
 mod quorum;
 mod share_state;
 mod transactions;

@@ -1,0 +1,105 @@
+//! Calls to a node as a whole, which its first shard handles. They travel as those of
+//! [`calls`](super::calls) do, with the same limits, and name no partition.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_lite::future;
+use millrace_cluster::metadata::{CLUSTER_WIDE_LEVEL, NodeId};
+use millrace_engine::{LeaderEpoch, PartitionKey};
+use thiserror::Error;
+use uuid::Uuid;
+
+use super::{
+    Replication,
+    calls::{self, CallError, CallKind, PAYLOAD_MAX, Request, TIMEOUT},
+    services::Platform,
+};
+
+/// Why a call to a node has no response. Each text continues a sentence that begins with "node N".
+#[derive(Debug, Error, Clone, PartialEq, Eq)]
+pub enum NodeCallError {
+    /// It is fenced, or not registered.
+    #[error("is down")]
+    Down,
+    /// Its build has no calls to nodes.
+    #[error("runs an older version")]
+    OlderVersion,
+    /// There is no connection to it.
+    #[error("cannot be reached: {reason}")]
+    Unreachable {
+        /// What became of the connection.
+        reason: String,
+    },
+    /// It has no handler.
+    #[error("is starting or stopping")]
+    NotServed,
+    /// It is handling as many calls of this kind as it may.
+    #[error("has too many requests in progress")]
+    Busy,
+    /// The request or the response is larger than [`PAYLOAD_MAX`].
+    #[error("cannot exchange a message of {bytes} bytes: the limit is {PAYLOAD_MAX}")]
+    TooLarge {
+        /// Its size.
+        bytes: usize,
+    },
+    /// No response has come in [`TIMEOUT`].
+    #[error("has not responded in {} s", TIMEOUT.as_secs())]
+    TimedOut,
+}
+
+impl From<CallError> for NodeCallError {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Unreachable { reason, .. } => Self::Unreachable { reason },
+            CallError::Busy => Self::Busy,
+            CallError::TooLarge { bytes } => Self::TooLarge { bytes },
+            CallError::TimedOut => Self::TimedOut,
+            CallError::NotServed | CallError::NotLeader | CallError::UnknownPartition => Self::NotServed,
+        }
+    }
+}
+
+/// Calls the handler of `kind` on the first shard of `node`, which may be this node. It works at any
+/// feature level of the cluster, because the node's own registration says whether it knows the kind.
+///
+/// # Errors
+/// [`NodeCallError`]. A call to another node ends as soon as that node is fenced.
+///
+/// # Panics
+/// `kind` is for partitions.
+pub async fn call_node<P: Platform>(
+    replication: &Rc<Replication<P>>,
+    kind: CallKind,
+    node: NodeId,
+    request: Bytes,
+) -> Result<Bytes, NodeCallError> {
+    assert!(kind.is_for_nodes(), "{kind:?} is for partitions");
+    if request.len() > PAYLOAD_MAX {
+        return Err(NodeCallError::TooLarge { bytes: request.len() });
+    }
+    let context = &replication.context;
+    let obstacle = || match context.view().image.broker(node) {
+        _ if node == context.shared.node_id => None,
+        // An unknown kind would end the stream, and with it the calls of transactions.
+        Some(broker) if !broker.fenced => {
+            (broker.registration.levels.1 < CLUSTER_WIDE_LEVEL).then_some(Err(NodeCallError::OlderVersion))
+        }
+        _ => Some(Err(NodeCallError::Down)),
+    };
+    let request = Request {
+        kind,
+        partition: PartitionKey {
+            topic: Uuid::nil(),
+            partition: 0,
+        },
+        epoch: LeaderEpoch::NONE,
+        payload: request,
+    };
+    let response = async { Ok(calls::reach(replication, node, request).await?) };
+    let late = async {
+        context.sleep(TIMEOUT).await;
+        Err(NodeCallError::TimedOut)
+    };
+    future::or(replication.calls.views.wait(obstacle), future::or(response, late)).await
+}
