@@ -1,5 +1,6 @@
 """Three nodes with failing links, disks and clocks."""
 
+import contextlib
 import os
 import pathlib
 import shutil
@@ -12,6 +13,8 @@ import pytest
 from cluster import PARTITIONS, Cluster, Load
 from confluent_kafka import Consumer
 from conftest import BINARY, ROOT, clean_environment, fail_writes_beyond
+from kafka.protocol.metadata import MetadataRequest
+from transaction_requests import Client
 
 
 class CutCluster(Cluster):
@@ -165,7 +168,14 @@ def test_a_node_whose_disk_fails_is_followed_by_others_and_comes_back_when_it_is
     time.sleep(2)
     node = cluster.node(1)
     fail_writes_beyond(node.process, position)
-    cluster.wait("others lead", lambda: all(1 not in p.isrs for p in cluster.partitions("t").values()), 40)
+
+    def others_lead():
+        # A client that chooses its own broker may ask node 1 just as that closes its connections.
+        told = raw.ask(cluster.node(2).port, MetadataRequest, 9, topics=[{"name": "t"}], allow_auto_topic_creation=False)
+        return [1 in p.isr_nodes for p in told.topics[0].partitions] == [False] * PARTITIONS
+
+    with contextlib.closing(Client(cluster.bootstrap)) as raw:
+        cluster.wait("others lead", others_lead, 40)
     acked = len(load.acked)
     time.sleep(2)
     assert len(load.acked) > acked, "the others go on"
