@@ -60,11 +60,14 @@ def records(port, query, status=200):
 
 def test_a_record_with_millions_of_headers_is_not_unpacked_for_the_console(console):
     broker, port = console
-    count = 30_000_000
+    # Unpacked, each takes 64 bytes: 640 MB.
+    count = 10_000_000
     body = b"\0" + zigzag(0) + zigzag(0) + zigzag(-1) + zigzag(-1) + zigzag(count) + b"\0\1" * count
     small = batch([zigzag(len(body)) + body], 4)
     assert len(small) < 100_000
     with connect(broker) as connection:
+        # A debug build takes seconds to check them.
+        connection.settimeout(120)
         assert send(connection, b"orders", (0, small)) == [0]
     shown = records(port, "topic=orders&partition=0&offset=0")
     assert "unpack to more than" in shown["damage"], shown
