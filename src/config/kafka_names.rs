@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use super::restrictions;
+use super::{restrictions, units};
 use crate::address;
 
 /// What a setting of Kafka does here.
@@ -158,6 +158,14 @@ fn one_folder(value: &str) -> Result<Option<String>, String> {
 
 /// Converts a time to milliseconds. Negative ones mean no limit, where `unlimited` allows that.
 fn to_ms(value: &str, unit_ms: i64, unlimited: bool) -> Result<Option<String>, String> {
+    if units::has_unit(value) {
+        return match units::parse_duration(value) {
+            Ok(time) if time.is_zero() => Err("expected a time above 0".into()),
+            // The setting in milliseconds reads the unit.
+            Ok(_) => Ok(Some(value.into())),
+            Err(error) => Err(error.to_string()),
+        };
+    }
     match value.trim().parse::<i32>() {
         Ok(count) if count < 0 && unlimited => Ok(Some("-1".into())),
         Ok(count) if count > 0 => Ok(Some((i64::from(count) * unit_ms).to_string())),

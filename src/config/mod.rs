@@ -10,7 +10,8 @@
 //! `suggestions.rs` finds the name that was meant. `listeners.rs` understands Kafka's `listeners`,
 //! `listener_settings.rs` what is set for one of them, and [`Alterable`] are the settings that can
 //! change while the broker runs. `restrictions.rs` has the values that must not be ignored, and `tls.rs`
-//! makes stores of the `ssl.…` settings. What clients need too is in [`millrace_net::settings`].
+//! makes stores of the `ssl.…` settings. [`units`] reads and prints times and sizes. What clients need
+//! too is in [`millrace_net::settings`].
 
 mod alterable;
 mod entries;
@@ -28,6 +29,7 @@ mod sources;
 mod static_settings;
 mod suggestions;
 mod tls;
+pub mod units;
 mod value;
 
 pub use alterable::Alterable;

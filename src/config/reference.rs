@@ -78,7 +78,8 @@ fn as_markdown() -> String {
     let introduction = "Settings have Kafka's names where Kafka has them. [Operations](operations.md#settings) says \
                         where broker settings are given; topic settings are set with the topic, or later with Kafka's \
                         admin tools. Group settings are set with `millrace config set group`, also before the group \
-                        exists, and stay when it is deleted. \
+                        exists, and stay when it is deleted. Times and sizes may have \
+                        [units](command-line.md#units), such as `7d` or `1GiB`. \
                         Kafka's other broker settings are accepted without effect, and a broker logs \
                         their names when it starts; a value that would restrict or identify clients stops the start.";
     _ = writeln!(out, "{}", textwrap::fill(introduction, COLUMNS));
@@ -142,14 +143,7 @@ fn facts(entry: &Entry) -> impl Iterator<Item = (&'static str, String)> {
 
 /// Unit and range; `None` for any text.
 fn type_of(entry: &Entry) -> Option<String> {
-    let number = match Unit::of(entry.name) {
-        Some(Unit::Microseconds) => "microseconds",
-        Some(Unit::Milliseconds) => "milliseconds",
-        Some(Unit::Seconds) => "seconds",
-        Some(Unit::Minutes) => "minutes",
-        Some(Unit::Bytes) => "bytes",
-        None => "integer",
-    };
+    let number = Unit::of(entry.name).map_or("integer", Unit::name);
     Some(match entry.kind {
         Kind::Int(i64::MIN, _) | Kind::Long(i64::MIN, _) => number.into(),
         Kind::Int(min, max) | Kind::Long(min, max) if max < i64::from(i32::MAX) => format!("{number}, {min} to {max}"),

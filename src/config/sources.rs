@@ -450,6 +450,7 @@ mod tests {
             ),
             (&[("log.retention.hours", "-1")], "log.retention.ms", "-1"),
             (&[("log.roll.hours", "1")], "log.roll.ms", "3600000"),
+            (&[("log.retention.hours", "2d")], "log.retention.ms", "172800000"),
             (&[("log.dirs", "/a"), ("log.dir", "/b")], "data.dir", "/a"),
             (&[("log.dir", "/b")], "data.dir", "/b"),
             (&[("broker.id", "3"), ("node.id", "3")], "node.id", "3"),

@@ -6,6 +6,8 @@ use std::{fmt, path::PathBuf, str::FromStr, time::Duration};
 use millrace_net::text::Secret;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
+use super::units;
+
 /// Type and bounds of a value.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
@@ -76,10 +78,18 @@ impl Kind {
     }
 
     /// Checks a value as Kafka's `ConfigDef` does. Returns it in canonical form: trimmed, numbers
-    /// and booleans as Rust prints them, sets without duplicates.
+    /// without units and booleans as Rust prints them, sets without duplicates.
     pub(super) fn check(self, name: &str, value: &str) -> Result<String, String> {
         let text = value.trim();
         let invalid = |expected: String| Err(format!("Invalid value {value} for configuration {name}: {expected}"));
+        let plain = match self {
+            Self::Int(..) | Self::Long(..) | Self::Positive => units::plain(name, text),
+            _ => Ok(text.into()),
+        };
+        let text = match &plain {
+            Ok(plain) => plain.as_ref(),
+            Err(error) => return invalid(error.to_string()),
+        };
         let one_of = |allowed: &[&str]| {
             let named: Vec<&str> = allowed.iter().copied().filter(|word| !word.is_empty()).collect();
             format!("String must be one of: {}", named.join(", "))
@@ -87,8 +97,16 @@ impl Kind {
         match self {
             Self::Int(min, max) | Self::Long(min, max) => match text.parse::<i64>() {
                 Ok(n) if n >= min && n <= max => Ok(n.to_string()),
+                Ok(n) if units::has_unit(value) => invalid(format!("it is {n}, and must be between {min} and {max}")),
                 Ok(_) => invalid(format!("it must be between {min} and {max}")),
-                Err(_) => invalid(format!("expected a whole number from {min} to {max}")),
+                Err(_) => {
+                    let or_unit = match Unit::of(name) {
+                        Some(Unit::Bytes) => ", or a size such as 16MiB",
+                        Some(_) => ", or a time such as 90s or 7d",
+                        None => "",
+                    };
+                    invalid(format!("expected a whole number from {min} to {max}{or_unit}"))
+                }
             },
             Self::IntOr(other, min, max) => match text.parse::<i64>() {
                 Ok(n) if n == other || (n >= min && n <= max) => Ok(n.to_string()),
@@ -187,6 +205,10 @@ impl Unit {
     /// The unit that a setting's name states.
     #[must_use]
     pub(super) fn of(name: &str) -> Option<Self> {
+        // Kafka's names for these leave it out.
+        if name.ends_with(".throttled.rate") || name.ends_with(".buffer.size") {
+            return Some(Self::Bytes);
+        }
         name.split('.').find_map(|part| match part {
             "us" => Some(Self::Microseconds),
             "ms" => Some(Self::Milliseconds),
@@ -195,6 +217,18 @@ impl Unit {
             "bytes" => Some(Self::Bytes),
             _ => None,
         })
+    }
+
+    /// Its name in the plural.
+    #[must_use]
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Microseconds => "microseconds",
+            Self::Milliseconds => "milliseconds",
+            Self::Seconds => "seconds",
+            Self::Minutes => "minutes",
+            Self::Bytes => "bytes",
+        }
     }
 
     /// `count` of it, if it is a unit of time.
