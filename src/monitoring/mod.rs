@@ -4,12 +4,15 @@
 //! its other tasks. [`metrics`] makes metrics of the reports, and [`page`] their text. Shards
 //! therefore share no counters, and a shard that hangs is seen by its silence. The lag of
 //! consumer groups takes a second message ([`group_report`], [`group_metrics`]).
+//!
+//! The thread also runs without `admin.listen`, because the [`console`] of another node asks it.
 
 mod cleaner_metrics;
 mod console;
 mod group_metrics;
 mod group_report;
 mod metrics;
+mod monitor;
 mod page;
 mod process;
 mod protection;
@@ -23,7 +26,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr, TcpListener},
     rc::Rc,
-    sync::{Arc, atomic::Ordering},
+    sync::atomic::Ordering,
     thread,
     time::Duration,
 };
@@ -42,34 +45,25 @@ use millrace_engine::sync::{Budget, concurrently};
 use rustix::thread::sched_setaffinity;
 use thiserror::Error;
 
+pub use self::monitor::Monitor;
 use self::{
-    console::Wanted,
-    group_report::Groups,
+    console::{Console, Visitor},
     metrics::{Reports, TopicTotals},
+    monitor::{PATIENCE, Unavailable},
     protection::{Protection, Refused},
 };
 use crate::{
     address,
-    client::isolation::Aborted,
     config::{BrokerSettings, StaticSettings},
     kafka::{
         auth::security::SecurityError,
-        browse,
         limits::connection_counts::{ConnectionCounts, LimitsByAddress, RefusalReason},
         listen::ListenError,
-        service::{Clients, Service},
+        service::Service,
     },
     log_rate_limiter::LogRateLimiter,
-    router::{Router, Stopping},
-    shard::context::Shared,
 };
 
-/// Time that a shard has to report.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Time that the first shard has to look at all committed offsets: half of Prometheus's time-out.
-const GROUPS_PATIENCE: Duration = Duration::from_secs(5);
-/// Time to check a password, or to read records.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Time for a connection from its start to its end.
 const CONNECTION: Duration = Duration::from_secs(30);
 /// Time for the headers of a request, from the start of the connection or the last response on.
@@ -78,51 +72,6 @@ const HEADERS: Duration = Duration::from_secs(5);
 const CONNECTIONS_MAX: usize = 64;
 /// Connections from one address; further ones are closed, so that it leaves some to others.
 const CONNECTIONS_MAX_PER_ADDRESS: usize = 16;
-
-/// What the thread knows of the broker.
-pub struct Monitor {
-    /// Sends messages to the shards.
-    pub services: Router<Service>,
-    /// Whether the broker is ready, or stops.
-    pub shared: Arc<Shared>,
-    /// Connections of clients.
-    pub clients: Arc<Clients>,
-}
-
-/// Why the first shard cannot be asked now.
-#[derive(Clone, Copy, Debug, Error)]
-enum Unavailable {
-    /// There are no users and no topics yet.
-    #[error("the broker is starting")]
-    Starting,
-    /// The shard has ended.
-    #[error(transparent)]
-    Stopping(#[from] Stopping),
-    /// It took longer than [`ANSWER_MAX`].
-    #[error("the broker has not answered for {} s", ANSWER_MAX.as_secs())]
-    Silent,
-}
-
-impl Monitor {
-    /// Runs work on the first shard, if the broker serves clients.
-    ///
-    /// # Errors
-    /// [`Unavailable`].
-    async fn ask<T, F, W>(&self, work: W) -> Result<T, Unavailable>
-    where
-        T: Send + 'static,
-        F: Future<Output = T> + 'static,
-        W: FnOnce(Rc<Service>) -> F + Send + 'static,
-    {
-        if !self.shared.is_ready.load(Ordering::Acquire) {
-            return Err(Unavailable::Starting);
-        }
-        match tokio::time::timeout(ANSWER_MAX, self.services.call_elsewhere(0, work)).await {
-            Ok(answer) => Ok(answer?),
-            Err(_) => Err(Unavailable::Silent),
-        }
-    }
-}
 
 /// A socket for HTTP that is not served yet.
 pub struct Bound {
@@ -180,22 +129,34 @@ impl Bound {
     /// # Errors
     /// The system gives no thread.
     pub fn serve(self, monitor: Monitor, cores: &[usize]) -> io::Result<()> {
-        let allowed = millrace_runtime::set_of(cores);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        process::starts();
-        let address = self.listener.local_addr()?;
-        let scheme = self.protection.scheme();
-        tracing::info!("serving the console at {scheme}://{address}, and metrics at /metrics");
-        thread::Builder::new().name("monitoring".into()).spawn(move || {
-            // Without it the thread is where the scheduler puts it, maybe on a shard's core.
-            let _ = sched_setaffinity(None, &allowed);
-            tokio::task::LocalSet::new().block_on(
-                &runtime,
-                run(self.listener, Rc::new(Server::new(monitor, self.protection))),
-            );
-        })?;
-        Ok(())
+        start(Some(self), monitor, cores)
     }
+}
+
+/// Starts the thread, on one of the given cores. Without a socket it only responds to other nodes.
+///
+/// # Errors
+/// The system gives no thread.
+pub fn start(bound: Option<Bound>, monitor: Monitor, cores: &[usize]) -> io::Result<()> {
+    let allowed = millrace_runtime::set_of(cores);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    process::starts();
+    if let Some(Bound { listener, protection }) = &bound {
+        let (scheme, address) = (protection.scheme(), listener.local_addr()?);
+        tracing::info!("serving the console at {scheme}://{address}, and metrics at /metrics");
+    }
+    thread::Builder::new().name("monitoring".into()).spawn(move || {
+        // Without it the thread is where the scheduler puts it, maybe on a shard's core.
+        let _ = sched_setaffinity(None, &allowed);
+        tokio::task::LocalSet::new().block_on(&runtime, async {
+            let console = console::start(monitor.clone());
+            if let Some(Bound { listener, protection }) = bound {
+                run(listener, Rc::new(Server::new(monitor, protection, console))).await;
+            }
+            std::future::pending::<()>().await;
+        });
+    })?;
+    Ok(())
 }
 
 async fn run(listener: TcpListener, server: Rc<Server>) {
@@ -248,29 +209,20 @@ struct Server {
     connections: ConnectionCounts,
     /// Limits log lines about connections that were closed because of their number.
     refusals: LogRateLimiter,
-    /// One scrape at a time.
-    turn: Rc<Budget>,
-    /// One reader of records at a time. It may take longer than scrapes can wait.
-    browsing: Rc<Budget>,
     totals: std::cell::RefCell<TopicTotals>,
-    /// Settings that were given, with their values, for the console.
-    settings: Vec<(String, String)>,
+    console: Rc<Console>,
 }
 
 impl Server {
-    fn new(monitor: Monitor, protection: Protection) -> Self {
-        let given = monitor.shared.static_settings.given();
-        let settings = given.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    fn new(monitor: Monitor, protection: Protection, console: Rc<Console>) -> Self {
         let by_address = LimitsByAddress::parse(CONNECTIONS_MAX_PER_ADDRESS, &[]);
         Self {
             monitor,
             protection,
             connections: ConnectionCounts::new(CONNECTIONS_MAX, by_address.expect("there are no exceptions")),
             refusals: LogRateLimiter::default(),
-            turn: Budget::new(1),
-            browsing: Budget::new(1),
             totals: std::cell::RefCell::default(),
-            settings,
+            console,
         }
     }
 
@@ -318,41 +270,40 @@ impl Server {
         }
         match path {
             "/metrics" => {
-                let _turn = self.turn.acquire(1).await;
-                let reports = self.reports().await;
+                let _turn = self.console.scraping.acquire(1).await;
+                let reports = self.monitor.reports().await;
                 let connections = &self.monitor.clients.connections;
                 let data_dir = &self.monitor.shared.data_dir;
                 let totals = &mut self.totals.borrow_mut();
                 metrics_text(metrics::broker(&reports, totals, connections, data_dir))
             }
             "/metrics/partitions" => {
-                let _turn = self.turn.acquire(1).await;
-                let reports = self.reports().await;
-                metrics_text(metrics::partitions_page(&reports, self.groups(&reports).await.as_ref()))
+                let _turn = self.console.scraping.acquire(1).await;
+                let reports = self.monitor.reports().await;
+                metrics_text(metrics::partitions_page(
+                    &reports,
+                    self.monitor.groups(&reports).await.as_ref(),
+                ))
             }
             "/delays" => {
-                let _turn = self.turn.acquire(1).await;
-                text(StatusCode::OK, delays(&self.reports().await))
+                let _turn = self.console.scraping.acquire(1).await;
+                text(StatusCode::OK, delays(&self.monitor.reports().await))
             }
             _ if path.starts_with("/console/") && reader.is_none() && !is_named_by_address(request) => {
                 let reason = "without a password the console is only at the broker's IP address, or at localhost\n";
                 text(StatusCode::FORBIDDEN, reason.to_owned())
             }
-            "/console/state" => {
-                let _turn = self.turn.acquire(1).await;
-                let open = self.monitor.clients.connections.open();
-                let reports = self.reports().await;
-                let groups = self.groups(&reports).await;
-                json(console::state(&reports, groups.as_ref(), open, &self.settings))
-            }
-            "/console/records" if reader.is_none() && !self.monitor.clients.serve_strangers_at(at) => {
-                let reason = "clients must log in to read records here, and so must you: set \
-                              admin.security.protocol=SASL_SSL\n";
-                text(StatusCode::FORBIDDEN, reason.to_owned())
-            }
-            "/console/records" => {
-                let _turn = self.browsing.acquire(1).await;
-                self.records(request, (reader, from.ip())).await
+            _ if path.starts_with("/console/") => {
+                let visitor = Visitor {
+                    is_locked_out: reader.is_none() && !self.monitor.clients.serve_strangers_at(at),
+                    user: reader,
+                    host: from.ip(),
+                };
+                let query = request.uri().query().unwrap_or_default();
+                match console::get(&self.console, visitor, path, query).await {
+                    Ok(written) => json(written),
+                    Err(failure) => text(failure.status, format!("{}\n", failure.message)),
+                }
             }
             _ => text(
                 StatusCode::NOT_FOUND,
@@ -361,55 +312,6 @@ impl Server {
                     .to_owned(),
             ),
         }
-    }
-
-    /// Records of a partition, for the console.
-    async fn records(&self, request: &Request<Incoming>, reader: (Option<String>, IpAddr)) -> Response<Full<Bytes>> {
-        let Wanted {
-            topic,
-            partition,
-            start,
-            isolation,
-        } = match console::wanted(request.uri().query().unwrap_or_default()) {
-            Ok(wanted) => wanted,
-            Err(error) => return text(StatusCode::BAD_REQUEST, format!("{error}\n")),
-        };
-        let read = move |service| async move {
-            let (user, host) = reader;
-            browse::read_isolated(&service, (user.as_deref(), host), (&topic, partition), start, isolation).await
-        };
-        match self.monitor.ask(read).await {
-            Ok(Ok((found, decided))) => {
-                let aborted = decided.aborted.iter().map(|t| (t.producer_id, t.first_offset.0));
-                json(console::records(
-                    found,
-                    decided.last_stable_offset,
-                    Aborted::new(aborted),
-                ))
-            }
-            Ok(Err(failure)) => text(StatusCode::CONFLICT, format!("{}\n", failure.message)),
-            Err(reason) => unavailable(reason),
-        }
-    }
-
-    /// Has all shards report at the same time.
-    async fn reports(&self) -> Reports {
-        let shards = self.monitor.services.shards();
-        let report = |shard| async move {
-            let reported = self.monitor.services.call_elsewhere(shard, report::of_shard);
-            tokio::time::timeout(PATIENCE, reported).await.ok()?.ok()
-        };
-        concurrently(shards, (0..shards).map(report)).await
-    }
-
-    /// Has the first shard compare committed offsets with the ends that the shards have reported.
-    async fn groups(&self, reports: &Reports) -> Option<Groups> {
-        metrics::coordinator(reports)?;
-        let ends = metrics::partitions(reports).map(|p| (p.key, p.status.high_watermark));
-        let ends = ends.collect();
-        let work = move |node| group_report::of_node(node, ends);
-        let reported = self.monitor.services.call_elsewhere(0, work);
-        tokio::time::timeout(GROUPS_PATIENCE, reported).await.ok()?.ok()
     }
 
     /// What is wrong with the broker: for life only what a restart may mend.
@@ -479,16 +381,11 @@ fn page_file(kind: &'static str, content: &'static str) -> Response<Full<Bytes>>
     response
 }
 
-fn json(written: Result<String, serde_json::Error>) -> Response<Full<Bytes>> {
-    match written {
-        Ok(written) => {
-            let mut response = text(StatusCode::OK, written);
-            let kind = HeaderValue::from_static("application/json");
-            response.headers_mut().insert(CONTENT_TYPE, kind);
-            response
-        }
-        Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
-    }
+fn json(written: Bytes) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(written));
+    let kind = HeaderValue::from_static("application/json");
+    response.headers_mut().insert(CONTENT_TYPE, kind);
+    response
 }
 
 fn metrics_text(page: page::Page) -> Response<Full<Bytes>> {

@@ -11,7 +11,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::{Monitor, Unavailable};
+use super::monitor::{Monitor, Unavailable};
 use crate::{
     config::{AdminProtocol, BrokerSettings, SecurityProtocol},
     kafka::{

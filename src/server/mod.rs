@@ -199,14 +199,12 @@ pub fn serve(mut static_settings: StaticSettings) -> Result<(), ServeError> {
         started,
     };
     signals::watch(Arc::clone(&setup.shared), setup.nodes.clone()).map_err(|e| ServeError::Executor(e.to_string()))?;
-    if let Some(bound) = monitoring {
-        let monitor = Monitor {
-            services: setup.services.clone(),
-            shared: Arc::clone(&setup.shared),
-            clients: Arc::clone(&setup.clients),
-        };
-        (bound.serve(monitor, &helper_cores)).map_err(|e| ServeError::Executor(e.to_string()))?;
-    }
+    let monitor = Monitor {
+        services: setup.services.clone(),
+        shared: Arc::clone(&setup.shared),
+        clients: Arc::clone(&setup.clients),
+    };
+    monitoring::start(monitoring, monitor, &helper_cores).map_err(|e| ServeError::Executor(e.to_string()))?;
 
     let (ready_tx, ready_rx) = flume::unbounded::<usize>();
     let (init_tx, init_rx): (Vec<_>, Vec<_>) = (0..cpus.len()).map(|_| flume::bounded::<Init>(1)).unzip();

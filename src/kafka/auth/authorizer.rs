@@ -195,7 +195,7 @@ impl Access {
     }
 
     /// Whether the client may do something that it does not do now.
-    pub(in crate::kafka) fn judge(
+    pub(crate) fn judge(
         &self,
         rules: &Authorizer,
         acls: &Acls,
@@ -223,7 +223,7 @@ impl Access {
     }
 
     /// Writes to the log what the client does, or is not allowed to do.
-    pub(in crate::kafka) fn note(&self, wanted: Operation, resource: &'static str, name: &str, allowed: bool) {
+    pub(crate) fn note(&self, wanted: Operation, resource: &'static str, name: &str, allowed: bool) {
         audit::note(Deed {
             principal: &self.principal(),
             host: &self.host,

@@ -1,11 +1,26 @@
-//! The console: a page that shows the state of this broker and its cluster. The page asks for the
-//! state again and again, and derives rates from the counters in it.
+//! The console: a page that shows the whole cluster, and the JSON behind it.
+//!
+//! [`routes`] lists what browsers and other nodes can ask for. All of it runs on the monitoring
+//! thread. Shards only copy numbers, and the first one passes bytes between nodes ([`nodes`]). The
+//! node that serves a page merges what all nodes say, under the ACLs of its [`viewer`].
 
+mod context;
 pub(super) mod files;
+mod list;
+mod nodes;
+mod parts;
+mod query;
+mod questions;
+mod recent;
 mod records;
+mod replicas;
+mod reply;
+mod routes;
 mod state;
+mod viewer;
 
 pub(super) use self::{
-    records::{Wanted, records, wanted},
-    state::state,
+    context::Console,
+    routes::{get, start},
+    viewer::Visitor,
 };

@@ -1,17 +1,23 @@
 //! Records of a partition, as the console shows them.
 
-use std::num::NonZeroUsize;
+use std::{num::NonZeroUsize, rc::Rc};
 
 use bytes::Bytes;
+use hyper::StatusCode;
 use serde::Serialize;
 use thiserror::Error;
 
+use super::{
+    context::Console,
+    reply::{Failure, Reply, json},
+    viewer::Viewer,
+};
 use crate::{
     client::{
         isolation::{self, Aborted},
         records::{self, Fetched, Record},
     },
-    kafka::browse::{Found, Start},
+    kafka::browse::{self, Found, Start},
     replication::partition_operations::Isolation,
 };
 
@@ -24,13 +30,33 @@ const HEADERS_MAX: usize = 100;
 /// Characters of a key or value that are shown.
 const TEXT_MAX: usize = 10_000;
 
+/// `/console/records`.
+pub(super) async fn read(console: &Rc<Console>, viewer: &Viewer, query: &str) -> Reply {
+    viewer.require_login()?;
+    let _turn = console.browsing.acquire(1).await;
+    let Wanted {
+        topic,
+        partition,
+        start,
+        isolation,
+    } = wanted(query).map_err(Failure::bad_request)?;
+    let (user, host) = (viewer.user.clone(), viewer.host);
+    let read = move |service| async move {
+        browse::read_isolated(&service, (user.as_deref(), host), (&topic, partition), start, isolation).await
+    };
+    let read = console.monitor.ask(read).await?;
+    let (found, decided) = read.map_err(|failure| Failure::new(StatusCode::CONFLICT, failure.message))?;
+    let aborted = decided.aborted.iter().map(|t| (t.producer_id, t.first_offset.0));
+    records(found, decided.last_stable_offset, Aborted::new(aborted))
+}
+
 /// What records the page asks for.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::monitoring) struct Wanted {
-    pub(in crate::monitoring) topic: String,
-    pub(in crate::monitoring) partition: i32,
-    pub(in crate::monitoring) start: Start,
-    pub(in crate::monitoring) isolation: Isolation,
+struct Wanted {
+    topic: String,
+    partition: i32,
+    start: Start,
+    isolation: Isolation,
 }
 
 /// A request for records that cannot be understood.
@@ -39,13 +65,13 @@ pub(in crate::monitoring) struct Wanted {
     "ask with topic=NAME&partition=N and one of offset=N, time=MS or last=N; add \
      isolation=read_committed to leave out what is not committed"
 )]
-pub(in crate::monitoring) struct NotUnderstood;
+struct NotUnderstood;
 
 /// Reads the query of a URL.
 ///
 /// # Errors
 /// [`NotUnderstood`].
-pub(in crate::monitoring) fn wanted(query: &str) -> Result<Wanted, NotUnderstood> {
+fn wanted(query: &str) -> Result<Wanted, NotUnderstood> {
     let (mut topic, mut partition, mut start) = (None, None, None);
     let mut level = isolation::Isolation::default();
     for (name, value) in query.split('&').filter_map(|pair| pair.split_once('=')) {
@@ -122,10 +148,7 @@ fn shown(offset: i64, record: &Record, header_count: usize) -> ShownRecord {
 }
 
 /// The records of some batches as JSON, without those of `aborted` transactions.
-///
-/// # Errors
-/// None that could happen: numbers and text can be written.
-pub(in crate::monitoring) fn records(found: Found, last_stable_offset: i64, aborted: Aborted) -> Result<String, serde_json::Error> {
+fn records(found: Found, last_stable_offset: i64, aborted: Aborted) -> Reply {
     let mut answer = Shown {
         log_start: found.log_start,
         high_watermark: found.high_watermark,
@@ -164,7 +187,7 @@ pub(in crate::monitoring) fn records(found: Found, last_stable_offset: i64, abor
             _ => batch.next_offset,
         };
     }
-    serde_json::to_string(&answer)
+    json(&answer)
 }
 
 #[cfg(test)]
@@ -217,7 +240,7 @@ mod tests {
             high_watermark: 300,
         };
         let answer: serde_json::Value =
-            serde_json::from_str(&records(found, 300, Aborted::default()).expect("written")).expect("JSON");
+            serde_json::from_slice(&records(found, 300, Aborted::default()).expect("written")).expect("JSON");
         let of = |n: usize| (&answer["records"][n]["offset"], &answer["records"][n]["value"]);
         assert_eq!(of(0), (&40.into(), &"40".into()));
         assert_eq!(of(RECORDS_MAX - 1), (&239.into(), &"239".into()));

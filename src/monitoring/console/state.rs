@@ -2,11 +2,17 @@
 
 use std::collections::HashMap;
 
-use serde::Serialize;
+use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
+use serde::{Deserialize, Serialize};
 
+use super::{
+    context::Console,
+    reply::{Reply, json},
+    viewer::{Viewer, Visitor},
+};
 use crate::{
     monitoring::{
-        group_report::Groups,
+        group_report::{GroupReport, Groups},
         metrics::{Reports, coordinator},
         page::{BUCKETS_US, counts},
         process,
@@ -34,14 +40,14 @@ struct State<'a> {
     cores: Vec<Option<Core>>,
     /// Requests by API.
     requests: Vec<Requests>,
-    settings: &'a [(String, String)],
+    settings: Vec<(&'a str, &'a str)>,
     cluster: Option<ClusterState>,
     shares: Shares,
 }
 
 /// Records of share groups, in the partitions that this broker leads.
-#[derive(Serialize)]
-struct Shares {
+#[derive(Serialize, Deserialize)]
+pub(super) struct Shares {
     locked: u64,
     delivered: u64,
     accepted: u64,
@@ -134,32 +140,34 @@ struct Group {
     offsets_without_lag: usize,
 }
 
-/// The state as JSON.
-///
-/// # Errors
-/// None that could happen: numbers and text can be written.
-pub(in crate::monitoring) fn state(
-    reports: &Reports,
-    groups: Option<&Groups>,
-    connections: usize,
-    settings: &[(String, String)],
-) -> Result<String, serde_json::Error> {
-    let cores = reports.iter().map(|report| report.as_ref().map(core));
-    serde_json::to_string(&State {
+/// The state, without the topics, groups and settings that ACLs hide. It needs no shard's response.
+pub(super) async fn of_node(console: &Console, visitor: Visitor) -> Reply {
+    let _turn = console.scraping.acquire(1).await;
+    let monitor = &console.monitor;
+    let reports = &monitor.reports().await;
+    let groups = monitor.groups(reports).await;
+    let known = coordinator(reports);
+    let view = known.map(|known| known.view.clone()).unwrap_or_default();
+    let viewer = Viewer::new(console, visitor, view);
+    let cores = reports.iter().map(|report| Some(core(report.as_ref()?, &viewer)));
+    let shows_settings = viewer.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER);
+    let settings = monitor.shared.static_settings.given().filter(|_| shows_settings);
+    json(&State {
         version: env!("CARGO_PKG_VERSION"),
         uptime_s: process::uptime().as_secs_f64(),
-        connections,
+        connections: monitor.clients.connections.open(),
         bounds_us: &BUCKETS_US,
         cores: cores.collect(),
         requests: requests(reports),
-        settings,
-        cluster: coordinator(reports).map(|known| cluster(reports, known, groups)),
-        shares: shares(reports),
+        settings: settings.collect(),
+        cluster: known.map(|known| cluster(reports, known, groups.as_ref(), &viewer)),
+        shares: shares(reports.iter().flatten().map(|report| &report.shares)),
     })
 }
 
-fn shares(reports: &Reports) -> Shares {
-    let sum = |value: fn(&Totals) -> u64| reports.iter().flatten().map(|report| value(&report.shares)).sum();
+/// The sums of the shards' totals.
+pub(super) fn shares<'a>(shards: impl Iterator<Item = &'a Totals> + Clone) -> Shares {
+    let sum = |value: fn(&Totals) -> u64| shards.clone().map(value).sum();
     Shares {
         locked: sum(|t| t.locked),
         delivered: sum(|t| t.records.delivered),
@@ -173,7 +181,7 @@ fn shares(reports: &Reports) -> Shares {
     }
 }
 
-fn core(report: &ShardReport) -> Core {
+fn core(report: &ShardReport, viewer: &Viewer) -> Core {
     Core {
         busy_s: report.busy.as_secs_f64(),
         journal_used: report.journal_bytes.0,
@@ -181,7 +189,7 @@ fn core(report: &ShardReport) -> Core {
         writes: counts(&report.journal_writes).to_vec(),
         in_flight: report.produces_in_flight,
         offline: report.offline.clone(),
-        partitions: report.partitions.len(),
+        partitions: report.partitions.iter().filter(|p| viewer.sees(&p.key)).count(),
     }
 }
 
@@ -206,10 +214,12 @@ fn requests(reports: &Reports) -> Vec<Requests> {
     all
 }
 
-fn cluster(reports: &Reports, known: &CoordinatorReport, groups: Option<&Groups>) -> ClusterState {
+fn cluster(reports: &Reports, known: &CoordinatorReport, groups: Option<&Groups>, viewer: &Viewer) -> ClusterState {
     let image = &known.view.image;
+    let visible: Vec<_> = viewer.topics().collect();
+    let partitions = || visible.iter().flat_map(|topic| topic.enumerate());
     let (mut leads, mut replicas) = (HashMap::<_, usize>::new(), HashMap::<_, usize>::new());
-    for (_, _, partition) in image.partitions() {
+    for (_, _, partition) in partitions() {
         if let Some(leader) = partition.leader {
             *leads.entry(leader).or_default() += 1;
         }
@@ -229,7 +239,7 @@ fn cluster(reports: &Reports, known: &CoordinatorReport, groups: Option<&Groups>
             replicas: replicas.get(&at.node).copied().unwrap_or(0),
         }
     });
-    let topics = image.topics().take(TOPICS_MAX).map(|topic| Topic {
+    let topics = visible.iter().take(TOPICS_MAX).map(|topic| Topic {
         name: topic.name.clone(),
         partitions: topic.partitions.len(),
         replicas: topic.partitions.iter().map(|p| p.replicas.len()).max().unwrap_or(0),
@@ -246,7 +256,7 @@ fn cluster(reports: &Reports, known: &CoordinatorReport, groups: Option<&Groups>
             .iter()
             .flat_map(move |s| s.partitions.iter().map(move |p| (core, p)))
     });
-    let mut here: Vec<_> = here.collect();
+    let mut here: Vec<_> = here.filter(|(_, p)| viewer.sees(&p.key)).collect();
     let partitions_left_out = here.len().saturating_sub(PARTITIONS_MAX);
     if partitions_left_out > 0 {
         here.sort_by_key(|(_, p)| std::cmp::Reverse(p.traffic.appended_bytes + p.traffic.read_bytes));
@@ -268,25 +278,37 @@ fn cluster(reports: &Reports, known: &CoordinatorReport, groups: Option<&Groups>
             high_watermark: p.status.high_watermark.0,
         })
     });
-    let group_count = groups.map_or_else(|| known.groups.values().sum(), |groups| groups.all.len());
-    let groups = groups.map(most_behind).unwrap_or_default();
+    // As ListGroups decides.
+    let lists_all = viewer.may(Operation::Describe, ResourceType::Cluster, CLUSTER);
+    let is_listed = |group: &&GroupReport| lists_all || viewer.may(Operation::Describe, ResourceType::Group, &group.id);
+    let listed = groups.map(|groups| groups.all.iter().filter(is_listed).collect::<Vec<_>>());
+    let group_count = match &listed {
+        Some(listed) => listed.len(),
+        None if lists_all => known.groups.values().sum(),
+        None => 0,
+    };
+    let groups = most_behind(&listed.unwrap_or_default(), viewer);
     ClusterState {
         id: image.cluster_id.clone(),
         me: known.view.me.0,
         quorum_leader: known.quorum_leader.map(|node| node.0),
         nodes: nodes.collect(),
-        topics_left_out: image.topics().count().saturating_sub(TOPICS_MAX),
+        topics_left_out: visible.len().saturating_sub(TOPICS_MAX),
         topics: topics.collect(),
         partitions: here.collect(),
         partitions_left_out,
-        offline: image.partitions().filter(|(.., p)| p.leader.is_none()).count(),
+        offline: partitions().filter(|(.., p)| p.leader.is_none()).count(),
         groups_left_out: group_count - groups.len(),
         groups,
     }
 }
 
-fn most_behind(groups: &Groups) -> Vec<Group> {
-    let listed = groups.all.iter().take(GROUPS_MAX).map(|group| Group {
+/// Rows for the groups whose members and offsets the viewer may describe.
+fn most_behind(groups: &[&GroupReport], viewer: &Viewer) -> Vec<Group> {
+    let described = groups
+        .iter()
+        .filter(|group| viewer.may(Operation::Describe, ResourceType::Group, &group.id));
+    let listed = described.take(GROUPS_MAX).map(|group| Group {
         id: group.id.to_string(),
         group_type: group.group_type,
         state: group.state,

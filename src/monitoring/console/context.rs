@@ -1,0 +1,139 @@
+//! The state that the console's routes share, its memory, and its way to the shards.
+
+use std::{
+    rc::Rc,
+    sync::{Arc, atomic::Ordering},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use bytes::Bytes;
+use futures_lite::future::BoxedLocal;
+use millrace_cluster::metadata::NodeId;
+use millrace_engine::sync::{Budget, Permit, concurrently};
+
+use super::{
+    parts::Unsent,
+    recent::Recent,
+    replicas::{HighWatermarks, Replicas},
+    reply::{Failure, Reply},
+};
+use crate::{
+    kafka::service::Service,
+    monitoring::monitor::{Monitor, PATIENCE, Unavailable},
+    replication::calls::CallKind,
+    shard::view::View,
+};
+
+/// The console uses `memory` divided by this.
+const MEMORY_DIVISOR: u64 = 32;
+/// What it may use in any case: enough to decompress a large batch.
+const MEMORY_MIN: u64 = 32 << 20;
+/// Longest wait for that memory.
+const MEMORY_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Answers a question of this node or another one.
+pub(super) type Responder = fn(Rc<Console>, CallKind, Bytes) -> BoxedLocal<Reply>;
+
+/// The console of one node. It lives on the monitoring thread.
+pub(in crate::monitoring) struct Console {
+    /// One report of all shards at a time, for metrics or for `/console/state`.
+    pub scraping: Rc<Budget>,
+    pub(super) me: NodeId,
+    pub(super) monitor: Monitor,
+    pub(super) respond: Responder,
+    memory: Rc<Budget>,
+    pub(super) unsent: Unsent,
+    /// One reader of records at a time.
+    pub(super) browsing: Rc<Budget>,
+    pub(super) replicas: Replicas,
+    pub(super) high_watermarks: Recent<(), HighWatermarks>,
+}
+
+/// The wall clock, ms since 1970.
+pub(super) fn now_ms() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    since.as_millis() as i64
+}
+
+impl Console {
+    pub(super) fn new(monitor: Monitor, respond: Responder) -> Self {
+        let memory = monitor.shared.static_settings.broker(|_| None).memory.0;
+        Self {
+            scraping: Budget::new(1),
+            me: monitor.shared.node_id,
+            monitor,
+            respond,
+            memory: Budget::new((memory / MEMORY_DIVISOR).max(MEMORY_MIN)),
+            unsent: Unsent::default(),
+            browsing: Budget::new(1),
+            replicas: Replicas::default(),
+            high_watermarks: Recent::default(),
+        }
+    }
+
+    /// The latest metadata.
+    pub(super) async fn view(&self) -> Result<Arc<View>, Failure> {
+        Ok(self
+            .monitor
+            .ask(|service| async move { service.context.view() })
+            .await?)
+    }
+
+    /// Takes some of the console's memory.
+    pub(super) async fn reserve(&self, bytes: u64) -> Result<Permit, Failure> {
+        let (me, limit) = (self.me.0, self.memory.usage().limit);
+        if bytes > limit {
+            return Err(Failure::unavailable(format!(
+                "this takes {} MiB, and the console of node {me} may use {} MiB: raise the setting memory",
+                bytes.div_ceil(1 << 20),
+                limit >> 20
+            )));
+        }
+        let permit = tokio::time::timeout(MEMORY_PATIENCE, self.memory.acquire(bytes)).await;
+        permit.map_err(|_| Failure::unavailable(format!("the console of node {me} is busy: try again in a moment")))
+    }
+
+    /// Runs work on a shard at background priority. The work runs to its end even if the shard takes
+    /// longer than `patience`, and should yield every 100 µs.
+    pub(super) async fn on_shard_within<T, F, W>(&self, shard: usize, patience: Duration, work: W) -> Result<T, Failure>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+        W: FnOnce(Rc<Service>) -> F + Send + 'static,
+    {
+        if !self.monitor.shared.is_ready.load(Ordering::Acquire) {
+            return Err(Unavailable::Starting.into());
+        }
+        let in_background = |service| millrace_runtime::spawn_background(async move { work(service).await });
+        match tokio::time::timeout(patience, self.monitor.services.call_elsewhere(shard, in_background)).await {
+            Ok(result) => Ok(result.map_err(Unavailable::from)?),
+            Err(_) => Err(Failure::unavailable(format!(
+                "core {shard} of node {} has not responded in {} s",
+                self.me.0,
+                patience.as_secs_f64()
+            ))),
+        }
+    }
+
+    /// As [`on_shard_within`](Self::on_shard_within), for work that takes a moment.
+    pub(super) async fn on_shard<T, F, W>(&self, shard: usize, work: W) -> Result<T, Failure>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+        W: FnOnce(Rc<Service>) -> F + Send + 'static,
+    {
+        self.on_shard_within(shard, PATIENCE, work).await
+    }
+
+    /// Runs work on all shards at once. A shard that does not respond in time has no result.
+    pub(super) async fn on_shards<T, F, W>(&self, work: W) -> Vec<Option<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+        W: FnOnce(Rc<Service>) -> F + Clone + Send + 'static,
+    {
+        let (shards, work) = (self.monitor.services.shards(), &work);
+        let on_shard = |shard| async move { self.on_shard(shard, work.clone()).await.ok() };
+        concurrently(shards, (0..shards).map(on_shard)).await
+    }
+}

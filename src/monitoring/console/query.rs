@@ -1,0 +1,83 @@
+//! The parameters in a URL.
+
+use std::{collections::BTreeMap, str::FromStr};
+
+use percent_encoding::percent_decode_str;
+
+use super::reply::Failure;
+
+/// Parameters that a route has not read yet, decoded.
+#[derive(Debug)]
+pub(super) struct Query {
+    unread: BTreeMap<String, String>,
+    /// The names that the route has asked for, to tell a viewer who uses another.
+    known: Vec<&'static str>,
+}
+
+fn decode(encoded: &str) -> Result<String, Failure> {
+    match percent_decode_str(&encoded.replace('+', " ")).decode_utf8() {
+        Ok(decoded) => Ok(decoded.into_owned()),
+        Err(_) => Err(Failure::bad_request(format!(
+            "{encoded:?} is not percent-encoded UTF-8"
+        ))),
+    }
+}
+
+impl Query {
+    /// Reads what follows the `?` of a URL, as browsers encode forms.
+    pub(super) fn parse(query: &str) -> Result<Self, Failure> {
+        let mut unread = BTreeMap::new();
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            if unread.insert(decode(name)?, decode(value)?).is_some() {
+                return Err(Failure::bad_request(format!("the parameter {name:?} is given twice")));
+            }
+        }
+        let known = Vec::new();
+        Ok(Self { unread, known })
+    }
+
+    pub(super) fn text(&mut self, name: &'static str) -> Option<String> {
+        self.known.push(name);
+        self.unread.remove(name)
+    }
+
+    pub(super) fn required(&mut self, name: &'static str) -> Result<String, Failure> {
+        (self.text(name)).ok_or_else(|| Failure::bad_request(format!("the parameter {name} is missing")))
+    }
+
+    pub(super) fn parsed<T: FromStr>(&mut self, name: &'static str) -> Result<Option<T>, Failure> {
+        let parse = |text: String| {
+            (text.parse()).map_err(|_| Failure::bad_request(format!("{text:?} is not a valid value for {name}")))
+        };
+        self.text(name).map(parse).transpose()
+    }
+
+    /// Fails if a parameter was not read.
+    pub(super) fn finish(self) -> Result<(), Failure> {
+        let Some(name) = self.unread.keys().next() else {
+            return Ok(());
+        };
+        let known = match self.known.is_empty() {
+            true => "none".to_owned(),
+            false => self.known.join(", "),
+        };
+        Err(Failure::bad_request(format!(
+            "there is no parameter {name:?}: this route takes {known}"
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_may_hold_any_text() {
+        let mut query = Query::parse("id=a+b%2Bc%26%3D%C3%A9%00&&n=-3&empty").expect("valid");
+        assert_eq!(query.text("id").as_deref(), Some("a b+c&=é\0"));
+        assert_eq!(query.parsed("n"), Ok(Some(-3)));
+        assert_eq!(query.required("empty").as_deref(), Ok(""));
+        assert_eq!(query.finish(), Ok(()));
+    }
+}

@@ -1,0 +1,309 @@
+//! The numbers of this node's replicas, which the shards copy when a page needs them, and the high
+//! watermarks of the whole cluster.
+
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use millrace_cluster::metadata::TopicImage;
+use millrace_engine::{
+    PartitionKey, PartitionMap, ShardId,
+    shard::Traffic,
+    sync::{Permit, concurrently},
+};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{
+    context::Console,
+    nodes::{Gathered, Unanswered},
+    questions::Question,
+    recent::Recent,
+    reply::{Failure, Reply, json},
+};
+use crate::{kafka::service::Service, replication::calls::CallKind, shard::view::View};
+
+/// Replicas that a shard looks at before other tasks run: each takes some 500 ns in a cold cache.
+const LOOKED_AT_ONCE: usize = 64;
+/// Shortest time that a rate is computed over.
+const RATE_TIME_MIN: Duration = Duration::from_millis(500);
+/// Longest such time: after it a page has been closed, and its counters are dropped.
+const RATE_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// Traffic per second.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Rates {
+    /// From producers.
+    pub bytes_in: f64,
+    pub records_in: f64,
+    /// From producers, or on a follower from its leader.
+    pub bytes_appended: f64,
+    /// To consumers.
+    pub bytes_out: f64,
+}
+
+/// A replica on this node.
+#[derive(Clone, Debug)]
+pub(super) struct Replica {
+    pub key: PartitionKey,
+    pub core: usize,
+    pub is_leader: bool,
+    /// None while it moves to another core.
+    pub log: Option<Log>,
+    /// None at the first look.
+    pub rates: Option<Rates>,
+}
+
+/// What a shard copies of a replica.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Log {
+    pub is_offline: bool,
+    /// False on a new leader whose high watermark is only a lower bound.
+    pub is_end_known: bool,
+    pub bytes: u64,
+    pub log_start: i64,
+    pub high_watermark: i64,
+    pub last_stable_offset: i64,
+    pub log_end: i64,
+    traffic: Traffic,
+}
+
+/// Replicas of the shards that have responded.
+pub(super) struct Collected {
+    pub replicas: Vec<Replica>,
+    silent_cores: Vec<usize>,
+    _memory: Permit,
+}
+
+impl Collected {
+    /// The replicas that are on their core, with their logs.
+    pub(super) fn logs(&self) -> impl Iterator<Item = (&Replica, &Log)> {
+        (self.replicas.iter()).filter_map(|replica| Some((replica, replica.log.as_ref()?)))
+    }
+
+    /// Encodes an answer that was computed from these replicas.
+    pub(super) fn answer(&self, found: impl Serialize) -> Reply {
+        let silent_cores = self.silent_cores.clone();
+        json(&Partial { found, silent_cores })
+    }
+}
+
+/// A node's answer, which lacks the replicas of some cores.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Partial<T> {
+    pub found: T,
+    silent_cores: Vec<usize>,
+}
+
+impl<T> Gathered<Partial<T>> {
+    /// The nodes that did not answer, and those that did for some of their cores only.
+    pub(super) fn gaps(&self) -> Vec<Unanswered> {
+        let partial = self.answers.iter().filter_map(|(node, answer)| {
+            let cores: Vec<String> = answer.silent_cores.iter().map(usize::to_string).collect();
+            let predicate = format!("has no response from core {}", cores.join(", "));
+            (!cores.is_empty()).then(|| Unanswered::new(*node, predicate))
+        });
+        self.unanswered.iter().cloned().chain(partial).collect()
+    }
+}
+
+/// The counters of a replica at an earlier look, and its rates until then.
+struct Earlier {
+    at: Instant,
+    core: usize,
+    traffic: Traffic,
+    rates: Option<Rates>,
+}
+
+/// What the console remembers of this node's replicas while a page is open.
+#[derive(Default)]
+pub(super) struct Replicas {
+    all: Recent<(), Result<Collected, Failure>>,
+    earlier: RefCell<PartitionMap<Earlier>>,
+}
+
+impl Replicas {
+    /// Drops the counters that no page has needed lately.
+    pub(super) fn expire(&self) {
+        let mut earlier = self.earlier.borrow_mut();
+        earlier.retain(|_, earlier| earlier.at.elapsed() < RATE_TIME_MAX);
+        earlier.shrink_to_fit();
+    }
+
+    fn rates(&self, replica: &Replica, at: Instant) -> Option<Rates> {
+        let (traffic, core) = (replica.log?.traffic, replica.core);
+        let mut all = self.earlier.borrow_mut();
+        let mut rates = None;
+        // A replica's counters begin again on another core.
+        if let Some(earlier) = all.get(&replica.key).filter(|earlier| earlier.core == core) {
+            let time = at.saturating_duration_since(earlier.at);
+            if time < RATE_TIME_MIN {
+                return earlier.rates;
+            }
+            let rate = |count: fn(&Traffic) -> u64| {
+                (count(&traffic).saturating_sub(count(&earlier.traffic)) as f64 / time.as_secs_f64() * 100.0).round()
+                    / 100.0
+            };
+            rates = Some(Rates {
+                bytes_in: rate(|traffic| traffic.produced_bytes),
+                records_in: rate(|traffic| traffic.produced_records),
+                bytes_appended: rate(|traffic| traffic.appended_bytes),
+                bytes_out: rate(|traffic| traffic.read_bytes),
+            });
+        }
+        all.insert(
+            replica.key,
+            Earlier {
+                at,
+                core,
+                traffic,
+                rates,
+            },
+        );
+        rates
+    }
+}
+
+/// Computes something from all replicas of this node, as they were within the last second.
+pub(super) async fn with_all(console: &Console, view: &View, compute: impl FnOnce(&Collected) -> Reply) -> Reply {
+    let placed = view.placement.iter().map(|(key, shard)| (*key, *shard));
+    let all = console
+        .replicas
+        .all
+        .get((), async || collect(console, view, placed, view.placement.len()).await);
+    compute(all.await.as_ref().as_ref().map_err(Failure::clone)?)
+}
+
+/// This node's replicas of one topic.
+pub(super) async fn of_topic(console: &Console, view: &View, topic: &TopicImage) -> Result<Collected, Failure> {
+    let keys = (0..topic.partitions.len() as u32).map(|partition| topic.key(partition));
+    let placed = keys.filter_map(|key| Some((key, *view.placement.get(&key)?)));
+    collect(console, view, placed, topic.partitions.len()).await
+}
+
+async fn collect(
+    console: &Console,
+    view: &View,
+    placed: impl Iterator<Item = (PartitionKey, ShardId)>,
+    count_max: usize,
+) -> Result<Collected, Failure> {
+    // The lists of the shards are joined at the end, and each replica leaves its counters behind.
+    let bytes_each = 2 * size_of::<Replica>() + size_of::<(PartitionKey, Earlier)>();
+    let memory = console.reserve((count_max * bytes_each) as u64).await?;
+    // The lists are made here, so that the shards neither allocate nor touch new pages.
+    let mut by_core = vec![Vec::new(); console.monitor.services.shards()];
+    for (key, shard) in placed {
+        if let Some(partition) = view.image.partition(&key.topic, key.partition) {
+            by_core[shard.index()].push(Replica {
+                key,
+                core: shard.index(),
+                is_leader: partition.leader == Some(view.me),
+                log: None,
+                rates: None,
+            });
+        }
+    }
+    let wanted = by_core.into_iter().enumerate().filter(|(_, some)| !some.is_empty());
+    let copy = |(core, some)| async move {
+        console
+            .on_shard(core, |service| copy_logs(service, some))
+            .await
+            .map_err(|_| core)
+    };
+    let mut collected = Collected {
+        replicas: Vec::new(),
+        silent_cores: Vec::new(),
+        _memory: memory,
+    };
+    for copied in concurrently(usize::MAX, wanted.map(copy)).await {
+        match copied {
+            Ok((at, some)) => collected.replicas.extend(some.into_iter().map(|replica| Replica {
+                rates: console.replicas.rates(&replica, at),
+                ..replica
+            })),
+            Err(core) => collected.silent_cores.push(core),
+        }
+    }
+    Ok(collected)
+}
+
+/// Fills in the logs, and says when. This runs on a shard.
+async fn copy_logs(service: Rc<Service>, mut replicas: Vec<Replica>) -> (Instant, Vec<Replica>) {
+    for some in replicas.chunks_mut(LOOKED_AT_ONCE) {
+        for replica in some {
+            replica.log = service.context.engine.partition(&replica.key).map(|partition| {
+                let (status, slot) = (partition.status(), service.replication.slot(&replica.key));
+                Log {
+                    is_offline: partition.check_healthy().is_err(),
+                    is_end_known: slot.is_some_and(|slot| slot.check_end_known().is_ok()),
+                    bytes: partition.size_bytes(),
+                    log_start: status.log_start.0,
+                    high_watermark: status.high_watermark.0,
+                    last_stable_offset: partition.last_stable_offset().0,
+                    log_end: status.log_end.0,
+                    traffic: partition.traffic(),
+                }
+            });
+        }
+        millrace_runtime::yield_now().await;
+    }
+    (Instant::now(), replicas)
+}
+
+/// Partitions with their high watermarks, by topic id.
+pub(super) type Ends = BTreeMap<u128, Vec<(u32, i64)>>;
+
+/// The high watermarks of the partitions whose leaders have answered.
+pub(super) struct HighWatermarks {
+    known: PartitionMap<i64>,
+    pub unanswered: Vec<Unanswered>,
+    _memory: Vec<Permit>,
+}
+
+impl HighWatermarks {
+    pub(super) fn get(&self, key: &PartitionKey) -> Option<i64> {
+        self.known.get(key).copied()
+    }
+}
+
+/// Asks all leaders for their high watermarks.
+pub(super) async fn high_watermarks(console: &Rc<Console>, view: &View) -> Rc<HighWatermarks> {
+    let collect = async || {
+        let gathered: Gathered<Partial<Ends>> = console
+            .ask_all(view, CallKind::ConsoleState, &Question::HighWatermarks)
+            .await;
+        let mut known = PartitionMap::default();
+        for (topic, ends) in gathered.answers.iter().flat_map(|(_, answer)| &answer.found) {
+            let topic = Uuid::from_u128(*topic);
+            for &(partition, end) in ends {
+                // During an election two nodes may answer for one partition.
+                let highest = known.entry(PartitionKey { topic, partition }).or_insert(end);
+                *highest = end.max(*highest);
+            }
+        }
+        HighWatermarks {
+            known,
+            unanswered: gathered.gaps(),
+            _memory: gathered.memory,
+        }
+    };
+    console.high_watermarks.get((), collect).await
+}
+
+/// Answers [`Question::HighWatermarks`].
+pub(super) async fn own_high_watermarks(console: &Console, view: &View) -> Reply {
+    with_all(console, view, |all| {
+        let mut ends = Ends::new();
+        for (Replica { key, .. }, log) in all
+            .logs()
+            .filter(|(replica, log)| replica.is_leader && log.is_end_known)
+        {
+            (ends.entry(key.topic.as_u128()).or_default()).push((key.partition, log.high_watermark));
+        }
+        all.answer(ends)
+    })
+    .await
+}

@@ -1,0 +1,56 @@
+//! What a route returns: JSON, or a sentence with an HTTP status.
+
+use std::fmt::Display;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use serde::Serialize;
+use thiserror::Error;
+
+use crate::monitoring::monitor::Unavailable;
+
+/// JSON, or why there is none.
+pub(super) type Reply = Result<Bytes, Failure>;
+
+/// Why a request has no result.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[error("{message}")]
+pub(in crate::monitoring) struct Failure {
+    pub status: StatusCode,
+    /// A sentence for the viewer.
+    pub message: String,
+}
+
+impl Failure {
+    pub(super) fn new(status: StatusCode, message: impl Display) -> Self {
+        let message = message.to_string();
+        Self { status, message }
+    }
+
+    pub(super) fn bad_request(message: impl Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    pub(super) fn forbidden(message: impl Display) -> Self {
+        Self::new(StatusCode::FORBIDDEN, message)
+    }
+
+    pub(super) fn not_found(message: impl Display) -> Self {
+        Self::new(StatusCode::NOT_FOUND, message)
+    }
+
+    pub(super) fn unavailable(message: impl Display) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
+}
+
+impl From<Unavailable> for Failure {
+    fn from(reason: Unavailable) -> Self {
+        Self::unavailable(reason)
+    }
+}
+
+pub(super) fn json(value: &impl Serialize) -> Reply {
+    let written = serde_json::to_vec(value).map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
+    Ok(written.into())
+}

@@ -1,0 +1,62 @@
+//! What browsers and other nodes can ask the console for.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::{
+    context::Console,
+    nodes,
+    questions::Question,
+    records, replicas,
+    reply::{Failure, Reply},
+    state,
+    viewer::{Viewer, Visitor},
+};
+use crate::{monitoring::monitor::Monitor, replication::calls::CallKind};
+
+/// The calls that [`respond`] handles.
+const KINDS: &[CallKind] = &[
+    CallKind::ConsoleState,
+    CallKind::ConsoleGroups,
+    CallKind::ConsoleRecords,
+];
+
+/// Starts the console's tasks on this thread.
+pub(in crate::monitoring) fn start(monitor: Monitor) -> Rc<Console> {
+    let console = Rc::new(Console::new(monitor, |console, kind, question| {
+        Box::pin(respond(console, kind, question))
+    }));
+    tokio::task::spawn_local(nodes::serve(Rc::clone(&console), KINDS));
+    console
+}
+
+/// Responds to a browser.
+pub(in crate::monitoring) async fn get(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &str) -> Reply {
+    if path == "/console/state" {
+        return state::of_node(console, visitor).await;
+    }
+    let viewer = Viewer::new(console, visitor, console.view().await?);
+    let query = super::query::Query::parse(raw_query)?;
+    match path {
+        "/console/records" => records::read(console, &viewer, raw_query).await,
+
+        _ => Err(Failure::not_found(format!("the console has no route {path}"))),
+    }
+}
+
+/// Answers a question of this node or another one.
+async fn respond(console: Rc<Console>, kind: CallKind, question: Bytes) -> Reply {
+    match kind {
+        CallKind::ConsoleState => respond_with_state(&console, nodes::question(&question)?).await,
+
+        _ => Err(Failure::bad_request("its version does not know the question")),
+    }
+}
+
+async fn respond_with_state(console: &Rc<Console>, question: Question) -> Reply {
+    let view = console.view().await?;
+    match question {
+        Question::HighWatermarks => replicas::own_high_watermarks(console, &view).await,
+    }
+}

@@ -1,0 +1,124 @@
+//! Who looks at the console, and what the ACLs let them see.
+
+use std::{net::IpAddr, sync::Arc};
+
+use millrace_cluster::{
+    access::acl::{Operation, ResourceType},
+    metadata::TopicImage,
+};
+use millrace_engine::PartitionKey;
+use serde::{Deserialize, Serialize};
+
+use super::{context::Console, reply::Failure};
+use crate::{
+    kafka::{
+        auth::authorizer::{ANONYMOUS, Access},
+        service::Clients,
+    },
+    shard::view::View,
+};
+
+/// The sender of a request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(in crate::monitoring) struct Visitor {
+    /// Who has given a password, if `admin.listen` asks for one.
+    pub user: Option<String>,
+    pub host: IpAddr,
+    /// It gave no password, and could not connect as a client without one.
+    pub is_locked_out: bool,
+}
+
+/// A visitor with the metadata that one request uses.
+pub(super) struct Viewer {
+    pub user: Option<String>,
+    pub host: IpAddr,
+    pub view: Arc<View>,
+    is_locked_out: bool,
+    access: Access,
+    clients: Arc<Clients>,
+}
+
+impl Viewer {
+    pub(super) fn new(console: &Console, visitor: Visitor, view: Arc<View>) -> Self {
+        let principal = (visitor.user.as_ref()).map_or_else(|| ANONYMOUS.to_owned(), |user| format!("User:{user}"));
+        Self {
+            access: Access::new(&principal, visitor.host),
+            user: visitor.user,
+            host: visitor.host,
+            is_locked_out: visitor.is_locked_out,
+            view,
+            clients: Arc::clone(&console.monitor.clients),
+        }
+    }
+
+    /// For another node, which then judges by its own metadata.
+    pub(super) fn visitor(&self) -> Visitor {
+        Visitor {
+            user: self.user.clone(),
+            host: self.host,
+            is_locked_out: self.is_locked_out,
+        }
+    }
+
+    /// `User:NAME`.
+    pub(super) fn principal(&self) -> Arc<str> {
+        self.access.principal()
+    }
+
+    /// Whether ACLs apply to this viewer.
+    pub(super) fn is_restricted(&self) -> bool {
+        let rules = &self.clients.authorizer;
+        rules.is_on && !rules.super_users.contains(&*self.principal())
+    }
+
+    /// Whether the viewer may do this. It leaves no line in the audit log, so lists can ask for each
+    /// row.
+    pub(super) fn may(&self, wanted: Operation, resource: ResourceType, name: &str) -> bool {
+        (self.access).judge(&self.clients.authorizer, self.view.image.acls(), wanted, resource, name)
+    }
+
+    /// Fails unless the viewer may do this, and notes the decision in the audit log.
+    pub(super) fn require(&self, wanted: Operation, resource: ResourceType, name: &str) -> Result<(), Failure> {
+        let may = self.may(wanted, resource, name);
+        self.access.note(wanted, resource.name(), name, may);
+        if may {
+            Ok(())
+        } else {
+            Err(self.denial(wanted, resource, name))
+        }
+    }
+
+    /// Says which ACL the viewer lacks.
+    pub(super) fn denial(&self, wanted: Operation, resource: ResourceType, name: &str) -> Failure {
+        let what = match resource {
+            ResourceType::Cluster => "the cluster".to_owned(),
+            _ => format!("{} {name:?}", resource.name().to_lowercase().replace('_', " ")),
+        };
+        let action = match wanted {
+            Operation::DescribeConfigs => "describe the settings of".to_owned(),
+            _ => wanted.name().to_lowercase(),
+        };
+        Failure::forbidden(format!("an ACL must allow {} to {action} {what}", self.principal()))
+    }
+
+    /// Fails for a viewer without a password where clients must log in.
+    pub(super) fn require_login(&self) -> Result<(), Failure> {
+        match self.is_locked_out {
+            true => Err(Failure::forbidden(
+                "clients must log in to see this, and so must you: set admin.security.protocol=SASL_SSL",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// The topics that the viewer may describe, by name.
+    pub(super) fn topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
+        (self.view.image.topics()).filter(|topic| self.may(Operation::Describe, ResourceType::Topic, &topic.name))
+    }
+
+    /// Whether the viewer may describe the topic of a partition.
+    pub(super) fn sees(&self, key: &PartitionKey) -> bool {
+        let may_describe = |topic: &Arc<TopicImage>| self.may(Operation::Describe, ResourceType::Topic, &topic.name);
+        !self.is_restricted() || self.view.image.topic_by_id(&key.topic).is_some_and(may_describe)
+    }
+}
