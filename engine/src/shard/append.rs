@@ -148,6 +148,9 @@ impl<H: Host> Shard<H> {
         let appended = self.take_in(partition, batches, permit, Source::Producer(user));
         let records = appended.end_offset.0 - appended.base_offset.0;
         partition.note_produced(bytes, records.unsigned_abs());
+        let counters = self.counters();
+        counters.produced_bytes.update(|sum| sum + bytes as u64);
+        counters.produced_records.update(|sum| sum + records.unsigned_abs());
         Ok(appended)
     }
 

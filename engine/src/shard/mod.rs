@@ -94,6 +94,12 @@ pub struct Counters {
     pub batches: Cell<u64>,
     /// Bytes of payload appended.
     pub bytes_in: Cell<u64>,
+    /// Bytes of batches that producers have appended.
+    pub produced_bytes: Cell<u64>,
+    /// Records that producers have appended.
+    pub produced_records: Cell<u64>,
+    /// Bytes of batches that were read for consumers.
+    pub read_bytes: Cell<u64>,
     /// Batches that went straight to segments.
     pub direct_batches: Cell<u64>,
     /// Batches that were copied to the memory journal.

@@ -113,6 +113,7 @@ impl<H: Host> Shard<H> {
             out.bytes.shrink_to_fit();
         }
         partition.note_read(out.bytes.len());
+        self.counters().read_bytes.update(|sum| sum + out.bytes.len() as u64);
         let state = partition.state.borrow();
         out.log_start = state.log_start();
         out.high_watermark = state.high_watermark();

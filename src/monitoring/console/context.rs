@@ -12,10 +12,17 @@ use millrace_cluster::metadata::NodeId;
 use millrace_engine::sync::{Budget, Permit, concurrently};
 
 use super::{
+    cores::NodeCores,
+    history::{History, NodeHistory},
+    nodes::Gathered,
+    overview::NodeSummary,
     parts::Unsent,
+    questions::Question,
     recent::Recent,
-    replicas::{HighWatermarks, Replicas},
+    replicas::{HighWatermarks, Partial, Replicas},
     reply::{Failure, Reply},
+    topic::TopicReplicas,
+    topics::TopicSums,
 };
 use crate::{
     kafka::service::Service,
@@ -47,6 +54,12 @@ pub(in crate::monitoring) struct Console {
     pub(super) browsing: Rc<Budget>,
     pub(super) replicas: Replicas,
     pub(super) high_watermarks: Recent<(), HighWatermarks>,
+    pub(super) history: History,
+    pub(super) histories: Recent<(), Gathered<NodeHistory>>,
+    pub(super) summaries: Recent<Question, Gathered<Partial<NodeSummary>>>,
+    pub(super) cores: Recent<(Question, Option<NodeId>), Gathered<NodeCores>>,
+    pub(super) topics: Recent<(), Gathered<Partial<TopicSums>>>,
+    pub(super) topic: Recent<Question, Gathered<Partial<TopicReplicas>>>,
 }
 
 /// The wall clock, ms since 1970.
@@ -68,6 +81,12 @@ impl Console {
             browsing: Budget::new(1),
             replicas: Replicas::default(),
             high_watermarks: Recent::default(),
+            history: History::default(),
+            histories: Recent::default(),
+            summaries: Recent::default(),
+            cores: Recent::default(),
+            topics: Recent::default(),
+            topic: Recent::default(),
         }
     }
 

@@ -4,10 +4,16 @@
 //! thread. Shards only copy numbers, and the first one passes bytes between nodes ([`nodes`]). The
 //! node that serves a page merges what all nodes say, under the ACLs of its [`viewer`].
 
+mod buckets;
+mod census;
 mod context;
+mod cores;
 pub(super) mod files;
+mod history;
 mod list;
+mod load;
 mod nodes;
+mod overview;
 mod parts;
 mod query;
 mod questions;
@@ -17,6 +23,8 @@ mod replicas;
 mod reply;
 mod routes;
 mod state;
+mod topic;
+mod topics;
 mod viewer;
 
 pub(super) use self::{

@@ -3,9 +3,21 @@
 
 use serde::{Deserialize, Serialize};
 
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+use super::viewer::Visitor;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Question {
     /// Of the partitions that the node leads.
     HighWatermarks,
+    /// The node's load, and the size of the topics that the visitor may see.
+    Summary { visitor: Visitor },
+    /// Its load in the last minutes.
+    History,
+    /// Its cores, with so many of the busiest replicas that the visitor may see.
+    Cores { visitor: Visitor, replicas: usize },
+    /// For each topic, the sums of the partitions that it leads.
+    Topics,
+    /// Those sums for one topic, and its replicas of these partitions in ascending order, or of all.
+    Topic { id: u128, partitions: Option<Vec<u32>> },
 }

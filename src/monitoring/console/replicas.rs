@@ -8,7 +8,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_cluster::metadata::TopicImage;
 use millrace_engine::{
     PartitionKey, PartitionMap, ShardId,
     shard::Traffic,
@@ -73,7 +72,7 @@ pub(super) struct Log {
 
 /// Replicas of the shards that have responded.
 pub(super) struct Collected {
-    pub replicas: Vec<Replica>,
+    replicas: Vec<Replica>,
     silent_cores: Vec<usize>,
     _memory: Permit,
 }
@@ -121,7 +120,7 @@ struct Earlier {
 /// What the console remembers of this node's replicas while a page is open.
 #[derive(Default)]
 pub(super) struct Replicas {
-    all: Recent<(), Result<Collected, Failure>>,
+    all: Recent<(), Result<Rc<Collected>, Failure>>,
     earlier: RefCell<PartitionMap<Earlier>>,
 }
 
@@ -167,21 +166,19 @@ impl Replicas {
     }
 }
 
-/// Computes something from all replicas of this node, as they were within the last second.
-pub(super) async fn with_all(console: &Console, view: &View, compute: impl FnOnce(&Collected) -> Reply) -> Reply {
+/// All replicas of this node, as they were within the last second.
+pub(super) async fn all(console: &Console, view: &View) -> Result<Rc<Collected>, Failure> {
     let placed = view.placement.iter().map(|(key, shard)| (*key, *shard));
-    let all = console
-        .replicas
-        .all
-        .get((), async || collect(console, view, placed, view.placement.len()).await);
-    compute(all.await.as_ref().as_ref().map_err(Failure::clone)?)
+    let collect = async || collect(console, view, placed, view.placement.len()).await.map(Rc::new);
+    Result::clone(&*console.replicas.all.get((), collect).await)
 }
 
-/// This node's replicas of one topic.
-pub(super) async fn of_topic(console: &Console, view: &View, topic: &TopicImage) -> Result<Collected, Failure> {
-    let keys = (0..topic.partitions.len() as u32).map(|partition| topic.key(partition));
+/// This node's replicas of one topic. It has none of a topic that it does not know yet.
+pub(super) async fn of_topic(console: &Console, view: &View, topic: Uuid) -> Result<Collected, Failure> {
+    let count = view.image.topic_by_id(&topic).map_or(0, |topic| topic.partitions.len());
+    let keys = (0..count as u32).map(|partition| PartitionKey { topic, partition });
     let placed = keys.filter_map(|key| Some((key, *view.placement.get(&key)?)));
-    collect(console, view, placed, topic.partitions.len()).await
+    collect(console, view, placed, count).await
 }
 
 async fn collect(
@@ -295,15 +292,13 @@ pub(super) async fn high_watermarks(console: &Rc<Console>, view: &View) -> Rc<Hi
 
 /// Answers [`Question::HighWatermarks`].
 pub(super) async fn own_high_watermarks(console: &Console, view: &View) -> Reply {
-    with_all(console, view, |all| {
-        let mut ends = Ends::new();
-        for (Replica { key, .. }, log) in all
-            .logs()
-            .filter(|(replica, log)| replica.is_leader && log.is_end_known)
-        {
-            (ends.entry(key.topic.as_u128()).or_default()).push((key.partition, log.high_watermark));
-        }
-        all.answer(ends)
-    })
-    .await
+    let all = all(console, view).await?;
+    let mut ends = Ends::new();
+    for (Replica { key, .. }, log) in all
+        .logs()
+        .filter(|(replica, log)| replica.is_leader && log.is_end_known)
+    {
+        (ends.entry(key.topic.as_u128()).or_default()).push((key.partition, log.high_watermark));
+    }
+    all.answer(ends)
 }

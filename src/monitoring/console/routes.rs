@@ -6,11 +6,12 @@ use bytes::Bytes;
 
 use super::{
     context::Console,
-    nodes,
+    cores, history, nodes, overview,
+    query::Query,
     questions::Question,
     records, replicas,
     reply::{Failure, Reply},
-    state,
+    state, topic, topics,
     viewer::{Viewer, Visitor},
 };
 use crate::{monitoring::monitor::Monitor, replication::calls::CallKind};
@@ -28,6 +29,7 @@ pub(in crate::monitoring) fn start(monitor: Monitor) -> Rc<Console> {
         Box::pin(respond(console, kind, question))
     }));
     tokio::task::spawn_local(nodes::serve(Rc::clone(&console), KINDS));
+    tokio::task::spawn_local(history::record(Rc::clone(&console)));
     console
 }
 
@@ -37,8 +39,13 @@ pub(in crate::monitoring) async fn get(console: &Rc<Console>, visitor: Visitor, 
         return state::of_node(console, visitor).await;
     }
     let viewer = Viewer::new(console, visitor, console.view().await?);
-    let query = super::query::Query::parse(raw_query)?;
+    let query = Query::parse(raw_query)?;
     match path {
+        "/console/overview" => overview::of_cluster(console, &viewer, query).await,
+        "/console/history" => history::of_cluster(console, &viewer, query).await,
+        "/console/cores" => cores::of_cluster(console, &viewer, query).await,
+        "/console/topics" => topics::list(console, &viewer, query).await,
+        "/console/topic" => topic::describe(console, &viewer, query).await,
         "/console/records" => records::read(console, &viewer, raw_query).await,
 
         _ => Err(Failure::not_found(format!("the console has no route {path}"))),
@@ -58,5 +65,12 @@ async fn respond_with_state(console: &Rc<Console>, question: Question) -> Reply 
     let view = console.view().await?;
     match question {
         Question::HighWatermarks => replicas::own_high_watermarks(console, &view).await,
+        Question::Summary { visitor } => overview::own_summary(console, &Viewer::new(console, visitor, view)).await,
+        Question::History => console.history.answer(),
+        Question::Cores { visitor, replicas } => {
+            cores::own(console, &Viewer::new(console, visitor, view), replicas).await
+        }
+        Question::Topics => topics::own_sums(console, &view).await,
+        Question::Topic { id, partitions } => topic::own_replicas(console, &view, id, partitions.as_deref()).await,
     }
 }

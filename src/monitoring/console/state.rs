@@ -1,12 +1,12 @@
 //! `/console/state`: the counters of this node, with the metadata of its cluster.
 
-use std::collections::HashMap;
-
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
 use serde::{Deserialize, Serialize};
 
 use super::{
+    census::{Census, Layout, client_address},
     context::Console,
+    load,
     reply::{Reply, json},
     viewer::{Viewer, Visitor},
 };
@@ -41,7 +41,7 @@ struct State<'a> {
     /// Requests by API.
     requests: Vec<Requests>,
     settings: Vec<(&'a str, &'a str)>,
-    cluster: Option<ClusterState>,
+    cluster: Option<ClusterState<'a>>,
     shares: Shares,
 }
 
@@ -79,12 +79,12 @@ struct Requests {
 }
 
 #[derive(Serialize)]
-struct ClusterState {
+struct ClusterState<'a> {
     id: String,
     me: i32,
     quorum_leader: Option<i32>,
     nodes: Vec<Node>,
-    topics: Vec<Topic>,
+    topics: Vec<Layout<'a>>,
     topics_left_out: usize,
     partitions: Vec<Partition>,
     partitions_left_out: usize,
@@ -102,15 +102,6 @@ struct Node {
     address: String,
     leads: usize,
     replicas: usize,
-}
-
-#[derive(Serialize)]
-struct Topic {
-    name: String,
-    partitions: usize,
-    replicas: usize,
-    offline: usize,
-    under_replicated: usize,
 }
 
 /// A replica on this broker.
@@ -198,7 +189,7 @@ fn requests(reports: &Reports) -> Vec<Requests> {
     for report in reports.iter().flatten().flat_map(|shard| &shard.requests) {
         let api = format!("{:?}", report.api);
         let latencies = counts(&report.latencies);
-        let errors = report.errors.values().sum();
+        let errors = load::errors(report).map(|(_, count)| count).sum();
         match all.iter_mut().find(|known| known.api == api) {
             Some(known) => {
                 known.errors += errors;
@@ -214,42 +205,27 @@ fn requests(reports: &Reports) -> Vec<Requests> {
     all
 }
 
-fn cluster(reports: &Reports, known: &CoordinatorReport, groups: Option<&Groups>, viewer: &Viewer) -> ClusterState {
+fn cluster<'a>(
+    reports: &Reports,
+    known: &CoordinatorReport,
+    groups: Option<&Groups>,
+    viewer: &'a Viewer,
+) -> ClusterState<'a> {
     let image = &known.view.image;
     let visible: Vec<_> = viewer.topics().collect();
-    let partitions = || visible.iter().flat_map(|topic| topic.enumerate());
-    let (mut leads, mut replicas) = (HashMap::<_, usize>::new(), HashMap::<_, usize>::new());
-    for (_, _, partition) in partitions() {
-        if let Some(leader) = partition.leader {
-            *leads.entry(leader).or_default() += 1;
-        }
-        for node in &partition.replicas {
-            *replicas.entry(*node).or_default() += 1;
-        }
-    }
+    let census = Census::of(image, visible.iter().copied());
     let nodes = image.brokers().map(|broker| {
-        let (at, listeners) = (&broker.registration, &broker.listeners);
+        let at = &broker.registration;
         Node {
             id: at.node.0,
             is_up: !broker.fenced,
             rack: at.rack.clone().unwrap_or_default(),
-            address: (listeners.first().map_or(&at.clients, |l| &l.addresses).first())
-                .map_or_else(String::new, |address| format!("{}:{}", address.host, address.port)),
-            leads: leads.get(&at.node).copied().unwrap_or(0),
-            replicas: replicas.get(&at.node).copied().unwrap_or(0),
+            address: client_address(broker),
+            leads: census.leads(at.node),
+            replicas: census.replicas(at.node),
         }
     });
-    let topics = visible.iter().take(TOPICS_MAX).map(|topic| Topic {
-        name: topic.name.clone(),
-        partitions: topic.partitions.len(),
-        replicas: topic.partitions.iter().map(|p| p.replicas.len()).max().unwrap_or(0),
-        offline: topic.partitions.iter().filter(|p| p.leader.is_none()).count(),
-        under_replicated: topic
-            .partitions
-            .iter()
-            .filter(|p| p.isr.len() < p.replicas.len())
-            .count(),
-    });
+    let topics = visible.iter().take(TOPICS_MAX).map(|topic| Layout::of(topic));
     let on_cores = reports.iter().enumerate();
     let here = on_cores.flat_map(|(core, shard)| {
         shard
@@ -297,7 +273,7 @@ fn cluster(reports: &Reports, known: &CoordinatorReport, groups: Option<&Groups>
         topics: topics.collect(),
         partitions: here.collect(),
         partitions_left_out,
-        offline: partitions().filter(|(.., p)| p.leader.is_none()).count(),
+        offline: census.offline,
         groups_left_out: group_count - groups.len(),
         groups,
     }

@@ -1,0 +1,280 @@
+//! `/console/overview`: the nodes, the racks, what is wrong, and the totals of the cluster.
+
+use std::{collections::BTreeMap, rc::Rc};
+
+use millrace_cluster::metadata::{Broker, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    buckets::Latency,
+    census::{Census, client_address},
+    context::Console,
+    load::{self, Load},
+    nodes::Unanswered,
+    query::Query,
+    questions::Question,
+    replicas,
+    reply::{Reply, json},
+    viewer::Viewer,
+};
+use crate::{kafka::service::Service, monitoring::process, replication::calls::CallKind};
+
+/// What a node says about its process.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Process {
+    version: String,
+    uptime_s: f64,
+    connections: usize,
+}
+
+impl Process {
+    pub(super) fn of(console: &Console) -> Self {
+        Self {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime_s: process::uptime().as_secs_f64(),
+            connections: console.monitor.clients.connections.open(),
+        }
+    }
+}
+
+/// A node's answer to [`Question::Summary`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct NodeSummary {
+    process: Process,
+    cores: usize,
+    /// Cores whose journal has failed, with the cause.
+    offline_cores: Vec<(usize, String)>,
+    /// Replicas whose log has failed.
+    offline_replicas: usize,
+    bytes: u64,
+    load: Option<Load>,
+}
+
+pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
+    let baseline = console.history.baseline();
+    let causes = console.on_shards(|service: Rc<Service>| async move { service.context.engine.offline_cause() });
+    let (all, (sample, causes)) = futures_lite::future::zip(
+        replicas::all(console, &viewer.view),
+        futures_lite::future::zip(load::sample(console), causes),
+    )
+    .await;
+    let all = all?;
+    let visible = || all.logs().filter(|(replica, _)| viewer.sees(&replica.key));
+    all.answer(NodeSummary {
+        process: Process::of(console),
+        cores: sample.len(),
+        offline_cores: (causes
+            .into_iter()
+            .enumerate()
+            .filter_map(|(core, cause)| Some((core, cause??))))
+        .collect(),
+        offline_replicas: visible().filter(|(_, log)| log.is_offline).count(),
+        bytes: visible().map(|(_, log)| log.bytes).sum(),
+        load: Load::between(&baseline, &sample),
+    })
+}
+
+#[derive(Serialize)]
+struct Overview<'a> {
+    at_ms: i64,
+    unanswered: &'a [Unanswered],
+    cluster_id: &'a str,
+    me: i32,
+    version: &'static str,
+    feature_level: u16,
+    quorum_leader: Option<i32>,
+    viewer: Identity<'a>,
+    /// Sentences; none if the cluster is healthy.
+    problems: Vec<String>,
+    #[serde(flatten)]
+    census: &'a Census,
+    /// Of all replicas.
+    bytes: u64,
+    connections: usize,
+    #[serde(flatten)]
+    traffic: Traffic,
+    produce: Option<Latency>,
+    fetch: Option<Latency>,
+    racks: Vec<Rack<'a>>,
+    nodes: Vec<Node<'a>>,
+}
+
+#[derive(Serialize)]
+struct Identity<'a> {
+    principal: &'a str,
+    is_restricted: bool,
+}
+
+#[derive(Serialize)]
+struct Traffic {
+    bytes_in: Option<f64>,
+    records_in: Option<f64>,
+    bytes_out: Option<f64>,
+}
+
+impl Traffic {
+    fn of(load: Option<&Load>) -> Self {
+        Self {
+            bytes_in: load.map(|load| load.bytes_in),
+            records_in: load.map(|load| load.records_in),
+            bytes_out: load.map(|load| load.bytes_out),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Rack<'a> {
+    name: &'a str,
+    nodes: Vec<i32>,
+}
+
+#[derive(Serialize)]
+struct Node<'a> {
+    id: i32,
+    rack: Option<&'a str>,
+    address: String,
+    state: &'static str,
+    is_voter: bool,
+    leads: usize,
+    replicas: usize,
+    version: Option<&'a str>,
+    uptime_s: Option<f64>,
+    cores: Option<usize>,
+    busy: Option<f64>,
+    connections: Option<usize>,
+    bytes: Option<u64>,
+    #[serde(flatten)]
+    traffic: Traffic,
+}
+
+fn node<'a>(viewer: &Viewer, broker: &'a Broker, census: &Census, summary: Option<&'a NodeSummary>) -> Node<'a> {
+    let (id, load) = (
+        broker.registration.node,
+        summary.and_then(|summary| summary.load.as_ref()),
+    );
+    Node {
+        id: id.0,
+        rack: broker.registration.rack.as_deref(),
+        address: client_address(broker),
+        state: match summary {
+            _ if broker.fenced => "down",
+            Some(_) => "up",
+            None => "unanswered",
+        },
+        is_voter: viewer.view.image.member(id).is_some_and(|member| member.voter),
+        leads: census.leads(id),
+        replicas: census.replicas(id),
+        version: summary.map(|summary| summary.process.version.as_str()),
+        uptime_s: summary.map(|summary| summary.process.uptime_s),
+        cores: summary.map(|summary| summary.cores),
+        busy: load.map(Load::busy),
+        connections: summary.map(|summary| summary.process.connections),
+        bytes: summary.map(|summary| summary.bytes),
+        traffic: Traffic::of(load),
+    }
+}
+
+fn racks<'a>(nodes: &[Node<'a>]) -> Vec<Rack<'a>> {
+    let mut racks = BTreeMap::<_, Vec<_>>::new();
+    for (rack, node) in nodes.iter().filter_map(|node| Some((node.rack?, node.id))) {
+        racks.entry(rack).or_default().push(node);
+    }
+    racks.into_iter().map(|(name, nodes)| Rack { name, nodes }).collect()
+}
+
+/// "1 partition is …" or "2 partitions are …", unless there is none.
+fn counted(count: usize, noun: &str, state: &str) -> Option<String> {
+    match count {
+        0 => None,
+        1 => Some(format!("1 {noun} is {state}")),
+        _ => Some(format!("{count} {noun}s are {state}")),
+    }
+}
+
+fn storage_problems(census: &Census, summaries: &BTreeMap<NodeId, &NodeSummary>) -> Vec<String> {
+    let mut problems = Vec::new();
+    for (NodeId(node), summary) in summaries {
+        let cores = summary.offline_cores.iter();
+        problems.extend(cores.map(|(core, cause)| format!("core {core} of node {node} is offline: {cause}")));
+        problems.extend(counted(
+            summary.offline_replicas,
+            "replica",
+            &format!("offline on node {node}"),
+        ));
+    }
+    problems.extend(counted(census.offline, "partition", "offline"));
+    problems.extend(counted(census.under_min_isr, "partition", "below min.insync.replicas"));
+    problems.extend(counted(census.under_replicated, "partition", "under-replicated"));
+    problems
+}
+
+pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Query) -> Reply {
+    query.finish()?;
+    let (view, question) = (
+        &viewer.view,
+        Question::Summary {
+            visitor: viewer.visitor(),
+        },
+    );
+    let ask = async || console.ask_all(view, CallKind::ConsoleState, &question).await;
+    let gathered = console.summaries.get(question.clone(), ask).await;
+    let quorum_leader = console
+        .monitor
+        .ask(|service| async move { (service.node.coordinator().controller.quorum).with(|quorum| quorum.leader()) });
+    let quorum_leader = quorum_leader.await?;
+    let summaries: BTreeMap<_, _> = gathered
+        .answers
+        .iter()
+        .map(|(node, answer)| (*node, &answer.found))
+        .collect();
+    let census = Census::of(&view.image, viewer.topics());
+    let row = |broker| {
+        node(
+            viewer,
+            broker,
+            &census,
+            summaries.get(&broker.registration.node).copied(),
+        )
+    };
+    let nodes: Vec<Node> = view.image.brokers().map(row).collect();
+    let load = Load::sum(summaries.values().filter_map(|summary| summary.load.as_ref()));
+    let unanswered = gathered.gaps();
+    let mut problems: Vec<String> = unanswered.iter().map(|gap| gap.reason.clone()).collect();
+    // A node may answer although the cluster has fenced it: this one, or one that was up a second ago.
+    let fenced = nodes
+        .iter()
+        .filter(|node| node.state == "down" && node.version.is_some());
+    problems.extend(fenced.map(|node| format!("node {} is fenced", node.id)));
+    problems.extend(
+        quorum_leader
+            .is_none()
+            .then(|| "the metadata quorum has no leader, so this page may be out of date".to_owned()),
+    );
+    problems.extend(storage_problems(&census, &summaries));
+    let principal = viewer.principal();
+    json(&Overview {
+        at_ms: gathered.at_ms,
+        unanswered: &unanswered,
+        cluster_id: &view.image.cluster_id,
+        me: view.me.0,
+        version: env!("CARGO_PKG_VERSION"),
+        feature_level: view.image.feature_level,
+        quorum_leader: quorum_leader.map(|node| node.0),
+        viewer: Identity {
+            principal: &principal,
+            is_restricted: viewer.is_restricted(),
+        },
+        problems,
+        census: &census,
+        bytes: nodes.iter().filter_map(|node| node.bytes).fold(0, u64::saturating_add),
+        connections: nodes
+            .iter()
+            .filter_map(|node| node.connections)
+            .fold(0, usize::saturating_add),
+        traffic: Traffic::of(load.as_ref()),
+        produce: load.as_ref().and_then(|load| load.produce.latency()),
+        fetch: load.as_ref().and_then(|load| load.fetch.latency()),
+        racks: racks(&nodes),
+        nodes,
+    })
+}
