@@ -1,0 +1,192 @@
+"""The console's routes for nodes, cores, topics and charts, on a cluster."""
+
+import json
+import os
+import signal
+
+import pytest
+from cluster import free_ports
+from confluent_kafka import Consumer, Producer
+from confluent_kafka.admin import NewTopic
+from console_cluster import console_cluster  # noqa: F401
+from test_monitoring import get
+
+# Records in the partitions of "orders".
+RECORDS = [10, 20, 30]
+
+
+@pytest.fixture(scope="module")
+def cluster(console_cluster):  # noqa: F811
+    cluster = console_cluster
+    cluster.create("orders", 3, **{"retention.ms": 3_600_000})
+    cluster.create("Order-notes", 3, 1, **{"min.insync.replicas": 1})
+    cluster.create("secret", 5)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    for partition, count in enumerate(RECORDS):
+        for _ in range(count):
+            producer.produce("orders", b"x" * 100, partition=partition)
+        producer.produce("Order-notes", b"x", partition=partition)
+    producer.produce("secret", b"x" * 500_000)
+    assert producer.flush(60) == 0
+    cluster.limit("TOPIC", "secret")
+    cluster.limit("TOPIC", "Order-notes", "DESCRIBE")
+    for at in (1, 2):
+        cluster.until("topics", lambda found: found["total"] == 2, at)
+    return cluster
+
+
+def names(found):
+    return [row["name"] for row in found["rows"]]
+
+
+@pytest.mark.parametrize("at", [1, 2])
+def test_any_node_shows_all_nodes_and_counts_no_hidden_topic(cluster, at):
+    found = cluster.until("overview", lambda found: not found["problems"] and found["bytes"] > 3 * 100 * sum(RECORDS), at)
+    assert (found["me"], found["topics"], found["partitions"], found["offline"]) == (at, 2, 6, 0)
+    assert found["viewer"] == {"principal": "User:ANONYMOUS", "is_restricted": True}
+    assert found["racks"] == [{"name": f"rack-{n}", "nodes": [n]} for n in (1, 2, 3)]
+    assert [(n["id"], n["state"], n["cores"], n["address"]) for n in found["nodes"]] == [
+        (node.number, "up", node.cores, f"127.0.0.1:{node.port}") for node in cluster.nodes]
+    assert [sum(node[key] for node in found["nodes"]) for key in ("leads", "replicas")] == [6, 12]
+    assert found["bytes"] < 500_000
+
+
+def test_topics_have_the_sums_of_all_leaders_and_are_sorted_and_paged(cluster):
+    found = cluster.until("topics", lambda found: [row["records"] for row in found["rows"]] == [3, sum(RECORDS)])
+    assert [(row["name"], row["partitions"], row["replicas"], row["is_partial"]) for row in found["rows"]] == [
+        ("Order-notes", 3, 1, False), ("orders", 3, 3, False)]
+    assert names(cluster.until("topics", sort="bytes", order="desc")) == ["orders", "Order-notes"]
+    second = cluster.get("topics", filter="ORDER", offset=1, limit=1)
+    assert (names(second), second["total"], second["matching"]) == (["orders"], 2, 2)
+    none = cluster.get("topics", filter="secret")
+    assert (names(none), none["total"], none["matching"]) == ([], 2, 0)
+
+
+def test_a_topic_has_its_replicas_and_settings(cluster):
+    found = cluster.until("topic", lambda found: found["records"] == sum(RECORDS), 2, name="orders")
+    leaders = [partition.leader for _, partition in sorted(cluster.partitions("orders").items())]
+    assert [(row["leader"], row["log_start"], row["high_watermark"]) for row in found["rows"]] == [
+        (leader, 0, count) for leader, count in zip(leaders, RECORDS)]
+    assert sorted((replica["node"], replica["log_end"]) for replica in found["rows"][2]["replicas"]) == [(1, 30), (2, 30), (3, 30)]
+    settings = {setting["name"]: (setting["value"], setting["source"]) for setting in found["settings"]}
+    assert [settings[name] for name in ("retention.ms", "min.insync.replicas", "cleanup.policy")] == [
+        ("3600000", "topic"), ("2", "static"), ("delete", "default")]
+    for sort in ("records", "partition"):
+        last = cluster.until("topic", name="orders", sort=sort, order="desc", limit=2)
+        assert ([row["records"] for row in last["rows"]], last["records"]) == ([30, 20], sum(RECORDS))
+
+
+def test_acls_hide_topics_and_settings_on_every_route(cluster):
+    assert cluster.request("topic", name="secret") == (403, 'an ACL must allow User:ANONYMOUS to describe topic "secret"\n')
+    notes = cluster.get("topic", name="Order-notes")
+    assert (notes["settings"], notes["may_read"]) == (None, False) and "describe the settings of" in notes["settings_hidden"]
+    for node in cluster.until("cores", lambda found: "secret" not in json.dumps(found))["nodes"]:
+        assert sum(core["replicas"] for core in node["cores"]) == len(node["partitions"]) == 4
+    state = cluster.until("state", lambda found: found["cluster"] and all(found["cores"]))
+    assert "secret" not in json.dumps(state) and "orders" in json.dumps(state)
+    assert (sum(core["partitions"] for core in state["cores"]), state["cluster"]["topics_left_out"]) == (4, 0)
+
+
+@pytest.mark.parametrize(("route", "status", "reason"), [
+    ("topic?name=%3Cb%3E+%C3%A9", 404, 'there is no topic "<b> é"'),
+    ("topic", 400, "the parameter name is missing"),
+    ("topic?name=%FF", 400, "not percent-encoded UTF-8"),
+    ("topics?sort=colour", 400, "use one of name, partitions"),
+    ("topics?order=up", 400, "asc or desc"),
+    ("topics?limit=1001", 400, "at most 1000"),
+    ("topics?offset=-1", 400, '"-1" is not a valid value for offset'),
+    ("topics?limit=1&limit=2", 400, "given twice"),
+    ("topics?fitler=a", 400, "this route takes filter"),
+    ("cores?node=9", 404, "the cluster has no node 9"),
+    ("nothing", 404, "no route /console/nothing"),
+])
+def test_errors_are_sentences(cluster, route, status, reason):
+    found, text = get(cluster.admin_ports[1], f"/console/{route}")
+    assert found == status and reason in text, text
+
+
+def test_charts_have_what_happened_before_they_were_opened(cluster):
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    cluster.create("busy", 3)
+
+    def after_some_records(holds):
+        def check(found):
+            for partition in range(3):
+                producer.produce("busy", b"x" * 1_000, partition=partition)
+            assert producer.flush(60) == 0
+            return holds(found)
+
+        return check
+
+    busy = cluster.until("topics", after_some_records(lambda found: found["rows"] and found["rows"][0]["records_in"]), filter="busy")
+    assert 1_000 < busy["rows"][0]["bytes_in"] / busy["rows"][0]["records_in"] < 1_200
+    found = cluster.until("history", after_some_records(lambda found: all(any(node["records_in"]) for node in found["nodes"])))
+    times, total = found["times"], found["cluster"]
+    assert times == list(range(times[0], times[-1] + 1, 5_000)) and abs(times[-1] - found["at_ms"]) < 30_000
+    at = max(range(len(times)), key=lambda at: total["records_in"][at] or 0)
+    assert total["records_in"][at] == pytest.approx(sum(node["records_in"][at] or 0 for node in found["nodes"]), abs=0.01)
+    assert any(0 < p50 <= p99 for p50, p99 in zip(total["produce_p50"], total["produce_p99"]) if p50)
+
+
+def test_a_normal_join_is_no_error(cluster):
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "billing", "auto.offset.reset": "earliest"})
+    consumer.subscribe(["orders"])
+    assert consumer.poll(60).error() is None
+    consumer.close()
+
+    def joins(found):
+        return [api for node in found["nodes"] for api in node["requests"] if api["api"] == "JoinGroup"]
+
+    # The first of two requests gets MEMBER_ID_REQUIRED.
+    found = cluster.until("cores", lambda found: sum(api["count"] for api in joins(found)) >= 2)
+    assert "MemberIdRequired" not in json.dumps(found)
+    cluster.until("overview", lambda found: found["bytes_out"])
+
+
+def test_a_paused_node_and_a_killed_node_are_named_and_the_rest_is_shown(cluster):
+    cluster.node(3).signal(signal.SIGSTOP)
+    found = cluster.until("topics", missing=[3], filter="notes")
+    assert found["unanswered"][0]["reason"] in ("node 3 has not responded in 1.5 s", "node 3 is down")
+    assert (found["rows"][0]["records"], found["rows"][0]["is_partial"]) == (2, True)
+    cluster.node(3).kill()
+    found = cluster.until("overview", lambda found: found["offline"] and "node 3 is down" in found["problems"], missing=[3])
+    assert [(node["state"], node["cores"]) for node in found["nodes"]] == [("up", 2), ("up", 1), ("down", None)]
+    assert "1 partition is offline" in found["problems"] and found["under_replicated"] >= 3
+    assert [node["node"] for node in cluster.until("cores", missing=[3])["nodes"]] == [1, 2]
+    assert [node["node"] for node in cluster.until("history", missing=[3])["nodes"]] == [1, 2]
+    orders = cluster.until("topic", lambda found: [row["high_watermark"] for row in found["rows"]] == RECORDS, missing=[3], name="orders")
+    assert [(r["is_in_sync"], r["bytes"]) for r in orders["rows"][0]["replicas"] if r["node"] == 3] == [(False, None)]
+    offline = cluster.get("topic", name="Order-notes", filter="offline")
+    assert [(row["leader"], row["records"]) for row in offline["rows"]] == [(None, None)]
+
+
+@pytest.mark.skipif("MILLRACE_TEST_PREVIOUS" not in os.environ, reason="needs the build of tests/compat/upgrade-from")
+def test_a_node_of_an_older_version_is_named(make_cluster):
+    cluster, (port,) = make_cluster(count=2, start=False), free_ports(1)
+    cluster.node(1).binary = os.environ["MILLRACE_TEST_PREVIOUS"]
+    cluster.node(2).settings = {"admin.listen": f"127.0.0.1:{port}"}
+    cluster.start_all()
+
+    def problems():
+        return json.loads(get(port, "/console/overview")[1])["problems"]
+
+    cluster.wait("it is named", lambda: problems() == ["node 1 runs an older version"])
+
+
+def test_an_answer_larger_than_a_call_arrives_in_parts(make_cluster):
+    cluster, (port,) = make_cluster(count=2, start=False), free_ports(1)
+    cluster.node(1).settings = {"admin.listen": f"127.0.0.1:{port}"}
+    cluster.start_all()
+    # Names are repeated for each replica: 3,000 of them take more than 1 MiB.
+    name = "n" * 249
+    admin = cluster.admin()
+    admin.create_topics([NewTopic(name, 3_000, replica_assignment=[[2]] * 3_000)])[name].result(60)
+    shown = []
+
+    def is_complete():
+        shown[:] = [row for node in json.loads(get(port, "/console/cores?node=2")[1])["nodes"] for row in node["partitions"]]
+        return len(shown) == 3_000
+
+    cluster.wait("all replicas are shown", is_complete, 60)
+    assert [(row["topic"], row["partition"]) for row in shown] == [(name, partition) for partition in range(3_000)]
+    assert len(json.dumps(shown, separators=",:")) > 1 << 20
