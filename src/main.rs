@@ -17,9 +17,9 @@ use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use millrace::{
     cli::{
         command_line::{
-            acl::Acl, cert::Cert, cluster::Cluster, config::Config, consume::Consume, core::Core, group::Group,
-            name_and_value, produce::Produce, quota::Quota, support_bundle::SupportBundle, topic::Topic, txn::Txn,
-            user::User,
+            BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, acl::Acl, cert::Cert, chosen_cluster, cluster::Cluster,
+            config::Config, consume::Consume, core::Core, group::Group, name_and_value, produce::Produce,
+            profile::Profile, quota::Quota, support_bundle::SupportBundle, topic::Topic, txn::Txn, user::User,
         },
         exposure,
         offline::{Log, Stored},
@@ -75,6 +75,9 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         to: PathBuf,
     },
+    /// Manages profiles: names for clusters, with their brokers and how to connect to them.
+    #[command(subcommand)]
+    Profile(Profile),
     /// Manages topics and their partitions.
     #[command(subcommand)]
     Topic(Topic),
@@ -226,6 +229,8 @@ fn settings_of(file: Option<&Path>, sets: &[(String, String)]) -> Result<Sources
     }
     let text = |text: OsString| text.to_string_lossy().into_owned();
     let mut variables: BTreeMap<_, _> = env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
+    // These choose the cluster of other commands, and are no settings.
+    variables.retain(|name, _| name != BOOTSTRAP_VARIABLE && name != PROFILE_VARIABLE);
     // A short name for the setting `logging.level`.
     if let Some(levels) = variables.remove("MILLRACE_LOG") {
         variables.entry("MILLRACE_LOGGING_LEVEL".to_owned()).or_insert(levels);
@@ -264,6 +269,7 @@ fn main() -> ExitCode {
         },
         Command::Log(log) => read_offline(log, 3),
         Command::Export { stored, to } => read_offline(Log::Export { stored, to }, 2),
+        Command::Profile(profile) => finish(profile.run()),
         Command::Topic(topic) => finish(topic.run()),
         Command::Produce(produce) => finish(produce.run().map(|()| String::new())),
         Command::Consume(consume) => finish(consume.run().map(|()| String::new())),
@@ -380,6 +386,9 @@ fn finish(result: Result<String, impl Display>) -> ExitCode {
 }
 
 fn fail(error: impl Display) -> ExitCode {
-    tell(format_args!("millrace: {error}"));
+    match chosen_cluster() {
+        Some(cluster) => tell(format_args!("millrace: {error} ({cluster})")),
+        None => tell(format_args!("millrace: {error}")),
+    }
     ExitCode::FAILURE
 }

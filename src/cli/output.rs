@@ -11,12 +11,12 @@ pub enum Output {
     /// For people.
     #[default]
     Text,
-    /// For scripts. The operations guide describes the fields.
+    /// For scripts. The guide to the command line describes the fields.
     Json,
 }
 
 /// The text of something that a command shows.
-pub(crate) fn show<T: Serialize>(output: Output, shown: &T, as_text: impl FnOnce(&T) -> String) -> String {
+pub fn show<T: Serialize>(output: Output, shown: &T, as_text: impl FnOnce(&T) -> String) -> String {
     match output {
         Output::Text => as_text(shown),
         Output::Json => {
@@ -24,6 +24,11 @@ pub(crate) fn show<T: Serialize>(output: Output, shown: &T, as_text: impl FnOnce
             json.expect("names are texts, and numbers are finite") + "\n"
         }
     }
+}
+
+/// What a command has done: `facts` for scripts, `text` for people.
+pub fn report(output: Output, facts: &impl Serialize, text: String) -> String {
+    show(output, facts, |_| text)
 }
 
 /// A table with a head, and a line for each row whatever its cells hold. Columns of numbers are

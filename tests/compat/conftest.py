@@ -160,7 +160,9 @@ def fail_writes_beyond(process, position):
 
 
 def clean_environment():
-    return {k: v for k, v in os.environ.items() if not k.startswith("MILLRACE_") or k == "MILLRACE_LOGGING_LEVEL"}
+    """Without the developer's settings and profiles."""
+    kept = {k: v for k, v in os.environ.items() if not k.startswith("MILLRACE_") or k == "MILLRACE_LOGGING_LEVEL"}
+    return kept | {"XDG_CONFIG_HOME": os.devnull}
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import re
 import subprocess
 
 import pytest
-from conftest import BINARY
+from conftest import BINARY, clean_environment
 
 ROOT = pathlib.Path(__file__).parents[2]
 NAMESPACES = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]
@@ -26,7 +26,7 @@ def run(folder, script):
     (folder / "bin" / "millrace").symlink_to(BINARY)
     prepare = "set -eo pipefail; ip link set lo up; for n in 1 2 3; do ip address add 10.0.0.$n/32 dev lo; done\n"
     wait = "listens() { until (echo > /dev/tcp/${1/:/\\/}) 2> /dev/null; do sleep 0.05; done; }\n"
-    environment = {**os.environ, "PATH": f"{folder / 'bin'}:{os.environ['PATH']}", "HOME": str(folder)}
+    environment = {**clean_environment(), "PATH": f"{folder / 'bin'}:{os.environ['PATH']}", "HOME": str(folder)}
     done = subprocess.run(
         [*NAMESPACES, "bash", "-c", prepare + wait + script],
         cwd=folder, env=environment, capture_output=True, text=True, timeout=200,

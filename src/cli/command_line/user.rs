@@ -161,7 +161,7 @@ impl User {
     }
 }
 
-fn read_password(file: Option<PathBuf>, user: &str) -> Result<String, ClientError> {
+pub(super) fn read_password(file: Option<PathBuf>, user: &str) -> Result<String, ClientError> {
     let failed = |what: &str, e: io::Error| ClientError::Refused(format!("cannot read the password from {what}: {e}"));
     let password = match file {
         Some(path) => first_line(&read_file(&path).map_err(|e| failed(&path.display().to_string(), e))?),

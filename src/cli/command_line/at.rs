@@ -1,0 +1,142 @@
+//! Which cluster a command is for: options come first, then variables, then the current profile.
+//!
+//! A profile's security settings are only ever used with that profile's brokers.
+
+use std::{
+    env,
+    io::{self, IsTerminal},
+    path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
+};
+
+use super::profile_file::{Profiles, Properties, check_brokers};
+use crate::client::{ClientError, Security, Target, tell, terminal::escaped};
+
+/// The variable that names brokers.
+pub const BOOTSTRAP_VARIABLE: &str = "MILLRACE_BOOTSTRAP";
+/// The variable that names a profile.
+pub const PROFILE_VARIABLE: &str = "MILLRACE_PROFILE";
+
+/// The broker that is asked if none is named.
+pub(super) const LOCAL_BROKER: &str = "127.0.0.1:9092";
+/// Stands for `--bootstrap` where it is not given. It is no address.
+const NOT_GIVEN: &str = "bootstrap.servers";
+
+/// A process runs one command, for one cluster.
+static CHOSEN: OnceLock<String> = OnceLock::new();
+
+/// The cluster that a command is for.
+#[derive(clap::Args)]
+pub struct At {
+    /// Brokers of the cluster, separated by commas. The first that can be reached is used. Without
+    /// this option, --profile, bootstrap.servers of --command-config, MILLRACE_BOOTSTRAP or
+    /// MILLRACE_PROFILE, and the current profile count, in this order [default: 127.0.0.1:9092]
+    #[arg(
+        long,
+        short,
+        alias = "bootstrap-server",
+        value_name = "HOST:PORT",
+        default_value = NOT_GIVEN,
+        hide_default_value = true
+    )]
+    pub bootstrap: String,
+    /// File that says how to connect: security.protocol, sasl.username, ssl.ca.location and others,
+    /// as for kcat -F or Kafka's tools. It replaces the security settings of a profile.
+    #[arg(long, value_name = "FILE")]
+    pub command_config: Option<PathBuf>,
+    /// Profile with the brokers and how to connect to them; `millrace profile list` shows all.
+    #[arg(long, value_name = "NAME", conflicts_with = "bootstrap")]
+    pub profile: Option<String>,
+}
+
+/// The brokers of a command, and where they come from.
+enum Choice {
+    /// They are in the command's options, or are the default.
+    Plain(String),
+    Variable(String),
+    Profile(String, Properties),
+}
+
+impl At {
+    /// The cluster, and how to connect to it. If a profile or a variable has chosen it, a terminal
+    /// is told which it is.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] if a file, a variable or the profile cannot be used.
+    pub fn target(&self) -> Result<Target, ClientError> {
+        let given = self.command_config.as_deref().map(Security::load).transpose()?;
+        let brokers_in_file = given.as_ref().and_then(Security::brokers);
+        let choice = self.choose(self.command_config.as_deref().zip(brokers_in_file))?;
+        let (bootstrap, security) = match choice {
+            Choice::Plain(brokers) => (brokers, given),
+            Choice::Variable(brokers) => {
+                announce(&brokers, BOOTSTRAP_VARIABLE);
+                (brokers, given)
+            }
+            Choice::Profile(name, properties) => {
+                let security = given.map_or_else(|| properties.security(&name), Ok)?;
+                announce(properties.brokers(), &format!("profile {name}"));
+                (properties.brokers().to_owned(), Some(security))
+            }
+        };
+        Ok(Target {
+            bootstrap,
+            security: Arc::new(security.unwrap_or_default()),
+        })
+    }
+
+    /// `in_file` is the file of `--command-config` with its brokers, if it has any.
+    fn choose(&self, in_file: Option<(&Path, &str)>) -> Result<Choice, ClientError> {
+        if self.bootstrap != NOT_GIVEN {
+            return Ok(Choice::Plain(self.bootstrap.clone()));
+        }
+        if let Some(name) = &self.profile {
+            return Ok(Choice::Profile(name.clone(), Profiles::read()?.get(name)?.clone()));
+        }
+        if let Some((file, brokers)) = in_file {
+            check_brokers(brokers)
+                .map_err(|e| ClientError::Refused(format!("{}: bootstrap.servers {e}", file.display())))?;
+            return Ok(Choice::Plain(brokers.to_owned()));
+        }
+        match (variable(BOOTSTRAP_VARIABLE), variable(PROFILE_VARIABLE)) {
+            // Either may be left from earlier work, and the wrong guess changes the wrong cluster.
+            (Some(_), Some(_)) => Err(ClientError::Refused(format!(
+                "both {BOOTSTRAP_VARIABLE} and {PROFILE_VARIABLE} are set: unset one, or name the cluster with \
+                 --bootstrap or --profile"
+            ))),
+            (Some(brokers), None) => {
+                check_brokers(&brokers).map_err(|e| ClientError::Refused(format!("{BOOTSTRAP_VARIABLE} {e}")))?;
+                Ok(Choice::Variable(brokers))
+            }
+            (None, Some(name)) => {
+                let found = Profiles::read()?.get(&name).cloned();
+                let properties = found.map_err(|e| ClientError::Refused(format!("{PROFILE_VARIABLE}: {e}")))?;
+                Ok(Choice::Profile(name, properties))
+            }
+            (None, None) => Ok(match Profiles::read()?.current()? {
+                Some((name, properties)) => Choice::Profile(name.to_owned(), properties.clone()),
+                None => Choice::Plain(LOCAL_BROKER.to_owned()),
+            }),
+        }
+    }
+}
+
+/// The brokers that this process has used and the profile or variable that named them, for
+/// messages. `None` if they are in its options, or are the default.
+#[must_use]
+pub fn chosen_cluster() -> Option<&'static str> {
+    CHOSEN.get().map(String::as_str)
+}
+
+fn announce(brokers: &str, origin: &str) {
+    let chosen = format!("cluster {} of {}", escaped(brokers), escaped(origin));
+    if CHOSEN.set(chosen.clone()).is_ok() && io::stderr().is_terminal() {
+        tell(format_args!("millrace: using {chosen}"));
+    }
+}
+
+/// The value of a variable, unless it is empty.
+pub(super) fn variable(name: &str) -> Option<String> {
+    let value = env::var_os(name)?.to_string_lossy().trim().to_owned();
+    (!value.is_empty()).then_some(value)
+}
