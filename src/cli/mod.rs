@@ -3,11 +3,12 @@
 //! [`command_line`] has those that are clients of a running cluster, and [`admin`] what they do with
 //! nodes and replicas. [`offline`] reads the records of a stopped broker, [`tune`] finds what makes
 //! a host slower, and [`exposure`] reports a broker's network exposure. They print through
-//! [`output`].
+//! [`output`], and show long work through [`progress`].
 
 pub mod admin;
 pub mod command_line;
 pub mod exposure;
 pub mod offline;
 pub mod output;
+mod progress;
 pub mod tune;

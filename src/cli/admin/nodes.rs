@@ -10,6 +10,7 @@ use millrace_net::kafka::messages::{
 
 use super::{replicas, snapshot::Snapshot};
 use crate::{
+    cli::progress::Progress,
     client::{ClientError, Connection, Target, tell},
     coordinator::controller::DRAINING,
     kafka::{common::configs::BROKER, service::endpoints::node_of},
@@ -24,6 +25,7 @@ const CATCH_UP_TIMEOUT_MS: i32 = 30_000;
 /// [`ClientError`].
 pub fn add(target: &Target, node: i32) -> Result<String, ClientError> {
     let mut client = Connection::to_any(target)?;
+    let _progress = Progress::waiting(&format!("waiting for node {node} to catch up"));
     let request = AddRaftVoterRequest {
         cluster_id: None,
         voter_id: node,
@@ -141,6 +143,11 @@ fn remove_voter(client: &mut Connection, cluster: &Snapshot, node: i32) -> Resul
 /// [`ClientError`]. Replicas that have moved stay where they are. After [`ClientError::Refused`] the
 /// node takes new replicas again.
 pub fn drain(target: &Target, node: i32) -> Result<String, ClientError> {
+    Ok(drain_counting(target, node)?.1)
+}
+
+/// As [`drain`], with the number of replicas that were moved.
+pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, String), ClientError> {
     let mut client = Connection::to_any(target)?;
     let running = replicas::running(&mut client)?;
     let cluster = Snapshot::take(&mut client)?;
@@ -176,10 +183,11 @@ pub fn drain(target: &Target, node: i32) -> Result<String, ClientError> {
     };
     let cluster = Snapshot::take(&mut client)?;
     let voters = remove_voter(&mut client, &cluster, node)?;
-    Ok(format!(
+    let text = format!(
         "{voters}node {node} has no replicas left ({total} moved). Stop it, then run: millrace cluster remove-node \
          {node}\n"
-    ))
+    );
+    Ok((total, text))
 }
 
 fn set_draining(client: &mut Connection, node: i32, draining: bool) -> Result<(), ClientError> {

@@ -8,7 +8,6 @@ use std::{
 };
 
 use bytestring::ByteString;
-use indicatif::{ProgressBar, ProgressStyle};
 use millrace_cluster::{
     controller::{
         placement::{self, Place},
@@ -25,18 +24,21 @@ use millrace_net::kafka::{
         metadata::MetadataResponsePartition,
     },
 };
+use serde::Serialize;
 
-use super::snapshot::{Snapshot, listed, names, nodes};
+use super::{
+    moves::{Moves, STALLED},
+    snapshot::{Snapshot, names, nodes},
+};
 use crate::client::{ClientError, Cluster, Connection, Target, tell};
 
 /// How often the replicas that are left are looked at.
 const POLL: Duration = Duration::from_millis(500);
 /// Partitions in one request: the controller changes no more than 10,000 at once.
 const PARTITIONS_AT_ONCE: usize = 5_000;
-/// Time without progress after which it is printed what is waited for.
-const STALLED: Duration = Duration::from_secs(10);
 
 /// The replicas that a partition is to have, the preferred leader first.
+#[derive(Serialize)]
 pub(super) struct Reassignment {
     topic: String,
     partition: i32,
@@ -87,33 +89,68 @@ pub fn reassign(target: &Target, topic: &str, partition: i32, replicas: Vec<i32>
 /// # Errors
 /// [`ClientError`].
 pub fn rebalance(target: &Target, dry_run: bool) -> Result<String, ClientError> {
-    let mut cluster = Cluster::connect(target)?;
-    if !running(cluster.any())?.is_empty() {
-        return Err(ClientError::Refused(
-            "partitions are being reassigned: wait until that is done".to_owned(),
-        ));
-    }
-    let snapshot = Snapshot::take(cluster.any())?;
-    let places = places(cluster.any(), &snapshot)?;
-    let (before, wanted): (Vec<&Vec<i32>>, Vec<_>) = evened_out(&snapshot.metadata, &places).into_iter().unzip();
-    if dry_run && !wanted.is_empty() {
-        let line = |(before, w): (&Vec<i32>, &Reassignment)| {
-            format!("{}: nodes {} -> {}\n", w.name(), ids(before), ids(&w.replicas))
-        };
-        return Ok(before.into_iter().zip(&wanted).map(line).collect());
-    }
-    let moved = match wanted.len() {
-        0 => "the replicas are spread evenly: nothing is to be moved\n".to_owned(),
-        moved => {
-            carry_out(cluster.any(), &wanted)?;
-            format!("the replicas of {moved} partitions were moved or have another preferred leader\n")
+    Ok(Rebalanced::run(target, dry_run)?.to_text())
+}
+
+/// What [`rebalance`] has done, or would do.
+#[derive(Serialize)]
+pub(crate) struct Rebalanced {
+    dry_run: bool,
+    moves: Vec<Move>,
+    /// Partitions that are led by their preferred leader again.
+    elected: usize,
+}
+
+#[derive(Serialize)]
+struct Move {
+    #[serde(flatten)]
+    wanted: Reassignment,
+    old_replicas: Vec<i32>,
+}
+
+impl Rebalanced {
+    pub(crate) fn run(target: &Target, dry_run: bool) -> Result<Self, ClientError> {
+        let mut cluster = Cluster::connect(target)?;
+        if !running(cluster.any())?.is_empty() {
+            return Err(ClientError::Refused(
+                "partitions are being reassigned: wait until that is done".to_owned(),
+            ));
         }
-    };
-    let led = if dry_run { 0 } else { elect_preferred(cluster.any())? };
-    Ok(match led {
-        0 => moved,
-        led => format!("{moved}{led} partitions are led by their preferred leader again\n"),
-    })
+        let snapshot = Snapshot::take(cluster.any())?;
+        let places = places(cluster.any(), &snapshot)?;
+        let (before, wanted): (Vec<&Vec<i32>>, Vec<_>) = evened_out(&snapshot.metadata, &places).into_iter().unzip();
+        if !dry_run && !wanted.is_empty() {
+            carry_out(cluster.any(), &wanted)?;
+        }
+        let moves = before.into_iter().cloned().zip(wanted);
+        Ok(Self {
+            dry_run,
+            moves: moves
+                .map(|(old_replicas, wanted)| Move { wanted, old_replicas })
+                .collect(),
+            elected: if dry_run { 0 } else { elect_preferred(cluster.any())? },
+        })
+    }
+
+    pub(crate) fn to_text(&self) -> String {
+        let line = |Move { wanted, old_replicas }: &Move| {
+            format!(
+                "{}: nodes {} -> {}\n",
+                wanted.name(),
+                ids(old_replicas),
+                ids(&wanted.replicas)
+            )
+        };
+        let moved = match self.moves.len() {
+            0 => "the replicas are spread evenly: nothing is to be moved\n".to_owned(),
+            _ if self.dry_run => self.moves.iter().map(line).collect(),
+            moved => format!("the replicas of {moved} partitions were moved or have another preferred leader\n"),
+        };
+        match self.elected {
+            0 => moved,
+            led => format!("{moved}{led} partitions are led by their preferred leader again\n"),
+        }
+    }
 }
 
 /// What requests say of partitions, by the names of their topics.
@@ -292,7 +329,7 @@ fn evened_out<'a>(metadata: &'a MetadataResponse, places: &[Place]) -> Vec<(&'a 
 /// Begins reassignments and waits until they are done.
 fn carry_out(client: &mut Connection, wanted: &[Reassignment]) -> Result<(), ClientError> {
     begin(client, wanted)?;
-    let mut progress = Progress::new(wanted.len());
+    let mut progress = Moves::new(wanted.len());
     loop {
         let running = running(client)?;
         let left = wanted
@@ -319,7 +356,7 @@ pub(super) fn move_from(client: &mut Connection, node: i32) -> Result<usize, Cli
         seen.extend(cluster.nodes().map(|n| (n, Instant::now())));
         let is_down = |n: i32| seen.get(&n).is_none_or(|at| at.elapsed() > STALLED);
         let left = names(cluster.held_by(node));
-        let progress = progress.get_or_insert_with(|| Progress::new(left.len()));
+        let progress = progress.get_or_insert_with(|| Moves::new(left.len()));
         if progress.is_done(&left) {
             return Ok(progress.total);
         }
@@ -329,50 +366,6 @@ pub(super) fn move_from(client: &mut Connection, node: i32) -> Result<usize, Cli
             begin(client, &wanted)?;
         }
         thread::sleep(POLL);
-    }
-}
-
-/// Shows how many partitions are left.
-struct Progress {
-    bar: ProgressBar,
-    total: usize,
-    least: usize,
-    since: Instant,
-}
-
-impl Progress {
-    fn new(total: usize) -> Self {
-        let bar = ProgressBar::new(total as u64);
-        let style = ProgressStyle::with_template("{bar:30} {pos} of {len} partitions moved, {eta} left");
-        bar.set_style(style.expect("the template is valid"));
-        Self {
-            bar,
-            total,
-            least: usize::MAX,
-            since: Instant::now(),
-        }
-    }
-
-    /// Notes the partitions that are left. Returns whether there is none.
-    fn is_done(&mut self, left: &[String]) -> bool {
-        self.bar.set_position(self.total.saturating_sub(left.len()) as u64);
-        if left.is_empty() {
-            self.bar.finish_and_clear();
-            return true;
-        }
-        if left.len() < self.least {
-            (self.least, self.since) = (left.len(), Instant::now());
-        } else if self.since.elapsed() > STALLED {
-            self.since = Instant::now();
-            self.bar.suspend(|| {
-                tell(format_args!(
-                    "waiting for the new replicas of {} partitions to be in sync: {}",
-                    left.len(),
-                    listed(left)
-                ));
-            });
-        }
-        false
     }
 }
 

@@ -2,7 +2,7 @@
 //! Brokers show each of their cores as a log directory.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     thread,
     time::{Duration, Instant},
 };
@@ -15,11 +15,20 @@ use millrace_net::kafka::messages::{
     describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsResult},
 };
 use serde::Serialize;
+use serde_json::json;
 
-use super::{At, text::topic_and_partition};
+use super::{
+    At,
+    brokers::{ask_all, complete},
+    text::topic_and_partition,
+};
 use crate::{
-    cli::output::{Output, show, table},
-    client::{ClientError, Cluster},
+    cli::{
+        admin::replicas::ids,
+        output::{Output, report, show, table},
+        progress::Progress,
+    },
+    client::{ClientError, Cluster, Connection, tell},
 };
 
 /// How often a move is looked at, and for how long.
@@ -52,6 +61,9 @@ pub enum Core {
         /// Broker whose replica moves, by its id; by default the leader.
         #[arg(long, value_name = "ID")]
         broker: Option<i32>,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -83,8 +95,8 @@ impl Core {
     pub fn run(self) -> Result<String, ClientError> {
         match self {
             Self::List { output, at } => {
-                let cores = list(&mut Cluster::connect(&at.target()?)?)?;
-                Ok(show(output, &cores, |all| {
+                let (cores, missing) = list(&mut Cluster::connect(&at.target()?)?)?;
+                let text = show(output, &cores, |all| {
                     let row = |c: &CoreOfBroker| {
                         [c.broker as i64, c.core as i64, c.partitions.len() as i64, c.bytes].map(|n| n.to_string())
                     };
@@ -92,20 +104,25 @@ impl Core {
                         ["broker", "core", "partitions", "bytes"],
                         &all.iter().map(row).collect::<Vec<_>>(),
                     )
-                }))
+                });
+                complete(text, "cores", &missing)
             }
             Self::Move {
                 partition: (topic, partition),
                 to,
                 broker,
+                output,
                 at,
-            } => transfer(
-                &mut Cluster::connect(&at.target()?)?,
-                &topic.into(),
-                partition,
-                to,
-                broker,
-            ),
+            } => {
+                let cluster = &mut Cluster::connect(&at.target()?)?;
+                let broker = transfer(cluster, &topic.as_str().into(), partition, to, broker)?;
+                let facts = json!({ "topic": topic, "partition": partition, "broker": broker, "core": to });
+                Ok(report(
+                    output,
+                    &facts,
+                    format!("{topic}-{partition} is on core {to} of broker {broker}\n"),
+                ))
+            }
         }
     }
 }
@@ -117,20 +134,34 @@ fn core_of(dir: &str) -> usize {
 }
 
 fn log_dirs(
-    cluster: &mut Cluster,
+    connection: &mut Connection,
     broker: i32,
     topics: Option<Vec<DescribableLogDirTopic>>,
 ) -> Result<DescribeLogDirsResponse, ClientError> {
-    let answer = cluster.broker(broker)?.call(4, &DescribeLogDirsRequest { topics })?;
+    let answer = connection.call(4, &DescribeLogDirsRequest { topics })?;
     ClientError::check_about(&format!("broker {broker}"), answer.error_code, None)?;
     Ok(answer)
 }
 
-fn list(cluster: &mut Cluster) -> Result<Vec<CoreOfBroker>, ClientError> {
-    cluster.metadata(Some(&[]))?;
+/// The cores of the brokers that answer, and why others are missing.
+fn list(cluster: &mut Cluster) -> Result<(Vec<CoreOfBroker>, Vec<String>), ClientError> {
+    let topics = cluster.metadata(None)?.topics;
+    let up = cluster.brokers();
+    let replicas = topics
+        .iter()
+        .flat_map(|t| &t.partitions)
+        .flat_map(|p| &p.offline_replicas);
+    let down: BTreeSet<i32> = replicas.copied().filter(|broker| !up.contains(broker)).collect();
+    if !down.is_empty() {
+        tell(format_args!(
+            "millrace: brokers that are down are not listed: {}",
+            ids(&Vec::from_iter(down))
+        ));
+    }
+    let answers = ask_all(cluster, |broker, connection| log_dirs(connection, broker, None))?;
     let mut cores = Vec::new();
-    for broker in cluster.brokers() {
-        for dir in log_dirs(cluster, broker, None)?.results {
+    for (broker, response) in answers.by_broker {
+        for dir in response.results {
             let partitions = dir.topics.iter().flat_map(|topic| {
                 let here = topic.partitions.iter().filter(|p| !p.is_future_key);
                 here.map(|p| Placed {
@@ -148,17 +179,17 @@ fn list(cluster: &mut Cluster) -> Result<Vec<CoreOfBroker>, ClientError> {
             });
         }
     }
-    Ok(cores)
+    Ok((cores, answers.silent))
 }
 
-/// Moves a replica, and waits for it.
+/// Moves a replica, and waits for it. Returns its broker.
 fn transfer(
     cluster: &mut Cluster,
     topic: &ByteString,
     partition: i32,
     to: usize,
     broker: Option<i32>,
-) -> Result<String, ClientError> {
+) -> Result<i32, ClientError> {
     let leader = cluster.partition(topic, partition)?.leader_id;
     let broker = broker.unwrap_or(leader);
     let only = || {
@@ -167,7 +198,7 @@ fn transfer(
             partitions: vec![partition],
         }])
     };
-    let dirs: BTreeMap<usize, ByteString> = (log_dirs(cluster, broker, only())?.results.into_iter())
+    let dirs: BTreeMap<usize, ByteString> = (log_dirs(cluster.broker(broker)?, broker, only())?.results.into_iter())
         .map(|dir| (core_of(&dir.log_dir), dir.log_dir))
         .collect();
     let path = dirs.get(&to).cloned().ok_or_else(|| {
@@ -189,15 +220,16 @@ fn transfer(
     for result in answer.results.iter().flat_map(|t| &t.partitions) {
         ClientError::check_about(&format!("{name} on broker {broker}"), result.error_code, None)?;
     }
+    let _progress = Progress::waiting(&format!("moving {name} to core {to}"));
     let until = Instant::now() + PATIENCE;
     loop {
-        let dirs = log_dirs(cluster, broker, only())?.results;
+        let dirs = log_dirs(cluster.broker(broker)?, broker, only())?.results;
         let has_it = |dir: &&DescribeLogDirsResult| {
             let mut found = dir.topics.iter().flat_map(|t| &t.partitions);
             found.any(|p| !p.is_future_key)
         };
         if dirs.iter().find(has_it).is_some_and(|dir| core_of(&dir.log_dir) == to) {
-            return Ok(format!("{name} is on core {to} of broker {broker}\n"));
+            return Ok(broker);
         }
         if Instant::now() > until {
             return Err(ClientError::Refused(format!(

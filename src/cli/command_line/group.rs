@@ -1,6 +1,8 @@
 //! `millrace group`: groups of all types, their members and offsets.
 
+mod list;
 mod modern;
+mod seek;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,21 +10,21 @@ use bytestring::ByteString;
 use clap::Subcommand;
 use millrace_net::kafka::{
     errors::ResponseError,
-    messages::{DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest},
+    messages::{DeleteGroupsRequest, DescribeGroupsRequest, describe_groups::DescribedGroup},
 };
 use serde::Serialize;
+use serde_json::json;
 
-use self::modern::{CONSUMER, SHARE};
-use super::At;
+use self::{modern::SHARE, seek::Destination};
+use super::{At, brokers::complete, partitions::tell_of_missing_offsets};
 use crate::{
-    cli::output::{Output, or_dash, show, table},
+    cli::output::{Output, or_dash, report, show, table},
     client::{
         ClientError, Cluster, assignors,
         attempts::Attempts,
-        cluster::{PATIENCE, is_coordinator_elsewhere},
-        committed::{self, code},
+        committed,
+        error::explain,
         offsets::{self, LATEST, Place},
-        tell,
         terminal::escaped,
     },
 };
@@ -30,7 +32,7 @@ use crate::{
 /// `millrace group …`
 #[derive(Subcommand)]
 pub enum Group {
-    /// Lists all groups.
+    /// Lists all groups. If those of a node are missing, it says so, and the exit code is 1.
     List {
         /// Form of the output.
         #[arg(long, value_enum, default_value_t)]
@@ -51,18 +53,34 @@ pub enum Group {
         #[command(flatten)]
         at: At,
     },
-    /// Sets where a group goes on to read a topic, and prints the new and the old offsets. Its
-    /// consumers have to be stopped. A group that does not exist becomes a consumer group.
+    /// Sets where a group goes on to read, and prints the new and the old offsets. Its consumers
+    /// have to be stopped. A group that does not exist becomes a consumer group.
+    #[command(group = clap::ArgGroup::new("destination").required(true))]
     Seek {
         /// Name of the group.
         group: String,
-        /// Name of the topic.
+        /// Name of the topic. With --to-group, the default is all topics of that group.
         #[arg(long, value_name = "NAME")]
-        topic: String,
-        /// beginning, end, an offset, or a time such as 2026-01-31T12:00:00Z. A partition without
-        /// that offset gets the nearest one that it has.
-        #[arg(long, value_name = "PLACE")]
-        to: Place,
+        topic: Option<String>,
+        /// Only these partitions of the topic.
+        #[arg(
+            long, value_name = "P,…", value_delimiter = ',', requires = "topic",
+            value_parser = clap::value_parser!(i32).range(0..)
+        )]
+        partition: Vec<i32>,
+        /// beginning, end, an offset, a time such as 2026-01-31T12:00:00Z, or an age such as 1h. A
+        /// partition without that offset gets the nearest one that it has.
+        #[arg(long, value_name = "PLACE", group = "destination", requires = "topic")]
+        to: Option<Place>,
+        /// Copy the offsets of this group.
+        #[arg(long, value_name = "GROUP", group = "destination")]
+        to_group: Option<String>,
+        /// Only print what would change.
+        #[arg(long)]
+        dry_run: bool,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -71,31 +89,13 @@ pub enum Group {
     Delete {
         /// Name of the group.
         group: String,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
     },
-}
-
-/// A line of `group list`.
-#[derive(Serialize)]
-struct Listed {
-    group: String,
-    state: String,
-    protocol_type: String,
-    /// `None` for a classic group.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group_type: Option<String>,
-}
-
-impl Listed {
-    fn row(&self) -> [String; 3] {
-        let shown_type = match self.group_type.as_deref() {
-            Some(CONSUMER) => "consumer (KIP-848)",
-            _ => &self.protocol_type,
-        };
-        [self.group.clone(), self.state.clone(), shown_type.to_owned()]
-    }
 }
 
 /// What `group describe` shows.
@@ -172,22 +172,34 @@ impl Group {
     pub fn run(self) -> Result<String, ClientError> {
         match self {
             Self::List { output, at } => {
-                let groups = list(&mut Cluster::connect(&at.target()?)?)?;
-                Ok(show(output, &groups, |groups| {
-                    table(
-                        ["group", "state", "type"],
-                        &groups.iter().map(Listed::row).collect::<Vec<_>>(),
-                    )
-                }))
+                let listing = list::list(&mut Cluster::connect(&at.target()?)?)?;
+                let text = show(output, &listing.groups, |groups| list::to_text(groups));
+                complete(text, "groups", &listing.missing)
             }
             Self::Describe { group, output, at } => {
                 let group = describe(&mut Cluster::connect(&at.target()?)?, &group.into())?;
                 Ok(show(output, &group, Described::to_text))
             }
-            Self::Seek { group, topic, to, at } => {
-                seek(&mut Cluster::connect(&at.target()?)?, &group.into(), &topic.into(), to)
+            Self::Seek {
+                group,
+                topic,
+                partition,
+                to,
+                to_group,
+                dry_run,
+                output,
+                at,
+            } => {
+                let to = match (to_group, topic.map(ByteString::from), to) {
+                    (Some(other), topic, _) => Destination::Group(other.into(), topic),
+                    (None, Some(topic), Some(place)) => Destination::Place(topic, place),
+                    _ => unreachable!("clap asks for a group, or a topic and a place"),
+                };
+                let cluster = &mut Cluster::connect(&at.target()?)?;
+                let sought = seek::seek(cluster, &group.into(), &to, &partition, dry_run)?;
+                Ok(show(output, &sought, seek::Sought::to_text))
             }
-            Self::Delete { group, at } => {
+            Self::Delete { group, output, at } => {
                 let group = ByteString::from(group);
                 let request = DeleteGroupsRequest {
                     groups_names: vec![group.clone()],
@@ -199,40 +211,23 @@ impl Group {
                 for result in &answer.results {
                     ClientError::check_about(&format!("group {group}"), result.error_code, None)?;
                 }
-                Ok(format!("group {group} is deleted\n"))
+                Ok(report(
+                    output,
+                    &json!({ "group": &*group }),
+                    format!("group {group} is deleted\n"),
+                ))
             }
         }
     }
 }
 
-/// Each broker knows the groups that it coordinates.
-fn list(cluster: &mut Cluster) -> Result<Vec<Listed>, ClientError> {
-    cluster.metadata(Some(&[]))?;
-    let mut groups = BTreeMap::new();
-    for broker in cluster.brokers() {
-        let mut attempts = Attempts::new(PATIENCE);
-        let answer = loop {
-            let answer = cluster.broker(broker)?.call(5, &ListGroupsRequest::default())?;
-            // After a start it loads them first.
-            if !is_coordinator_elsewhere(answer.error_code) || !attempts.wait_next() {
-                break answer;
-            }
-        };
-        ClientError::check_about(&format!("broker {broker}"), answer.error_code, None)?;
-        for group in answer.groups {
-            let listed = Listed {
-                group: group.group_id.to_string(),
-                state: group.group_state.to_string(),
-                protocol_type: group.protocol_type.to_string(),
-                group_type: Some(group.group_type.to_ascii_lowercase()).filter(|t| !t.is_empty() && t != "classic"),
-            };
-            groups.insert(group.group_id, listed);
-        }
-    }
-    Ok(groups.into_values().collect())
+fn unknown_group(group: &str) -> ClientError {
+    let reason = explain(ResponseError::GroupIdNotFound.code(), None);
+    ClientError::Refused(format!("group {}: {reason}", escaped(group)))
 }
 
-fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Described, ClientError> {
+/// `None` if there is no such classic group.
+fn describe_classic(cluster: &mut Cluster, group: &ByteString) -> Result<Option<DescribedGroup>, ClientError> {
     let request = DescribeGroupsRequest {
         groups: vec![group.clone()],
         ..Default::default()
@@ -242,16 +237,22 @@ fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Described, Clie
     let found = found.ok_or_else(|| ClientError::Response("it does not have the group".to_owned()))?;
     // Before version 6 a group that does not exist is a dead one.
     let is_unknown = found.error_code == 0 && found.group_state == "Dead";
-    let not_found = ResponseError::GroupIdNotFound.code();
-    let error = if is_unknown { not_found } else { found.error_code };
-    if error == not_found {
+    if is_unknown || found.error_code == ResponseError::GroupIdNotFound.code() {
+        return Ok(None);
+    }
+    ClientError::check_about(&format!("group {group}"), found.error_code, None)?;
+    Ok(Some(found))
+}
+
+fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Described, ClientError> {
+    let Some(found) = describe_classic(cluster, group)? else {
         for describe in [modern::describe_consumers, modern::describe_shared] {
             if let Some(described) = describe(cluster, group)? {
                 return Ok(described);
             }
         }
-    }
-    ClientError::check_about(&format!("group {group}"), error, None)?;
+        return Err(unknown_group(group));
+    };
     let mut assigned = Assigned::new();
     for member in &found.members {
         // Groups that are not of consumers have something else there.
@@ -306,12 +307,17 @@ fn partitions(
     }
     let mut partitions = Vec::new();
     let mut attempts = Attempts::new(offsets::ELECTION);
+    let mut unanswered = 0;
     for (topic, members) in members {
         let numbers: BTreeSet<i32> = members.keys().copied().collect();
         let ends = match offsets::list_within(cluster, &topic, &numbers, LATEST, &mut attempts) {
             // It was deleted after the group had read it.
             Err(ClientError::UnknownTopic(_)) => BTreeMap::new(),
-            ends => ends?,
+            ends => {
+                let ends = ends?;
+                unanswered += numbers.len().saturating_sub(ends.len());
+                ends
+            }
         };
         for (partition, members) in members {
             let position = positions.get(&topic).and_then(|t| t.get(&partition));
@@ -331,6 +337,7 @@ fn partitions(
             });
         }
     }
+    tell_of_missing_offsets(unanswered);
     Ok(partitions)
 }
 
@@ -371,56 +378,4 @@ impl Described {
         }
         text
     }
-}
-
-fn seek(cluster: &mut Cluster, group: &ByteString, topic: &ByteString, to: Place) -> Result<String, ClientError> {
-    let partitions = cluster.topic(topic)?.partitions;
-    let numbers = partitions.iter().map(|p| p.partition_index).collect();
-    offsets::refuse_time_as_offset(cluster, topic, &numbers, to)?;
-    let is_shared = modern::find_shared(cluster, group)?.is_some();
-    let mut before = match is_shared {
-        true => modern::start_positions(cluster, group)?,
-        false => committed_positions(cluster, group)?,
-    };
-    let before = before.remove(topic).unwrap_or_default();
-    let offsets = offsets::resolve(cluster, topic, &numbers, to)?;
-    let set = if is_shared { modern::set_starts } else { commit };
-    set(cluster, group, topic, &offsets)?;
-    if let Place::Offset(wanted) = to
-        && offsets.values().all(|offset| *offset < wanted)
-    {
-        tell(format_args!(
-            "millrace: no partition has reached offset {wanted}, so the group goes on at their ends; a time is written \
-             as 2026-01-31T12:00:00Z"
-        ));
-    }
-    let rows: Vec<_> = offsets
-        .iter()
-        .map(|(p, offset)| {
-            [
-                p.to_string(),
-                offset.to_string(),
-                or_dash(before.get(p).and_then(|old| old.offset)),
-            ]
-        })
-        .collect();
-    Ok(table(["partition", "offset", "old offset"], &rows))
-}
-
-fn commit(
-    cluster: &mut Cluster,
-    group: &ByteString,
-    topic: &ByteString,
-    offsets: &BTreeMap<i32, i64>,
-) -> Result<(), ClientError> {
-    let request = committed::request(group, (&ByteString::new(), -1), topic, offsets);
-    let answer = cluster.ask_coordinator(group, 9, &request, code)?;
-    let refused = match ResponseError::from_code(code(&answer)) {
-        // Only members may commit while there are any.
-        Some(
-            ResponseError::UnknownMemberId | ResponseError::IllegalGeneration | ResponseError::RebalanceInProgress,
-        ) => ResponseError::NonEmptyGroup.code(),
-        _ => code(&answer),
-    };
-    ClientError::check_about(&format!("group {group}"), refused, None)
 }

@@ -6,6 +6,7 @@ pub use super::output::{self, Output};
 
 pub mod acl;
 mod at;
+mod brokers;
 pub mod cert;
 mod client_errors;
 pub mod cluster;
@@ -14,6 +15,7 @@ pub mod consume;
 pub mod core;
 pub mod group;
 mod lines;
+mod partitions;
 pub mod produce;
 pub mod profile;
 mod profile_file;

@@ -1,34 +1,35 @@
 //! `millrace topic`: topics and their partitions.
 
+mod delete;
+mod trim;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use clap::Subcommand;
 use millrace_cluster::controller::configs::DURABILITY;
 use millrace_net::kafka::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    CreatePartitionsRequest, CreateTopicsRequest,
     create_partitions::CreatePartitionsTopic,
     create_topics::{CreatableTopic, CreatableTopicConfig},
-    delete_records::{DeleteRecordsPartition, DeleteRecordsTopic},
 };
 use serde::Serialize;
+use serde_json::json;
 
 use super::{
     At,
     config::{self, Kind},
     name_and_value,
+    partitions::tell_of_missing_offsets,
 };
 use crate::{
     cli::{
         admin::replicas::{self, ids},
-        output::{Output, or_dash, show, table},
+        output::{Output, or_dash, report, show, table},
     },
     client::{
         ClientError, Cluster,
-        attempts::Attempts,
-        cluster::PATIENCE,
-        error::is_passing,
-        offsets::{self, EARLIEST, LATEST},
+        offsets::{self, EARLIEST, LATEST, Place},
         terminal::escaped,
     },
     config::StaticSettings,
@@ -54,6 +55,9 @@ pub enum Topic {
         /// Setting of the topic, such as retention.ms=3600000. Can be given more than once.
         #[arg(long = "config", value_name = "KEY=VALUE", value_parser = name_and_value)]
         configs: Vec<(String, String)>,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -78,10 +82,16 @@ pub enum Topic {
         #[command(flatten)]
         at: At,
     },
-    /// Deletes a topic with all its records.
+    /// Deletes a topic with all its records. On a terminal, it asks before it deletes an internal one.
     Delete {
         /// Name of the topic.
         name: String,
+        /// Do not ask.
+        #[arg(long, short)]
+        yes: bool,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -93,6 +103,9 @@ pub enum Topic {
         /// Number of partitions that the topic has afterwards.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
         partitions: i32,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -104,20 +117,30 @@ pub enum Topic {
         /// Replicas of each partition.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         replicas: u16,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
     },
-    /// Deletes the records of a partition before an offset.
+    /// Deletes the records before an offset or a time.
     Trim {
         /// Name of the topic.
         name: String,
-        /// Number of the partition.
-        #[arg(long, value_name = "P", value_parser = clap::value_parser!(i32).range(0..))]
-        partition: i32,
-        /// First offset that stays.
-        #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
-        before: i64,
+        /// Numbers of the partitions [default: all of them]
+        #[arg(long, value_name = "P,…", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
+        partition: Vec<i32>,
+        /// The first record that stays: an offset, a time such as 2026-01-31T12:00:00Z, or an age such
+        /// as 7d. end deletes all records.
+        #[arg(long, value_name = "PLACE")]
+        before: Place,
+        /// Only print what would change.
+        #[arg(long)]
+        dry_run: bool,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -187,6 +210,7 @@ impl Topic {
                 partitions,
                 replicas,
                 configs,
+                output,
                 at,
             } => {
                 let config = |(name, value): (String, String)| CreatableTopicConfig {
@@ -200,7 +224,8 @@ impl Topic {
                     configs: configs.into_iter().map(config).collect(),
                     ..Default::default()
                 };
-                create(&mut Cluster::connect(&at.target()?)?, topic)
+                let created = create(&mut Cluster::connect(&at.target()?)?, topic)?;
+                Ok(show(output, &created, Created::to_text))
             }
             Self::List { output, at } => {
                 let topics = list(&mut Cluster::connect(&at.target()?)?)?;
@@ -218,20 +243,20 @@ impl Topic {
                 let topic = describe(&mut Cluster::connect(&at.target()?)?, &name)?;
                 Ok(show(output, &topic, Described::to_text))
             }
-            Self::Delete { name, at } => {
-                let request = DeleteTopicsRequest {
-                    topic_names: vec![ByteString::from(name.as_str())],
-                    timeout_ms: TIMEOUT_MS,
-                    ..Default::default()
-                };
-                let mut cluster = Cluster::connect(&at.target()?)?;
-                cluster.topic(&ByteString::from(name.as_str()))?;
-                for topic in cluster.any().call(5, &request)?.responses {
-                    ClientError::check_about(&format!("topic {name}"), topic.error_code, topic.error_message.as_ref())?;
-                }
-                Ok(format!("topic {name} is deleted\n"))
+            Self::Delete { name, yes, output, at } => {
+                delete::delete(&at.target()?, &name, yes)?;
+                Ok(report(
+                    output,
+                    &json!({ "name": name }),
+                    format!("topic {name} is deleted\n"),
+                ))
             }
-            Self::AddPartitions { name, partitions, at } => {
+            Self::AddPartitions {
+                name,
+                partitions,
+                output,
+                at,
+            } => {
                 let topic = CreatePartitionsTopic {
                     name: ByteString::from(name.as_str()),
                     count: partitions,
@@ -247,47 +272,71 @@ impl Topic {
                 for topic in cluster.any().call(3, &request)?.results {
                     ClientError::check_about(&format!("topic {name}"), topic.error_code, topic.error_message.as_ref())?;
                 }
-                Ok(format!("topic {name} has {partitions} partitions\n"))
+                let facts = json!({ "name": name, "partitions": partitions });
+                Ok(report(
+                    output,
+                    &facts,
+                    format!("topic {name} has {partitions} partitions\n"),
+                ))
             }
-            Self::SetReplicas { name, replicas, at } => replicas::set_count(&at.target()?, &name, replicas.into()),
+            Self::SetReplicas {
+                name,
+                replicas,
+                output,
+                at,
+            } => {
+                let text = replicas::set_count(&at.target()?, &name, replicas.into())?;
+                Ok(report(output, &json!({ "name": name, "replicas": replicas }), text))
+            }
             Self::Trim {
                 name,
                 partition,
                 before,
+                dry_run,
+                output,
                 at,
             } => {
-                let start = trim(
-                    &mut Cluster::connect(&at.target()?)?,
-                    &name.as_str().into(),
-                    partition,
-                    before,
-                )?;
-                Ok(format!(
-                    "partition {partition} of topic {name} begins at offset {start}\n"
-                ))
+                let cluster = &mut Cluster::connect(&at.target()?)?;
+                let trimmed = trim::trim(cluster, &name.into(), &partition, before, dry_run)?;
+                Ok(show(output, &trimmed, trim::Trimmed::to_text))
             }
         }
     }
 }
 
-fn create(cluster: &mut Cluster, topic: CreatableTopic) -> Result<String, ClientError> {
+/// What `topic create` shows. Old brokers do not report the numbers.
+#[derive(Serialize)]
+struct Created {
+    name: String,
+    partitions: Option<i32>,
+    replicas: Option<i16>,
+}
+
+impl Created {
+    fn to_text(&self) -> String {
+        let shape = self.partitions.zip(self.replicas);
+        let shape =
+            shape.map(|(partitions, replicas)| format!(": partitions {partitions}, replicas of each {replicas}"));
+        format!("topic {} is created{}\n", self.name, shape.unwrap_or_default())
+    }
+}
+
+fn create(cluster: &mut Cluster, topic: CreatableTopic) -> Result<Created, ClientError> {
     let request = CreateTopicsRequest {
         topics: vec![topic],
         timeout_ms: TIMEOUT_MS,
         ..Default::default()
     };
-    let mut text = String::new();
-    for topic in cluster.any().call(7, &request)?.topics {
-        let name = &topic.name;
-        ClientError::check_about(&format!("topic {name}"), topic.error_code, topic.error_message.as_ref())?;
-        text += &format!("topic {name} is created");
-        if topic.num_partitions > 0 {
-            let (partitions, replicas) = (topic.num_partitions, topic.replication_factor);
-            text += &format!(": partitions {partitions}, replicas of each {replicas}");
-        }
-        text += "\n";
-    }
-    Ok(text)
+    let topic = cluster.any().call(7, &request)?.topics.pop();
+    let topic = topic.ok_or_else(|| ClientError::Response("it does not have the topic".to_owned()))?;
+    let name = topic.name.to_string();
+    ClientError::check_about(&format!("topic {name}"), topic.error_code, topic.error_message.as_ref())?;
+    let is_known = topic.num_partitions > 0;
+    Ok(Created {
+        name,
+        partitions: is_known.then_some(topic.num_partitions),
+        replicas: is_known.then_some(topic.replication_factor),
+    })
 }
 
 fn list(cluster: &mut Cluster) -> Result<Vec<Listed>, ClientError> {
@@ -310,6 +359,9 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
     let starts = offsets::list(cluster, &topic, &numbers, EARLIEST)?;
     let ends = offsets::list(cluster, &topic, &numbers, LATEST)?;
     let settings = config::describe(cluster, Kind::Topic, name)?;
+    // The table shows which partitions have no leader at all.
+    let led = partitions.iter().filter(|p| p.leader_id >= 0);
+    tell_of_missing_offsets(led.filter(|p| !ends.contains_key(&p.partition_index)).count());
     let partition = partitions.into_iter().map(|p| Partition {
         partition: p.partition_index,
         leader: (p.leader_id >= 0).then_some(p.leader_id),
@@ -354,38 +406,5 @@ impl Described {
         };
         let promise = (self.durability.iter()).map(|d| format!("durability {}: {}\n", d.level, d.promise));
         table(head, &rows) + &self.settings.iter().map(setting).chain(promise).collect::<String>()
-    }
-}
-
-/// Deletes the records before an offset, and returns the first offset that is left.
-fn trim(cluster: &mut Cluster, topic: &ByteString, partition: i32, before: i64) -> Result<i64, ClientError> {
-    let request = DeleteRecordsRequest {
-        topics: vec![DeleteRecordsTopic {
-            name: topic.clone(),
-            partitions: vec![DeleteRecordsPartition {
-                partition_index: partition,
-                offset: before,
-            }],
-        }],
-        timeout_ms: TIMEOUT_MS,
-    };
-    let mut attempts = Attempts::new(PATIENCE);
-    loop {
-        let leader = cluster.partition(topic, partition)?.leader_id;
-        if leader < 0 {
-            let topic = topic.clone();
-            return Err(ClientError::NoLeader { topic, partition });
-        }
-        let answer = cluster.broker(leader)?.call(2, &request)?;
-        let found = answer.topics.iter().flat_map(|t| &t.partitions).next();
-        let found = found.ok_or_else(|| ClientError::Response("it does not have the partition".to_owned()))?;
-        if !is_passing(found.error_code) || !attempts.wait_next() {
-            ClientError::check_about(
-                &format!("partition {partition} of topic {topic}"),
-                found.error_code,
-                None,
-            )?;
-            return Ok(found.low_watermark);
-        }
     }
 }

@@ -9,6 +9,7 @@ use millrace_net::kafka::{
         AlterShareGroupOffsetsRequest, ConsumerGroupDescribeRequest, DescribeShareGroupOffsetsRequest, Request,
         ShareGroupDescribeRequest,
         alter_share_group_offsets::{AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic},
+        consumer_group_describe,
         describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup,
         share_group_describe,
     },
@@ -71,7 +72,10 @@ macro_rules! described {
 }
 
 /// `None` if there is no such group with the consumer protocol.
-pub(super) fn describe_consumers(cluster: &mut Cluster, group: &ByteString) -> Result<Option<Described>, ClientError> {
+pub(super) fn find_consumers(
+    cluster: &mut Cluster,
+    group: &ByteString,
+) -> Result<Option<consumer_group_describe::DescribedGroup>, ClientError> {
     let request = ConsumerGroupDescribeRequest {
         group_ids: vec![group.clone()],
         ..Default::default()
@@ -79,7 +83,12 @@ pub(super) fn describe_consumers(cluster: &mut Cluster, group: &ByteString) -> R
     let response = ask(cluster, group, &request, |r| {
         r.groups.first().map_or(0, |g| g.error_code)
     })?;
-    let Some(found) = response.and_then(|mut response| response.groups.pop()) else {
+    Ok(response.and_then(|mut response| response.groups.pop()))
+}
+
+/// `None` if there is no such group with the consumer protocol.
+pub(super) fn describe_consumers(cluster: &mut Cluster, group: &ByteString) -> Result<Option<Described>, ClientError> {
+    let Some(found) = find_consumers(cluster, group)? else {
         return Ok(None);
     };
     let positions = committed_positions(cluster, group)?;
@@ -134,32 +143,37 @@ pub(super) fn start_positions(cluster: &mut Cluster, group: &ByteString) -> Resu
     Ok(positions)
 }
 
-/// Sets a share group's start offsets in a topic.
+/// Sets a share group's start offsets.
 pub(super) fn set_starts(
     cluster: &mut Cluster,
     group: &ByteString,
-    topic: &ByteString,
-    offsets: &BTreeMap<i32, i64>,
+    offsets: &ByPartition<i64>,
 ) -> Result<(), ClientError> {
-    let partitions = offsets
+    let partition = |(index, offset): (&i32, &i64)| AlterShareGroupOffsetsRequestPartition {
+        partition_index: *index,
+        start_offset: *offset,
+    };
+    let topics = offsets
         .iter()
-        .map(|(index, offset)| AlterShareGroupOffsetsRequestPartition {
-            partition_index: *index,
-            start_offset: *offset,
+        .map(|(topic, offsets)| AlterShareGroupOffsetsRequestTopic {
+            topic_name: topic.clone(),
+            partitions: offsets.iter().map(partition).collect(),
         });
     let request = AlterShareGroupOffsetsRequest {
         group_id: group.clone(),
-        topics: vec![AlterShareGroupOffsetsRequestTopic {
-            topic_name: topic.clone(),
-            partitions: partitions.collect(),
-        }],
+        topics: topics.collect(),
     };
     let response = cluster.ask_coordinator(group, 0, &request, |r| r.error_code)?;
     let about = format!("group {group}");
     ClientError::check_about(&about, response.error_code, response.error_message.as_ref())?;
-    for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
-        let about = format!("{about}, partition {}", partition.partition_index);
-        ClientError::check_about(&about, partition.error_code, partition.error_message.as_ref())?;
+    for topic in &response.responses {
+        for partition in &topic.partitions {
+            let about = format!(
+                "{about}, partition {} of topic {}",
+                partition.partition_index, topic.topic_name
+            );
+            ClientError::check_about(&about, partition.error_code, partition.error_message.as_ref())?;
+        }
     }
     Ok(())
 }

@@ -1,0 +1,58 @@
+//! Lists that are put together from the responses of all brokers.
+
+use std::{collections::BTreeMap, io, thread};
+
+use crate::client::{ClientError, Cluster, Connection, terminal};
+
+/// Brokers that are asked at the same time.
+const AT_ONCE: usize = 64;
+
+/// What the brokers have answered.
+pub(super) struct Answers<T> {
+    pub(super) by_broker: BTreeMap<i32, T>,
+    /// For each broker that gave no answer, a phrase that names it and the reason.
+    pub(super) silent: Vec<String>,
+}
+
+/// Asks all brokers of the latest metadata at the same time, so that the waits for those that hang
+/// do not add up. Fails if one refuses.
+pub(super) fn ask_all<T: Send>(
+    cluster: &Cluster,
+    ask: impl Fn(i32, &mut Connection) -> Result<T, ClientError> + Sync,
+) -> Result<Answers<T>, ClientError> {
+    let mut answers = Answers {
+        by_broker: BTreeMap::new(),
+        silent: Vec::new(),
+    };
+    let ask = |broker: i32| ask(broker, &mut cluster.open(broker)?);
+    for some in cluster.brokers().chunks(AT_ONCE) {
+        let results: Vec<_> = thread::scope(|scope| {
+            let asked: Vec<_> = some.iter().map(|broker| scope.spawn(|| ask(*broker))).collect();
+            (asked
+                .into_iter()
+                .map(|asked| asked.join().expect("asking does not panic")))
+            .collect()
+        });
+        for (broker, result) in some.iter().zip(results) {
+            match result {
+                Ok(answer) => _ = answers.by_broker.insert(*broker, answer),
+                Err(error @ ClientError::Advertised { .. }) => answers.silent.push(error.to_string()),
+                Err(error) if error.passes() => answers.silent.push(format!("broker {broker}: {error}")),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(answers)
+}
+
+/// Returns the text of a list of `things` if it is complete. Otherwise prints it, and fails with the
+/// reasons why some are `missing`.
+pub(super) fn complete(text: String, things: &str, missing: &[String]) -> Result<String, ClientError> {
+    if missing.is_empty() {
+        return Ok(text);
+    }
+    // The error matters more than a failure to print.
+    _ = terminal::write(io::stdout(), &text);
+    let reasons = missing.join("; ");
+    Err(ClientError::Refused(format!("some {things} may be missing: {reasons}")))
+}

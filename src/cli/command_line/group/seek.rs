@@ -1,0 +1,254 @@
+//! `millrace group seek`: sets a group's offsets to a place, or to those of another group.
+
+use std::io::{self, IsTerminal};
+
+use bytestring::ByteString;
+use millrace_net::kafka::{errors::ResponseError, messages::OffsetCommitRequest};
+use serde::Serialize;
+
+use super::{ByPartition, Position, committed_positions, describe_classic, list, modern};
+use crate::{
+    cli::{
+        command_line::partitions::select,
+        output::{or_dash, table},
+    },
+    client::{
+        ClientError, Cluster,
+        committed::{self, code},
+        offsets::{self, Place},
+        tell,
+        terminal::escaped,
+    },
+};
+
+/// Where a group is to go on.
+pub(super) enum Destination {
+    /// A place in a topic.
+    Place(ByteString, Place),
+    /// The offsets of another group, in one topic or in all.
+    Group(ByteString, Option<ByteString>),
+}
+
+/// What was changed, or would be.
+#[derive(Serialize)]
+pub(super) struct Sought {
+    group: String,
+    dry_run: bool,
+    /// The group did not exist.
+    is_new: bool,
+    partitions: Vec<Partition>,
+    #[serde(skip)]
+    shows_topics: bool,
+}
+
+#[derive(Serialize)]
+struct Partition {
+    topic: String,
+    partition: i32,
+    offset: i64,
+    old_offset: Option<i64>,
+}
+
+impl Sought {
+    pub(super) fn to_text(&self) -> String {
+        let rows = self.partitions.iter().map(|p| {
+            [
+                p.topic.clone(),
+                p.partition.to_string(),
+                p.offset.to_string(),
+                or_dash(p.old_offset),
+            ]
+        });
+        let table = match self.shows_topics {
+            true => table(
+                ["topic", "partition", "offset", "old offset"],
+                &rows.collect::<Vec<_>>(),
+            ),
+            false => {
+                let rows: Vec<_> = rows.map(|[_, rest @ ..]| rest).collect();
+                table(["partition", "offset", "old offset"], &rows)
+            }
+        };
+        table
+            + if self.dry_run {
+                "dry run: nothing is changed\n"
+            } else {
+                ""
+            }
+    }
+}
+
+/// A group that exists.
+struct Found {
+    is_shared: bool,
+    has_members: bool,
+    positions: ByPartition<Position>,
+}
+
+fn find(cluster: &mut Cluster, group: &ByteString) -> Result<Option<Found>, ClientError> {
+    let (is_shared, members) = if let Some(classic) = describe_classic(cluster, group)? {
+        (false, classic.members.len())
+    } else if let Some(consumers) = modern::find_consumers(cluster, group)? {
+        (false, consumers.members.len())
+    } else if let Some(shared) = modern::find_shared(cluster, group)? {
+        (true, shared.members.len())
+    } else {
+        return Ok(None);
+    };
+    let positions = match is_shared {
+        true => modern::start_positions(cluster, group)?,
+        false => committed_positions(cluster, group)?,
+    };
+    Ok(Some(Found {
+        is_shared,
+        has_members: members > 0,
+        positions,
+    }))
+}
+
+/// Moves a group in the `named` partitions, or in all if none is named.
+pub(super) fn seek(
+    cluster: &mut Cluster,
+    group: &ByteString,
+    to: &Destination,
+    named: &[i32],
+    dry_run: bool,
+) -> Result<Sought, ClientError> {
+    let offsets = match to {
+        Destination::Place(topic, place) => {
+            let numbers = select(cluster, topic, named)?;
+            offsets::refuse_time_as_offset(cluster, topic, &numbers, *place)?;
+            ByPartition::from([(topic.clone(), offsets::resolve(cluster, topic, &numbers, *place)?)])
+        }
+        Destination::Group(other, topic) => offsets_of(cluster, other, topic.as_ref(), named)?,
+    };
+    let found = find(cluster, group)?;
+    match &found {
+        Some(found) if dry_run && found.has_members => tell(format_args!(
+            "millrace: group {} has members: stop its consumers before you seek",
+            escaped(group)
+        )),
+        _ if dry_run => {}
+        Some(found) if found.is_shared => modern::set_starts(cluster, group, &offsets)?,
+        _ => commit(cluster, group, &offsets)?,
+    }
+    if found.is_none() {
+        tell_of_new_group(cluster, group, dry_run);
+    }
+    if let Destination::Place(topic, Place::Offset(wanted)) = to
+        && offsets[topic].values().all(|offset| offset < wanted)
+    {
+        tell(format_args!(
+            "millrace: no partition has reached offset {wanted}, so the group goes on at their ends; a time is written \
+             as 2026-01-31T12:00:00Z"
+        ));
+    }
+    let mut partitions = Vec::new();
+    for (topic, offsets) in &offsets {
+        let old = found.as_ref().and_then(|found| found.positions.get(topic));
+        partitions.extend(offsets.iter().map(|(partition, offset)| Partition {
+            topic: topic.to_string(),
+            partition: *partition,
+            offset: *offset,
+            old_offset: old.and_then(|old| old.get(partition)?.offset),
+        }));
+    }
+    Ok(Sought {
+        group: group.to_string(),
+        dry_run,
+        is_new: found.is_none(),
+        partitions,
+        shows_topics: matches!(to, Destination::Group(..)),
+    })
+}
+
+/// The offsets of the group that is copied. Fails if it has none, or lacks a `named` partition.
+fn offsets_of(
+    cluster: &mut Cluster,
+    group: &ByteString,
+    only: Option<&ByteString>,
+    named: &[i32],
+) -> Result<ByPartition<i64>, ClientError> {
+    let about = format!("group {}", escaped(group));
+    let wanted = only.map(|topic| select(cluster, topic, named)).transpose()?;
+    let found = find(cluster, group)?.ok_or_else(|| super::unknown_group(group))?;
+    let mut offsets = ByPartition::<i64>::new();
+    for (topic, positions) in (found.positions.iter()).filter(|(topic, _)| only.is_none_or(|only| only == *topic)) {
+        for (partition, position) in positions {
+            if let Some(offset) = position.offset
+                && wanted.as_ref().is_none_or(|wanted| wanted.contains(partition))
+            {
+                offsets.entry(topic.clone()).or_default().insert(*partition, offset);
+            }
+        }
+    }
+    let is_lacking = |partition: &&i32| !offsets.values().any(|of_topic| of_topic.contains_key(*partition));
+    let lacking = match (only, named.iter().find(is_lacking)) {
+        (Some(topic), Some(partition)) => format!("no offset in partition {partition} of topic {topic}"),
+        (Some(topic), None) if offsets.is_empty() => format!("no offsets in topic {topic}"),
+        (None, _) if offsets.is_empty() => "no offsets".to_owned(),
+        _ => return Ok(offsets),
+    };
+    Err(ClientError::Refused(format!(
+        "{about} has {lacking}: `millrace group describe` shows those that it has"
+    )))
+}
+
+/// Commits the offsets of all topics in one request.
+fn commit(cluster: &mut Cluster, group: &ByteString, offsets: &ByPartition<i64>) -> Result<(), ClientError> {
+    let nobody = ByteString::new();
+    let requests = (offsets.iter()).map(|(topic, offsets)| committed::request(group, (&nobody, -1), topic, offsets));
+    let joined = requests.reduce(|mut all: OffsetCommitRequest, next| {
+        all.topics.extend(next.topics);
+        all
+    });
+    let response = cluster.ask_coordinator(group, 9, &joined.expect("there are offsets"), code)?;
+    let refused = match ResponseError::from_code(code(&response)) {
+        // Only members may commit while there are any.
+        Some(
+            ResponseError::UnknownMemberId | ResponseError::IllegalGeneration | ResponseError::RebalanceInProgress,
+        ) => ResponseError::NonEmptyGroup.code(),
+        _ => code(&response),
+    };
+    let is_set = |topic: &&_| {
+        response
+            .topics
+            .iter()
+            .any(|t| t.name == **topic && t.partitions.iter().all(|p| p.error_code == 0))
+    };
+    let set: Vec<&str> = offsets.keys().filter(is_set).map(ByteString::as_ref).collect();
+    let about = match set.is_empty() {
+        true => format!("group {group}"),
+        false => format!("group {group} is moved only in {}", set.join(", ")),
+    };
+    ClientError::check_about(&about, refused, None)
+}
+
+/// Scripts create groups in this way, so they are told only of a name that looks mistyped.
+fn tell_of_new_group(cluster: &mut Cluster, group: &str, dry_run: bool) {
+    let others = list::list_once(cluster).map(|listing| listing.groups);
+    let others = others.unwrap_or_default();
+    let similar = others.iter().find(|other| looks_mistyped(group, &other.group));
+    if similar.is_none() && !dry_run && !io::stderr().is_terminal() {
+        return;
+    }
+    let effect = match dry_run {
+        true => "does not exist, and would be created",
+        false => "did not exist, and is created; `millrace group delete` removes it",
+    };
+    let hint = similar.map(|other| format!(". Did you mean {}?", escaped(&other.group)));
+    tell(format_args!(
+        "millrace: group {} {effect}{}",
+        escaped(group),
+        hint.unwrap_or_default()
+    ));
+}
+
+/// Whether two names differ by about one letter in four, two at most. Numbered groups do not.
+fn looks_mistyped(name: &str, other: &str) -> bool {
+    let without_digits = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+    let allowed = (name.chars().count() / 4).min(2);
+    name.len().abs_diff(other.len()) <= allowed
+        && without_digits(name) != without_digits(other)
+        && strsim::osa_distance(&name.to_lowercase(), &other.to_lowercase()) <= allowed
+}
