@@ -23,6 +23,7 @@ use millrace::{
         },
         exposure,
         offline::{Log, Stored},
+        output::{Output, report},
         tune,
     },
     client::{tell, terminal},
@@ -31,6 +32,7 @@ use millrace::{
     logging::{self, AuditFile},
     server,
 };
+use serde_json::json;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -59,6 +61,9 @@ enum Command {
         /// Data folder that a broker would use [default: that of the settings].
         #[arg(long, value_name = "DIR")]
         data_dir: Option<PathBuf>,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
     },
     /// Finds what makes a broker slower on this host, and changes it.
     #[command(subcommand)]
@@ -74,6 +79,9 @@ enum Command {
         /// Folder to create, with a folder for each partition.
         #[arg(long, value_name = "DIR")]
         to: PathBuf,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
     },
     /// Manages profiles: names for clusters, with their brokers and how to connect to them.
     #[command(subcommand)]
@@ -119,18 +127,27 @@ enum Command {
         /// Print a configuration file with all broker settings, each of them commented out.
         #[arg(long)]
         toml: bool,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t, conflicts_with = "toml")]
+        output: Output,
     },
     /// Prints the script that completes commands in a shell, for example for
     /// ~/.local/share/bash-completion/completions/millrace.
     Completions {
         /// The shell.
         shell: Shell,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
     },
     /// Writes manual pages, for packages.
     ManPages {
         /// Folder for them.
         #[arg(value_name = "DIR")]
         dir: PathBuf,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
     },
 }
 
@@ -154,10 +171,11 @@ fn completions(shell: Shell) -> String {
 }
 
 /// Writes a manual page for each command.
-fn man_pages(dir: &Path) -> io::Result<String> {
+fn man_pages(dir: &Path, output: Output) -> io::Result<String> {
     fs::create_dir_all(dir)?;
     clap_mangen::generate_to(Cli::command(), dir)?;
-    Ok(format!("the pages are in {}: `man {0}/millrace.1`\n", dir.display()))
+    let text = format!("the pages are in {}: `man {0}/millrace.1`\n", dir.display());
+    Ok(report(output, &json!({ "dir": dir.to_string_lossy() }), text))
 }
 
 #[derive(clap::Args)]
@@ -197,6 +215,9 @@ struct Serve {
     /// 1@10.0.0.1:9192,2@10.0.0.2:9192
     #[arg(long, value_name = "ID@HOST:PORT,…")]
     peers: Option<String>,
+    /// Form of the line that says that the broker is ready. logging.format sets that of the log
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
 }
 
 impl Serve {
@@ -250,7 +271,11 @@ fn main() -> ExitCode {
     let _flushes_when_dropped = logging::start(LogFormat::Text, None);
     match command {
         Command::Serve(_) => unreachable!("it was run above"),
-        Command::Doctor { config, data_dir } => {
+        Command::Doctor {
+            config,
+            data_dir,
+            output,
+        } => {
             let settings = match settings_of(config.as_deref(), &[]).and_then(Sources::finish) {
                 Ok(settings) => settings,
                 Err(error) => return fail(error),
@@ -261,14 +286,18 @@ fn main() -> ExitCode {
             findings.extend(exposure::find_unusable(&settings));
             let fatal = findings.iter().any(|f| f.level == doctor::Level::Fatal);
             let text: String = findings.iter().map(|f| format!("{f}\n")).collect();
-            print(&text, if fatal { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+            let facts = json!({ "can_start": !fatal, "findings": findings });
+            print(
+                &report(output, &facts, text),
+                if fatal { ExitCode::FAILURE } else { ExitCode::SUCCESS },
+            )
         }
         Command::Tune(tune) => match tune.run() {
             Ok((text, exit_code)) => print(&text, exit_code),
             Err(error) => fail(error),
         },
         Command::Log(log) => read_offline(log, 3),
-        Command::Export { stored, to } => read_offline(Log::Export { stored, to }, 2),
+        Command::Export { stored, to, output } => read_offline(Log::Export { stored, to, output }, 2),
         Command::Profile(profile) => finish(profile.run()),
         Command::Topic(topic) => finish(topic.run()),
         Command::Produce(produce) => finish(produce.run().map(|()| String::new())),
@@ -292,10 +321,16 @@ fn main() -> ExitCode {
             Ok(settings) => finish(bundle.run(&settings)),
             Err(error) => fail(error),
         },
-        Command::ManPages { dir } => finish(man_pages(&dir)),
-        Command::Settings { toml: false } => print(&config::for_terminal(), ExitCode::SUCCESS),
-        Command::Settings { toml: true } => print(&config::as_toml(), ExitCode::SUCCESS),
-        Command::Completions { shell } => print(&completions(shell), ExitCode::SUCCESS),
+        Command::ManPages { dir, output } => finish(man_pages(&dir, output)),
+        Command::Settings { toml: false, output } => print(
+            &report(output, &config::as_json(), config::for_terminal()),
+            ExitCode::SUCCESS,
+        ),
+        Command::Settings { toml: true, .. } => print(&config::as_toml(), ExitCode::SUCCESS),
+        Command::Completions { shell, output } => {
+            let script = completions(shell);
+            print(&report(output, &json!({ "script": script }), script), ExitCode::SUCCESS)
+        }
     }
 }
 
@@ -336,7 +371,13 @@ fn serve(options: &Serve) -> ExitCode {
             "the thread that returns free memory to the kernel did not start: shards do it themselves"
         );
     }
-    server::serve(settings).map_or_else(
+    let served = match options.output {
+        Output::Text => server::serve(settings),
+        Output::Json => server::serve_announcing(settings, |addresses| {
+            json!({ "ready": true, "addresses": addresses }).to_string()
+        }),
+    };
+    served.map_or_else(
         |error| {
             logging::end_soon(|| process::exit(1));
             fail(error)

@@ -43,7 +43,7 @@ pub use files::read_properties;
 pub use group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 pub use groups::GroupSources;
 pub use millrace_net::settings::stores::StoreError;
-pub use reference::{as_toml, for_terminal};
+pub use reference::{as_json, as_toml, for_terminal};
 pub use sources::Sources;
 pub use static_settings::StaticSettings;
 pub use value::{ByteSize, Decimal, Kind};

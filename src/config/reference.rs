@@ -3,6 +3,7 @@
 
 use std::fmt::Write;
 
+use serde_json::{Value, json};
 use textwrap::Options;
 
 use super::{
@@ -38,6 +39,27 @@ pub fn for_terminal() -> String {
         out += "\n";
     }
     out
+}
+
+/// The reference for scripts: a list with an object for each setting.
+#[must_use]
+pub fn as_json() -> Value {
+    let object = |entry: &Entry| {
+        let scope = match entry.scope {
+            Scope::Broker { .. } => "broker",
+            Scope::Topic { .. } => "topic",
+            Scope::Group { .. } => "group",
+        };
+        json!({
+            "name": entry.name,
+            "scope": scope,
+            "default": entry.default,
+            "type": type_of(entry),
+            "dynamic": scope != "broker" || facts(entry).any(|(label, _)| label == "Dynamic"),
+            "description": entry.doc,
+        })
+    };
+    (sections().into_iter().flat_map(|(_, entries)| entries).map(object)).collect()
 }
 
 /// A configuration file with all broker settings. Each has its default and is commented out.

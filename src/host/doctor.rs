@@ -11,6 +11,7 @@ use std::{
 
 use millrace_runtime::Reactor;
 use rustix::io::Errno;
+use serde::Serialize;
 
 use crate::{
     config::MEMORY_MIN,
@@ -30,7 +31,8 @@ pub(crate) const O_DIRECT: i32 = rustix::fs::OFlags::DIRECT.bits() as i32;
 pub(crate) struct Block(pub(crate) [u8; 4096]);
 
 /// Severity of a finding.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Level {
     /// Nothing to do.
     Good,
@@ -41,7 +43,7 @@ pub enum Level {
 }
 
 /// Result of one check.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Finding {
     /// What was checked.
     pub what: &'static str,

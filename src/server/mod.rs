@@ -51,7 +51,21 @@ use crate::{
 ///
 /// # Errors
 /// [`ServeError`].
-pub fn serve(mut static_settings: StaticSettings) -> Result<(), ServeError> {
+pub fn serve(static_settings: StaticSettings) -> Result<(), ServeError> {
+    serve_announcing(static_settings, |addresses| {
+        format!("millrace: ready, Kafka clients connect to {}", addresses.join(", "))
+    })
+}
+
+/// As [`serve`]. Once the broker is ready, it prints the line that `announcement` makes of the
+/// addresses for clients.
+///
+/// # Errors
+/// [`ServeError`].
+pub fn serve_announcing(
+    mut static_settings: StaticSettings,
+    announcement: fn(&[String]) -> String,
+) -> Result<(), ServeError> {
     let started = Instant::now();
     let given: Vec<String> = (static_settings.given())
         .map(|(name, value)| format!("{name}={value}"))
@@ -197,6 +211,7 @@ pub fn serve(mut static_settings: StaticSettings) -> Result<(), ServeError> {
         ports,
         credentials,
         started,
+        announcement,
     };
     signals::watch(Arc::clone(&setup.shared), setup.nodes.clone()).map_err(|e| ServeError::Executor(e.to_string()))?;
     let monitor = Monitor {

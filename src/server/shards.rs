@@ -76,6 +76,8 @@ pub(super) struct Setup {
     pub(super) ports: Ports,
     pub(super) credentials: Option<Arc<NodeCredentials>>,
     pub(super) started: Instant,
+    /// The line that says that the broker is ready, made of the addresses for clients.
+    pub(super) announcement: fn(&[String]) -> String,
 }
 
 /// Receiving ends of a shard's routers.
@@ -291,7 +293,7 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
     compaction::start(&service.replication);
     levels::announce(&service.context);
     join::coordinate(&service.node, registration, &view);
-    let address = bound.iter().map(|b| b.address.as_str()).collect::<Vec<_>>().join(", ");
+    let addresses: Vec<String> = bound.iter().map(|b| b.address.clone()).collect();
     local_sockets.accept(&service).await?;
     listen::accept(&service, bound).await?;
     tracing::info!(
@@ -307,7 +309,7 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
     service.context.shared.is_ready.store(true, Ordering::Release);
     notify_service_manager(&NotifyState::Ready);
     // A closed standard output does not stop the broker.
-    _ = writeln!(io::stdout(), "millrace: ready, Kafka clients connect to {address}");
+    _ = writeln!(io::stdout(), "{}", (setup.announcement)(&addresses));
     wait_and_stop(&service).await
 }
 

@@ -37,6 +37,9 @@ pub enum Acl {
         /// Deny it instead. That counts more than any permission.
         #[arg(long)]
         deny: bool,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -61,6 +64,9 @@ pub enum Acl {
         /// Only entries with these operations.
         #[arg(long, value_delimiter = ',', value_parser = operation)]
         operation: Vec<Operation>,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -172,18 +178,27 @@ impl Acl {
                 about,
                 operation,
                 deny,
+                output,
                 at,
-            } => add(&about, &operation, deny, &at),
+            } => Ok(show(output, &add(&about, &operation, deny, &at)?, |all| entries(all))),
             Self::List { about, output, at } => {
                 let list = list(&about, &at)?;
                 Ok(show(output, &list, |all| entries(all)))
             }
-            Self::Delete { about, operation, at } => delete(&about, &operation, &at),
+            Self::Delete {
+                about,
+                operation,
+                output,
+                at,
+            } => {
+                let deleted = delete(&about, &operation, &at)?;
+                Ok(show(output, &deleted, |all| format!("deleted:\n{}", entries(all))))
+            }
         }
     }
 }
 
-fn add(about: &About, operations: &[Operation], deny: bool, at: &At) -> Result<String, ClientError> {
+fn add(about: &About, operations: &[Operation], deny: bool, at: &At) -> Result<Vec<Entry>, ClientError> {
     let resources = about.resources();
     let Some(principal) = about.principal() else {
         return Err(ClientError::Refused(
@@ -221,7 +236,7 @@ fn add(about: &About, operations: &[Operation], deny: bool, at: &At) -> Result<S
         let resource = (c.resource_type, c.resource_name.as_str(), c.resource_pattern_type);
         Entry::new(resource, &c.principal, &c.host, c.operation, c.permission_type)
     });
-    Ok(entries(&made.collect::<Vec<_>>()))
+    Ok(made.collect())
 }
 
 /// Kafka's number for "any".
@@ -279,7 +294,7 @@ fn entry_of(resource: (i8, &str, i8), acl: &millrace_net::kafka::messages::descr
     Entry::new(resource, &acl.principal, &acl.host, acl.operation, acl.permission_type)
 }
 
-fn delete(about: &About, operations: &[Operation], at: &At) -> Result<String, ClientError> {
+fn delete(about: &About, operations: &[Operation], at: &At) -> Result<Vec<Entry>, ClientError> {
     let mut all = filters(about);
     if about.user.is_none() && about.host.is_none() && about.resources().is_empty() {
         let reason = "this would delete all ACLs: name a user, a topic, a group, a transactional id or the cluster";
@@ -310,6 +325,6 @@ fn delete(about: &About, operations: &[Operation], at: &At) -> Result<String, Cl
         true => Err(ClientError::Refused(
             "there is no such ACL: `millrace acl list` shows all".into(),
         )),
-        false => Ok(format!("deleted:\n{}", entries(&deleted))),
+        false => Ok(deleted),
     }
 }

@@ -5,11 +5,16 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use millrace_cluster::access::principal::distinguished_name;
 use millrace_net::certificates::Contents;
+use serde::Serialize;
+use serde_json::{Value, json};
 use x509_parser::parse_x509_certificate;
 
-use crate::peers::{
-    ca::{Ca, NODE_DAYS, Usage},
-    credentials::{CredentialsError, read_part, write_issued},
+use crate::{
+    cli::output::{Output, report, show},
+    peers::{
+        ca::{Ca, NODE_DAYS, Usage},
+        credentials::{CredentialsError, read_part, write_issued},
+    },
 };
 
 /// `millrace cert …`
@@ -20,6 +25,9 @@ pub enum Cert {
         /// Folder for the two files.
         #[arg(long, value_name = "DIR", default_value = DIR)]
         dir: PathBuf,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
     },
     /// Issues the certificate that a broker shows clients, broker.pem for ssl.keystore.location.
     Broker {
@@ -29,6 +37,9 @@ pub enum Cert {
         /// Where it goes.
         #[command(flatten)]
         issue: Issue,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
     },
     /// Issues the certificate of a client, NAME.pem, with which it is the user CN=NAME.
     Client {
@@ -37,12 +48,18 @@ pub enum Cert {
         /// Where it goes.
         #[command(flatten)]
         issue: Issue,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
     },
     /// Shows whose a certificate is, and until when it is valid.
     Show {
         /// Files with certificates (PEM or DER).
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
     },
 }
 
@@ -76,18 +93,47 @@ impl Issue {
 }
 
 /// Whose the certificate at the end of a file's chain is, and until when it is valid.
-fn describe(path: &Path) -> Result<String, CredentialsError> {
+#[derive(Serialize)]
+struct Described {
+    file: String,
+    subject: String,
+    /// The end of its validity, ms since 1970.
+    not_after: i64,
+    #[serde(skip)]
+    until: String,
+    /// Its user as a client, before `ssl.principal.mapping.rules`.
+    principal: Option<String>,
+}
+
+impl Described {
+    fn to_text(&self) -> String {
+        let mut text = format!("{}: {}, valid until {}\n", self.file, self.subject, self.until);
+        if let Some(principal) = &self.principal {
+            text += &format!("  as a client: {principal}, before ssl.principal.mapping.rules\n");
+        }
+        text
+    }
+}
+
+/// The JSON of a command that has written a certificate and its key.
+pub(super) fn written(certificate: &Path, key: &Path) -> Value {
+    json!({ "certificate": certificate.to_string_lossy(), "key": key.to_string_lossy() })
+}
+
+fn describe(path: &Path) -> Result<Described, CredentialsError> {
     let der = read_part(path, Contents::leaf)?;
     let (_, certificate) = parse_x509_certificate(&der).map_err(|e| CredentialsError::Content {
         path: path.to_owned(),
         reason: e.to_string(),
     })?;
-    let (name, until) = (certificate.subject(), certificate.validity().not_after);
-    let mut text = format!("{}: {name}, valid until {until}\n", path.display());
-    if let Some(user) = distinguished_name(&der) {
-        text += &format!("  as a client: User:{user}, before ssl.principal.mapping.rules\n");
-    }
-    Ok(text)
+    let until = certificate.validity().not_after;
+    Ok(Described {
+        file: path.display().to_string(),
+        subject: certificate.subject().to_string(),
+        not_after: until.timestamp().saturating_mul(1000),
+        until: until.to_string(),
+        principal: distinguished_name(&der).map(|user| format!("User:{user}")),
+    })
 }
 
 impl Cert {
@@ -97,24 +143,30 @@ impl Cert {
     /// [`CredentialsError`].
     pub fn run(self) -> Result<String, CredentialsError> {
         match self {
-            Self::InitCa { dir } => {
+            Self::InitCa { dir, output } => {
                 Ca::new()?.store(&dir)?;
-                Ok(format!(
+                let text = format!(
                     "{0}/ca.pem is for all clients (ssl.ca.location) and brokers (ssl.truststore.location). Keep \
                      {0}/ca.key secret: it can issue certificates\n",
                     dir.display()
-                ))
+                );
+                Ok(report(output, &written(&dir.join("ca.pem"), &dir.join("ca.key")), text))
             }
-            Self::Broker { hosts, issue } => {
+            Self::Broker { hosts, issue, output } => {
                 let name = hosts[0].clone();
                 let path = issue.write("broker.pem", &name, hosts, Usage::Server)?;
-                Ok(format!("{}: for ssl.keystore.location of the broker\n", path.display()))
+                let text = format!("{}: for ssl.keystore.location of the broker\n", path.display());
+                Ok(report(output, &written(&path, &path), text))
             }
-            Self::Client { name, issue } => {
+            Self::Client { name, issue, output } => {
                 let path = issue.write(&format!("{name}.pem"), &name, Vec::new(), Usage::Client)?;
-                Ok(format!("{}: for the client that is User:CN={name}\n", path.display()))
+                let text = format!("{}: for the client that is User:CN={name}\n", path.display());
+                Ok(report(output, &written(&path, &path), text))
             }
-            Self::Show { files } => files.iter().map(|path| describe(path)).collect(),
+            Self::Show { files, output } => {
+                let all: Vec<Described> = files.iter().map(|path| describe(path)).collect::<Result<_, _>>()?;
+                Ok(show(output, &all, |all| all.iter().map(Described::to_text).collect()))
+            }
         }
     }
 }

@@ -9,12 +9,19 @@ use std::{
 use clap::Subcommand;
 use millrace_cluster::metadata::NodeId;
 use rustix::event::{self, PollFd, PollFlags, Timespec};
+use serde_json::json;
 
-use super::{At, text::topic_and_partition};
+use super::{At, cert::written, text::topic_and_partition};
 use crate::{
     cli::{
-        admin::{nodes, replicas, status::Status, upgrade::Upgrade},
-        output::{Output, show},
+        admin::{
+            nodes,
+            replicas::{self, Rebalanced},
+            status::Status,
+            upgrade::Upgrade,
+        },
+        output::{Output, report, show},
+        progress::Progress,
     },
     client::{ClientError, Target, tell, terminal},
     peers::{
@@ -43,6 +50,9 @@ pub enum Cluster {
         /// Folder for the two files.
         #[arg(long, value_name = "DIR", default_value = "millrace-ca")]
         dir: PathBuf,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
     },
     /// Issues a node's certificate, node-N.pem for cluster.tls.cert, and its key, node-N.key for
     /// cluster.tls.key.
@@ -62,6 +72,9 @@ pub enum Cluster {
         /// Replace the files if they exist. Copy them to the node, which takes them within seconds.
         #[arg(long)]
         renew: bool,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
     },
     /// Adds a certificate to the CA's revocation list, ca.crl, for cluster.tls.crl.
     Revoke {
@@ -71,6 +84,9 @@ pub enum Cluster {
         /// The certificate, as written by `issue`.
         #[arg(value_name = "NODE.PEM")]
         certificate: PathBuf,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
     },
     /// Shows the nodes, their roles and replicas, and partitions that are offline, damaged,
     /// under-replicated or in too few racks. The exit code is 3 if a node is down, or a partition is
@@ -91,6 +107,9 @@ pub enum Cluster {
     AddNode {
         /// Id of the node.
         node: i32,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -103,6 +122,9 @@ pub enum Cluster {
         /// Allow new replicas on the node again.
         #[arg(long)]
         undo: bool,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -113,6 +135,9 @@ pub enum Cluster {
         /// Only print what would be moved.
         #[arg(long)]
         dry_run: bool,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -125,6 +150,9 @@ pub enum Cluster {
         /// Ids of the nodes, the preferred leader first.
         #[arg(long, value_name = "ID,…", value_delimiter = ',', required = true)]
         to: Vec<i32>,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -134,6 +162,9 @@ pub enum Cluster {
     ReplaceNode {
         /// Id of the node.
         node: i32,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -142,6 +173,9 @@ pub enum Cluster {
     RemoveNode {
         /// Id of the node.
         node: i32,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -199,52 +233,89 @@ impl Cluster {
                 output,
                 at,
             } => {
-                let upgrade = Upgrade::run(&at.target()?, to, dry_run)?;
+                let target = at.target()?;
+                let progress = Progress::waiting("waiting for the nodes and the metadata quorum");
+                let upgrade = Upgrade::run(&target, to, dry_run)?;
+                drop(progress);
                 let refusal = upgrade
                     .refusal()
                     .inspect(|reason| tell(format_args!("millrace: {reason}")));
                 let code = if refusal.is_some() { REFUSED } else { 0 };
                 return Ok((show(output, &upgrade, ToString::to_string), code));
             }
-            Self::AddNode { node, at } => nodes::add(&at.target()?, node)?,
-            Self::Drain { node, undo: true, at } => nodes::undrain(&at.target()?, node)?,
-            Self::Drain { node, undo: false, at } => nodes::drain(&at.target()?, node)?,
-            Self::Rebalance { dry_run, at } => replicas::rebalance(&at.target()?, dry_run)?,
+            Self::AddNode { node, output, at } => {
+                report(output, &json!({ "node": node }), nodes::add(&at.target()?, node)?)
+            }
+            Self::Drain { node, undo, output, at } => {
+                let (moved, text) = match undo {
+                    true => (0, nodes::undrain(&at.target()?, node)?),
+                    false => nodes::drain_counting(&at.target()?, node)?,
+                };
+                report(
+                    output,
+                    &json!({ "node": node, "draining": !undo, "moved": moved }),
+                    text,
+                )
+            }
+            Self::Rebalance { dry_run, output, at } => {
+                show(output, &Rebalanced::run(&at.target()?, dry_run)?, Rebalanced::to_text)
+            }
             Self::Reassign {
                 partition: (topic, partition),
                 to,
+                output,
                 at,
-            } => replicas::reassign(&at.target()?, &topic, partition, to)?,
-            Self::RemoveNode { node, at } => nodes::remove(&at.target()?, node)?,
-            Self::ReplaceNode { node, at } => nodes::replace(&at.target()?, node)?,
-            Self::InitCa { dir } => {
+            } => {
+                let facts = json!({ "topic": topic, "partition": partition, "replicas": to });
+                report(
+                    output,
+                    &facts,
+                    replicas::reassign(&at.target()?, &topic, partition, to)?,
+                )
+            }
+            Self::RemoveNode { node, output, at } => {
+                report(output, &json!({ "node": node }), nodes::remove(&at.target()?, node)?)
+            }
+            Self::ReplaceNode { node, output, at } => {
+                report(output, &json!({ "node": node }), nodes::replace(&at.target()?, node)?)
+            }
+            Self::InitCa { dir, output } => {
                 Ca::new()?.store(&dir)?;
-                format!(
+                let text = format!(
                     "{0}/ca.pem is for every node (cluster.tls.ca). Keep {0}/ca.key secret: it can issue \
                      certificates\n",
                     dir.display()
-                )
+                );
+                report(output, &written(&dir.join("ca.pem"), &dir.join("ca.key")), text)
             }
-            Self::Revoke { dir, certificate } => {
+            Self::Revoke {
+                dir,
+                certificate,
+                output,
+            } => {
                 let listed = Ca::load(&dir)?.revoke(&dir, &certificate)?;
-                format!(
+                let text = format!(
                     "{0}/ca.crl lists {listed} revoked certificates. Copy it to every node, which takes it within \
-                     seconds. If cluster.tls.crl is not set yet, set it and restart the nodes one by one. Connections that are \
-                     open stay: stop the revoked node\n",
+                     seconds. If cluster.tls.crl is not set yet, set it and restart the nodes one by one. \
+                     Connections that are open stay: stop the revoked node\n",
                     dir.display()
-                )
+                );
+                let facts = json!({ "file": dir.join("ca.crl").to_string_lossy(), "revoked": listed });
+                report(output, &facts, text)
             }
             Self::Issue {
                 dir,
                 node_id,
                 days,
                 renew,
+                output,
             } => {
                 let (certificate, key) = Ca::load(&dir)?.issue(NodeId(node_id), days)?;
                 let path = |end: &str| dir.join(format!("node-{node_id}.{end}"));
                 write_issued(&path("pem"), &certificate, renew)?;
                 write_issued(&path("key"), &key, renew)?;
-                format!("node {node_id}: {}, {}\n", path("pem").display(), path("key").display())
+                let text = format!("node {node_id}: {}, {}\n", path("pem").display(), path("key").display());
+                report(output, &written(&path("pem"), &path("key")), text)
             }
         };
         Ok((text, 0))

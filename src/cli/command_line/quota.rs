@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{At, text::user_name};
 use crate::{
-    cli::output::{Output, or_dash, show, table},
+    cli::output::{Output, or_dash, report, show, table},
     client::{ClientError, Cluster},
     config::ByteSize,
     kafka::common::quota_entities::{CLIENT_ID, IP, USER},
@@ -28,6 +28,9 @@ pub enum Quota {
         /// The limits.
         #[command(flatten)]
         limits: Limits,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -46,6 +49,9 @@ pub enum Quota {
         /// Whom they are for.
         #[command(flatten)]
         entity: Entity,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -147,7 +153,12 @@ impl Quota {
     /// [`ClientError`].
     pub fn run(self) -> Result<String, ClientError> {
         match self {
-            Self::Set { entity, limits, at } => {
+            Self::Set {
+                entity,
+                limits,
+                output,
+                at,
+            } => {
                 let ops = limits.by_key().into_iter().filter_map(|(key, limit)| {
                     Some(OpData {
                         key: ByteString::from_static(key.name()),
@@ -156,7 +167,18 @@ impl Quota {
                     })
                 });
                 alter(&at, &entity, ops.collect())?;
-                Ok("the quota is set; clients keep to it from their next request on\n".into())
+                let set = Known {
+                    user: entity.user,
+                    client_id: entity.client_id,
+                    ip: entity.ip,
+                    produce: limits.produce.map(|size| size.0),
+                    consume: limits.consume.map(|size| size.0),
+                    requests: limits.requests,
+                    changes: limits.changes,
+                    connections: limits.connections,
+                };
+                let text = "the quota is set; clients keep to it from their next request on\n";
+                Ok(report(output, &set, text.into()))
             }
             Self::List { output, at } => {
                 let all = list(&at)?;
@@ -183,11 +205,11 @@ impl Quota {
                     table(head, &all.iter().map(row).collect::<Vec<_>>())
                 }))
             }
-            Self::Delete { entity, at } => {
-                if !list(&at)?.iter().any(|known| entity.is_of(known)) {
+            Self::Delete { entity, output, at } => {
+                let Some(deleted) = list(&at)?.into_iter().find(|known| entity.is_of(known)) else {
                     let none = "there are no such quotas; `millrace quota list` shows all";
                     return Err(ClientError::Refused(none.into()));
-                }
+                };
                 let all = QuotaKey::ALL.into_iter();
                 let its = all.filter(|key| key.is_of_address() == entity.ip.is_some());
                 let remove = |key: QuotaKey| OpData {
@@ -196,7 +218,7 @@ impl Quota {
                     ..Default::default()
                 };
                 alter(&at, &entity, its.map(remove).collect())?;
-                Ok("the quotas are deleted\n".into())
+                Ok(report(output, &deleted, "the quotas are deleted\n".into()))
             }
         }
     }

@@ -7,11 +7,18 @@ use std::{
     time::Duration,
 };
 
+use serde_json::json;
 use ureq::Agent;
 
 use super::At;
 use crate::{
-    cli::{admin::status::Status, exposure, tune::Tune},
+    cli::{
+        admin::status::Status,
+        exposure,
+        output::{Output, report},
+        progress::Progress,
+        tune::Tune,
+    },
     config::StaticSettings,
     host::doctor,
     kafka::auth::provider_keys::tls_config,
@@ -40,6 +47,9 @@ pub struct SupportBundle {
     /// File to write.
     #[arg(long, value_name = "FILE", default_value = "millrace-support.txt")]
     to: PathBuf,
+    /// Form of the output.
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
     /// The cluster.
     #[command(flatten)]
     at: At,
@@ -77,6 +87,8 @@ impl SupportBundle {
     /// # Errors
     /// The file cannot be written.
     pub fn run(self, settings: &StaticSettings) -> io::Result<String> {
+        let target = self.at.target();
+        let progress = Progress::waiting("examining this host");
         let mut bundle = Bundle::default();
         let ok = Ok::<_, io::Error>;
         bundle.add("version", ok(env!("CARGO_PKG_VERSION").to_owned()));
@@ -89,7 +101,8 @@ impl SupportBundle {
         let given = settings.given().map(|(name, value)| format!("{name}={value}\n"));
         bundle.add("settings that were given", ok(given.collect()));
         bundle.add("millrace tune check", Tune::check(data_dir).run().map(|(text, _)| text));
-        let status = self.at.target().and_then(|target| Status::of(&target));
+        progress.describe("asking the cluster for its status");
+        let status = target.and_then(|target| Status::of(&target));
         bundle.add("millrace cluster status", status.map(|status| status.to_string()));
         let admin = match self.admin.contains("://") {
             true => self.admin.trim_end_matches('/').to_owned(),
@@ -97,6 +110,7 @@ impl SupportBundle {
         };
         let agent = agent(&admin);
         for page in PAGES {
+            progress.describe(&format!("fetching /{page}"));
             let url = format!("{admin}/{page}");
             let text = agent.as_ref().map_err(String::clone).and_then(|agent| {
                 let answer = agent.get(&url).call();
@@ -116,9 +130,11 @@ impl SupportBundle {
                 bundle.missing.join(", ")
             ),
         };
-        Ok(format!(
+        let text = format!(
             "{to} is written. It names topics, groups and addresses, and has no records, passwords or keys. Add the \
              broker's log\n{missing}"
-        ))
+        );
+        let facts = json!({ "file": to.to_string(), "missing": bundle.missing });
+        Ok(report(self.output, &facts, text))
     }
 }

@@ -6,11 +6,12 @@ use bytestring::ByteString;
 use clap::{Subcommand, builder::PossibleValuesParser};
 use millrace_net::kafka::messages::{ListTransactionsRequest, describe_transactions::TransactionState};
 use serde::Serialize;
+use serde_json::json;
 use time::OffsetDateTime;
 
 use super::{At, text::topic_and_partition};
 use crate::{
-    cli::output::{Output, or_dash, show, table},
+    cli::output::{Output, or_dash, report, show, table},
     client::{
         ClientError, Cluster,
         terminal::escaped,
@@ -76,6 +77,9 @@ pub enum Txn {
         /// Its start offset, as `millrace txn list --hanging` shows it.
         #[arg(long, value_name = "OFFSET", requires = "partition", value_parser = clap::value_parser!(i64).range(0..))]
         start_offset: Option<i64>,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -141,12 +145,22 @@ impl Txn {
                 let described = Described::from(describe(cluster, &id.into())?);
                 Ok(show(output, &described, Described::to_text))
             }
-            Self::Abort { id: Some(id), .. } => fence(cluster, &id.into()),
+            Self::Abort {
+                id: Some(id), output, ..
+            } => {
+                let facts = json!({ "transactional_id": id });
+                Ok(report(output, &facts, fence(cluster, &id.into())?))
+            }
             Self::Abort {
                 partition: Some((topic, index)),
                 start_offset: Some(start_offset),
+                output,
                 ..
-            } => abort_hanging(cluster, &(topic.into(), index), start_offset),
+            } => {
+                let facts = json!({ "topic": topic, "partition": index, "start_offset": start_offset });
+                let text = abort_hanging(cluster, &(topic.into(), index), start_offset)?;
+                Ok(report(output, &facts, text))
+            }
             Self::Abort { .. } => unreachable!("clap asks for an id, or a partition and an offset"),
         }
     }

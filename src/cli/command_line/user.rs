@@ -17,10 +17,11 @@ use millrace_net::kafka::{
 };
 use millrace_net::text::{FILE_BYTES_MAX, first_line, read_file};
 use serde::Serialize;
+use serde_json::json;
 
 use super::{At, text::user_name};
 use crate::{
-    cli::output::{Output, show, table},
+    cli::output::{Output, report, show, table},
     client::{ClientError, Cluster},
     random,
 };
@@ -41,6 +42,9 @@ pub enum User {
         /// for both.
         #[arg(long, value_enum, default_value_t)]
         mechanism: Mechanism,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -59,6 +63,9 @@ pub enum User {
         /// Name of the user.
         #[arg(value_parser = user_name)]
         name: String,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -95,6 +102,7 @@ impl User {
                 name,
                 password_file,
                 mechanism,
+                output,
                 at,
             } => {
                 let target = at.target()?;
@@ -125,7 +133,15 @@ impl User {
                 };
                 alter(&mut cluster, &request)?;
                 let names: Vec<&str> = mechanisms.into_iter().map(ScramMechanism::name).collect();
-                Ok(format!("user {name} can log in by {}\n", names.join(" and ")))
+                let text = format!("user {name} can log in by {}\n", names.join(" and "));
+                Ok(report(
+                    output,
+                    &Known {
+                        name,
+                        mechanisms: names,
+                    },
+                    text,
+                ))
             }
             Self::List { output, at } => {
                 let users = list(&mut Cluster::connect(&at.target()?)?, None)?;
@@ -134,7 +150,7 @@ impl User {
                     table(["user", "mechanisms"], &users.iter().map(row).collect::<Vec<_>>())
                 }))
             }
-            Self::Delete { name, at } => {
+            Self::Delete { name, output, at } => {
                 let mut cluster = Cluster::connect(&at.target()?)?;
                 let known = list(&mut cluster, Some(&name))?;
                 if known.is_empty() {
@@ -155,7 +171,11 @@ impl User {
                     ..Default::default()
                 };
                 alter(&mut cluster, &request)?;
-                Ok(format!("user {name} is deleted\n"))
+                Ok(report(
+                    output,
+                    &json!({ "name": name }),
+                    format!("user {name} is deleted\n"),
+                ))
             }
         }
     }

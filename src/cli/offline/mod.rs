@@ -9,6 +9,7 @@ use std::{
 };
 
 use clap::Subcommand;
+use indicatif::HumanBytes;
 use millrace_cluster::{metadata::Image, raft};
 use millrace_engine::{
     PartitionKey, StorageError,
@@ -23,10 +24,16 @@ use thiserror::Error;
 
 use self::export::Files;
 use crate::{
-    cli::output::{Output, show, table},
+    cli::{
+        output::{Output, show, table},
+        progress::Progress,
+    },
     data_dir::identity::{self, IdentityError},
     shard::topics::METADATA_KEY,
 };
+
+/// Bytes that are read between two updates of the progress.
+const PROGRESS_BYTES: u64 = 1 << 20;
 
 /// `millrace log …`
 #[derive(Subcommand)]
@@ -49,6 +56,9 @@ pub enum Log {
         /// Data folder of the stopped broker.
         #[arg(long, value_name = "DIR", default_value = "millrace-data")]
         data_dir: PathBuf,
+        /// Form of the output. There is no other.
+        #[arg(long, value_parser = ["json"], default_value = "json")]
+        output: String,
     },
     /// Writes the records as Kafka log files. The exit code is 3 if any was damaged or missing.
     Export {
@@ -58,6 +68,9 @@ pub enum Log {
         /// Folder to create, with a folder for each partition.
         #[arg(long, value_name = "DIR")]
         to: PathBuf,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
     },
 }
 
@@ -266,11 +279,13 @@ impl Log {
                     table(head, &all.iter().map(row).collect::<Vec<_>>())
                 }))
             }),
-            Self::Dump { partition, data_dir } => read(&data_dir, async move |reader| {
+            Self::Dump {
+                partition, data_dir, ..
+            } => read(&data_dir, async move |reader| {
                 reader.dump(&partition).await?;
                 Ok(String::new())
             }),
-            Self::Export { stored, to } => {
+            Self::Export { stored, to, output } => {
                 if to.exists() {
                     return Err(OfflineError::Exists { path: to });
                 }
@@ -283,7 +298,7 @@ impl Log {
                             f.partition, f.until, f.records
                         )
                     };
-                    Ok(found.iter().map(line).collect())
+                    Ok(show(output, &found, |all| all.iter().map(line).collect()))
                 })
             }
         }
@@ -300,7 +315,9 @@ where
     let reading = async move {
         let host =
             LinuxHost::new(&dir).map_err(|e| OfflineError::Executor(format!("cannot open the data folder: {e}")))?;
+        let progress = Progress::waiting("reading the journals and the metadata");
         let mut reader = Reader::open(host, &dir).await?;
+        drop(progress);
         let text = work(&mut reader).await?;
         Ok(Read {
             text,
@@ -413,6 +430,8 @@ impl Reader {
             }
         }
         let mut all = Vec::new();
+        let progress = Progress::counting(partitions.len(), "partitions read");
+        let (mut bytes, mut shown) = (0, 0);
         for (partition, key) in partitions {
             let mut files = to.map(|to| Files::new(to.join(&partition))).transpose()?;
             let mut found = Found {
@@ -426,6 +445,11 @@ impl Reader {
             };
             let damage = self.salvage.visit(key, |batch| {
                 found.note(batch);
+                bytes += u64::from(batch.header.payload_len);
+                if bytes - shown >= PROGRESS_BYTES {
+                    shown = bytes;
+                    progress.describe(&format!("partitions read, {}", HumanBytes(bytes)));
+                }
                 files.as_mut().map_or(Ok(()), |files| files.write(batch))
             });
             self.damage.extend(damage.await?);
@@ -433,6 +457,7 @@ impl Reader {
                 files.close()?;
             }
             all.push(found);
+            progress.reach(all.len());
         }
         Ok(all)
     }

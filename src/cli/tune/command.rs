@@ -16,7 +16,10 @@ use super::{
     spinning,
     tree::Tree,
 };
-use crate::cli::output::{Output, show};
+use crate::cli::{
+    output::{Output, show},
+    progress::Progress,
+};
 
 /// The subcommands of `millrace tune`.
 #[derive(clap::Subcommand, Debug)]
@@ -170,6 +173,7 @@ impl Tune {
                 let usable = host.facts(&tree, 0).cores.usable;
                 let facts = |cores| host.facts(&tree, cores::propose(cores));
                 let beside_clients = facts(usable - spinning::cores_for_clients(usable));
+                let _progress = Progress::waiting("measuring wake-ups and durable writes on each core");
                 let proposal = cores::measure(&tree, &facts(usable), &beside_clients.cores.shards)?;
                 Ok((show(host.output, &proposal, ToString::to_string), ExitCode::SUCCESS))
             }
