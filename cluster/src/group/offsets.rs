@@ -1,6 +1,9 @@
 //! Committed offsets of one group.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    ops::Bound::{Included, Unbounded},
+};
 
 use millrace_engine::{LeaderEpoch, Offset};
 use uuid::Uuid;
@@ -87,6 +90,12 @@ impl Offsets {
         self.by_topic
             .iter()
             .flat_map(|(topic, partitions)| partitions.iter().map(move |(p, c)| (topic.as_str(), *p, c)))
+    }
+
+    /// The topics from the name `first` on, sorted by name, each with its offsets by partition.
+    pub fn topics_from(&self, first: &str) -> impl Iterator<Item = (&str, &BTreeMap<i32, Committed>)> {
+        let topics = self.by_topic.range::<str, _>((Included(first), Unbounded));
+        topics.map(|(topic, partitions)| (topic.as_str(), partitions))
     }
 
     /// Whether there is an offset of a topic with one of these names.

@@ -349,6 +349,12 @@ impl<P: Platform> GroupsDriver<P> {
         }
     }
 
+    /// The groups of each partition that this shard serves now, for a reader that yields as it goes.
+    #[must_use]
+    pub fn serving(&self) -> Vec<Rc<Instance<Coordinator, P>>> {
+        self.runtime.serving()
+    }
+
     /// Reads a group of this shard as it is, for metrics. `image` is the shard's metadata.
     pub fn look_at<T>(&self, image: &Image, group: &str, look: impl FnOnce(&Group) -> T) -> Option<T> {
         let partitions = image.topic(OFFSETS_TOPIC)?.partitions.len();

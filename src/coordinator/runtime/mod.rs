@@ -89,6 +89,15 @@ impl<M: StateMachine, P: Platform> Runtime<M, P> {
         self.instances.borrow().values().cloned().collect()
     }
 
+    /// The instances that would serve a request now: they are loaded, and no other node can have
+    /// taken over.
+    #[must_use]
+    pub fn serving(&self) -> Vec<Rc<Instance<M, P>>> {
+        let mut instances = self.instances();
+        instances.retain(|instance| instance.check_active().is_ok() && instance.check_not_deposed().is_ok());
+        instances
+    }
+
     /// The instance of a partition, also if it is being loaded.
     #[must_use]
     pub fn instance(&self, index: u32) -> Option<Rc<Instance<M, P>>> {

@@ -17,7 +17,7 @@ use millrace_cluster::{
     metadata::{Image, TRANSACTIONS_LEVEL},
     transaction::{Coordinator, Filter, Producer, Request, Totals, Transaction, TransactionConfig, TransactionError},
 };
-use millrace_engine::{PartitionKey, ProducerId, host::Host, kafka_batch::Marker};
+use millrace_engine::{LeaderEpoch, PartitionKey, ProducerId, host::Host, kafka_batch::Marker};
 
 pub use self::admission::{Admission, Writer};
 use self::{admission::Gates, machine::Machine};
@@ -38,8 +38,8 @@ use crate::{
 
 /// Transactional ids may take this part of a shard's memory.
 const MEMORY_DIVISOR: usize = 8;
-/// Ids that are listed before other tasks run.
-const LISTED_AT_ONCE: usize = 1024;
+/// Ids that are listed before other tasks run: each takes some 100 ns.
+const LISTED_AT_ONCE: usize = 256;
 
 /// The transactional ids of one partition.
 type Ids<P> = Rc<Instance<Machine, P>>;
@@ -192,19 +192,44 @@ impl<P: Platform> Transactions<P> {
         }
         let all = self.runtime.get_all(&self.replication).await;
         for ids in all.map_err(|_| TransactionError::Loading)? {
-            let mut next = Some(String::new());
-            while let Some(first) = next {
-                ids.check_active().map_err(|_| TransactionError::Loading)?;
-                next = ids.look(|machine| {
-                    let mut rest = machine.state.starting_at(&first);
-                    let some = rest.by_ref().take(LISTED_AT_ONCE).filter(|(_, t)| filter.matches(t));
-                    listed.extend(some.map(|(id, transaction)| describe(id, transaction)));
-                    rest.next().map(|(id, _)| id.to_owned())
-                });
-                self.replication.context.host.yield_now().await;
-            }
+            let note = |id: &str, transaction: &Transaction| {
+                listed.extend(filter.matches(transaction).then(|| describe(id, transaction)));
+            };
+            self.visit(&ids, note).await?;
         }
         Ok(listed)
+    }
+
+    /// Describes the ids of each partition that this shard serves now, with the partition's index
+    /// and leader epoch. Unlike [`list`](Self::list), it does not wait for the others.
+    pub async fn list_by_partition<T>(
+        &self,
+        describe: impl Fn(&str, &Transaction) -> T,
+    ) -> Vec<(u32, LeaderEpoch, Vec<T>)> {
+        let mut partitions = Vec::new();
+        for ids in self.runtime.serving() {
+            let mut listed = Vec::new();
+            let visited = self.visit(&ids, |id, transaction| listed.push(describe(id, transaction)));
+            if visited.await.is_ok() {
+                partitions.push((ids.key().partition, ids.epoch(), listed));
+            }
+        }
+        partitions
+    }
+
+    /// Visits the ids of a partition in order, a few at a time. Fails if it is unloaded meanwhile.
+    async fn visit(&self, ids: &Ids<P>, mut visit: impl FnMut(&str, &Transaction)) -> Result<(), TransactionError> {
+        let mut next = Some(String::new());
+        while let Some(first) = next {
+            ids.check_active().map_err(|_| TransactionError::Loading)?;
+            next = ids.look(|machine| {
+                let mut rest = machine.state.starting_at(&first);
+                (rest.by_ref().take(LISTED_AT_ONCE)).for_each(|(id, transaction)| visit(id, transaction));
+                rest.next().map(|(id, _)| id.to_owned())
+            });
+            self.replication.context.host.yield_now().await;
+        }
+        Ok(())
     }
 
     /// What the coordinators of this shard hold and have done, for metrics.

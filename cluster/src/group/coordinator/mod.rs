@@ -13,6 +13,7 @@ mod transactions;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    ops::Bound::{Included, Unbounded},
     sync::Arc,
 };
 
@@ -256,6 +257,12 @@ impl Coordinator {
     /// All groups, sorted by id.
     pub fn groups(&self) -> impl Iterator<Item = &Group> {
         self.groups.values()
+    }
+
+    /// The groups from the id `first` on, sorted by id.
+    pub fn groups_from(&self, first: &str) -> impl Iterator<Item = &Group> {
+        let groups = self.groups.range::<str, _>((Included(first), Unbounded));
+        groups.map(|(_, group)| group)
     }
 
     /// Ids of all groups, sorted.

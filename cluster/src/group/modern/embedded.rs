@@ -8,7 +8,11 @@ use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{Assignment, member::Partition, target::partition_count};
+use super::{
+    Assignment,
+    member::{Partition, assignment_of},
+    target::partition_count,
+};
 use crate::{
     group::fields::{Reader, put_string},
     metadata::Image,
@@ -56,6 +60,12 @@ pub(super) fn assignment(bytes: &[u8], image: &Image) -> Option<(BTreeSet<Partit
     let mut from = Reader(bytes);
     from.i16().filter(|version| *version >= 0)?;
     Some((partitions(&mut from, image)?, has_user_data(&mut from)?))
+}
+
+/// The existing partitions in the assignment of a classic consumer; `None` if it is malformed.
+#[must_use]
+pub fn decode_assignment(bytes: &[u8], image: &Image) -> Option<Assignment> {
+    assignment(bytes, image).map(|(partitions, _)| assignment_of(partitions))
 }
 
 fn has_user_data(from: &mut Reader<'_>) -> Option<bool> {

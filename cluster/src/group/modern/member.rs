@@ -10,6 +10,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Bound::{Excluded, Unbounded},
     sync::Arc,
 };
 
@@ -192,6 +193,16 @@ impl ModernMember {
     #[must_use]
     pub fn target(&self) -> &Assignment {
         &self.target
+    }
+
+    /// The topics of its assignment and of its target. An id may come more than once.
+    pub fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
+        let first = self.assigned.keys().next();
+        let assigned = std::iter::successors(first, |(topic, _)| {
+            let mut later = self.assigned.range((Excluded((*topic, i32::MAX)), Unbounded));
+            later.next().map(|(partition, _)| partition)
+        });
+        assigned.map(|(topic, _)| *topic).chain(self.target.keys().copied())
     }
 
     /// Whether it uses JoinGroup and SyncGroup.

@@ -27,6 +27,7 @@ mod target;
 pub(crate) use self::migration::ClassicGroup;
 pub(super) use self::step::{Effects, Need, Step, Surroundings};
 pub use self::{
+    embedded::decode_assignment,
     group::ModernGroup,
     member::{ModernMember, Profile},
     patterns::{MayDescribe, ResolveJob, Resolved},
