@@ -20,7 +20,7 @@ pub(super) const COMMITS_MAX: usize = 5_000;
 const GROUP_ID_MAX: usize = 249;
 
 /// Partitions of share groups whose state is asked for. Further ones count as without lag.
-const SHARED_MAX: usize = 10_000;
+pub(super) const SHARED_MAX: usize = 10_000;
 /// Share groups that are asked for at the same time.
 const SHARED_AT_ONCE: usize = 16;
 /// Time for all these calls, so that a missing share coordinator does not hide the other groups.
@@ -99,10 +99,29 @@ impl Position<'_> {
     }
 }
 
-type ShareState = (PartitionKey, Result<Option<Summary>, StateError>);
+pub(super) type ShareState = (PartitionKey, Result<Option<Summary>, StateError>);
+
+/// Asks the share coordinators for the state of these groups in these partitions. A group is missing
+/// from the result if they have not answered within `patience`.
+pub(super) async fn share_states(
+    service: &Service,
+    wanted: Vec<(String, Vec<PartitionKey>)>,
+    patience: Duration,
+) -> BTreeMap<String, Vec<ShareState>> {
+    let states = RefCell::new(BTreeMap::new());
+    let calls = wanted.into_iter().map(|(id, keys)| {
+        let states = &states;
+        async move {
+            let summaries = service.node.share_store.summaries(&id, &keys).await;
+            (states.borrow_mut()).insert(id, keys.into_iter().zip(summaries).collect());
+        }
+    });
+    let all = async { drop(concurrently(SHARED_AT_ONCE, calls).await) };
+    futures_lite::future::or(all, service.context.sleep(patience)).await;
+    states.into_inner()
+}
 
 /// What the share coordinators have answered, by group.
-#[derive(Default)]
 struct ShareStates(BTreeMap<String, Vec<ShareState>>);
 
 impl ShareStates {
@@ -113,17 +132,7 @@ impl ShareStates {
             left -= keys.len();
             wanted.extend((!keys.is_empty()).then(|| (group.id.clone(), keys)));
         });
-        let states = RefCell::new(Self::default());
-        let calls = wanted.into_iter().map(|(id, keys)| {
-            let states = &states;
-            async move {
-                let summaries = service.node.share_store.summaries(&id, &keys).await;
-                (states.borrow_mut().0).insert(id, keys.into_iter().zip(summaries).collect());
-            }
-        });
-        let all = async { drop(concurrently(SHARED_AT_ONCE, calls).await) };
-        futures_lite::future::or(all, service.context.sleep(SHARED_PATIENCE)).await;
-        states.into_inner()
+        Self(share_states(service, wanted, SHARED_PATIENCE).await)
     }
 
     /// The committed offsets or start offsets of a group, topic by topic.

@@ -12,7 +12,9 @@ use millrace_cluster::metadata::NodeId;
 use millrace_engine::sync::{Budget, Permit, concurrently};
 
 use super::{
+    coordinators::Coordinated,
     cores::NodeCores,
+    group_copies::GroupCopy,
     history::{History, NodeHistory},
     nodes::Gathered,
     overview::NodeSummary,
@@ -23,6 +25,7 @@ use super::{
     reply::{Failure, Reply},
     topic::TopicReplicas,
     topics::TopicSums,
+    transactions::TransactionCopy,
 };
 use crate::{
     kafka::service::Service,
@@ -54,6 +57,9 @@ pub(in crate::monitoring) struct Console {
     pub(super) browsing: Rc<Budget>,
     pub(super) replicas: Replicas,
     pub(super) high_watermarks: Recent<(), HighWatermarks>,
+    pub(super) groups: Recent<(), Coordinated<GroupCopy>>,
+    pub(super) group: Recent<(NodeId, String), Coordinated<GroupCopy>>,
+    pub(super) transactions: Recent<(), Coordinated<TransactionCopy>>,
     pub(super) history: History,
     pub(super) histories: Recent<(), Gathered<NodeHistory>>,
     pub(super) summaries: Recent<Question, Gathered<Partial<NodeSummary>>>,
@@ -81,6 +87,9 @@ impl Console {
             browsing: Budget::new(1),
             replicas: Replicas::default(),
             high_watermarks: Recent::default(),
+            groups: Recent::default(),
+            group: Recent::default(),
+            transactions: Recent::default(),
             history: History::default(),
             histories: Recent::default(),
             summaries: Recent::default(),

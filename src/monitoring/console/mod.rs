@@ -7,8 +7,13 @@
 mod buckets;
 mod census;
 mod context;
+mod coordinators;
 mod cores;
 pub(super) mod files;
+mod group;
+mod group_copies;
+mod group_lag;
+mod groups;
 mod history;
 mod list;
 mod load;
@@ -22,9 +27,11 @@ mod records;
 mod replicas;
 mod reply;
 mod routes;
+mod security;
 mod state;
 mod topic;
 mod topics;
+mod transactions;
 mod viewer;
 
 pub(super) use self::{

@@ -53,6 +53,22 @@ impl Query {
         self.text(name).map(parse).transpose()
     }
 
+    /// One of `choices`, in upper or lower case. An empty value counts as absent.
+    pub(super) fn one_of(
+        &mut self,
+        name: &'static str,
+        choices: &[&'static str],
+    ) -> Result<Option<&'static str>, Failure> {
+        let choose = |text: String| {
+            let chosen = choices
+                .iter()
+                .copied()
+                .find(|choice| choice.eq_ignore_ascii_case(&text));
+            chosen.ok_or_else(|| Failure::bad_request(format!("{name} is one of {}, not {text:?}", choices.join(", "))))
+        };
+        self.text(name).filter(|text| !text.is_empty()).map(choose).transpose()
+    }
+
     /// Fails if a parameter was not read.
     pub(super) fn finish(self) -> Result<(), Failure> {
         let Some(name) = self.unread.keys().next() else {

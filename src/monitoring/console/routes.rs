@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 use super::{
     context::Console,
-    cores, history, nodes, overview,
+    coordinators, cores, group, groups, history, nodes, overview,
     query::Query,
     questions::Question,
     records, replicas,
     reply::{Failure, Reply},
-    state, topic, topics,
+    security, state, topic, topics, transactions,
     viewer::{Viewer, Visitor},
 };
 use crate::{monitoring::monitor::Monitor, replication::calls::CallKind};
@@ -44,6 +44,11 @@ pub(in crate::monitoring) async fn get(console: &Rc<Console>, visitor: Visitor, 
         "/console/overview" => overview::of_cluster(console, &viewer, query).await,
         "/console/history" => history::of_cluster(console, &viewer, query).await,
         "/console/cores" => cores::of_cluster(console, &viewer, query).await,
+        "/console/groups" => groups::list(console, &viewer, query).await,
+        "/console/group" => group::describe(console, &viewer, query).await,
+        "/console/transactions" => transactions::list(console, &viewer, query).await,
+        "/console/users" => security::users(console, &viewer, query),
+        "/console/acls" => security::acls(console, &viewer, query),
         "/console/topics" => topics::list(console, &viewer, query).await,
         "/console/topic" => topic::describe(console, &viewer, query).await,
         "/console/records" => records::read(console, &viewer, raw_query).await,
@@ -55,6 +60,7 @@ pub(in crate::monitoring) async fn get(console: &Rc<Console>, visitor: Visitor, 
 /// Answers a question of this node or another one.
 async fn respond(console: Rc<Console>, kind: CallKind, question: Bytes) -> Reply {
     match kind {
+        CallKind::ConsoleGroups => coordinators::respond(&console, question).await,
         CallKind::ConsoleState => respond_with_state(&console, nodes::question(&question)?).await,
 
         _ => Err(Failure::bad_request("its version does not know the question")),

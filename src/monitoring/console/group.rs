@@ -1,0 +1,208 @@
+//! `/console/group`: one group with its members, and its lag by partition.
+
+use std::{collections::BTreeMap, rc::Rc};
+
+use futures_lite::future::zip;
+use millrace_cluster::{
+    access::acl::{Operation, ResourceType},
+    group::modern::GroupType,
+    metadata::NodeId,
+};
+use serde::Serialize;
+
+use super::{
+    context::Console,
+    coordinators::{Coordinated, Question, why_unserved},
+    group_copies::{GroupCopy, MemberCopy},
+    group_lag::{self, Lag, VisibleTopics},
+    list::{Key, List, Page},
+    nodes::Unanswered,
+    query::Query,
+    replicas::{self, HighWatermarks},
+    reply::{Failure, Reply, json},
+    viewer::Viewer,
+};
+use crate::{coordinator::groups::partition_of, shard::topics::OFFSETS_TOPIC};
+
+const COLUMNS: &[&str] = &["topic", "partition", "committed", "end", "lag", "member"];
+/// Members in a response, by default and at most.
+const MEMBERS_DEFAULT: usize = 100;
+const MEMBERS_MAX: usize = 1_000;
+
+#[derive(Serialize)]
+struct Group<'a> {
+    at_ms: i64,
+    unanswered: Vec<&'a Unanswered>,
+    warnings: Vec<String>,
+    id: &'a str,
+    #[serde(rename = "type")]
+    group_type: &'a str,
+    protocol_type: Option<&'a str>,
+    state: &'a str,
+    coordinator: i32,
+    assignor: Option<&'a str>,
+    epoch: Option<i32>,
+    #[serde(flatten)]
+    lag: Lag,
+    topics: Vec<TopicLag<'a>>,
+    /// `None` if ACLs hide the members.
+    members_total: Option<usize>,
+    members: Vec<MemberCopy>,
+    #[serde(flatten)]
+    page: Page<Row<'a>>,
+}
+
+#[derive(Serialize)]
+struct TopicLag<'a> {
+    topic: &'a str,
+    #[serde(flatten)]
+    lag: Lag,
+}
+
+/// A partition in which the group has an offset, or which a member has.
+#[derive(Serialize, Default)]
+struct Row<'a> {
+    topic: &'a str,
+    partition: u32,
+    committed: Option<i64>,
+    end: Option<i64>,
+    lag: Option<i64>,
+    member: Option<&'a str>,
+    client_id: Option<&'a str>,
+}
+
+pub(super) async fn describe(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
+    let id = query.required("id")?;
+    let list = List::read(&mut query, COLUMNS)?;
+    let members_offset = query.parsed("members_offset")?.unwrap_or(0);
+    let members_limit = query.parsed("members_limit")?.unwrap_or(MEMBERS_DEFAULT);
+    query.finish()?;
+    if members_limit > MEMBERS_MAX {
+        return Err(Failure::bad_request(format!("members_limit is at most {MEMBERS_MAX}")));
+    }
+    viewer.require(Operation::Describe, ResourceType::Group, &id)?;
+    let (partition, coordinator) = coordinator(viewer, &id)?;
+    let question = Question::Group { id: id.clone() };
+    let ask = async || Coordinated::ask_one(console, coordinator, OFFSETS_TOPIC, question).await;
+    let answer = console.group.get((coordinator, id.clone()), ask);
+    let (answer, ends) = zip(answer, replicas::high_watermarks(console, &viewer.view)).await;
+    if !answer.has(partition) {
+        let reason = match answer.unanswered() {
+            [silent, ..] => silent.reason.clone(),
+            [] => why_unserved(OFFSETS_TOPIC, &[partition], Some(coordinator), true),
+        };
+        return Err(without_coordinator(&reason));
+    }
+    let (_, group) = answer.entries().next().ok_or_else(|| unknown(&id))?;
+
+    let mut visible = VisibleTopics::new(viewer);
+    let details = group.details.as_deref().filter(|_| visible.shows_members(group));
+    let members = details.map_or(&[][..], |details| &details.members);
+    let lags = visible.lags(group, &ends);
+    let lag: Lag = lags.values().copied().sum();
+    let hidden = "the members are hidden: an ACL must allow you to describe all of their topics";
+    let shown = members.iter().skip(members_offset).take(members_limit).map(|member| {
+        let mut member = member.clone();
+        (member.assignment).retain(|assigned| lags.contains_key(assigned.topic.as_str()));
+        member
+    });
+    let keep = |row: &Row| {
+        [Some(row.topic), row.member, row.client_id]
+            .iter()
+            .flatten()
+            .any(|text| list.matches(text))
+    };
+    json(&Group {
+        at_ms: answer.at_ms(),
+        unanswered: group_lag::unanswered(&[], &ends),
+        warnings: (details.is_none().then(|| hidden.to_owned()).into_iter())
+            .chain(lag.warning())
+            .collect(),
+        id: &group.id,
+        group_type: &group.group_type,
+        protocol_type: group.protocol_type.as_deref(),
+        state: &group.state,
+        coordinator: coordinator.0,
+        assignor: details.and_then(|details| details.assignor.as_deref()),
+        epoch: details.map(|details| details.epoch),
+        lag,
+        topics: lags.iter().map(|(&topic, &lag)| TopicLag { topic, lag }).collect(),
+        members_total: details.map(|details| details.members.len()),
+        members: shown.collect(),
+        page: list.page(rows(group, members, &mut visible, &ends), keep, key),
+    })
+}
+
+/// The partition of `__consumer_offsets` that has a group, and its leader.
+fn coordinator(viewer: &Viewer, id: &str) -> Result<(u32, NodeId), Failure> {
+    let image = &viewer.view.image;
+    let topic = image.topic(OFFSETS_TOPIC).ok_or_else(|| unknown(id))?;
+    let partition = partition_of(id, topic.partitions.len());
+    match image.partition(&topic.id, partition).and_then(|found| found.leader) {
+        Some(leader) => Ok((partition, leader)),
+        None => Err(without_coordinator(&why_unserved(
+            OFFSETS_TOPIC,
+            &[partition],
+            None,
+            false,
+        ))),
+    }
+}
+
+fn unknown(id: &str) -> Failure {
+    Failure::not_found(format!("there is no group {id:?}"))
+}
+
+fn without_coordinator(reason: &str) -> Failure {
+    Failure::unavailable(format!("the group's coordinator is not available: {reason}"))
+}
+
+/// Sorted by topic and partition.
+fn rows<'a>(
+    group: &'a GroupCopy,
+    members: &'a [MemberCopy],
+    visible: &mut VisibleTopics<'a>,
+    ends: &HighWatermarks,
+) -> Vec<Row<'a>> {
+    let mut rows = BTreeMap::new();
+    let mut update = |name: &'a str, partition: u32, update: &dyn Fn(&mut Row<'a>)| {
+        if let Some(topic) = visible.get(name) {
+            update(rows.entry((name, partition)).or_insert_with(|| Row {
+                topic: name,
+                partition,
+                end: ends.get(&topic.key(partition)),
+                ..Row::default()
+            }));
+        }
+    };
+    for (topic, positions) in &group.positions {
+        for position in positions {
+            update(topic, position.0, &|row| {
+                (row.committed, row.lag) = (position.1, Lag::at(*position, row.end).lag);
+            });
+        }
+    }
+    for member in members {
+        // A partition of a share group belongs to no single member.
+        let owner = Some(member).filter(|_| !group.is(GroupType::Share));
+        for assigned in &member.assignment {
+            for partition in &assigned.partitions {
+                update(&assigned.topic, *partition, &|row| {
+                    (row.member, row.client_id) = owner.map(|m| (m.id.as_str(), m.client_id.as_str())).unzip();
+                });
+            }
+        }
+    }
+    rows.into_values().collect()
+}
+
+fn key<'a>(row: &'a Row<'_>, column: &'static str) -> Key<'a> {
+    match column {
+        "partition" => Key::Integer(row.partition.into()),
+        "committed" => row.committed.into(),
+        "end" => row.end.into(),
+        "lag" => row.lag.into(),
+        "member" => row.member.map_or(Key::Unknown, Key::Text),
+        _ => Key::Text(row.topic),
+    }
+}

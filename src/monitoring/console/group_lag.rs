@@ -1,0 +1,124 @@
+//! What a viewer sees of a group, and how far the group is behind.
+//!
+//! The rules are those of `kafka::access`: offsets of topics that the viewer may not describe count
+//! as if they did not exist.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    iter::Sum,
+};
+
+use millrace_cluster::{
+    access::acl::{Operation, ResourceType},
+    group::modern::GroupType,
+    metadata::TopicImage,
+};
+use serde::Serialize;
+
+use super::{
+    group_copies::{GroupCopy, Position},
+    nodes::Unanswered,
+    replicas::HighWatermarks,
+    viewer::Viewer,
+};
+
+/// The lag in some partitions.
+#[derive(Serialize, Clone, Copy, Default)]
+pub(super) struct Lag {
+    /// Records behind, in the partitions where that is known; `None` if there are none.
+    pub lag: Option<i64>,
+    /// Partitions whose end or share state is not known.
+    pub partitions_without_lag: usize,
+}
+
+impl Lag {
+    /// Of one position in a partition that ends at `end`.
+    pub(super) fn at(Position(_, offset, finished): Position, end: Option<i64>) -> Self {
+        // Clients may commit any offset, and the end may be older than the commit.
+        let behind = |(end, offset): (i64, i64)| end.saturating_sub(offset).saturating_sub(finished.into()).max(0);
+        let lag = end.zip(offset).map(behind);
+        Self {
+            lag,
+            partitions_without_lag: usize::from(lag.is_none()),
+        }
+    }
+
+    /// Says why this is not the whole lag, if it is not.
+    pub(super) fn warning(self) -> Option<String> {
+        let count = self.partitions_without_lag;
+        let plural = if count == 1 { "" } else { "s" };
+        (count > 0).then(|| {
+            let reason = "a partition has no leader, or its leader or share coordinator has not answered";
+            format!("the lag of {count} offset{plural} is unknown: {reason}")
+        })
+    }
+}
+
+impl Sum for Lag {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), |sum, more| Self {
+            lag: match (sum.lag, more.lag) {
+                (Some(one), Some(other)) => Some(one.saturating_add(other)),
+                (one, other) => one.or(other),
+            },
+            partitions_without_lag: sum.partitions_without_lag + more.partitions_without_lag,
+        })
+    }
+}
+
+/// Judges the topics of groups for one viewer, each topic once.
+pub(super) struct VisibleTopics<'a> {
+    viewer: &'a Viewer,
+    judged: HashMap<&'a str, Option<&'a TopicImage>>,
+}
+
+impl<'a> VisibleTopics<'a> {
+    pub(super) fn new(viewer: &'a Viewer) -> Self {
+        Self {
+            viewer,
+            judged: HashMap::new(),
+        }
+    }
+
+    /// The topic, if it exists and the viewer may describe it.
+    pub(super) fn get(&mut self, name: &'a str) -> Option<&'a TopicImage> {
+        let viewer = self.viewer;
+        *self.judged.entry(name).or_insert_with(|| {
+            let topic = viewer.view.image.topic(name)?;
+            (viewer.may(Operation::Describe, ResourceType::Topic, name)).then_some(&**topic)
+        })
+    }
+
+    /// As ConsumerGroupDescribe and ShareGroupDescribe, shows no member if one has a hidden topic.
+    pub(super) fn shows_members(&mut self, group: &'a GroupCopy) -> bool {
+        let viewer = self.viewer;
+        // A topic that this node does not know yet is judged by its name.
+        let mut may_describe =
+            |name: &'a String| self.get(name).is_some() || viewer.may(Operation::Describe, ResourceType::Topic, name);
+        group.is(GroupType::Classic) || group.assigned.iter().all(&mut may_describe)
+    }
+
+    /// The visible topics in which a group has offsets or assigned partitions, with its lag in each.
+    pub(super) fn lags(&mut self, group: &'a GroupCopy, ends: &HighWatermarks) -> BTreeMap<&'a str, Lag> {
+        let mut lags = BTreeMap::new();
+        if self.shows_members(group) {
+            let assigned = group.assigned.iter().filter(|name| self.get(name).is_some());
+            lags.extend(assigned.map(|name| (name.as_str(), Lag::default())));
+        }
+        for (name, positions) in group.positions.iter().filter(|(_, all)| !all.is_empty()) {
+            if let Some(topic) = self.get(name) {
+                let each = positions.iter().map(|at| Lag::at(*at, ends.get(&topic.key(at.0))));
+                lags.insert(name.as_str(), each.sum());
+            }
+        }
+        lags
+    }
+}
+
+/// The nodes that have not told their groups or the ends of their partitions, each once.
+pub(super) fn unanswered<'a>(of_groups: &'a [Unanswered], ends: &'a HighWatermarks) -> Vec<&'a Unanswered> {
+    let mut all: Vec<&Unanswered> = of_groups.iter().chain(&ends.unanswered).collect();
+    all.sort_by_key(|silent| silent.node);
+    all.dedup_by_key(|silent| silent.node);
+    all
+}
