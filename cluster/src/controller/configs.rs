@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, fmt};
 
-use super::{ControllerError, brokers, size};
+use super::{ControllerError, brokers, cluster_defaults, size};
 use crate::metadata::{
     CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, Image, MetadataRecord, SHARE_GROUPS_LEVEL,
 };
@@ -23,6 +23,14 @@ pub trait Registry {
     /// [`ControllerError::InvalidConfig`] for a name or value that cannot be changed on a running
     /// broker.
     fn read_broker(&self, name: &str, value: &str) -> Result<String, ControllerError>;
+    /// The feature level from which all brokers act on a change of this broker setting.
+    fn broker_level(&self, _name: &str) -> u16 {
+        0
+    }
+    /// Whether brokers must not differ in this setting, so that only its default can be changed.
+    fn is_cluster_wide(&self, _name: &str) -> bool {
+        false
+    }
     /// A value as it is kept.
     ///
     /// # Errors
@@ -79,7 +87,15 @@ pub(super) fn read_value(
     let (value, level) = match resource {
         ConfigResource::Topic(_) if name == DURABILITY => (registry.read_topic(name, value)?, DURABILITY_LEVEL),
         ConfigResource::Topic(_) => return registry.read_topic(name, value),
-        ConfigResource::Broker(_) => return registry.read_broker(name, value),
+        ConfigResource::Broker(Some(_)) if registry.is_cluster_wide(name) => {
+            return Err(ControllerError::InvalidConfig {
+                reason: format!(
+                    "{name} cannot be changed for one broker, because the replicas of a partition must agree on it: \
+                     change it for all, with `millrace config set broker default` or `kafka-configs --entity-default`"
+                ),
+            });
+        }
+        ConfigResource::Broker(_) => (registry.read_broker(name, value)?, registry.broker_level(name)),
         ConfigResource::Group(_) if name.starts_with("consumer.") => {
             (registry.read_group(name, value)?, CONSUMER_GROUPS_LEVEL)
         }
@@ -107,14 +123,16 @@ fn entry(image: &Image, resource: &ConfigResource, name: &str, value: Option<Str
     })
 }
 
-/// What follows from other settings of a topic for its partitions.
+/// What follows for partitions from other settings of their topic, or from other defaults.
 fn with_consequences(
     image: &Image,
     resource: &ConfigResource,
     mut records: Vec<MetadataRecord>,
 ) -> Vec<MetadataRecord> {
-    let ConfigResource::Topic(name) = resource else {
-        return records;
+    let name = match resource {
+        ConfigResource::Topic(name) => name,
+        ConfigResource::Broker(None) => return cluster_defaults::with_consequences(image, records),
+        ConfigResource::Broker(Some(_)) | ConfigResource::Group(_) => return records,
     };
     let after = image.apply(&records);
     let partitions = after.topic(name).into_iter().flat_map(|topic| topic.enumerate());

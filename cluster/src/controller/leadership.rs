@@ -21,13 +21,11 @@ pub fn cap_min_insync(min_insync: usize, partition: &PartitionImage) -> usize {
     min_insync.clamp(1, replicas.max(1))
 }
 
-/// How many replicas must be in sync for the high watermark to move: the topic's setting, else that
-/// of the leader, [capped](cap_min_insync).
+/// How many replicas must be in sync for the high watermark to move: the topic's setting, else the
+/// cluster's default, else the static one of the leader, [capped](cap_min_insync).
 #[must_use]
 pub fn min_insync(image: &Image, topic: &TopicImage, partition: &PartitionImage) -> usize {
-    let of_topic = image
-        .config(&ConfigResource::Topic(topic.name.clone()), MIN_INSYNC)
-        .and_then(|v| v.parse().ok());
+    let of_topic = own_or_default(image, topic, MIN_INSYNC).and_then(|v| v.parse().ok());
     let of_leader = || {
         let leader = image.broker(partition.leader?)?;
         Some(leader.registration.min_insync as usize)
@@ -38,7 +36,13 @@ pub fn min_insync(image: &Image, topic: &TopicImage, partition: &PartitionImage)
 /// Whether a replica that is not in sync may lead if no other can.
 #[must_use]
 pub fn unclean_allowed(image: &Image, topic: &TopicImage) -> bool {
-    image.config(&ConfigResource::Topic(topic.name.clone()), UNCLEAN) == Some("true")
+    own_or_default(image, topic, UNCLEAN) == Some("true")
+}
+
+/// A topic's setting, or else the cluster's default of the same name.
+fn own_or_default<'a>(image: &'a Image, topic: &TopicImage, name: &str) -> Option<&'a str> {
+    let own = image.config(&ConfigResource::Topic(topic.name.clone()), name);
+    own.or_else(|| image.config(&ConfigResource::Broker(None), name))
 }
 
 /// A partition that is being changed.

@@ -4,11 +4,12 @@
 //! [`topics`] and [`configs`] are created and altered, [`access`] has users and ACLs, [`placement`]
 //! spreads replicas over brokers and racks, [`reassign`] exchanges them. [`brokers`] are registered
 //! and fenced, upon which [`leadership`] chooses leaders and the ISR; [`failed_replicas`] are led by
-//! others and filled again. [`members`] says who is in the metadata quorum, and [`size`] limits one
-//! change.
+//! others and filled again. [`cluster_defaults`] apply to all topics at once. [`members`] says who
+//! is in the metadata quorum, and [`size`] limits one change.
 
 pub mod access;
 pub mod brokers;
+pub mod cluster_defaults;
 pub mod configs;
 pub mod failed_replicas;
 pub mod leadership;
