@@ -1,11 +1,41 @@
 //! What clients may change while the cluster runs, for the controller.
 
-use millrace_cluster::controller::{ControllerError, configs::Registry};
+use millrace_cluster::{
+    controller::{
+        ControllerError,
+        configs::Registry,
+        leadership::{MIN_INSYNC, UNCLEAN},
+    },
+    metadata::{CLUSTER_WIDE_LEVEL, ConfigResource, Image, MetadataRecord},
+};
 
 use super::{
-    registry::{find_broker_setting, find_group_setting, find_topic_setting},
+    kafka_names::{Meaning, meaning},
+    registry::{Scope, find_broker_setting, find_group_setting, find_topic_setting},
+    static_settings::StaticSettings,
     suggestions,
 };
+
+/// Beginnings of the names of the dynamic settings that need no feature level: every build that has
+/// such a setting acts on its changes. An older build would ignore a change of any other.
+const OF_ALL_LEVELS: &[&str] = &[
+    "broker.draining",
+    "broker.replaceable",
+    "follower.replication.throttled.rate",
+    "group.consumer.assignment.interval.ms",
+    "group.share.assignment.interval.ms",
+    "leader.replication.throttled.rate",
+    "log.cleaner.",
+    "logging.level",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+    "slow.request.log.ms",
+];
+
+/// Dynamic settings that cannot be set for one broker. Elections rely on the first two, and a
+/// replica that alone is compacted lacks records when it becomes the leader.
+pub(super) const CLUSTER_WIDE: [&str; 3] = [MIN_INSYNC, UNCLEAN, "log.cleanup.policy"];
+
+const COMPACTION_LAGS: [&str; 2] = ["log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"];
 
 /// The registry as the controller uses it.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +57,31 @@ fn unknown(scope: &str, name: &str, suggestion: Option<&str>) -> ControllerError
     ))
 }
 
+/// The refusal of a name that is no broker setting here. As in Kafka, names such as
+/// `log.retention.hours` are only for the start.
+fn unknown_to_brokers(name: &str, value: &str) -> ControllerError {
+    let Some(Meaning::Alias(alias)) = meaning(name) else {
+        return unknown("broker", name, suggestions::for_broker(name));
+    };
+    let is_dynamic = |ours: &&str| find_broker_setting(ours).is_some_and(|entry| entry.is_dynamic());
+    if !alias.of.iter().all(is_dynamic) {
+        return needs_restart(name, value);
+    }
+    let value = (alias.convert)(value).ok().flatten();
+    let value = value.map(|value| format!("={value}")).unwrap_or_default();
+    let ours: Vec<String> = alias.of.iter().map(|ours| format!("{ours}{value}")).collect();
+    invalid(format!(
+        "{name} cannot be changed while the broker runs: set {} instead, which overrides it",
+        ours.join(" and ")
+    ))
+}
+
+fn needs_restart(name: &str, value: &str) -> ControllerError {
+    invalid(format!(
+        "{name} cannot be changed while the broker runs: restart it with --set {name}={value}"
+    ))
+}
+
 impl Registry for Alterable {
     fn read_topic(&self, name: &str, value: &str) -> Result<String, ControllerError> {
         let entry = find_topic_setting(name).ok_or_else(|| unknown("topic", name, suggestions::for_topic(name)))?;
@@ -34,14 +89,22 @@ impl Registry for Alterable {
     }
 
     fn read_broker(&self, name: &str, value: &str) -> Result<String, ControllerError> {
-        let entry = find_broker_setting(name).ok_or_else(|| unknown("broker", name, suggestions::for_broker(name)))?;
+        let entry = find_broker_setting(name).ok_or_else(|| unknown_to_brokers(name, value))?;
         if !entry.is_dynamic() {
-            let value = entry.kind.shown(value);
-            return Err(invalid(format!(
-                "{name} cannot be changed while the broker runs: restart it with --set {name}={value}"
-            )));
+            return Err(needs_restart(name, entry.kind.shown(value)));
         }
         entry.check(value).map_err(invalid)
+    }
+
+    fn broker_level(&self, name: &str) -> u16 {
+        match OF_ALL_LEVELS.iter().any(|known| name.starts_with(known)) {
+            true => 0,
+            false => CLUSTER_WIDE_LEVEL,
+        }
+    }
+
+    fn is_cluster_wide(&self, name: &str) -> bool {
+        CLUSTER_WIDE.contains(&name)
     }
 
     fn read_group(&self, name: &str, value: &str) -> Result<String, ControllerError> {
@@ -54,6 +117,79 @@ impl Registry for Alterable {
             .filter(|e| e.kind.is_list())
             .map(|e| e.default.to_owned())
     }
+}
+
+/// [`Alterable`] with the defaults in force. Appending to a list that is not set starts from those:
+/// from the built-in `cleanup.policy`, it would turn on deletion where the default is `compact`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AlterableWith<'a> {
+    pub(crate) given: &'a StaticSettings,
+    pub(crate) image: &'a Image,
+}
+
+impl Registry for AlterableWith<'_> {
+    fn read_topic(&self, name: &str, value: &str) -> Result<String, ControllerError> {
+        Alterable.read_topic(name, value)
+    }
+
+    fn read_broker(&self, name: &str, value: &str) -> Result<String, ControllerError> {
+        Alterable.read_broker(name, value)
+    }
+
+    fn broker_level(&self, name: &str) -> u16 {
+        Alterable.broker_level(name)
+    }
+
+    fn is_cluster_wide(&self, name: &str) -> bool {
+        Alterable.is_cluster_wide(name)
+    }
+
+    fn read_group(&self, name: &str, value: &str) -> Result<String, ControllerError> {
+        Alterable.read_group(name, value)
+    }
+
+    fn topic_list_default(&self, name: &str) -> Option<String> {
+        let of_broker = match find_topic_setting(name).map(|entry| entry.scope) {
+            Some(Scope::Topic { broker: Some(broker) }) => broker,
+            Some(_) => return Alterable.topic_list_default(name),
+            None => name,
+        };
+        let entry = find_broker_setting(of_broker).filter(|entry| entry.kind.is_list())?;
+        let of_cluster = |name: &str| self.image.config(&ConfigResource::Broker(None), name);
+        Some(self.given.in_force(entry.name, of_cluster).to_owned())
+    }
+}
+
+/// Checks the defaults of topics that brokers have after these records against each other. `given`
+/// stands in for the static settings of all brokers.
+///
+/// # Errors
+/// [`ControllerError::InvalidConfig`].
+pub(crate) fn check_defaults(
+    given: &StaticSettings,
+    image: &Image,
+    records: &[MetadataRecord],
+) -> Result<(), ControllerError> {
+    let changed = records.iter().find_map(|record| match record {
+        MetadataRecord::Config { resource, name, .. } if COMPACTION_LAGS.contains(&&**name) => Some(resource),
+        _ => None,
+    });
+    let Some(ConfigResource::Broker(changed)) = changed else {
+        return Ok(());
+    };
+    let after = image.apply(records);
+    let nodes = after.brokers().map(|broker| broker.registration.node);
+    for node in nodes.filter(|node| changed.is_none_or(|changed| changed == *node)) {
+        let defaults = given.topic_defaults(&after, node);
+        let [least, most] = [defaults.min_compaction_lag, defaults.max_compaction_lag].map(|lag| lag.as_millis());
+        if least > most {
+            let [min, max] = COMPACTION_LAGS;
+            return Err(invalid(format!(
+                "{min} ({least}) would be greater than {max} ({most}) on broker {node}: change both together"
+            )));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -727,19 +727,19 @@ define_topic_settings! {
             /// A partition is cleaned when more than this share of its cleanable bytes is new
             /// since the last pass.
             min_cleanable_dirty_ratio: Decimal =
-                "min.cleanable.dirty.ratio", Ratio, "0.5", default in "log.cleaner.min.cleanable.ratio", dynamic;
+                "min.cleanable.dirty.ratio", Ratio, "0.5", default in "log.cleaner.min.cleanable.ratio";
             /// Records that are younger than this are not cleaned.
             min_compaction_lag: Duration =
-                "min.compaction.lag.ms", Long(0, MAX), "0", default in "log.cleaner.min.compaction.lag.ms", dynamic;
+                "min.compaction.lag.ms", Long(0, MAX), "0", default in "log.cleaner.min.compaction.lag.ms";
             /// A partition is cleaned, whatever its share of new bytes, when one of its new records
             /// is older than this. The active segment is closed for that.
             max_compaction_lag: Duration =
                 "max.compaction.lag.ms", Long(1, MAX), "9223372036854775807",
-                default in "log.cleaner.max.compaction.lag.ms", dynamic;
+                default in "log.cleaner.max.compaction.lag.ms";
             /// Minimum time that tombstones and transaction markers are kept after their first
             /// cleaning. They also stay until every replica has cleaned its log past them.
             delete_retention: Duration =
-                "delete.retention.ms", Long(0, MAX), "86400000", default in "log.cleaner.delete.retention.ms", dynamic;
+                "delete.retention.ms", Long(0, MAX), "86400000", default in "log.cleaner.delete.retention.ms";
         }
         "Segments and durability" {
             /// Maximum size of a segment. The next batch starts a new one.
@@ -811,13 +811,14 @@ define_topic_settings! {
             /// Allows share groups to write their dead letters to this topic.
             errors_deadletterqueue_group_enable: bool = "errors.deadletterqueue.group.enable", Bool, "false";
         }
-    }
-    others {
         "Leader election" {
             /// Allows a replica that is not in sync to lead when no other is left. Acknowledged
-            /// records that it lacks are lost.
-            "unclean.leader.election.enable", Bool, "false";
+            /// records that it lacks are lost. For all topics it can be enabled only at run time.
+            unclean_leader_election_enable: bool =
+                "unclean.leader.election.enable", Bool, "false", default in "unclean.leader.election.enable";
         }
+    }
+    others {
         "Accepted without effect" {
             /// Deleted files are renamed at once, and their space is freed in the background.
             "file.delete.delay.ms", Long(0, MAX), "60000";

@@ -10,10 +10,11 @@ use millrace_cluster::{
             ShareSettings,
         },
     },
-    metadata::{ConfigResource, Entries, Image, NodeId},
+    metadata::{Entries, Image, NodeId},
 };
 
 use super::{
+    dynamic::dynamic_value,
     entries::{GroupAssignor, GroupMigration},
     group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, OFFSET_RESET, bounds_of},
     registry::{Entry, Scope, find_group_setting},
@@ -158,8 +159,7 @@ impl<'a> GroupSources<'a> {
     }
 
     fn dynamic(self, name: &str) -> Option<&'a str> {
-        let of = |broker| self.image.config(&ConfigResource::Broker(broker), name);
-        of(Some(self.node)).or_else(|| of(None))
+        dynamic_value(self.image, self.node, name)
     }
 }
 

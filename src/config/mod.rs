@@ -9,11 +9,12 @@
 //! `sources.rs` reads `files.rs` (TOML, and Java's properties), `value.rs` parses and
 //! `suggestions.rs` finds the name that was meant. `listeners.rs` understands Kafka's `listeners`,
 //! `listener_settings.rs` what is set for one of them, and [`Alterable`] are the settings that can
-//! change while the broker runs. `restrictions.rs` has the values that must not be ignored, and `tls.rs`
-//! makes stores of the `ssl.…` settings. [`units`] reads and prints times and sizes. What clients need
-//! too is in [`millrace_net::settings`].
+//! change while the broker runs. `dynamic.rs` applies those changes. `restrictions.rs` has the values
+//! that must not be ignored, and `tls.rs` makes stores of the `ssl.…` settings. [`units`] reads and
+//! prints times and sizes. What clients need too is in [`millrace_net::settings`].
 
 mod alterable;
+mod dynamic;
 mod entries;
 mod errors;
 mod files;
@@ -33,6 +34,8 @@ pub mod units;
 mod value;
 
 pub use alterable::Alterable;
+pub(crate) use alterable::{AlterableWith, check_defaults};
+pub(crate) use dynamic::dynamic_value;
 pub use entries::{
     AdminProtocol, AuthorizerClass, BrokerSettings, CleanupPolicy, CompressionType, Durability, GroupAssignor,
     GroupMigration, LocalSocketUsers, LogFormat, MEMORY_MIN, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol,

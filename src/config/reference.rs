@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use textwrap::Options;
 
 use super::{
+    alterable::CLUSTER_WIDE,
     group_entries::bounds_of,
     kafka_names,
     registry::{Entry, Scope, broker_settings, group_settings, topic_settings},
@@ -150,6 +151,10 @@ fn facts(entry: &Entry) -> impl Iterator<Item = (&'static str, String)> {
         Scope::Broker { .. } => kafka_names::aliases_of(entry.name).collect(),
         Scope::Topic { .. } | Scope::Group { .. } => Vec::new(),
     };
+    let dynamic = match CLUSTER_WIDE.contains(&entry.name) {
+        true => "can change while the broker runs, but only for all brokers at once",
+        false => "can change while the broker runs",
+    };
     [
         ("Type", type_of(entry)),
         (DEFAULT, explained(entry)),
@@ -157,7 +162,7 @@ fn facts(entry: &Entry) -> impl Iterator<Item = (&'static str, String)> {
         ("For all groups", of_groups.map(Into::into)),
         ("Bounds", bounds_of(entry).map(|names| names.join(", "))),
         ("Other names", (!aliases.is_empty()).then(|| aliases.join(", "))),
-        ("Dynamic", is_dynamic.then(|| "can change while the broker runs".into())),
+        ("Dynamic", is_dynamic.then(|| dynamic.into())),
     ]
     .into_iter()
     .filter_map(|(label, fact)| Some((label, fact?)))

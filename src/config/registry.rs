@@ -211,8 +211,8 @@ macro_rules! define_broker_settings {
 /// Makes a struct of topic settings and the registry's part for topics, with the broker settings
 /// that have their defaults.
 ///
-/// Rows are those of `define_broker_settings!`, with the name of that broker setting at the end,
-/// and `dynamic` if AlterConfigs can change that one.
+/// Rows are those of `define_broker_settings!`, with the name of that broker setting at the end.
+/// As in Kafka, AlterConfigs can change all of those.
 macro_rules! define_topic_settings {
     (
         $(#[$attribute:meta])*
@@ -220,7 +220,7 @@ macro_rules! define_topic_settings {
             $group:literal {$(
                 $(#[doc = $doc:literal])+
                 $field:ident: $Type:ty = $name:literal, $kind:expr, $default:literal
-                $(, default in $broker:literal $(, $dynamic:ident)?)?;
+                $(, default in $broker:literal)?;
             )+}
         )+}
         others {$(
@@ -233,6 +233,16 @@ macro_rules! define_topic_settings {
         settings_struct! {
             $(#[$attribute])*
             pub struct $Settings {$($($(#[doc = $doc])+ $field: $Type = $name;)+)+}
+        }
+
+        impl $Settings {
+            /// Reads the checked text of one setting, if it has a field.
+            pub(super) fn set(&mut self, name: &str, text: &str) {
+                match name {
+                    $($($name => self.$field = super::value::read(name, text),)+)+
+                    _ => {}
+                }
+            }
         }
 
         /// Topic settings, and the broker settings that have their defaults.
@@ -257,7 +267,7 @@ macro_rules! define_topic_settings {
                 name: $broker,
                 kind: $kind,
                 default: $default,
-                scope: Scope::Broker { dynamic: is_dynamic!($($dynamic)?) },
+                scope: Scope::Broker { dynamic: true },
                 group: "Defaults of topic settings",
                 doc: concat!("Default of the topic setting `", $name, "`."),
             },)?)+)+

@@ -57,7 +57,8 @@ const OF_BROKERS: &[Restriction] = &[
     (
         "unclean.leader.election.enable",
         &["false"],
-        "set it on the topics for which availability matters more than acknowledged records",
+        "set it on the topics for which availability matters more than acknowledged records, or for all with \
+         `millrace config set broker default`",
     ),
 ];
 

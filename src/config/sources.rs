@@ -3,6 +3,8 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, fmt, path::Path};
 
+use millrace_cluster::controller::leadership::UNCLEAN;
+
 use super::{
     errors::{ConfigError, Origin},
     files, groups,
@@ -101,7 +103,8 @@ impl Sources {
     }
 
     fn put(&mut self, origin: Origin, name: &str, value: &str) -> Result<(), ConfigError> {
-        if let Some(entry) = find_broker_setting(name) {
+        // The controller cannot know each node's static value, so `restrictions.rs` judges it.
+        if let Some(entry) = find_broker_setting(name).filter(|_| name != UNCLEAN) {
             let given = match check(entry, origin, value) {
                 Err(error) if tolerates_invalid(name) => {
                     self.invalid.push(error.to_string());

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cleaners_defaults_of_topics_change_while_the_broker_runs() {
+    fn defaults_of_topics_change_while_the_broker_runs() {
         let broker = set(&[("log.cleaner.delete.retention.ms", "5")]);
         let topic = broker.topic_with_defaults(
             |name| (name == "min.compaction.lag.ms").then_some("1"),
@@ -251,7 +251,7 @@ mod tests {
         );
         assert_eq!(topic.delete_retention, Duration::from_millis(7));
         assert_eq!(topic.min_compaction_lag, Duration::from_millis(1), "the topic's own");
-        assert_eq!(topic.segment, Duration::from_secs(7 * 86_400), "not dynamic");
+        assert_eq!(topic.segment, Duration::from_millis(7));
     }
 
     #[test]

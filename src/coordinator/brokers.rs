@@ -23,6 +23,7 @@ use super::{
     services::{NodePlatform, Surroundings},
 };
 use crate::{
+    config::TopicSettings,
     data_dir::power_loss::PowerLoss,
     error::{BrokerError, MetadataError},
     shard::{
@@ -90,12 +91,9 @@ impl Loss {
 }
 
 /// Whether this node may lack records of a topic after a loss.
-fn may_lack(context: &Context<impl Host>, loss: &Loss, image: &Image, topic: &TopicImage) -> bool {
+fn may_lack(defaults: &TopicSettings, loss: &Loss, image: &Image, topic: &TopicImage) -> bool {
     let resource = ConfigResource::Topic(topic.name.clone());
-    let settings = context
-        .shared
-        .static_settings
-        .topic(|name| image.config(&resource, name));
+    let settings = defaults.with_own(image.configs(&resource));
     let has_own = || {
         ["flush.messages", DURABILITY]
             .iter()
@@ -282,7 +280,8 @@ async fn register_once<P: NodePlatform>(
         let decided = is_known.and_then(|()| brokers::register(image, registration));
         let decided = decided.and_then(|mut records| {
             if let Some((loss, answering)) = answering {
-                let may_lack = |topic: &TopicImage| may_lack(&node.context, loss, image, topic);
+                let defaults = shared.static_settings.topic_defaults(image, shared.node_id);
+                let may_lack = |topic: &TopicImage| may_lack(&defaults, loss, image, topic);
                 let mut doubted = failed_replicas::doubt(image, shared.node_id, may_lack, |n| answering.contains(&n));
                 if !doubted.is_empty() {
                     // Before others may choose this node. The next change has the rest.

@@ -2,7 +2,9 @@
 //! registered broker.
 
 use std::{
+    cell::Cell,
     collections::BTreeMap,
+    io,
     rc::Rc,
     sync::{Arc, atomic::Ordering},
 };
@@ -178,11 +180,34 @@ pub async fn register(
         Some(Err(refused)) => Err(JoinError::Refused(refused.to_string())),
         Some(Ok(())) => {
             registrations::accepted(&shared.data_dir, node.context.start, incarnation).map_err(io_error)?;
-            let is_unflushed = shared.static_settings.topic(|_| None).flush_messages > 1;
-            power_loss::begin(&shared.data_dir, is_unflushed).map_err(io_error)?;
+            note_flush_policy(node).map_err(io_error)?;
             Ok(Some(registration))
         }
     }
+}
+
+/// Notes in the data folder whether this node acknowledges records before their flush by default,
+/// now or after a later change. The default may be another one by the time that it starts again.
+fn note_flush_policy(node: &Rc<Node>) -> io::Result<()> {
+    let shared = &node.context.shared;
+    let image = node.coordinator().controller.quorum.image();
+    let is_unflushed = shared
+        .static_settings
+        .topic_defaults(&image, shared.node_id)
+        .flush_messages
+        > 1;
+    power_loss::begin(&shared.data_dir, is_unflushed)?;
+    let (context, is_noted) = (Rc::downgrade(&node.context), Cell::new(is_unflushed));
+    node.context.on_new_view(move |_, _| {
+        if let Some(context) = context.upgrade()
+            && context.topic_defaults().flush_messages > 1
+            && !is_noted.replace(true)
+            && let Err(error) = power_loss::begin(&context.shared.data_dir, true)
+        {
+            tracing::warn!(%error, "cannot note in the data folder that records are acknowledged before their flush");
+        }
+    });
+    Ok(())
 }
 
 /// Addresses of members, the latest last, and the last registration of each broker, in the records of

@@ -33,8 +33,8 @@ impl<H: Host> Context<H> {
     }
 
     /// Replaces the view, and acts on the partitions that `changed` names; on all partitions if the
-    /// delta does not begin at the current view. `recovered` has the logs of partitions that are
-    /// not open yet.
+    /// delta does not begin at the current view, or a default of topics has changed. `recovered`
+    /// has the logs of partitions that are not open yet.
     pub async fn install(
         &self,
         view: Arc<View>,
@@ -49,11 +49,16 @@ impl<H: Host> Context<H> {
             old.image.version
         );
         let changed = changed.since(old.image.version);
-        self.update_settings(&old.image, &view.image, changed);
+        let has_new_defaults = self.update_settings(&old.image, &view.image, changed);
         for listener in self.view_listeners.borrow().iter() {
             listener(&old, &view);
         }
         let partitions: Vec<PartitionKey> = match changed {
+            Some(changed) if has_new_defaults => {
+                let here = self.engine.partitions().into_iter().map(|p| p.key);
+                let others = here.filter(|key| *key != METADATA_KEY && !changed.contains(key));
+                changed.iter().copied().chain(others).collect()
+            }
             Some(changed) => changed.iter().copied().collect(),
             None => {
                 let here = self.engine.partitions().into_iter().map(|p| p.key);

@@ -18,7 +18,7 @@ use super::{
     durability,
     topics::{InternalTopic, is_internal},
 };
-use crate::config::{BrokerSettings, CleanupPolicy, GroupSources, TopicSettings};
+use crate::config::{BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, dynamic_value};
 
 /// Typed settings of groups. Only groups with settings in the metadata have an entry, so its limit
 /// bounds this too.
@@ -45,17 +45,21 @@ impl<H: Host> Context<H> {
         // The caller's view may be older than the latest one.
         let view = self.view.borrow();
         let resource = ConfigResource::Topic(topic.name.clone());
-        let settings = match view.image.configs(&resource).next() {
-            Some(_) => Rc::new(self.shared.static_settings.topic_with_defaults(
-                |name| view.image.config(&resource, name),
-                |name| self.dynamic_setting(&view.image, name),
-            )),
-            None => Rc::clone(&self.topic_defaults.borrow()),
+        let (mut own, defaults) = (view.image.configs(&resource).peekable(), self.topic_defaults.borrow());
+        let settings = match own.peek() {
+            Some(_) => Rc::new(defaults.with_own(own)),
+            None => Rc::clone(&defaults),
         };
         if view.image.topic_by_id(&topic.id).is_some() {
             self.topic_settings.borrow_mut().insert(topic.id, Rc::clone(&settings));
         }
         settings
+    }
+
+    /// Settings of a topic that has none of its own.
+    #[must_use]
+    pub fn topic_defaults(&self) -> Rc<TopicSettings> {
+        Rc::clone(&self.topic_defaults.borrow())
     }
 
     /// Settings of a group, which need not exist. As long as they do not change this is the same `Arc`.
@@ -92,12 +96,6 @@ impl<H: Host> Context<H> {
                 .contains(&CleanupPolicy::Compact)
     }
 
-    /// The value of a broker setting in the metadata: this broker's, or else that of all brokers.
-    fn dynamic_setting<'a>(&self, image: &'a Image, name: &str) -> Option<&'a str> {
-        let of = |broker| image.config(&ConfigResource::Broker(broker), name);
-        of(Some(self.shared.node_id)).or_else(|| of(None))
-    }
-
     /// Settings of the logs of a topic's partitions.
     pub(super) fn log_config(&self, topic: &TopicImage) -> LogConfig {
         let settings = self.topic_settings(topic);
@@ -124,8 +122,8 @@ impl<H: Host> Context<H> {
     }
 
     /// Drops settings that new metadata may have changed: those of topics with `changed`
-    /// partitions, of all topics for `None`.
-    pub(super) fn update_settings(&self, old: &Image, new: &Image, changed: Option<&BTreeSet<PartitionKey>>) {
+    /// partitions, of all topics for `None`. Returns whether a default of topics has changed.
+    pub(super) fn update_settings(&self, old: &Image, new: &Image, changed: Option<&BTreeSet<PartitionKey>>) -> bool {
         let mut known = self.topic_settings.borrow_mut();
         match changed {
             Some(changed) => changed.iter().for_each(|key| drop(known.remove(&key.topic))),
@@ -139,14 +137,18 @@ impl<H: Host> Context<H> {
             ConfigResource::Broker(Some(self.shared.node_id)),
             ConfigResource::Broker(None),
         ];
-        if resources.iter().any(|r| !old.configs(r).eq(new.configs(r))) {
-            let (given, dynamic) = (&self.shared.static_settings, |name: &str| {
-                self.dynamic_setting(new, name)
-            });
-            *self.settings.borrow_mut() = Rc::new(given.broker(dynamic));
-            *self.topic_defaults.borrow_mut() = Rc::new(given.topic_with_defaults(|_| None, dynamic));
-            known.clear();
-            self.group_settings.take();
+        if resources.iter().all(|r| old.configs(r).eq(new.configs(r))) {
+            return false;
         }
+        let (given, node) = (&self.shared.static_settings, self.shared.node_id);
+        *self.settings.borrow_mut() = Rc::new(given.broker(|name| dynamic_value(new, node, name)));
+        self.group_settings.take();
+        let defaults = given.topic_defaults(new, node);
+        let has_changed = defaults != **self.topic_defaults.borrow();
+        if has_changed {
+            *self.topic_defaults.borrow_mut() = Rc::new(defaults);
+            known.clear();
+        }
+        has_changed
     }
 }

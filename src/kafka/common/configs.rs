@@ -4,7 +4,7 @@ use std::{rc::Rc, sync::Arc};
 
 use bytestring::ByteString;
 use millrace_cluster::{
-    controller::ControllerError,
+    controller::{ControllerError, cluster_defaults},
     metadata::{ConfigResource, Image, MetadataRecord, NodeId},
 };
 use millrace_net::kafka::errors::ResponseError;
@@ -13,7 +13,7 @@ use super::repeats::{self, Repeats};
 use crate::{
     address,
     config::{
-        GroupSources, Kind, StaticSettings,
+        GroupSources, Kind, StaticSettings, check_defaults,
         registry::{Entry, Scope, broker_settings, group_settings, topic_settings},
     },
     coordinator::controller::propose_each,
@@ -235,8 +235,8 @@ pub async fn alter<C, F>(
     decide: F,
 ) -> Vec<(Named, Result<(), Failure>)>
 where
-    C: Send + 'static,
-    F: Fn(&Image, &ConfigResource, &C) -> Result<Vec<MetadataRecord>, Failure> + Send + 'static,
+    C: Send + Sync + 'static,
+    F: Fn(&Image, &ConfigResource, &C) -> Result<Vec<MetadataRecord>, Failure> + Send + Sync + 'static,
 {
     let (names, changes): (Vec<Named>, Vec<C>) = asked.into_iter().unzip();
     let mut repeats = Repeats::among(names.iter().cloned());
@@ -253,16 +253,34 @@ where
     });
     let items: Vec<_> = resources.zip(changes).collect();
     let shared = Arc::clone(&service.context.shared);
-    let decide = move |_: &_, image: &_, (resource, change): &(Result<_, Failure>, C)| {
+    let decide = move |image: &Image, index: usize| {
+        let (resource, change) = &items[index];
         let resource = resource.as_ref().map_err(Failure::clone)?;
-        let records = decide(image, resource, change)?;
-        if let ConfigResource::Group(group) = resource {
-            check_group(&shared, image, group, &records)?;
+        let mut records = decide(image, resource, change)?;
+        match resource {
+            ConfigResource::Group(group) => check_group(&shared, image, group, &records)?,
+            ConfigResource::Broker(_) => check_defaults(&shared.static_settings, image, &records)?,
+            ConfigResource::Topic(_) => {}
         }
-        Ok::<_, Failure>((records, ()))
+        let is_part = *resource == ConfigResource::Broker(None) && cluster_defaults::take_part(&mut records);
+        Ok::<_, Failure>((records, is_part))
     };
-    let changed = propose_each(&service.node, items, validate_only, decide).await;
-    names.into_iter().zip(changed).collect()
+    let decide = Arc::new(decide);
+    let mut results = vec![Ok(()); names.len()];
+    // A change of the cluster's defaults is decided again until all that follows from it is done.
+    let mut open: Vec<usize> = (0..names.len()).collect();
+    while !open.is_empty() {
+        let decide = Arc::clone(&decide);
+        let decide = move |_: &_, image: &_, index: &usize| decide(image, *index);
+        let changed = propose_each(&service.node, open.clone(), validate_only, decide).await;
+        for (index, changed) in std::mem::take(&mut open).into_iter().zip(changed) {
+            match changed {
+                Ok(true) if !validate_only => open.push(index),
+                changed => results[index] = changed.map(drop),
+            }
+        }
+    }
+    names.into_iter().zip(results).collect()
 }
 
 /// Checks the settings that a group has after these records against the broker's bounds.

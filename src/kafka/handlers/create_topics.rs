@@ -101,8 +101,9 @@ pub async fn handle(
                     } else {
                         new.replication_factor
                     };
-                    let resource = ConfigResource::Topic(new.name.clone());
-                    let entries = configs::topic_entries(&service.context.shared.static_settings, &image, &resource);
+                    let (shared, resource) = (&service.context.shared, ConfigResource::Topic(new.name.clone()));
+                    let entries =
+                        configs::topic_entries_on(&shared.static_settings, &image, &resource, Some(shared.node_id));
                     let Some(left) = room.checked_sub(entries.len()) else {
                         topic.configs = None;
                         topic.topic_config_error_code = ResponseError::PolicyViolation.code();

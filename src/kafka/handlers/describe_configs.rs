@@ -100,7 +100,11 @@ fn entries(service: &Service, resource: &DescribeConfigsResource) -> Result<Vec<
         ConfigResource::Broker(id) if *id != Some(context.shared.node_id) => {
             let entries = configs::broker_entries(&context.shared.static_settings, &view.image, *id).into_iter();
             let is_dynamic = |source: i8| [SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT].contains(&source);
-            Ok(entries.filter(|e| is_dynamic(e.source)).collect())
+            let mut entries: Vec<Effective> = entries.filter(|e| is_dynamic(e.source)).collect();
+            for entry in &mut entries {
+                entry.synonyms.retain(|(_, _, source)| is_dynamic(*source));
+            }
+            Ok(entries)
         }
         ConfigResource::Broker(id) => {
             let mut entries = configs::broker_entries(&context.shared.static_settings, &view.image, *id);

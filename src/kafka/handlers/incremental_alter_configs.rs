@@ -1,7 +1,7 @@
 //! IncrementalAlterConfigs, versions 0 to 1 (KIP-339): set, delete, append, subtract. Each resource
 //! has its own result.
 
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
 use millrace_cluster::controller::configs::{self as controller, Operation};
 use millrace_net::kafka::{
@@ -13,7 +13,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    config::Alterable,
+    config::AlterableWith,
     kafka::{common::configs, errors::Failure, service::Service},
 };
 
@@ -21,9 +21,12 @@ use crate::{
 pub async fn handle(service: &Rc<Service>, request: IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
     let asked = request.resources.into_iter();
     let asked = asked.map(|r| ((r.resource_type, r.resource_name), r.configs)).collect();
-    let decide = |image: &_, resource: &_, asked: &Vec<AlterableConfig>| {
+    let shared = Arc::clone(&service.context.shared);
+    let decide = move |image: &_, resource: &_, asked: &Vec<AlterableConfig>| {
         let changes: Vec<_> = asked.iter().map(change).collect::<Result<_, _>>()?;
-        Ok(controller::alter_incrementally(image, &Alterable, resource, &changes)?)
+        let given = &shared.static_settings;
+        let registry = AlterableWith { given, image };
+        Ok(controller::alter_incrementally(image, &registry, resource, &changes)?)
     };
     let changed = configs::alter(service, asked, request.validate_only, decide).await;
     let responses = changed.into_iter().map(|((kind, name), changed)| {
