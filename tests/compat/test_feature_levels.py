@@ -112,7 +112,11 @@ def test_new_capabilities_wait_for_their_levels(make_cluster):
     command(cluster, *of_group, "consumer.session.timeout.ms=50000")
     assert "needs feature level 7" in command(cluster, *of_group, "share.auto.offset.reset=earliest", code=1)
     assert cluster.command("upgrade", "--to", 7) == "the feature level is now 7: share groups (level 7)\n"
+    of_all = ["config", "set", "broker", "default"]
+    assert "needs feature level 8" in command(cluster, *of_all, "log.retention.ms=30d", code=1)
+    command(cluster, *of_all, "log.cleaner.backoff.ms=60")
     assert cluster.command("upgrade") == "the feature level is now 8: cluster-wide defaults (level 8)\n"
+    command(cluster, *of_all, "log.retention.ms=30d")
     wait_for(cluster, "state", latest(written["state"]))
     assert read(cluster, "history") == written["history"]
     assert "feature level" not in cluster.command("status")

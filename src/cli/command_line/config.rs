@@ -18,7 +18,11 @@ use super::{At, name_and_value};
 use crate::{
     cli::output::{Output, or_dash, show, table},
     client::{ClientError, Cluster, Connection},
+    config::{registry::find_broker_setting, units},
 };
+
+/// Stands for the id of a broker to name the defaults of all brokers.
+const DEFAULT: &str = "default";
 
 /// `millrace config …`
 #[derive(Subcommand)]
@@ -27,7 +31,7 @@ pub enum Config {
     Get {
         /// What the settings are of.
         kind: Kind,
-        /// Name of the topic or group, or id of the broker.
+        /// Name of the topic or group, id of the broker, or `default` for all brokers.
         name: String,
         /// Form of the output.
         #[arg(long, value_enum, default_value_t)]
@@ -40,11 +44,15 @@ pub enum Config {
     Set {
         /// What the settings are of.
         kind: Kind,
-        /// Name of the topic or group, or id of the broker.
+        /// Name of the topic or group, id of the broker, or `default` for all brokers.
         name: String,
-        /// The settings with their values.
+        /// The settings with their values. Times and sizes may have units: retention.ms=7d,
+        /// segment.bytes=1GiB.
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = name_and_value)]
         settings: Vec<(String, String)>,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -68,11 +76,14 @@ pub enum Config {
     Unset {
         /// What the settings are of.
         kind: Kind,
-        /// Name of the topic or group, or id of the broker.
+        /// Name of the topic or group, id of the broker, or `default` for all brokers.
         name: String,
         /// Names of the settings.
         #[arg(required = true, value_name = "KEY")]
         settings: Vec<String>,
+        /// Form of the output.
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
         /// The cluster.
         #[command(flatten)]
         at: At,
@@ -90,15 +101,45 @@ pub enum Kind {
     Group = 32,
 }
 
+impl Kind {
+    /// The [source](Setting::source) of values that are set on it.
+    fn source(self) -> &'static str {
+        match self {
+            Self::Topic => "topic",
+            Self::Broker => "dynamic",
+            Self::Group => "group",
+        }
+    }
+
+    /// Whether `name` stands for all brokers.
+    fn is_cluster(self, name: &str) -> bool {
+        self == Self::Broker && name == DEFAULT
+    }
+
+    /// The name that requests have for it.
+    fn resource_name(self, name: &str) -> ByteString {
+        ByteString::from(if self.is_cluster(name) { "" } else { name })
+    }
+
+    /// The name that messages have for it.
+    fn subject(self, name: &str) -> &str {
+        if self.is_cluster(name) { "all brokers" } else { name }
+    }
+}
+
 /// A setting with its current value.
 #[derive(Serialize)]
 pub(super) struct Setting {
     pub(super) name: String,
     /// `None` if it is secret or has none.
     pub(super) value: Option<String>,
+    /// A time or size with a unit.
+    readable: Option<String>,
     /// Where it was set: `topic`, `group`, `dynamic` for brokers that serve, `static` at their
     /// start, or `default`.
     source: &'static str,
+    /// It is `dynamic`, and was set for all brokers.
+    is_cluster_default: bool,
     read_only: bool,
 }
 
@@ -106,6 +147,43 @@ impl Setting {
     pub(super) fn is_default(&self) -> bool {
         self.source == "default"
     }
+
+    fn row(&self) -> [String; 3] {
+        let source = match self.is_cluster_default {
+            true => "dynamic, all brokers",
+            false => self.source,
+        };
+        let value = with_readable(&self.name, self.value.as_deref());
+        [self.name.clone(), value, source.to_owned()]
+    }
+}
+
+/// A setting after it was set or unset.
+#[derive(Serialize)]
+struct Changed {
+    name: String,
+    /// `None` if it is secret, or each broker has its own.
+    value: Option<String>,
+    source: Option<&'static str>,
+}
+
+/// A setting's value, followed by a form that is easier to read if it has one: `604800000 (7d)`.
+pub(super) fn with_readable(name: &str, value: Option<&str>) -> String {
+    match value.and_then(|value| Some((value, units::readable(name, value)?))) {
+        Some((value, readable)) => format!("{value} ({readable})"),
+        None => or_dash(value),
+    }
+}
+
+/// Replaces times and sizes by plain numbers, which Kafka and older brokers need.
+pub(super) fn without_units(settings: Vec<(String, String)>) -> Result<Vec<(String, String)>, ClientError> {
+    let plain = |(name, value): (String, String)| match units::plain(&name, &value).map(String::from) {
+        Ok(number) => Ok((name, number)),
+        Err(error) => Err(ClientError::Refused(format!(
+            "invalid value {value:?} for {name}: {error}"
+        ))),
+    };
+    settings.into_iter().map(plain).collect()
 }
 
 /// A setting with two values.
@@ -149,8 +227,13 @@ impl Config {
             Self::Get { kind, name, output, at } => {
                 let settings = describe(&mut Cluster::connect(&at.target()?)?, kind, &name)?;
                 Ok(show(output, &settings, |all| {
-                    let row = |s: &Setting| [s.name.clone(), or_dash(s.value.as_ref()), s.source.to_owned()];
-                    table(["setting", "value", "from"], &all.iter().map(row).collect::<Vec<_>>())
+                    if all.is_empty() && kind.is_cluster(&name) {
+                        return "nothing is set for all brokers; `millrace config get broker ID` shows the settings \
+                                of one\n"
+                            .to_owned();
+                    }
+                    let rows: Vec<_> = all.iter().map(Setting::row).collect();
+                    table(["setting", "value", "from"], &rows)
                 }))
             }
             Self::Diff {
@@ -166,7 +249,10 @@ impl Config {
                     describe(&mut cluster, kind, &other)?,
                 );
                 Ok(show(output, &differences(one, two), |all| {
-                    let row = |d: &Difference| [d.name.clone(), or_dash(d.value.as_ref()), or_dash(d.other.as_ref())];
+                    let row = |d: &Difference| {
+                        let [value, other] = [&d.value, &d.other].map(|v| with_readable(&d.name, v.as_deref()));
+                        [d.name.clone(), value, other]
+                    };
                     table(["setting", &name, &other], &all.iter().map(row).collect::<Vec<_>>())
                 }))
             }
@@ -174,30 +260,53 @@ impl Config {
                 kind,
                 name,
                 settings,
+                output,
                 at,
             } => {
                 let change = |(name, value): (String, String)| (name, SET, Some(value.into()));
-                let mut cluster = Cluster::connect(&at.target()?)?;
-                alter(&mut cluster, kind, &name, settings.into_iter().map(change).collect())
+                let changes = without_units(settings)?.into_iter().map(change).collect();
+                let changed = alter(&mut Cluster::connect(&at.target()?)?, kind, &name, changes)?;
+                let line = |c: &Changed| {
+                    let value = with_readable(&c.name, c.value.as_deref());
+                    format!("{}: {} is {value}\n", kind.subject(&name), c.name)
+                };
+                Ok(show(output, &changed, |all| all.iter().map(line).collect()))
             }
             Self::Unset {
                 kind,
                 name,
                 settings,
+                output,
                 at,
             } => {
-                let mut cluster = Cluster::connect(&at.target()?)?;
-                let known = describe(&mut cluster, kind, &name)?;
-                if let Some(unknown) = settings.iter().find(|s| known.iter().all(|k| k.name != **s)) {
-                    return Err(ClientError::Refused(format!(
-                        "{name} has no setting {unknown}: `millrace config get` lists all"
-                    )));
-                }
-                let change = |name| (name, DELETE, None);
-                alter(&mut cluster, kind, &name, settings.into_iter().map(change).collect())
+                let changed = unset(&mut Cluster::connect(&at.target()?)?, kind, &name, settings)?;
+                let line = |c: &Changed| {
+                    let state = match (&c.value, c.source) {
+                        (Some(value), Some(source)) => format!("is {value} again ({source})"),
+                        _ if kind.is_cluster(&name) => "is again as in each broker's own settings".to_owned(),
+                        _ => "has its default".to_owned(),
+                    };
+                    format!("{}: {} {state}\n", kind.subject(&name), c.name)
+                };
+                Ok(show(output, &changed, |all| all.iter().map(line).collect()))
             }
         }
     }
+}
+
+fn unset(cluster: &mut Cluster, kind: Kind, name: &str, settings: Vec<String>) -> Result<Vec<Changed>, ClientError> {
+    let described = describe(cluster, kind, name)?;
+    // Of the cluster's defaults, only those that are set are described.
+    let is_known = |setting: &str| {
+        described.iter().any(|s| s.name == setting) || kind.is_cluster(name) && find_broker_setting(setting).is_some()
+    };
+    if let Some(unknown) = settings.iter().find(|setting| !is_known(setting)) {
+        return Err(ClientError::Refused(format!(
+            "{name} has no setting {unknown}: `millrace config get` lists all"
+        )));
+    }
+    let change = |name| (name, DELETE, None);
+    alter(cluster, kind, name, settings.into_iter().map(change).collect())
 }
 
 /// Fails if the answer about a topic, broker or group has an error code.
@@ -205,16 +314,17 @@ fn check(kind: Kind, name: &str, code: i16, message: Option<&ByteString>) -> Res
     if kind == Kind::Topic && code == ResponseError::UnknownTopicOrPartition.code() {
         return Err(ClientError::UnknownTopic(ByteString::from(name)));
     }
-    ClientError::check_about(name, code, message)
+    ClientError::check_about(kind.subject(name), code, message)
 }
 
 /// The broker that knows the settings: each knows its own, and all know those of topics and groups.
 fn connection<'a>(cluster: &'a mut Cluster, kind: Kind, name: &str) -> Result<&'a mut Connection, ClientError> {
-    if kind != Kind::Broker {
+    if kind != Kind::Broker || kind.is_cluster(name) {
         return Ok(cluster.any());
     }
     let id = name.parse();
-    let id = id.map_err(|_| ClientError::Refused(format!("{name:?} is no broker: write its id, a number")))?;
+    let id =
+        id.map_err(|_| ClientError::Refused(format!("{name:?} is no broker: write its id, or {DEFAULT} for all")))?;
     cluster.metadata(Some(&[]))?;
     cluster.broker(id)
 }
@@ -223,7 +333,7 @@ fn connection<'a>(cluster: &'a mut Cluster, kind: Kind, name: &str) -> Result<&'
 pub(super) fn describe(cluster: &mut Cluster, kind: Kind, name: &str) -> Result<Vec<Setting>, ClientError> {
     let resource = DescribeConfigsResource {
         resource_type: kind as i8,
-        resource_name: ByteString::from(name),
+        resource_name: kind.resource_name(name),
         configuration_keys: None,
     };
     let request = DescribeConfigsRequest {
@@ -236,6 +346,7 @@ pub(super) fn describe(cluster: &mut Cluster, kind: Kind, name: &str) -> Result<
         check(kind, name, resource.error_code, resource.error_message.as_ref())?;
         settings.extend(resource.configs.into_iter().map(|config| Setting {
             name: config.name.to_string(),
+            readable: (config.value.as_ref()).and_then(|value| units::readable(&config.name, value)),
             value: config.value.map(|v| v.to_string()),
             // Numbers of Kafka's `ConfigSource`.
             source: match config.config_source {
@@ -245,6 +356,7 @@ pub(super) fn describe(cluster: &mut Cluster, kind: Kind, name: &str) -> Result<
                 8 => "group",
                 _ => "default",
             },
+            is_cluster_default: config.config_source == 3,
             read_only: config.read_only,
         }));
     }
@@ -257,7 +369,7 @@ fn alter(
     kind: Kind,
     name: &str,
     changes: Vec<(String, i8, Option<ByteString>)>,
-) -> Result<String, ClientError> {
+) -> Result<Vec<Changed>, ClientError> {
     let change = |(name, config_operation, value): &(String, i8, Option<ByteString>)| AlterableConfig {
         name: ByteString::from(name.as_str()),
         config_operation: *config_operation,
@@ -265,7 +377,7 @@ fn alter(
     };
     let resource = AlterConfigsResource {
         resource_type: kind as i8,
-        resource_name: ByteString::from(name),
+        resource_name: kind.resource_name(name),
         configs: changes.iter().map(change).collect(),
     };
     let request = IncrementalAlterConfigsRequest {
@@ -281,13 +393,17 @@ fn alter(
         true => Vec::new(),
         false => describe(cluster, kind, name)?,
     };
-    let lines = changes.iter().map(|(setting, _, value)| {
-        let left = now.iter().find(|s| s.name == *setting);
-        match (value, left.and_then(|s| Some((s.value.as_ref()?, s.source)))) {
-            (Some(value), _) => format!("{name}: {setting} is {value}\n"),
-            (None, Some((value, source))) => format!("{name}: {setting} is {value} again ({source})\n"),
-            (None, None) => format!("{name}: {setting} has its default\n"),
+    let changed = changes.into_iter().map(|(setting, _, value)| {
+        let left = now.iter().find(|s| s.name == setting);
+        let (value, source) = match value {
+            Some(value) => (Some(value.to_string()), Some(kind.source())),
+            None => (left.and_then(|s| s.value.clone()), left.map(|s| s.source)),
+        };
+        Changed {
+            name: setting,
+            value,
+            source,
         }
     });
-    Ok(lines.collect())
+    Ok(changed.collect())
 }

@@ -52,7 +52,7 @@ pub enum Topic {
         /// Replicas of each partition [default: default.replication.factor of the broker]
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
         replicas: Option<i16>,
-        /// Setting of the topic, such as retention.ms=3600000. Can be given more than once.
+        /// Setting of the topic, such as retention.ms=7d. Can be given more than once.
         #[arg(long = "config", value_name = "KEY=VALUE", value_parser = name_and_value)]
         configs: Vec<(String, String)>,
         /// Form of the output.
@@ -221,7 +221,7 @@ impl Topic {
                     name: ByteString::from(name.as_str()),
                     num_partitions: partitions.unwrap_or(-1),
                     replication_factor: replicas.unwrap_or(-1),
-                    configs: configs.into_iter().map(config).collect(),
+                    configs: config::without_units(configs)?.into_iter().map(config).collect(),
                     ..Default::default()
                 };
                 let created = create(&mut Cluster::connect(&at.target()?)?, topic)?;
@@ -402,7 +402,8 @@ impl Described {
             "end offset",
         ];
         let setting = |(name, value): (&String, &Option<String>)| {
-            format!("{}={}\n", escaped(name), escaped(value.as_deref().unwrap_or("-")))
+            let value = config::with_readable(name, value.as_deref());
+            format!("{}={}\n", escaped(name), escaped(&value))
         };
         let promise = (self.durability.iter()).map(|d| format!("durability {}: {}\n", d.level, d.promise));
         table(head, &rows) + &self.settings.iter().map(setting).chain(promise).collect::<String>()
