@@ -146,13 +146,12 @@ impl Batch {
         // A record that failed or panicked has left bytes behind.
         self.plain.truncate(self.plain_len);
         let fingerprint: Option<Fingerprint> = record.value.and(V::FINGERPRINT);
-        let fingerprint = (fingerprint.as_ref()).map(|it| (FINGERPRINT_HEADER, Some(&it.as_bytes()[..])));
-        let headers = record.headers.iter().copied().chain(fingerprint);
+        let fingerprint = (fingerprint.as_ref()).map(|it| (FINGERPRINT_HEADER.as_bytes(), Some(&it.as_bytes()[..])));
         let envelope = Envelope {
             timestamp_delta: timestamp - self.base_timestamp,
             offset_delta: self.count,
             key: record.key,
-            headers: headers.map(|(name, value)| (name.as_bytes(), value)),
+            headers: record.all_headers().chain(fingerprint),
         };
         let write_value = |out: &mut BytesMut| record.value.map_or(Ok(()), |it| it.encode(ValueWriter::new(out)));
         let written = writer::append_in_place(

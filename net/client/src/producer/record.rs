@@ -10,6 +10,7 @@ pub struct Record<'a, V: ?Sized = [u8]> {
     pub(super) key: Option<&'a [u8]>,
     pub(super) value: Option<&'a V>,
     pub(super) headers: &'a [(&'a str, Option<&'a [u8]>)],
+    pub(super) binary_headers: &'a [(&'a [u8], Option<&'a [u8]>)],
 }
 
 impl<V: ?Sized> Clone for Record<'_, V> {
@@ -36,6 +37,7 @@ impl<'a, V: ?Sized> Record<'a, V> {
             key: None,
             value,
             headers: &[],
+            binary_headers: &[],
         }
     }
 
@@ -63,10 +65,23 @@ impl<'a, V: ?Sized> Record<'a, V> {
         Self { headers, ..self }
     }
 
+    /// Sets headers whose names are bytes, as a consumer lends them. They follow those of
+    /// [`headers`](Self::headers). Java's client replaces what is not UTF-8 in a name.
+    pub fn binary_headers(self, binary_headers: &'a [(&'a [u8], Option<&'a [u8]>)]) -> Self {
+        Self { binary_headers, ..self }
+    }
+
+    /// The names and values of all its headers.
+    #[inline]
+    pub(super) fn all_headers(&self) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone + use<'a, V> {
+        let named = self.headers.iter().map(|(name, value)| (name.as_bytes(), *value));
+        named.chain(self.binary_headers.iter().copied())
+    }
+
     /// Bytes of the key and the headers, without their lengths.
     pub(super) fn envelope_bytes(&self) -> usize {
         let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
-        let headers = self.headers.iter().map(|(name, value)| name.len() + len(*value));
+        let headers = self.all_headers().map(|(name, value)| name.len() + len(value));
         len(self.key) + headers.sum::<usize>()
     }
 }
