@@ -91,7 +91,7 @@ enum Command {
     Topic(Topic),
     /// Writes each line of standard input as a record, and waits until all are acknowledged.
     Produce(Produce),
-    /// Prints the records of a topic.
+    /// Prints the records of topics.
     Consume(Consume),
     /// Manages consumer groups and their committed offsets.
     #[command(subcommand)]

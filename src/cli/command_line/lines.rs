@@ -21,16 +21,19 @@ pub(super) enum LineError {
     Io { line: u64, source: io::Error },
     #[error("line {line} is longer than {} MiB", LINE_MAX >> 20)]
     TooLong { line: u64 },
-    #[error(
-        "line 1 begins with the byte order mark of UTF-16: convert the input with `iconv -f UTF-16 -t UTF-8`, or keep \
-         its bytes with --raw"
-    )]
+    #[error("line 1 begins with the byte order mark of UTF-16: convert the input with `iconv -f UTF-16 -t UTF-8`")]
     Utf16,
     #[error(
-        "line 1 is the whole input and has carriage returns: if they end lines, convert them with `tr '\\r' '\\n'`; \
-         else keep them with --raw"
+        "line 1 is the whole input and has carriage returns: if they end lines, convert them with `tr '\\r' '\\n'`"
     )]
     CarriageReturns,
+}
+
+impl LineError {
+    /// Whether raw lines would not have this error.
+    pub(super) fn is_about_text(&self) -> bool {
+        matches!(self, Self::Utf16 | Self::CarriageReturns)
+    }
 }
 
 /// Reads lines in blocks.

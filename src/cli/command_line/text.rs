@@ -51,9 +51,13 @@ pub enum TextError {
     Escape,
     /// An unknown field.
     #[error(
-        "it has a % without meaning: write %t topic, %p partition, %o offset, %T timestamp, %k key, %v value or %%"
+        "it has a % without meaning: write %t topic, %p partition, %o offset, %T timestamp, %k key, %v value, %h \
+         headers or %%"
     )]
     Field,
+    /// Braces after `%h` that hold no name.
+    #[error("write %h for all headers, or %h{{NAME}} for the value of one")]
+    Header,
 }
 
 /// The bytes that a text with escapes stands for.
@@ -101,6 +105,9 @@ enum Piece {
     Timestamp,
     Key,
     Value,
+    Headers,
+    /// The value of the last header with this name.
+    Header(Vec<u8>),
 }
 
 impl FromStr for Format {
@@ -127,6 +134,17 @@ impl FromStr for Format {
                 Some(b'T') => Piece::Timestamp,
                 Some(b'k') => Piece::Key,
                 Some(b'v') => Piece::Value,
+                Some(b'h') if bytes.as_slice().starts_with(b"{") => {
+                    let rest = &bytes.as_slice()[1..];
+                    let end = rest.iter().position(|byte| *byte == b'}').ok_or(TextError::Header)?;
+                    // For rpk the braces hold a format, which would print nothing here.
+                    if rest[..end].contains(&b'%') {
+                        return Err(TextError::Header);
+                    }
+                    bytes = rest[end + 1..].iter();
+                    Piece::Header(rest[..end].to_vec())
+                }
+                Some(b'h') => Piece::Headers,
                 _ => return Err(TextError::Field),
             };
             pieces.extend([Piece::Literal(std::mem::take(&mut literal)), piece]);
@@ -137,13 +155,15 @@ impl FromStr for Format {
 }
 
 /// What a format can show of a record.
-pub(super) struct Fields<'a> {
+pub(super) struct Fields<'a, H> {
     pub(super) topic: &'a str,
     pub(super) partition: i32,
     pub(super) offset: i64,
     pub(super) timestamp: i64,
     pub(super) key: Option<&'a [u8]>,
     pub(super) value: Option<&'a [u8]>,
+    /// An iterator over names and values.
+    pub(super) headers: H,
 }
 
 impl Format {
@@ -166,11 +186,15 @@ impl Format {
             timestamp: record.timestamp,
             key: record.key.as_deref(),
             value: record.value.as_deref(),
+            headers: (record.headers.iter()).map(|(name, value)| (&name[..], value.as_deref())),
         };
         self.write_fields(out, &fields)
     }
 
-    pub(super) fn write_fields(&self, out: &mut impl Write, record: &Fields<'_>) -> io::Result<()> {
+    pub(super) fn write_fields<'a, H>(&self, out: &mut impl Write, record: &Fields<'a, H>) -> io::Result<()>
+    where
+        H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone,
+    {
         for piece in &self.0 {
             match piece {
                 Piece::Literal(bytes) => out.write_all(bytes)?,
@@ -180,10 +204,33 @@ impl Format {
                 Piece::Timestamp => write!(out, "{}", record.timestamp)?,
                 Piece::Key => out.write_all(record.key.unwrap_or_default())?,
                 Piece::Value => out.write_all(record.value.unwrap_or_default())?,
+                Piece::Headers => write_headers(out, record.headers.clone())?,
+                Piece::Header(wanted) => {
+                    let last = record.headers.clone().filter(|(name, _)| name == wanted).last();
+                    out.write_all(last.and_then(|(_, value)| value).unwrap_or_default())?;
+                }
             }
         }
         Ok(())
     }
+}
+
+/// As `a=1,b=2`. A header whose value is null has only its name.
+fn write_headers<'a>(
+    out: &mut impl Write,
+    headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+) -> io::Result<()> {
+    for (index, (name, value)) in headers.enumerate() {
+        if index > 0 {
+            out.write_all(b",")?;
+        }
+        out.write_all(name)?;
+        if let Some(value) = value {
+            out.write_all(b"=")?;
+            out.write_all(value)?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

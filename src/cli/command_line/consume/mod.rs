@@ -1,23 +1,33 @@
-//! `millrace consume`: prints the records of a topic.
+//! `millrace consume`: prints the records of topics.
 //!
 //! The start is checked with single requests, so that a wrong name or a missing leader fails at once.
 //! [`reading`] then runs the consumer, or [`working`] the member of a share group.
 
+mod plan;
 mod printer;
 mod reading;
+mod tail;
 mod working;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering,
+    time::Duration,
+};
 
 use bytestring::ByteString;
-use millrace_client::{Config, Consumer, ConsumerConfig, ShareConfig, ShareConsumer, consumer::Seek};
+use millrace_client::{
+    Config, Consumer, ConsumerConfig, ShareConfig, ShareConsumer,
+    consumer::{Seek, TopicPartition},
+};
 
 use self::{
+    plan::{Places, Plan},
     printer::Printer,
-    reading::{Plan, Reading},
+    reading::Reading,
     working::{Working, start_at_beginning},
 };
-use super::{At, client_errors::explained, signals::stop_on_signals, text::Format};
+use super::{At, client_errors::explained, place::place, signals::stop_on_signals, text::Format};
 use crate::{
     cli::output::Output,
     client::{
@@ -33,16 +43,22 @@ const REFRESH: Duration = Duration::from_secs(30);
 /// Time after which a broker that does not answer is given up. It may pause for 10 s because of a
 /// quota.
 const SILENCE: Duration = Duration::from_secs(12);
+/// How long a broker holds a fetch while the last records are counted, which delays the next seek.
+const COUNTING: Duration = Duration::from_millis(20);
 /// How long a rebalance waits for the output to be read.
 const REBALANCE: Duration = Duration::from_secs(45);
 /// However slowly the output is read, a member stays in its group. This is the most that a consumer takes.
 const STAYING: Duration = Duration::from_millis(i32::MAX as u64);
 
+/// The partitions that are read, by topic.
+type Partitions = BTreeMap<ByteString, BTreeSet<i32>>;
+
 /// `millrace consume`
 #[derive(clap::Args)]
 pub struct Consume {
-    /// Name of the topic.
-    topic: String,
+    /// Names of the topics.
+    #[arg(value_name = "TOPIC", required = true, value_delimiter = ',')]
+    topics: Vec<String>,
     /// Join this consumer group, share the partitions with its other members, and commit the offsets
     /// of what was printed. If members come or go while nobody reads the output for 45 s, others
     /// print the last records again.
@@ -55,13 +71,18 @@ pub struct Consume {
     /// End after this many records.
     #[arg(long, value_name = "N")]
     max_messages: Option<u64>,
-    /// Where to begin: beginning, end, an offset, or a time such as 2026-01-31T12:00:00Z. A partition
-    /// without that offset begins at the nearest one that it has. With --group it counts where
-    /// nothing is committed. With --share, beginning sets share.auto.offset.reset of a new group
-    /// that lacks it, and end leaves the group's settings alone.
-    #[arg(long, value_name = "PLACE", default_value = "beginning")]
+    /// Where to begin: beginning, end, an offset, a time such as 2026-01-31T12:00:00Z, or a
+    /// duration before now such as 15m, 1h or 7d. A partition without that offset begins at the
+    /// nearest one that it has. With --group it counts where nothing is committed. With --share,
+    /// beginning sets share.auto.offset.reset of a new group that lacks it, and end leaves the
+    /// group's settings alone.
+    #[arg(long, value_name = "PLACE", default_value = "beginning", value_parser = place, allow_hyphen_values = true)]
     from: Place,
-    /// Only this partition.
+    /// Begin with the last N records of each partition. Only records that are printed count, not
+    /// transaction markers or the gaps that compaction leaves.
+    #[arg(long, value_name = "N", conflicts_with_all = ["from", "group", "share"])]
+    last: Option<u64>,
+    /// Only this partition of each topic.
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
     /// Wait for new records, instead of ending where the partitions ended at the start.
@@ -75,9 +96,10 @@ pub struct Consume {
     #[arg(long, value_enum, default_value_t)]
     output: Output,
     /// Form of a record as text: %t topic, %p partition, %o offset, %T timestamp in ms, %k key, %v
-    /// value, %% a percent sign, and \n, \t and other escapes.
-    #[arg(long, value_name = "FORMAT", default_value = r"%v\n")]
-    format: Format,
+    /// value, %h all headers as a=1,b=2, %h{NAME} the value of one, %% a percent sign, and \n, \t
+    /// and other escapes. With several topics the default begins with %t\t. [default: %v\n]
+    #[arg(long, value_name = "FORMAT")]
+    format: Option<Format>,
     /// The cluster.
     #[command(flatten)]
     at: At,
@@ -93,37 +115,66 @@ impl Consume {
             stream: "waiting for signals",
             source,
         })?;
-        let topic = ByteString::from(self.topic.as_str());
         let target = self.at.target()?;
         let mut cluster = Cluster::connect(&target)?;
-        // Before the ends are asked for, so that they are not taken for those of a later topic.
-        let found = cluster.topic(&topic)?;
+        let (mut topics, mut partitions) = (BTreeMap::new(), Partitions::new());
+        for topic in self.topics.iter().map(|topic| ByteString::from(topic.as_str())) {
+            // Before the ends are asked for, so that they are not taken for those of a later topic.
+            let found = cluster.topic(&topic)?;
+            let indexes = match self.partition {
+                Some(partition) => [cluster.partition(&topic, partition)?.partition_index].into(),
+                None => found.partitions.iter().map(|p| p.partition_index).collect(),
+            };
+            topics.insert(topic.clone(), found.topic_id);
+            partitions.insert(topic, indexes);
+        }
         let config = Config::from(&target).request_timeout(SILENCE).metadata_max_age(REFRESH);
         if let Some(group) = &self.share {
             let consumer = self.join_share_group(&mut cluster, &config, group)?;
-            let follows = self.follow;
-            return Working::new(consumer, self.printer()?, found.partitions.len(), follows, stop).run();
+            let (count, follows) = (partitions.values().map(BTreeSet::len).sum(), self.follow);
+            return Working::new(consumer, self.printer()?, count, follows, stop).run();
         }
-        let partitions: BTreeSet<i32> = match self.partition {
-            Some(partition) => [cluster.partition(&topic, partition)?.partition_index].into(),
-            None => found.partitions.iter().map(|p| p.partition_index).collect(),
-        };
-        offsets::refuse_time_as_offset(&mut cluster, &topic, &partitions, self.from)?;
-        let mut resolve = |place| offsets::resolve_isolated(&mut cluster, &topic, &partitions, place, self.isolation);
+        for (topic, indexes) in &partitions {
+            offsets::refuse_time_as_offset(&mut cluster, topic, indexes, self.from)?;
+        }
+        let mut resolve = |place| self.resolve(&mut cluster, &partitions, place);
+        let ends = (!self.follow || self.last.is_some())
+            .then(|| resolve(Place::End))
+            .transpose()?;
+        let mut starts = self.group.is_none().then(|| resolve(self.from)).transpose()?;
+        if let (Some(count), Some(starts), Some(ends)) = (self.last, &mut starts, &ends) {
+            let logs = starts.iter().map(|(key, start)| (key.clone(), *start..ends[key]));
+            let consumer = Consumer::new(&config, self.settings().fetch_wait(COUNTING)).map_err(explained)?;
+            *starts = tail::starts(consumer, logs, count, &stop)?;
+            if stop.load(Ordering::Relaxed) {
+                return Ok(());
+            }
+        }
         let plan = Plan {
-            ends: (!self.follow).then(|| resolve(Place::End)).transpose()?,
-            starts: self.group.is_none().then(|| resolve(self.from)).transpose()?,
-            is_one_partition: self.partition.is_some(),
+            topics,
             group: self.group.as_deref().map(ByteString::from),
-            topic_id: found.topic_id,
-            topic,
+            is_one_partition: self.partition.is_some(),
+            starts,
+            ends: ends.filter(|_| !self.follow),
         };
         let consumer = Consumer::new(&config, self.settings()).map_err(explained)?;
         Reading::new(plan, consumer, cluster, self.printer()?, stop).run()
     }
 
+    fn resolve(&self, cluster: &mut Cluster, partitions: &Partitions, place: Place) -> Result<Places, ClientError> {
+        let mut places = Places::new();
+        for (topic, indexes) in partitions {
+            let found = offsets::resolve_isolated(cluster, topic, indexes, place, self.isolation)?;
+            let key = |partition| TopicPartition::new(topic.clone(), partition);
+            places.extend(found.into_iter().map(|(partition, offset)| (key(partition), offset)));
+        }
+        Ok(places)
+    }
+
     fn printer(self) -> Result<Printer, ClientError> {
-        let format = (self.output == Output::Text).then_some(self.format);
+        let default = if self.topics.len() > 1 { r"%t\t%v\n" } else { r"%v\n" };
+        let format = (self.format).unwrap_or_else(|| default.parse().expect("the default is valid"));
+        let format = (self.output == Output::Text).then_some(format);
         Printer::new(format, self.max_messages.unwrap_or(u64::MAX))
     }
 
@@ -144,12 +195,16 @@ impl Consume {
                 ));
             }
         }
-        consumer.subscribe([self.topic.as_str()]).map_err(explained)?;
+        consumer
+            .subscribe(self.topics.iter().map(String::as_str))
+            .map_err(explained)?;
         Ok(consumer)
     }
 
     fn settings(&self) -> ConsumerConfig {
         let start = match self.from {
+            // The plan has the real starts, and little is fetched before they take effect.
+            _ if self.last.is_some() => Seek::End,
             Place::Beginning => Seek::Start,
             Place::End => Seek::End,
             Place::Offset(offset) => Seek::Nearest(offset),

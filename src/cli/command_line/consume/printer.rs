@@ -1,23 +1,24 @@
 //! Formats records for standard output.
 
 use std::{
-    collections::BTreeMap,
     fs::File,
     io::{self, Write},
     os::fd::AsFd,
     time::Duration,
 };
 
-use base64::prelude::{BASE64_STANDARD, Engine};
-use millrace_client::consumer::{Position, Record};
+use millrace_client::consumer::{Offsets, Record};
 use rustix::{
     event::{self, PollFd, PollFlags, Timespec},
     io::Errno,
 };
-use serde::Serialize;
 
 use crate::{
-    cli::command_line::text::{Fields, Format},
+    cli::command_line::{
+        meter::Meter,
+        record_json::JsonRecord,
+        text::{Fields, Format},
+    },
     client::ClientError,
 };
 
@@ -28,53 +29,13 @@ pub(super) struct Printer {
     /// What is not written yet.
     pub(super) out: Vec<u8>,
     /// Positions after the records in it.
-    pub(super) ends: BTreeMap<i32, Position>,
+    pub(super) ends: Offsets,
     /// `None` for JSON.
     format: Option<Format>,
     /// How many may still be printed.
     pub(super) left: u64,
-}
-
-/// A record as JSON. What is not UTF-8 is null, and there in Base64.
-#[derive(Serialize)]
-struct JsonRecord<'a> {
-    topic: &'a str,
-    partition: i32,
-    offset: i64,
-    timestamp: i64,
-    key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_base64: Option<String>,
-    value: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
-    headers: Vec<JsonHeader<'a>>,
-}
-
-#[derive(Serialize)]
-struct JsonHeader<'a> {
-    key: std::borrow::Cow<'a, str>,
-    value: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
-}
-
-/// Bytes as text, or else in Base64.
-fn as_json(bytes: Option<&[u8]>) -> (Option<&str>, Option<String>) {
-    match bytes.map(|b| str::from_utf8(b).map_err(|_| BASE64_STANDARD.encode(b))) {
-        None => (None, None),
-        Some(Ok(text)) => (Some(text), None),
-        Some(Err(base64)) => (None, Some(base64)),
-    }
-}
-
-fn json_header<'a>((name, value): (&'a [u8], Option<&'a [u8]>)) -> JsonHeader<'a> {
-    let (value, value_base64) = as_json(value);
-    JsonHeader {
-        key: String::from_utf8_lossy(name),
-        value,
-        value_base64,
-    }
+    /// How many were printed.
+    pub(super) count: u64,
 }
 
 impl Printer {
@@ -82,10 +43,17 @@ impl Printer {
         Ok(Self {
             stdout: io::stdout().as_fd().try_clone_to_owned().map_err(output_failed)?.into(),
             out: Vec::new(),
-            ends: BTreeMap::new(),
+            ends: Offsets::new(),
             format,
             left,
+            count: 0,
         })
+    }
+
+    /// Progress is shown only while records go to a file. A terminal shows them, and so may the
+    /// reader of a pipe.
+    pub(super) fn meter(&self, total: Option<u64>) -> Meter {
+        Meter::new(self.stdout.metadata().is_ok_and(|it| it.is_file()), total)
     }
 
     /// Whether standard output takes more within this time.
@@ -111,34 +79,24 @@ impl Printer {
 
     pub(super) fn print(&mut self, record: &Record<'_>) -> io::Result<()> {
         self.left -= 1;
-        self.ends.insert(record.partition(), record.position());
-        let (topic, partition, offset, timestamp) =
-            (record.topic(), record.partition(), record.offset(), record.timestamp());
+        self.count += 1;
+        match self.ends.get_mut(record.topic_partition()) {
+            Some(end) => *end = record.position(),
+            None => _ = self.ends.insert(record.topic_partition().clone(), record.position()),
+        }
         if let Some(format) = &self.format {
             let fields = Fields {
-                topic,
-                partition,
-                offset,
-                timestamp,
+                topic: record.topic(),
+                partition: record.partition(),
+                offset: record.offset(),
+                timestamp: record.timestamp(),
                 key: record.key(),
                 value: record.value(),
+                headers: record.headers(),
             };
             return format.write_fields(&mut self.out, &fields);
         }
-        let (key, key_base64) = as_json(record.key());
-        let (value, value_base64) = as_json(record.value());
-        let json = JsonRecord {
-            topic,
-            partition,
-            offset,
-            timestamp,
-            key,
-            key_base64,
-            value,
-            value_base64,
-            headers: record.headers().map(json_header).collect(),
-        };
-        serde_json::to_writer(&mut self.out, &json)?;
+        serde_json::to_writer(&mut self.out, &JsonRecord::of(record))?;
         self.out.write_all(b"\n")
     }
 }

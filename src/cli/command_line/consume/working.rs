@@ -63,7 +63,7 @@ pub(super) struct Working {
     printer: Printer,
     /// The leases of the records in the printer's buffer, each with the end of its bytes there.
     unwritten: VecDeque<(usize, Lease)>,
-    /// How many the topic has.
+    /// How many the topics have.
     partitions: usize,
     follows: bool,
     /// Whether the user was told that reading fails, and no record has come since.
@@ -107,8 +107,9 @@ impl Working {
     }
 
     fn work(&mut self) -> Result<(), ClientError> {
-        let mut busy_at = Instant::now();
+        let (mut busy_at, mut meter) = (Instant::now(), self.printer.meter(None));
         while self.printer.left > 0 && !self.is_stopped() {
+            meter.update(|| (self.printer.count, 0));
             // A record that is acquired and not printed uses up one of its deliveries.
             (self
                 .consumer

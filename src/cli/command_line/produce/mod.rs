@@ -1,5 +1,11 @@
 //! `millrace produce`: a record for each line of standard input.
+//!
+//! [`sending`] makes records of the lines, [`writing`] follows them until they are acknowledged, and
+//! [`summary`] says which were written.
 
+mod limits;
+mod sending;
+mod summary;
 mod writing;
 
 use std::{
@@ -7,17 +13,16 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
-        mpsc::{self, Receiver, RecvTimeoutError, SyncSender},
+        mpsc::{self, SyncSender},
     },
     thread,
-    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use bytes::Bytes;
-use bytestring::ByteString;
-use millrace_client::producer::Record;
+use clap::{ValueEnum, error::ErrorKind};
+use millrace_client::producer::Compression;
 
-use self::writing::Writing;
+use self::sending::Sending;
 use super::{
     At,
     lines::{Block, Lines},
@@ -25,18 +30,34 @@ use super::{
     signals::stop_on_signals,
     text::unescape,
 };
-use crate::client::{ClientError, Cluster, tell};
+use crate::{
+    cli::output::{Output, show},
+    client::{ClientError, tell, terminal},
+};
 
 /// Blocks that are read ahead.
 const BLOCKS: usize = 16;
-/// Time between two looks whether a signal has come.
-const LOOK: Duration = Duration::from_millis(100);
 
 /// `millrace produce`
 #[derive(clap::Args)]
 pub struct Produce {
     /// Name of the topic.
-    topic: String,
+    #[arg(required_unless_present = "keep_topic")]
+    topic: Option<String>,
+    /// Form of a line. With json it is an object as `consume --output json` writes it, whose key,
+    /// value, headers and timestamp are kept.
+    #[arg(long, value_enum, default_value_t)]
+    input: Input,
+    /// With --input json: write each record to the topic that its line names, instead of TOPIC.
+    #[arg(long, conflicts_with = "topic")]
+    keep_topic: bool,
+    /// With --input json: write each record to the partition that its line names.
+    #[arg(long, conflicts_with = "partition")]
+    keep_partition: bool,
+    /// With --input json: give the records the current time. With their old timestamps, retention
+    /// may delete them at once.
+    #[arg(long)]
+    new_timestamps: bool,
     /// Text between key and value, such as : or \t. A line without it is a value without a key.
     #[arg(long, value_name = "TEXT", value_parser = separator)]
     key_separator: Option<Bytes>,
@@ -54,9 +75,44 @@ pub struct Produce {
     /// order mark at its start are left out.
     #[arg(long)]
     raw: bool,
+    /// Codec that batches are compressed with.
+    #[arg(long, short = 'z', value_name = "CODEC", value_enum, default_value_t)]
+    compression: Codec,
+    /// Form of the output. With json it is a summary of what was written, also after a failure.
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
     /// The cluster.
     #[command(flatten)]
     at: At,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
+enum Input {
+    #[default]
+    Text,
+    Json,
+}
+
+#[derive(Clone, Copy, Default, ValueEnum)]
+enum Codec {
+    #[default]
+    None,
+    Gzip,
+    Snappy,
+    Lz4,
+    Zstd,
+}
+
+impl From<Codec> for Compression {
+    fn from(codec: Codec) -> Self {
+        match codec {
+            Codec::None => Self::None,
+            Codec::Gzip => Self::Gzip,
+            Codec::Snappy => Self::Snappy,
+            Codec::Lz4 => Self::Lz4,
+            Codec::Zstd => Self::Zstd,
+        }
+    }
 }
 
 fn separator(text: &str) -> Result<Bytes, String> {
@@ -73,81 +129,60 @@ impl Produce {
     /// # Errors
     /// [`ClientError`]; lines before the failure may have been written.
     pub fn run(self) -> Result<(), ClientError> {
-        let topic = ByteString::from(self.topic.as_str());
-        let target = self.at.target()?;
-        // The producer would wait for a cluster or a topic that is not there.
-        let mut cluster = Cluster::connect(&target)?;
-        match self.partition {
-            Some(partition) => drop(cluster.partition(&topic, partition)?),
-            None => drop(cluster.topic(&topic)?),
+        if let Some(conflict) = self.conflict() {
+            clap::Error::raw(ErrorKind::ArgumentConflict, format!("{conflict}\n")).exit();
         }
-        drop(cluster);
-        let mut writing = Writing::new(&target, &topic)?;
+        let mut sending = Sending::new(&self)?;
         let (sender, blocks) = mpsc::sync_channel(BLOCKS);
         // It may wait for input when this command ends.
         let stop = stop_on_signals().map_err(failed)?;
         let (is_stopped, input) = (Arc::clone(&stop), Lines::new(io::stdin(), self.raw));
         let reading = thread::spawn(move || read_blocks(input, &sender, &is_stopped));
-        let mut has_keys = false;
-        let written = self.write_all(&mut writing, &blocks, &stop, &mut has_keys);
-        let count = writing.acknowledged();
-        match written {
-            Err(error) if count > 0 => Err(ClientError::Refused(format!(
-                "{error}; {count} records were acknowledged before"
-            ))),
-            Err(error) => Err(error),
-            Ok(has_ended) => {
-                let is_whole = has_ended && reading.join().unwrap_or(false);
-                // At a terminal a signal is a way to end.
-                if !is_whole && !io::stdin().is_terminal() {
-                    return Err(ClientError::Refused(format!(
-                        "a signal came before the end of the input; {count} records were acknowledged"
-                    )));
-                }
-                if self.key_separator.is_some() && count > 0 && !has_keys {
-                    tell("millrace: no line has the key separator, so the records have no keys");
-                }
-                if io::stderr().is_terminal() {
-                    tell(format_args!("{count} records were acknowledged"));
-                }
-                Ok(())
+        let written = sending.send_all(&blocks, &stop).and_then(|has_ended| {
+            let is_whole = has_ended && reading.join().unwrap_or(false);
+            // At a terminal a signal is a way to end.
+            match is_whole || io::stdin().is_terminal() {
+                true => Ok(()),
+                false => Err(ClientError::Refused(
+                    "a signal came before the end of the input".to_owned(),
+                )),
             }
+        });
+        let (has_keys, mut summary) = sending.end();
+        summary.error = written.err().map(|error| error.to_string());
+        let printed = terminal::write(io::stdout(), &show(self.output, &summary, |_| String::new()));
+        if let Some(error) = &summary.error {
+            return Err(ClientError::Refused(format!("{error}; {summary}")));
+        }
+        if self.key_separator.is_some() && summary.records > 0 && !has_keys {
+            tell("millrace: no line has the key separator, so the records have no keys");
+        }
+        if self.output == Output::Text && io::stderr().is_terminal() {
+            tell(format_args!("{} records were acknowledged", summary.records));
+        }
+        match printed {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(ClientError::Refused(format!(
+                "standard output failed: {error}; {summary}"
+            ))),
+            _ => Ok(()),
         }
     }
 
-    /// Writes all blocks; after a signal those that were read before it. False if more may come.
-    /// Sets `has_keys` at the first record with a key.
-    fn write_all(
-        &self,
-        writing: &mut Writing,
-        blocks: &Receiver<Block>,
-        stop: &AtomicBool,
-        has_keys: &mut bool,
-    ) -> Result<bool, ClientError> {
-        let headers: Vec<(&str, Option<&[u8]>)> = (self.headers.iter())
-            .map(|(name, value)| (name.as_str(), Some(value.as_bytes())))
-            .collect();
-        loop {
-            writing.check()?;
-            let block = match blocks.recv_timeout(LOOK) {
-                Ok(block) => block,
-                Err(RecvTimeoutError::Timeout) if !stop.load(Ordering::Relaxed) => continue,
-                Err(error) => return writing.finish().map(|()| error == RecvTimeoutError::Disconnected),
-            };
-            let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            for line in block.lines() {
-                let (key, value) = self.key_and_value(line);
-                *has_keys |= key.is_some();
-                let mut record = Record::nullable(&self.topic, value).headers(&headers);
-                record = key.map_or(record, |key| record.key(key));
-                record = self.partition.map_or(record, |partition| record.partition(partition));
-                writing.write(record.timestamp_ms(since_1970.as_millis() as i64))?;
-            }
-            if let Some(error) = block.error {
-                writing.finish()?;
-                return Err(ClientError::Refused(error.to_string()));
-            }
-        }
+    /// An option that does not go with the form of the input. Clap compares no values.
+    fn conflict(&self) -> Option<String> {
+        let options = [
+            ("--key-separator", self.key_separator.is_some(), Input::Text),
+            ("--null-as", self.null_as.is_some(), Input::Text),
+            ("--raw", self.raw, Input::Text),
+            ("--keep-topic", self.keep_topic, Input::Json),
+            ("--keep-partition", self.keep_partition, Input::Json),
+            ("--new-timestamps", self.new_timestamps, Input::Json),
+        ];
+        let (name, ..) = (options.into_iter()).find(|(_, is_given, input)| *is_given && *input != self.input)?;
+        Some(match self.input {
+            Input::Text => format!("{name} needs --input json"),
+            Input::Json => format!("{name} cannot be used with --input json"),
+        })
     }
 
     fn key_and_value<'a>(&self, line: &'a [u8]) -> (Option<&'a [u8]>, Option<&'a [u8]>) {

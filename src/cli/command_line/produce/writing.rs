@@ -2,15 +2,18 @@
 
 use std::{
     collections::VecDeque,
+    fmt::Display,
     time::{Duration, Instant},
 };
 
+use bytestring::ByteString;
 use millrace_client::{
     Config, Delivery, Error, ProduceError, Producer, ProducerConfig, ResponseError,
-    producer::Record,
+    producer::{Compression, Record},
     requests::{attempts::PAUSE, cluster::PATIENCE, error::explain},
 };
 
+use super::summary::Summary;
 use crate::{
     cli::command_line::client_errors::explained,
     client::{ClientError, Target, tell},
@@ -26,26 +29,30 @@ const LINGER: Duration = Duration::from_millis(5);
 const SILENCE: Duration = Duration::from_secs(12);
 /// Failures for less time than this are not worth telling: longer than an election.
 const QUIET: Duration = Duration::from_secs(3);
-/// Lines after the oldest one that is not acknowledged, at 24 bytes each.
+/// Lines after the oldest one that is not acknowledged, at 32 bytes each.
 const OPEN_LINES_MAX: usize = 1 << 20;
 
 /// A producer that gives up once its oldest line has met failures for [`PATIENCE`].
 pub(super) struct Writing {
     producer: Producer,
-    lines: u64,
-    /// From the oldest line that is not acknowledged on, each with its number.
-    open: VecDeque<(u64, Delivery)>,
+    /// The topics that are written to, in the order of [`Self::add_topic`].
+    topics: Vec<ByteString>,
+    /// From the oldest line that is not acknowledged on, each with its number and that of its topic.
+    open: VecDeque<(u64, usize, Delivery)>,
+    /// Has the lines before those.
+    summary: Summary,
     /// When the oldest line first met a failure, and whether the user was told.
     failing: Option<(Instant, bool)>,
 }
 
 impl Writing {
-    pub(super) fn new(target: &Target, topic: &str) -> Result<Self, ClientError> {
+    pub(super) fn new(target: &Target, compression: Compression) -> Result<Self, ClientError> {
         let config = Config::from(target)
             .request_timeout(SILENCE)
             .retry_backoff(PAUSE / 2, PAUSE * 2);
         let settings = ProducerConfig::new()
             .linger(LINGER)
+            .compression(compression)
             .batch_bytes(BATCH_BYTES)
             .record_bytes_max(RECORD_BYTES_MAX)
             .create_topics(false)
@@ -53,53 +60,76 @@ impl Writing {
             .call_timeout(PAUSE)
             // A broker that throttles is slow without failing.
             .delivery_timeout(Duration::from_secs(24 * 3600));
-        let producer: Producer = Producer::new(&config, settings).map_err(explained)?;
+        Ok(Self {
+            producer: Producer::new(&config, settings).map_err(explained)?,
+            topics: Vec::new(),
+            open: VecDeque::new(),
+            summary: Summary::default(),
+            failing: None,
+        })
+    }
+
+    /// Waits until the producer can write to a topic, and returns the number that stands for it.
+    pub(super) fn add_topic(&mut self, topic: &ByteString) -> Result<usize, ClientError> {
         let (start, mut failing) = (Instant::now(), None);
         loop {
-            match producer.partitions(topic) {
+            match self.producer.partitions(topic) {
                 Ok(_) => break,
                 Err(error @ Error::TimedOut { cause: Some(_), .. }) => endure(&mut failing, worded(error))?,
                 Err(Error::TimedOut { .. }) if start.elapsed() < PATIENCE => {}
                 Err(error) => return Err(worded(error)),
             }
         }
-        Ok(Self {
-            producer,
-            lines: 0,
-            open: VecDeque::new(),
-            failing: None,
-        })
+        self.topics.push(topic.clone());
+        Ok(self.topics.len() - 1)
     }
 
     pub(super) fn acknowledged(&self) -> u64 {
-        self.producer.status().acknowledged_records
+        self.summary.records
     }
 
     /// Takes the record of the next line.
-    pub(super) fn write(&mut self, record: Record<'_>) -> Result<(), ClientError> {
+    pub(super) fn write(&mut self, line: u64, topic: usize, record: Record<'_>) -> Result<(), ClientError> {
         if self.open.len() == OPEN_LINES_MAX {
             self.finish()?;
         }
-        self.lines += 1;
         loop {
             match self.producer.send(record) {
-                Ok(delivery) => self.open.push_back((self.lines, delivery)),
-                // An earlier line of its partition has failed, which `check` reports.
-                Err(Error::Produce(ProduceError::Stopped)) => {}
-                Err(Error::TimedOut { .. }) => {
-                    self.check()?;
-                    continue;
+                Ok(delivery) => {
+                    self.open.push_back((line, topic, delivery));
+                    return Ok(());
                 }
-                Err(error) => return self.finish().and(Err(worded(error))),
+                Err(Error::TimedOut { .. }) => self.check()?,
+                Err(error) => return Err(self.refuse(line, worded(error))),
             }
-            return Ok(());
         }
+    }
+
+    /// Waits for the lines before one that cannot be written. The error is about the first that
+    /// fails.
+    pub(super) fn refuse(&mut self, line: u64, reason: impl Display) -> ClientError {
+        let refusal = || ClientError::Refused(format!("line {line} is refused: {reason}"));
+        self.finish().err().unwrap_or_else(refusal)
+    }
+
+    /// What became of all lines. Those that are still being sent are uncertain.
+    pub(super) fn into_summary(mut self) -> Summary {
+        for (line, topic, delivery) in self.open {
+            match delivery.result() {
+                Some(Ok(receipt)) => self.summary.note_written(line, (topic, &self.topics[topic]), receipt),
+                Some(Err(Error::Produce(ProduceError::NotDelivered {
+                    may_be_written: false, ..
+                }))) => self.summary.note_unwritten(line),
+                _ => self.summary.note_uncertain(line),
+            }
+        }
+        self.summary
     }
 
     /// Fails if a line has, or is taking too long. Does not wait otherwise.
     pub(super) fn check(&mut self) -> Result<(), ClientError> {
         self.forget_acknowledged();
-        match self.open.front().and_then(|(_, delivery)| delivery.result()) {
+        match self.open.front().and_then(|(.., delivery)| delivery.result()) {
             Some(Err(_)) => self.finish(),
             _ => self.check_patience(),
         }
@@ -113,15 +143,18 @@ impl Writing {
             waited = self.check_patience();
         }
         self.forget_acknowledged();
-        match self.open.front().map(|(line, delivery)| (line, delivery.result())) {
+        match self.open.front().map(|(line, _, delivery)| (line, delivery.result())) {
             Some((line, Some(Err(error)))) => Err(failure_of(*line, error)),
             _ => waited,
         }
     }
 
     fn forget_acknowledged(&mut self) {
-        let is_acknowledged = |(_, delivery): &mut (u64, Delivery)| matches!(delivery.result(), Some(Ok(_)));
-        while self.open.pop_front_if(is_acknowledged).is_some() {
+        while let Some((line, topic, delivery)) = self.open.front()
+            && let Some(Ok(receipt)) = delivery.result()
+        {
+            (self.summary).note_written(*line, (*topic, &self.topics[*topic]), receipt);
+            self.open.pop_front();
             self.failing = None;
         }
     }
@@ -147,11 +180,14 @@ fn endure(failing: &mut Option<(Instant, bool)>, failure: ClientError) -> Result
     Ok(())
 }
 
-/// Names the line if a broker has refused just that one, for its size or content.
+/// Names the line if a broker has refused it for its size, content or topic.
 fn failure_of(line: u64, error: Error) -> ClientError {
-    use ResponseError::{InvalidRecord, MessageTooLarge, RecordListTooLarge};
+    use ResponseError::{
+        InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge, TopicAuthorizationFailed,
+    };
     let is_refused = matches!(&error, Error::Produce(ProduceError::NotDelivered { cause, .. })
-        if matches!(cause.code(), Some(MessageTooLarge | RecordListTooLarge | InvalidRecord)));
+        if matches!(cause.code(), Some(MessageTooLarge | RecordListTooLarge | InvalidRecord | InvalidTimestamp
+            | TopicAuthorizationFailed)));
     match is_refused {
         true => ClientError::Refused(format!("line {line} is refused: {}", worded(error))),
         false => worded(error),

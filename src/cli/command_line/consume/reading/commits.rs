@@ -7,7 +7,7 @@ use std::{
 
 use millrace_client::{
     Error,
-    consumer::{ConsumeError, Event, Offsets, Position},
+    consumer::{ConsumeError, Event, Offsets, Position, TopicPartition},
 };
 
 use super::{COMMIT, Change, LEAVING, Reading, TICK};
@@ -52,18 +52,14 @@ impl Reading {
                 }
                 Some(Ok(())) => {
                     self.committed
-                        .extend(offsets.iter().map(|(key, position)| (key.partition, position.offset)));
+                        .extend(offsets.iter().map(|(key, position)| (key.clone(), position.offset)));
                     self.uncommitted_since = None;
                 }
                 Some(Err(error)) => self.note_refusal(error)?,
             }
         }
-        let uncommitted = self
-            .uncommitted()
-            .filter(|(partition, _)| !self.unsettled.contains(partition));
-        let offsets: Offsets = uncommitted
-            .map(|(partition, printed)| (self.plan.key(partition), printed))
-            .collect();
+        let uncommitted = self.uncommitted().filter(|(key, _)| !self.unsettled.contains(key));
+        let offsets: Offsets = uncommitted.map(|(key, printed)| (key.clone(), *printed)).collect();
         if self.is_assigned && !offsets.is_empty() {
             match self.consumer.start_commit(offsets.clone()) {
                 Ok(id) => self.commit = Some((id, offsets)),
@@ -79,21 +75,17 @@ impl Reading {
             Error::Consume(ConsumeError::MembershipLost { .. } | ConsumeError::NotAssigned { .. }) => {
                 self.is_assigned = false
             }
-            Error::Consume(ConsumeError::TopicDeleted { .. }) => {
-                let printed = self
-                    .printed
-                    .iter()
-                    .map(|(partition, printed)| (*partition, printed.offset));
-                self.committed = printed.collect();
+            Error::Consume(ConsumeError::TopicDeleted { topic }) => {
+                let gone = self.printed.iter().filter(|(key, _)| key.topic == topic);
+                (self.committed).extend(gone.map(|(key, printed)| (key.clone(), printed.offset)));
             }
             error => return Err(error),
         }
         Ok(())
     }
 
-    fn uncommitted(&self) -> impl Iterator<Item = (i32, Position)> {
-        let printed = self.printed.iter().map(|(partition, printed)| (*partition, *printed));
-        printed.filter(|(partition, printed)| self.committed.get(partition) != Some(&printed.offset))
+    fn uncommitted(&self) -> impl Iterator<Item = (&TopicPartition, &Position)> {
+        (self.printed.iter()).filter(|(key, printed)| self.committed.get(key) != Some(&printed.offset))
     }
 
     /// Commits what can be committed now, and waits for the coordinator until the deadline.

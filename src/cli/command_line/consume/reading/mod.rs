@@ -15,11 +15,14 @@ use std::{
 use bytestring::ByteString;
 use millrace_client::{
     Consumer, Error, ResponseError,
-    consumer::{Cause, CommitId, ConsumeError, Event, Offsets, Position, Seek, TopicPartition},
+    consumer::{Cause, CommitId, ConsumeError, Event, Offsets, Seek, TopicPartition},
 };
 use uuid::Uuid;
 
-use super::printer::{Printer, output_failed};
+use super::{
+    plan::Plan,
+    printer::{Printer, output_failed},
+};
 use crate::{
     cli::command_line::client_errors::explained,
     client::{
@@ -44,40 +47,6 @@ pub(super) const PIECE_BYTES: usize = 4096;
 /// How long the last commit is tried, and the one before a rebalance.
 pub(super) const LEAVING: Duration = Duration::from_secs(5);
 
-/// What is to be read.
-pub(super) struct Plan {
-    pub(super) topic: ByteString,
-    /// Id of the topic that all offsets belong to; nil if the brokers say none.
-    pub(super) topic_id: Uuid,
-    pub(super) group: Option<ByteString>,
-    pub(super) is_one_partition: bool,
-    /// Where the partitions start, unless a group says so.
-    pub(super) starts: Option<BTreeMap<i32, i64>>,
-    /// Where they ended at the start, unless they are followed.
-    pub(super) ends: Option<BTreeMap<i32, i64>>,
-}
-
-impl Plan {
-    /// The offset before which a partition is printed. A partition that was added has nothing to print.
-    fn end(&self, partition: i32) -> i64 {
-        (self.ends.as_ref()).map_or(i64::MAX, |ends| ends.get(&partition).copied().unwrap_or(0))
-    }
-
-    fn key(&self, partition: i32) -> TopicPartition {
-        TopicPartition::new(self.topic.clone(), partition)
-    }
-
-    fn has_topic_of(&self, position: &Position) -> bool {
-        position.topic_id == self.topic_id || self.topic_id.is_nil()
-    }
-
-    fn position(&self, offset: i64) -> Position {
-        let mut position = Position::new(offset);
-        position.topic_id = self.topic_id;
-        position
-    }
-}
-
 pub(super) struct Reading {
     plan: Plan,
     consumer: Consumer,
@@ -86,12 +55,12 @@ pub(super) struct Reading {
     printer: Printer,
     /// Positions after the records that were written out. They outlast a rebalance, so that a member
     /// that gets a partition back prints nothing twice, even if its commit has failed.
-    printed: BTreeMap<i32, Position>,
+    printed: Offsets,
     /// Whether this member has its partitions, as opposed to waiting for a rebalance.
     is_assigned: bool,
-    /// Assigned partitions whose committed offsets are not known yet.
-    unsettled: BTreeSet<i32>,
-    committed: BTreeMap<i32, i64>,
+    /// Partitions for which the consumer has not yet said where it starts.
+    unsettled: BTreeSet<TopicPartition>,
+    committed: BTreeMap<TopicPartition, i64>,
     /// The commit that is under way, and what it stores.
     commit: Option<(CommitId, Offsets)>,
     /// When a commit was last due.
@@ -100,8 +69,8 @@ pub(super) struct Reading {
     uncommitted_since: Option<Instant>,
     /// When the current partitions were assigned.
     begun: Option<Instant>,
-    /// When the user was told that the topic is gone.
-    missing_since: Option<Instant>,
+    /// When the user was told that a topic is gone.
+    missing_since: BTreeMap<ByteString, Instant>,
     /// Whether the user was told that reading fails, and no record has come since.
     is_told: bool,
     /// When the ends were last compared with the high watermarks.
@@ -120,7 +89,7 @@ impl Reading {
         let starts = plan.starts.iter().flatten();
         Self {
             printed: starts
-                .map(|(partition, start)| (*partition, plan.position(*start)))
+                .map(|(key, start)| (key.clone(), plan.position(key, *start)))
                 .collect(),
             is_assigned: plan.group.is_none(),
             plan,
@@ -133,7 +102,7 @@ impl Reading {
             committed_at: Instant::now(),
             uncommitted_since: None,
             begun: None,
-            missing_since: None,
+            missing_since: BTreeMap::new(),
             is_told: false,
             ends_checked_at: Instant::now(),
             stop,
@@ -154,18 +123,21 @@ impl Reading {
     fn begin(&mut self) -> Result<(), ClientError> {
         let begun = match &self.plan.starts {
             Some(starts) if self.plan.is_one_partition || self.plan.ends.is_some() => {
-                let unread = starts
-                    .iter()
-                    .filter(|(partition, start)| **start < self.plan.end(**partition));
-                (self.consumer)
-                    .assign(unread.map(|(partition, start)| (self.plan.key(*partition), Seek::Offset(*start))))
+                let unread = starts.iter().filter(|(key, start)| **start < self.plan.end(key));
+                (self.consumer).assign(unread.map(|(key, start)| (key.clone(), Seek::Offset(*start))))
             }
-            _ => self.consumer.subscribe([self.plan.topic.clone()]),
+            _ => {
+                // The consumer looks up starts of its own, which may lie after those of the plan.
+                self.unsettled = self.printed.keys().cloned().collect();
+                self.consumer.subscribe(self.plan.topics.keys().cloned())
+            }
         };
         begun.map_err(explained)
     }
 
     fn read(&mut self) -> Result<(), ClientError> {
+        let total = (self.plan.ends.as_ref()).and_then(|ends| self.plan.distance(|key| ends.get(key).copied()));
+        let mut meter = self.printer.meter(total.filter(|total| *total <= self.printer.left));
         let mut is_read = self.is_read();
         while !is_read && self.printer.left > 0 && !self.stop.load(Ordering::Relaxed) {
             let wait = if self.printer.ends.is_empty() {
@@ -175,22 +147,25 @@ impl Reading {
             };
             match self.consumer.poll(wait) {
                 Ok(Some(Event::Data(record))) => {
-                    let (partition, after) = (record.partition(), record.position());
-                    let (end, is_same_topic) = (self.plan.end(partition), self.plan.has_topic_of(&after));
+                    let (key, after) = (record.topic_partition(), record.position());
+                    let (end, is_same_topic) = (self.plan.end(key), self.plan.has_topic_of(key, &after));
                     if self.plan.ends.is_none() || (is_same_topic && after.offset <= end) {
                         self.printer.print(&record).map_err(output_failed)?;
                     }
                     self.is_told = false;
                     if !is_same_topic {
                         // It was replaced before the consumer first looked.
-                        self.note_new_topic();
-                        self.plan.topic_id = after.topic_id;
+                        let topic = key.topic.clone();
+                        self.note_new_topic(&topic);
+                        self.plan.topics.insert(topic, after.topic_id);
                     } else if after.offset >= end {
+                        let key = key.clone();
                         // This fails only for a partition that is gone anyway.
-                        _ = self.consumer.pause(&self.plan.key(partition));
+                        _ = self.consumer.pause(&key);
                     } else {
                         if self.printer.out.len() >= OUTPUT_BYTES {
                             self.write()?;
+                            meter.update(|| self.progress());
                         }
                         continue;
                     }
@@ -218,9 +193,16 @@ impl Reading {
             }
             self.write()?;
             self.pass_markers();
+            meter.update(|| self.progress());
             is_read = self.is_read();
         }
         self.write()
+    }
+
+    /// The records that were printed, and the offsets that were passed.
+    fn progress(&self) -> (u64, u64) {
+        let passed = self.plan.distance(|key| Some(self.printed.get(key)?.offset));
+        (self.printer.count, passed.unwrap_or(0))
     }
 
     /// Whether all partitions were printed to their ends.
@@ -230,22 +212,22 @@ impl Reading {
             && self.is_assigned
             && self.unsettled.is_empty()
             && !is_sharing
-            && (self.printed.iter()).all(|(partition, printed)| printed.offset >= self.plan.end(*partition))
+            && (self.printed.iter()).all(|(key, printed)| printed.offset >= self.plan.end(key))
     }
 
     /// Moves on over offsets without records to print. All that was handed out must have been written.
     fn pass_markers(&mut self) {
         for (key, position) in self.consumer.positions() {
-            let end = self.plan.end(key.partition);
-            if let Some(printed) = self.printed.get_mut(&key.partition)
-                && !self.unsettled.contains(&key.partition)
-                && self.plan.has_topic_of(&position)
+            let end = self.plan.end(&key);
+            if let Some(printed) = self.printed.get_mut(&key)
+                && !self.unsettled.contains(&key)
+                && self.plan.has_topic_of(&key, &position)
                 && printed.offset < position.offset.min(end)
             {
                 *printed = if position.offset <= end {
                     position
                 } else {
-                    self.plan.position(end)
+                    self.plan.position(&key, end)
                 };
             }
         }
@@ -263,86 +245,82 @@ impl Reading {
             }
             Change::Unassigned => self.is_assigned = false,
             Change::Moved(partition, offset, cause) => self.note_move(partition, offset, cause),
-            Change::NewTopic => self.note_new_topic(),
+            Change::NewTopic(topic) => self.note_new_topic(&topic),
             Change::Other => {}
         }
     }
 
-    fn note_move(&mut self, partition: i32, offset: i64, cause: Cause) {
-        self.unsettled.remove(&partition);
+    fn note_move(&mut self, key: TopicPartition, offset: i64, cause: Cause) {
+        self.unsettled.remove(&key);
         if cause == Cause::Committed {
-            self.committed.insert(partition, offset);
+            self.committed.insert(key.clone(), offset);
         }
-        match (cause, self.printed.get(&partition)) {
+        match (cause, self.printed.get(&key)) {
             (Cause::OutOfRange { from } | Cause::Truncated { from }, _) => tell(format_args!(
-                "millrace: partition {partition} does not have offset {from} any more and is read from {offset} on"
+                "millrace: {} does not have offset {from} any more and is read from {offset} on",
+                self.plan.name(&key)
             )),
             // The last commit may have failed, or the place to start at may have moved on.
             (_, Some(printed)) if printed.offset > offset || (cause == Cause::Seek && printed.offset != offset) => {
-                _ = self
-                    .consumer
-                    .seek(&self.plan.key(partition), Seek::Offset(printed.offset));
+                _ = self.consumer.seek(&key, Seek::Offset(printed.offset));
                 return;
             }
             _ => {}
         }
-        let position = self.consumer.positions().remove(&self.plan.key(partition));
+        let position = self.consumer.positions().remove(&key);
         let position = position.filter(|position| position.offset == offset);
-        if self.plan.topic_id.is_nil() {
-            self.plan.topic_id = position.map_or(Uuid::nil(), |position| position.topic_id);
+        if let Some(position) = position.filter(|_| self.plan.topic_id(&key).is_nil()) {
+            self.plan.topics.insert(key.topic.clone(), position.topic_id);
         }
-        self.printed
-            .insert(partition, position.unwrap_or(self.plan.position(offset)));
+        let position = position.unwrap_or(self.plan.position(&key, offset));
+        self.printed.insert(key, position);
     }
 
-    /// What was there at the start is gone, and all other records are new.
-    fn note_new_topic(&mut self) {
-        tell(format_args!(
-            "millrace: topic {} was deleted and made again",
-            self.plan.topic
-        ));
-        self.printed.clear();
-        self.committed.clear();
-        self.plan.ends.iter_mut().for_each(BTreeMap::clear);
-        (self.plan.topic_id, self.missing_since, self.commit) = (Uuid::nil(), None, None);
-        if self.plan.ends.is_some() {
-            // Nothing is left to share.
-            self.begun = None;
+    /// What the topic had at the start is gone, and all its other records are new.
+    fn note_new_topic(&mut self, topic: &ByteString) {
+        tell(format_args!("millrace: topic {topic} was deleted and made again"));
+        self.printed.retain(|key, _| key.topic != *topic);
+        self.committed.retain(|key, _| key.topic != *topic);
+        self.plan.topics.insert(topic.clone(), Uuid::nil());
+        self.missing_since.remove(topic);
+        self.commit = None;
+        if let Some(ends) = &mut self.plan.ends {
+            ends.retain(|key, _| key.topic != *topic);
+            if ends.is_empty() {
+                // Nothing is left to share.
+                self.begun = None;
+            }
         }
     }
 
     /// Reads a partition only to its end if it has become shorter, as after an unclean election: the
     /// records that are waited for may never come.
     fn follow_shorter_logs(&mut self) -> Result<(), ClientError> {
-        let Some(ends) = self
-            .plan
-            .ends
-            .as_mut()
-            .filter(|_| self.ends_checked_at.elapsed() >= 5 * TICK)
-        else {
+        if self.ends_checked_at.elapsed() < 5 * TICK {
             return Ok(());
-        };
-        for (partition, until) in ends {
-            let high_watermark =
-                (self.consumer).high_watermark(&TopicPartition::new(self.plan.topic.clone(), *partition));
-            let is_unread = self
-                .printed
-                .get(partition)
-                .is_some_and(|printed| printed.offset < *until);
+        }
+        let mut shorter = Vec::new();
+        for (key, until) in self.plan.ends.iter().flatten() {
+            let high_watermark = self.consumer.high_watermark(key);
+            let is_unread = self.printed.get(key).is_some_and(|printed| printed.offset < *until);
             if !is_unread || high_watermark.is_none_or(|high_watermark| high_watermark >= *until) {
                 continue;
             }
             // A new leader's high watermark may be behind; ListOffsets waits for it (KIP-207).
-            let end = match offsets::resolve(&mut self.cluster, &self.plan.topic, &[*partition].into(), Place::End) {
+            let end = match offsets::resolve(&mut self.cluster, &key.topic, &[key.partition].into(), Place::End) {
                 Err(error) if error.passes() || matches!(error, ClientError::UnknownTopic(_)) => continue,
-                found => found?[partition],
+                found => found?[&key.partition],
             };
             if end < *until {
                 tell(format_args!(
-                    "millrace: partition {partition} has lost records: it ends at offset {end} instead of {until}"
+                    "millrace: {} has lost records: it ends at offset {end} instead of {until}",
+                    self.plan.name(key)
                 ));
-                *until = end;
+                shorter.push((key.clone(), end));
             }
+        }
+        if let Some(ends) = &mut self.plan.ends {
+            ends.extend(shorter);
         }
         self.ends_checked_at = Instant::now();
         Ok(())
@@ -352,13 +330,13 @@ impl Reading {
     fn bear(&mut self, error: Error) -> Result<(), ClientError> {
         let is_patient = self.plan.ends.is_none() && (self.plan.group.is_none() || self.begun.is_some());
         // The consumer reports a missing topic again each `PATIENCE`.
-        let is_still_missing = (self.missing_since).is_some_and(|since| since.elapsed() < PATIENCE + LEAVING);
+        let is_still_missing =
+            |topic: &str| (self.missing_since.get(topic)).is_some_and(|since| since.elapsed() < PATIENCE + LEAVING);
         match &error {
-            Error::UnknownTopic { .. } if is_patient && !is_still_missing => {
-                self.missing_since = Some(Instant::now());
+            Error::UnknownTopic { topic } if is_patient && !is_still_missing(topic) => {
+                self.missing_since.insert(topic.as_str().into(), Instant::now());
                 tell(format_args!(
-                    "millrace: topic {} was deleted; waiting {} s for it to be created again",
-                    self.plan.topic,
+                    "millrace: topic {topic} was deleted; waiting {} s for it to be created again",
                     PATIENCE.as_secs()
                 ));
                 return Ok(());
@@ -410,24 +388,24 @@ impl Reading {
 /// An event without its borrow of the consumer.
 enum Change {
     /// The assignors are eager, so these are all partitions of this member.
-    Assigned(BTreeSet<i32>),
+    Assigned(BTreeSet<TopicPartition>),
     Unassigned,
-    Moved(i32, i64, Cause),
-    NewTopic,
+    Moved(TopicPartition, i64, Cause),
+    NewTopic(ByteString),
     Other,
 }
 
 impl Change {
     fn of<D>(event: Event<D>) -> Self {
         match event {
-            Event::Assigned(partitions) => Self::Assigned(partitions.iter().map(|key| key.partition).collect()),
+            Event::Assigned(partitions) => Self::Assigned(partitions.into_iter().collect()),
             Event::Revoked(_) | Event::Lost(_) => Self::Unassigned,
             Event::Moved {
                 partition,
                 offset,
                 cause,
-            } => Self::Moved(partition.partition, offset, cause),
-            Event::TopicRecreated(_) => Self::NewTopic,
+            } => Self::Moved(partition, offset, cause),
+            Event::TopicRecreated(topic) => Self::NewTopic(topic),
             _ => Self::Other,
         }
     }

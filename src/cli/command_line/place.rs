@@ -1,0 +1,97 @@
+//! Places in partitions as options name them: words, offsets, times, and durations before now.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use thiserror::Error;
+
+use crate::{
+    client::offsets::Place,
+    config::units::{UnitError, parse_duration},
+};
+
+/// Why a text names no place.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub(super) enum PlaceError {
+    #[error(
+        "write beginning, end, an offset such as 42, a time such as 2026-01-31T12:00:00Z, or a duration before now \
+         such as 90s, 15m, 1h or 7d"
+    )]
+    Unknown,
+    #[error("it has no time zone: add Z for UTC or an offset such as +01:00, as in 2026-01-31T12:00:00Z")]
+    NoZone,
+    #[error(
+        "an offset is not negative: `consume --last N` prints the last records, and a duration has a unit, as in 1h"
+    )]
+    Negative,
+    #[error(transparent)]
+    Duration(UnitError),
+}
+
+/// The time of this machine, ms since 1970.
+pub(super) fn now_ms() -> i64 {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    since_1970.as_millis() as i64
+}
+
+/// Reads what [`Place`] does, and also `now`, a date, which begins at midnight UTC, and a duration
+/// before now: `1h`, `-1h` or `1h ago`. A number without a unit is an offset.
+pub(super) fn place(text: &str) -> Result<Place, PlaceError> {
+    place_at(text, now_ms())
+}
+
+fn place_at(text: &str, now_ms: i64) -> Result<Place, PlaceError> {
+    let text = text.trim();
+    let completed = |rest: &str| format!("{text}{rest}").parse::<Place>().ok();
+    if let Some(place) = completed("").or_else(|| completed("T00:00:00Z")) {
+        return Ok(place);
+    }
+    if text == "now" {
+        return Ok(Place::Time(now_ms));
+    }
+    // A guess of the zone would move a group or delete records by some hours too many.
+    if completed("Z").or_else(|| completed(":00Z")).is_some() {
+        return Err(PlaceError::NoZone);
+    }
+    if text.parse::<i64>().is_ok() {
+        return Err(PlaceError::Negative);
+    }
+    let duration = text.strip_prefix('-').or(text.strip_suffix(" ago")).unwrap_or(text);
+    let duration = parse_duration(duration).map_err(|error| match error {
+        UnitError::NotATime => PlaceError::Unknown,
+        error => PlaceError::Duration(error),
+    })?;
+    let duration_ms = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+    // Negative times mean other things in ListOffsets.
+    Ok(Place::Time((now_ms - duration_ms).max(0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_count_back_from_now_and_numbers_stay_offsets() {
+        const NOW: i64 = 100_000_000;
+        for (text, expected) in [
+            ("beginning", Ok(Place::Beginning)),
+            ("3600", Ok(Place::Offset(3600))),
+            ("1970-01-01T01:00:01+01:00", Ok(Place::Time(1000))),
+            ("1970-01-02", Ok(Place::Time(86_400_000))),
+            ("now", Ok(Place::Time(NOW))),
+            ("1h", Ok(Place::Time(NOW - 3_600_000))),
+            ("-1h30m", Ok(Place::Time(NOW - 5_400_000))),
+            ("90s ago", Ok(Place::Time(NOW - 90_000))),
+            ("7d", Ok(Place::Time(0))),
+            ("2026-01-31T12:00:00", Err(PlaceError::NoZone)),
+            ("2026-01-31 12:00", Err(PlaceError::NoZone)),
+            ("-10", Err(PlaceError::Negative)),
+            ("2026-02-30", Err(PlaceError::Unknown)),
+            ("99999999999999999999", Err(PlaceError::Unknown)),
+            ("1M", Err(PlaceError::Duration(UnitError::Ambiguous))),
+            ("1x", Err(PlaceError::Unknown)),
+            ("", Err(PlaceError::Unknown)),
+        ] {
+            assert_eq!(place_at(text, NOW), expected, "{text:?}");
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Makes a record of each line, and sends it to its topic.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, IsTerminal},
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        mpsc::{Receiver, RecvTimeoutError},
+    },
+    time::Duration,
+};
+
+use bytestring::ByteString;
+use millrace_client::producer::Record;
+use rustix::fs::{self, FileType};
+
+use super::{
+    Input, Produce,
+    limits::{Limits, Shape},
+    summary::Summary,
+    writing::Writing,
+};
+use crate::{
+    cli::command_line::{lines::Block, meter::Meter, place::now_ms, record_json},
+    client::{ClientError, Cluster, Target, terminal::escaped},
+};
+
+/// Time between two looks whether a signal has come.
+const LOOK: Duration = Duration::from_millis(100);
+/// Kafka's limit for the name of a topic, bytes.
+const TOPIC_BYTES_MAX: usize = 249;
+
+pub(super) struct Sending<'a> {
+    options: &'a Produce,
+    /// Those of `--header`.
+    headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
+    target: Target,
+    writing: Writing,
+    /// The topics so far, each with its number in `writing`.
+    topics: BTreeMap<ByteString, (usize, Limits)>,
+    /// Number of the current line, from 1.
+    line: u64,
+    /// When its block was taken.
+    now_ms: i64,
+    has_keys: bool,
+}
+
+impl<'a> Sending<'a> {
+    /// Fails at once if the cluster or the topic is not there. The producer would wait for them.
+    pub(super) fn new(options: &'a Produce) -> Result<Self, ClientError> {
+        let target = options.at.target()?;
+        let mut cluster = Cluster::connect(&target)?;
+        let headers = options.headers.iter();
+        let mut sending = Self {
+            options,
+            headers: headers
+                .map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())))
+                .collect(),
+            writing: Writing::new(&target, options.compression.into())?,
+            target,
+            topics: BTreeMap::new(),
+            line: 0,
+            now_ms: 0,
+            has_keys: false,
+        };
+        if let Some(topic) = &options.topic {
+            sending.add_topic(&mut cluster, topic.as_str().into())?;
+        }
+        Ok(sending)
+    }
+
+    fn add_topic(&mut self, cluster: &mut Cluster, topic: ByteString) -> Result<(), ClientError> {
+        match self.options.partition {
+            Some(partition) => drop(cluster.partition(&topic, partition)?),
+            None => drop(cluster.topic(&topic)?),
+        }
+        let limits = Limits::of(cluster, &topic);
+        let number = self.writing.add_topic(&topic)?;
+        self.topics.insert(topic, (number, limits));
+        Ok(())
+    }
+
+    /// Whether any record had a key, and what became of the lines.
+    pub(super) fn end(self) -> (bool, Summary) {
+        (self.has_keys, self.writing.into_summary())
+    }
+
+    /// Writes all blocks; after a signal those that were read before it. False if more may come.
+    pub(super) fn send_all(&mut self, blocks: &Receiver<Block>, stop: &AtomicBool) -> Result<bool, ClientError> {
+        let file = fs::fstat(io::stdin()).ok();
+        let file = file.filter(|file| FileType::from_raw_mode(file.st_mode).is_file());
+        let mut meter = Meter::new(!io::stdin().is_terminal(), file.map(|file| file.st_size as u64));
+        let mut sent_bytes = 0;
+        loop {
+            self.writing.check()?;
+            meter.update(|| (self.writing.acknowledged(), sent_bytes));
+            let block = match blocks.recv_timeout(LOOK) {
+                Ok(block) => block,
+                Err(RecvTimeoutError::Timeout) if !stop.load(Ordering::Relaxed) => continue,
+                Err(error) => return self.writing.finish().map(|()| error == RecvTimeoutError::Disconnected),
+            };
+            self.now_ms = now_ms();
+            for line in block.lines() {
+                self.line += 1;
+                match self.options.input {
+                    Input::Text => self.send_text(line)?,
+                    Input::Json => self.send_json(line)?,
+                }
+            }
+            sent_bytes += block.bytes.len() as u64;
+            if let Some(error) = block.error {
+                self.writing.finish()?;
+                return Err(ClientError::Refused(match self.options.input {
+                    Input::Text if error.is_about_text() => format!("{error}, or keep its bytes with --raw"),
+                    _ => error.to_string(),
+                }));
+            }
+        }
+    }
+
+    fn send_text(&mut self, line: &[u8]) -> Result<(), ClientError> {
+        let options = self.options;
+        let (key, value) = options.key_and_value(line);
+        let headers = std::mem::take(&mut self.headers);
+        let shape = Shape {
+            key,
+            value,
+            headers: &headers,
+            age_ms: 0,
+        };
+        let topic = options.topic.as_deref().expect("only --keep-topic replaces it");
+        let sent = self.send(topic, options.partition, self.now_ms, &shape);
+        self.headers = headers;
+        sent
+    }
+
+    fn send_json(&mut self, line: &[u8]) -> Result<(), ClientError> {
+        let (options, number) = (self.options, self.line);
+        let parsed = match record_json::parse(line) {
+            Ok(Some(parsed)) => parsed,
+            Ok(None) => return Ok(()),
+            Err(error) => {
+                self.writing.finish()?;
+                return Err(ClientError::Refused(format!("line {number} is malformed: {error}")));
+            }
+        };
+        let Some(topic) = options.topic.as_deref().or(parsed.topic.as_deref()) else {
+            return Err(self.writing.refuse(number, "it names no topic for --keep-topic"));
+        };
+        let partition = match (options.keep_partition, parsed.partition) {
+            (true, None) => {
+                return Err(self
+                    .writing
+                    .refuse(number, "it names no partition for --keep-partition"));
+            }
+            (true, named) => named,
+            (false, _) => options.partition,
+        };
+        let timestamp_ms = (parsed.timestamp_ms.filter(|_| !options.new_timestamps)).unwrap_or(self.now_ms);
+        let own = parsed.headers.iter().map(|(name, value)| (&name[..], value.as_deref()));
+        let headers: Vec<_> = own.chain(self.headers.iter().copied()).collect();
+        let shape = Shape {
+            key: parsed.key.as_deref(),
+            value: parsed.value.as_deref(),
+            headers: &headers,
+            age_ms: self.now_ms.saturating_sub(timestamp_ms),
+        };
+        if self.topics.contains_key(topic) {
+            return self.send(topic, partition, timestamp_ms, &shape);
+        }
+        if topic.len() > TOPIC_BYTES_MAX || escaped(topic) != topic {
+            return Err(self.writing.refuse(number, "its topic is no valid name"));
+        }
+        let added = Cluster::connect(&self.target).and_then(|mut cluster| self.add_topic(&mut cluster, topic.into()));
+        added.map_err(|error| self.writing.refuse(number, error))?;
+        self.send(topic, partition, timestamp_ms, &shape)?;
+        // The user may not be allowed to write to this topic, and other topics would go on.
+        self.writing.finish()
+    }
+
+    fn send(
+        &mut self,
+        topic: &str,
+        partition: Option<i32>,
+        time_ms: i64,
+        shape: &Shape<'_>,
+    ) -> Result<(), ClientError> {
+        self.has_keys |= shape.key.is_some();
+        let mut record = Record::nullable(topic, shape.value).binary_headers(shape.headers);
+        record = shape.key.map_or(record, |key| record.key(key));
+        record = partition.map_or(record, |partition| record.partition(partition));
+        let (number, limits) = &self.topics[topic];
+        self.writing.write(self.line, *number, record.timestamp_ms(time_ms))?;
+        match limits.may_refuse(shape) {
+            true => self.writing.finish(),
+            false => Ok(()),
+        }
+    }
+}

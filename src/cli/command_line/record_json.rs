@@ -1,0 +1,243 @@
+//! A record as a line of JSON: what `consume --output json` writes and `produce --input json`
+//! reads.
+
+use std::borrow::Cow;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use millrace_client::consumer::Record;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::error::Category;
+use thiserror::Error;
+
+use crate::client::terminal::escaped;
+
+/// Bytes that an error keeps from each end of the parser's message, which can quote a value.
+const QUOTED_BYTES: usize = 150;
+/// The timestamp of a record that has none.
+const NO_TIMESTAMP: i64 = -1;
+
+/// Bytes that are not UTF-8 are null, and in Base64 in the field that follows.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct JsonRecord<'a> {
+    topic: Option<Cow<'a, str>>,
+    partition: Option<i32>,
+    offset: Option<i64>,
+    timestamp: Option<i64>,
+    key: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_base64: Option<String>,
+    #[serde(default, deserialize_with = "present")]
+    value: Option<Option<Cow<'a, str>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+    headers: Option<Vec<JsonHeader<'a>>>,
+}
+
+/// A name that is not UTF-8 has replacement characters in `key`, which is never null.
+#[derive(Serialize, Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "a header such as {\"key\": \"name\", \"value\": \"text\"}"
+)]
+struct JsonHeader<'a> {
+    key: Option<Cow<'a, str>>,
+    #[serde(default, deserialize_with = "present")]
+    value: Option<Option<Cow<'a, str>>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key_base64: Option<String>,
+}
+
+/// Tells a field that is null from one that is missing.
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(field: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(field).map(Some)
+}
+
+impl<'a> JsonRecord<'a> {
+    pub(super) fn of(record: &Record<'a>) -> Self {
+        let (key, key_base64) = encode(record.key());
+        let (value, value_base64) = encode(record.value());
+        Self {
+            topic: Some(record.topic().into()),
+            partition: Some(record.partition()),
+            offset: Some(record.offset()),
+            timestamp: Some(record.timestamp()),
+            key,
+            key_base64,
+            value: Some(value),
+            value_base64,
+            headers: Some(record.headers().map(JsonHeader::of).collect()),
+        }
+    }
+}
+
+impl<'a> JsonHeader<'a> {
+    fn of((name, value): (&'a [u8], Option<&'a [u8]>)) -> Self {
+        let (value, value_base64) = encode(value);
+        Self {
+            key: Some(String::from_utf8_lossy(name)),
+            value: Some(value),
+            value_base64,
+            key_base64: encode(Some(name)).1,
+        }
+    }
+
+    fn decode(self) -> Result<(Vec<u8>, Option<Vec<u8>>), JsonError> {
+        let name = match (self.key, decode("a header's key", None, self.key_base64)?) {
+            (Some(text), Some(name)) if text != String::from_utf8_lossy(&name) => {
+                Err(JsonError::Both("a header's key"))
+            }
+            (_, Some(name)) => Ok(name),
+            (Some(text), None) => Ok(text.into_owned().into_bytes()),
+            (None, None) => Err(JsonError::NoHeaderName),
+        };
+        Ok((
+            name?,
+            decode_required("a header's value", self.value, self.value_base64)?,
+        ))
+    }
+}
+
+/// Bytes as text, or else in Base64.
+fn encode(bytes: Option<&[u8]>) -> (Option<Cow<'_, str>>, Option<String>) {
+    match bytes.map(|b| str::from_utf8(b).map_err(|_| BASE64_STANDARD.encode(b))) {
+        None => (None, None),
+        Some(Ok(text)) => (Some(text.into()), None),
+        Some(Err(base64)) => (None, Some(base64)),
+    }
+}
+
+fn decode(
+    field: &'static str,
+    text: Option<Cow<'_, str>>,
+    base64: Option<String>,
+) -> Result<Option<Vec<u8>>, JsonError> {
+    match (text, base64) {
+        (Some(_), Some(_)) => Err(JsonError::Both(field)),
+        (None, Some(base64)) => (BASE64_STANDARD.decode(base64).map(Some)).map_err(|_| JsonError::Base64(field)),
+        (text, None) => Ok(text.map(|text| text.into_owned().into_bytes())),
+    }
+}
+
+/// A null value deletes its key from a compacted topic, so it has to be written out.
+fn decode_required(
+    field: &'static str,
+    text: Option<Option<Cow<'_, str>>>,
+    base64: Option<String>,
+) -> Result<Option<Vec<u8>>, JsonError> {
+    match (text, base64) {
+        (None, None) => Err(JsonError::Missing(field)),
+        (text, base64) => decode(field, text.flatten(), base64),
+    }
+}
+
+/// What a line says of a record.
+#[derive(PartialEq, Eq, Debug, Default)]
+pub(super) struct Parsed {
+    pub(super) topic: Option<String>,
+    pub(super) partition: Option<i32>,
+    pub(super) timestamp_ms: Option<i64>,
+    pub(super) key: Option<Vec<u8>>,
+    pub(super) value: Option<Vec<u8>>,
+    pub(super) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+/// Why a line is no record.
+#[derive(PartialEq, Eq, Debug, Error)]
+pub(super) enum JsonError {
+    #[error("it has zero bytes, as UTF-16 does: convert the input with `iconv -f UTF-16LE -t UTF-8`")]
+    ZeroBytes,
+    #[error("byte {position} is not UTF-8: convert the input with `iconv`, or put binary data into value_base64")]
+    NotUtf8 { position: usize },
+    #[error("each line must be one JSON object, such as {{\"key\": \"k\", \"value\": \"v\"}}")]
+    NoObject,
+    #[error("it ends in the middle of the object: the input is cut off, or it needs `jq -c` to have one object a line")]
+    Incomplete,
+    #[error("{reason} at column {column}")]
+    Invalid { reason: String, column: usize },
+    #[error("{0} is given both as text and in Base64: remove one of them")]
+    Both(&'static str),
+    #[error("{0} is not valid Base64 (the standard alphabet, with padding)")]
+    Base64(&'static str),
+    #[error("{0} is missing: write \"value\": null if it has none")]
+    Missing(&'static str),
+    #[error("a header has no key")]
+    NoHeaderName,
+}
+
+/// Reads a line. `None` if it is blank.
+pub(super) fn parse(line: &[u8]) -> Result<Option<Parsed>, JsonError> {
+    if line.contains(&0) {
+        return Err(JsonError::ZeroBytes);
+    }
+    let line = str::from_utf8(line).map_err(|error| JsonError::NotUtf8 {
+        position: error.valid_up_to() + 1,
+    })?;
+    match line.trim_start().chars().next() {
+        None => return Ok(None),
+        Some('{') => {}
+        // Serde would take the elements of a list for the fields in their order.
+        Some(_) => return Err(JsonError::NoObject),
+    }
+    let json: JsonRecord<'_> = serde_json::from_str(line).map_err(|error| invalid(&error))?;
+    let headers = json.headers.into_iter().flatten().map(JsonHeader::decode);
+    Ok(Some(Parsed {
+        topic: json.topic.map(Cow::into_owned),
+        partition: json.partition,
+        timestamp_ms: json.timestamp.filter(|timestamp| *timestamp != NO_TIMESTAMP),
+        key: decode("the key", json.key, json.key_base64)?,
+        value: decode_required("the value", json.value, json.value_base64)?,
+        headers: headers.collect::<Result<_, _>>()?,
+    }))
+}
+
+fn invalid(error: &serde_json::Error) -> JsonError {
+    if error.classify() == Category::Eof {
+        return JsonError::Incomplete;
+    }
+    // The parser sees one line at a time, so its line number is always 1.
+    let message = error.to_string();
+    let message = message.rsplit_once(" at line ").map_or(&*message, |(reason, _)| reason);
+    let head = message.floor_char_boundary(QUOTED_BYTES);
+    let tail = message.ceil_char_boundary(message.len().saturating_sub(QUOTED_BYTES));
+    let reason = match head < tail {
+        true => format!("{}…{}", &message[..head], &message[tail..]),
+        false => message.to_owned(),
+    };
+    JsonError::Invalid {
+        reason: escaped(&reason).into_owned(),
+        column: error.column(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn null_empty_and_binary_fields_stay_apart() {
+        let line = br#"{"key": "", "value": null, "timestamp": -1, "headers": [{"key": "a", "value": ""},
+            {"key": "a", "value": null}, {"key": "\ufffd", "key_base64": "/w==", "value_base64": "/g=="}]}"#;
+        let expected = Parsed {
+            key: Some(vec![]),
+            headers: vec![
+                (b"a".into(), Some(vec![])),
+                (b"a".into(), None),
+                (vec![255], Some(vec![254])),
+            ],
+            ..Parsed::default()
+        };
+        assert_eq!(parse(line), Ok(Some(expected)));
+        assert_eq!(parse(b" \t"), Ok(None));
+    }
+
+    #[test]
+    fn an_error_quotes_little_and_no_control_characters() {
+        let line = format!(r#"{{"\u001b{}": 1}}"#, "é".repeat(10_000));
+        let message = parse(line.as_bytes()).expect_err("an unknown field").to_string();
+        assert!(message.starts_with(r"unknown field `\u001bé"), "{message}");
+        assert!(message.len() < 400 && message.contains("`value_base64`"), "{message}");
+    }
+}
