@@ -17,7 +17,7 @@ const LOOKED_AT_ONCE: usize = 1_000;
 /// Committed offsets that are reported one by one.
 pub(super) const COMMITS_MAX: usize = 5_000;
 /// Bytes of a group's id that are shown, as many as a topic's name may have.
-const GROUP_ID_MAX: usize = 249;
+pub(super) const GROUP_ID_MAX: usize = 249;
 
 /// Partitions of share groups whose state is asked for. Further ones count as without lag.
 pub(super) const SHARED_MAX: usize = 10_000;

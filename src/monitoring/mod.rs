@@ -45,6 +45,8 @@ use millrace_engine::sync::{Budget, concurrently};
 use rustix::thread::sched_setaffinity;
 use thiserror::Error;
 
+#[doc(hidden)]
+pub use self::console::formats;
 pub use self::monitor::Monitor;
 use self::{
     console::{Console, Visitor},

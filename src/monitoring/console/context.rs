@@ -26,6 +26,7 @@ use super::{
     topic::TopicReplicas,
     topics::TopicSums,
     transactions::TransactionCopy,
+    unread::Unread,
 };
 use crate::{
     kafka::service::Service,
@@ -38,7 +39,9 @@ use crate::{
 const MEMORY_DIVISOR: u64 = 32;
 /// What it may use in any case: enough to decompress a large batch.
 const MEMORY_MIN: u64 = 32 << 20;
-/// Longest wait for that memory.
+/// Responses that browsers have yet to read take that divided by this, in addition.
+const UNREAD_DIVISOR: u64 = 2;
+/// Longest wait for memory.
 const MEMORY_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Answers a question of this node or another one.
@@ -52,6 +55,7 @@ pub(in crate::monitoring) struct Console {
     pub(super) monitor: Monitor,
     pub(super) respond: Responder,
     memory: Rc<Budget>,
+    unread: Unread,
     pub(super) unsent: Unsent,
     /// One reader of records at a time.
     pub(super) browsing: Rc<Budget>,
@@ -83,6 +87,7 @@ impl Console {
             monitor,
             respond,
             memory: Budget::new((memory / MEMORY_DIVISOR).max(MEMORY_MIN)),
+            unread: Unread::default(),
             unsent: Unsent::default(),
             browsing: Budget::new(1),
             replicas: Replicas::default(),
@@ -118,7 +123,20 @@ impl Console {
             )));
         }
         let permit = tokio::time::timeout(MEMORY_PATIENCE, self.memory.acquire(bytes)).await;
-        permit.map_err(|_| Failure::unavailable(format!("the console of node {me} is busy: try again in a moment")))
+        permit.map_err(|_| self.busy())
+    }
+
+    /// Lets a response wait for its browser, unless too many bytes do.
+    pub(super) fn admit(&self, response: Bytes) -> Reply {
+        let limit = self.memory.usage().limit / UNREAD_DIVISOR;
+        self.unread.admit(response, limit).ok_or_else(|| self.busy())
+    }
+
+    fn busy(&self) -> Failure {
+        Failure::unavailable(format!(
+            "the console of node {} is busy: try again in a moment",
+            self.me.0
+        ))
     }
 
     /// Runs work on a shard at background priority. The work runs to its end even if the shard takes

@@ -113,7 +113,7 @@ fn requests(earlier: &Sample, later: &Sample) -> Vec<Requests> {
 /// The replicas with the most traffic, by name.
 fn busiest(viewer: &Viewer, mut replicas: Vec<(&Replica, &Log)>, count: usize) -> Vec<Partition> {
     if replicas.len() > count {
-        // Without rates, what they ever had decides.
+        // Without rates, the size decides.
         let traffic = |(replica, log): &(&Replica, &Log)| {
             let rate = replica
                 .rates

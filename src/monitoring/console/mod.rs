@@ -10,6 +10,7 @@ mod context;
 mod coordinators;
 mod cores;
 pub(super) mod files;
+pub mod formats;
 mod group;
 mod group_copies;
 mod group_lag;
@@ -32,6 +33,7 @@ mod state;
 mod topic;
 mod topics;
 mod transactions;
+mod unread;
 mod viewer;
 
 pub(super) use self::{

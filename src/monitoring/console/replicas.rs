@@ -72,7 +72,7 @@ pub(super) struct Log {
 
 /// Replicas of the shards that have responded.
 pub(super) struct Collected {
-    replicas: Vec<Replica>,
+    by_core: Vec<Vec<Replica>>,
     silent_cores: Vec<usize>,
     _memory: Permit,
 }
@@ -80,7 +80,7 @@ pub(super) struct Collected {
 impl Collected {
     /// The replicas that are on their core, with their logs.
     pub(super) fn logs(&self) -> impl Iterator<Item = (&Replica, &Log)> {
-        (self.replicas.iter()).filter_map(|replica| Some((replica, replica.log.as_ref()?)))
+        (self.by_core.iter().flatten()).filter_map(|replica| Some((replica, replica.log.as_ref()?)))
     }
 
     /// Encodes an answer that was computed from these replicas.
@@ -187,8 +187,8 @@ async fn collect(
     placed: impl Iterator<Item = (PartitionKey, ShardId)>,
     count_max: usize,
 ) -> Result<Collected, Failure> {
-    // The lists of the shards are joined at the end, and each replica leaves its counters behind.
-    let bytes_each = 2 * size_of::<Replica>() + size_of::<(PartitionKey, Earlier)>();
+    // Each replica leaves its counters behind, for the next rates.
+    let bytes_each = size_of::<Replica>() + size_of::<(PartitionKey, Earlier)>();
     let memory = console.reserve((count_max * bytes_each) as u64).await?;
     // The lists are made here, so that the shards neither allocate nor touch new pages.
     let mut by_core = vec![Vec::new(); console.monitor.services.shards()];
@@ -211,16 +211,18 @@ async fn collect(
             .map_err(|_| core)
     };
     let mut collected = Collected {
-        replicas: Vec::new(),
+        by_core: Vec::new(),
         silent_cores: Vec::new(),
         _memory: memory,
     };
     for copied in concurrently(usize::MAX, wanted.map(copy)).await {
         match copied {
-            Ok((at, some)) => collected.replicas.extend(some.into_iter().map(|replica| Replica {
-                rates: console.replicas.rates(&replica, at),
-                ..replica
-            })),
+            Ok((at, mut some)) => {
+                for replica in &mut some {
+                    replica.rates = console.replicas.rates(replica, at);
+                }
+                collected.by_core.push(some);
+            }
             Err(core) => collected.silent_cores.push(core),
         }
     }

@@ -35,6 +35,10 @@ pub(in crate::monitoring) fn start(monitor: Monitor) -> Rc<Console> {
 
 /// Responds to a browser.
 pub(in crate::monitoring) async fn get(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &str) -> Reply {
+    console.admit(route(console, visitor, path, raw_query).await?)
+}
+
+async fn route(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &str) -> Reply {
     if path == "/console/state" {
         return state::of_node(console, visitor).await;
     }

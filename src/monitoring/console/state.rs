@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     monitoring::{
-        group_report::{GroupReport, Groups},
+        group_report::{GROUP_ID_MAX, GroupReport, Groups},
         metrics::{Reports, coordinator},
         page::{BUCKETS_US, counts},
         process,
@@ -256,7 +256,7 @@ fn cluster<'a>(
     });
     // As ListGroups decides.
     let lists_all = viewer.may(Operation::Describe, ResourceType::Cluster, CLUSTER);
-    let is_listed = |group: &&GroupReport| lists_all || viewer.may(Operation::Describe, ResourceType::Group, &group.id);
+    let is_listed = |group: &&GroupReport| lists_all || may_describe(viewer, group);
     let listed = groups.map(|groups| groups.all.iter().filter(is_listed).collect::<Vec<_>>());
     let group_count = match &listed {
         Some(listed) => listed.len(),
@@ -279,11 +279,15 @@ fn cluster<'a>(
     }
 }
 
+/// An id that was shortened cannot be compared with the ACLs.
+fn may_describe(viewer: &Viewer, group: &GroupReport) -> bool {
+    let is_whole = group.id.len() <= GROUP_ID_MAX;
+    !viewer.is_restricted() || is_whole && viewer.may(Operation::Describe, ResourceType::Group, &group.id)
+}
+
 /// Rows for the groups whose members and offsets the viewer may describe.
 fn most_behind(groups: &[&GroupReport], viewer: &Viewer) -> Vec<Group> {
-    let described = groups
-        .iter()
-        .filter(|group| viewer.may(Operation::Describe, ResourceType::Group, &group.id));
+    let described = groups.iter().filter(|group| may_describe(viewer, group));
     let listed = described.take(GROUPS_MAX).map(|group| Group {
         id: group.id.to_string(),
         group_type: group.group_type,

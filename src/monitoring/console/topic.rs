@@ -26,6 +26,7 @@ use super::{
     viewer::Viewer,
 };
 use crate::{
+    config::units,
     kafka::common::configs::{self, Effective},
     replication::calls::CallKind,
     shard::view::View,
@@ -222,7 +223,7 @@ impl From<Effective> for Setting {
         let value = (!is_secret).then_some(effective.value);
         Self {
             name,
-            readable: None,
+            readable: value.as_deref().and_then(|value| units::readable(name, value)),
             value,
             is_secret,
             source: match effective.source {

@@ -8,6 +8,7 @@
 
 pub mod answers;
 mod calls;
+mod console;
 mod memory_journal;
 mod modern_group_record;
 mod share_state;
@@ -132,6 +133,11 @@ pub const TARGETS: &[Target] = &[
         name: "peer",
         run: peer,
         seeds: peer_seeds,
+    },
+    Target {
+        name: "console",
+        run: console::run,
+        seeds: console::seeds,
     },
     Target {
         name: "calls",

@@ -1,0 +1,73 @@
+//! The formats that the consoles of two nodes exchange, listed for golden tests and for the fuzzer.
+
+use bytes::Bytes;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    cores::NodeCores,
+    history::NodeHistory,
+    overview::NodeSummary,
+    parts::{Request, Response},
+    questions::Question,
+    replicas::{Ends, Partial},
+    topic::TopicReplicas,
+    topics::TopicSums,
+};
+
+/// A kind of question or answer in JSON.
+#[derive(Debug)]
+pub struct Format {
+    /// Messages that every later version must read and write unchanged, one per line.
+    pub golden: &'static str,
+    /// Decodes a message and encodes it again, unless it is refused.
+    pub rewrite: fn(&[u8]) -> Option<Vec<u8>>,
+}
+
+fn rewrite<T: Serialize + DeserializeOwned>(message: &[u8]) -> Option<Vec<u8>> {
+    serde_json::to_vec(&serde_json::from_slice::<T>(message).ok()?).ok()
+}
+
+macro_rules! format_of {
+    ($message:ty, $file:literal) => {
+        Format {
+            golden: include_str!(concat!("golden/", $file, ".jsonl")),
+            rewrite: rewrite::<$message>,
+        }
+    };
+}
+
+/// All of them.
+pub const FORMATS: &[Format] = &[
+    format_of!(Question, "question"),
+    format_of!(Partial<Ends>, "high_watermarks"),
+    format_of!(Partial<NodeSummary>, "summary"),
+    format_of!(NodeHistory, "history"),
+    format_of!(NodeCores, "cores"),
+    format_of!(Partial<TopicSums>, "topics"),
+    format_of!(Partial<TopicReplicas>, "topic"),
+];
+
+/// Decodes the payload of a call as a request and as a response, and encodes each again.
+#[must_use]
+pub fn rewrite_payload(payload: &Bytes) -> [Option<Bytes>; 2] {
+    [
+        Request::decode(payload.clone()).map(|request| request.encode()),
+        Response::decode(payload.clone()).map(|response| response.encode()),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_messages_are_read_and_written_unchanged() {
+        for format in FORMATS {
+            assert!(!format.golden.is_empty());
+            for line in format.golden.lines() {
+                let written = (format.rewrite)(line.as_bytes()).map(String::from_utf8);
+                assert_eq!(written, Some(Ok(line.to_owned())));
+            }
+        }
+    }
+}
