@@ -2,7 +2,7 @@
 
 It has three nodes in three racks. Node 1 has two cores, and node 3 has no `admin.listen`. Clients and
 viewers are `User:ANONYMOUS`, and may use every resource that has no ACL: see `ConsoleCluster.limit`.
-A test that stops a node comes last in its module, or starts it again.
+Tests may run in any order, so one that stops a node takes `own_console_cluster`.
 """
 
 import json
@@ -58,11 +58,20 @@ class ConsoleCluster(Cluster):
             created.result(30)
 
 
-@pytest.fixture(scope="module")
-def console_cluster():
+def running():
     cluster = ConsoleCluster()
     try:
         cluster.start_all()
         yield cluster
     finally:
         cluster.cleanup()
+
+
+@pytest.fixture(scope="module")
+def console_cluster():
+    yield from running()
+
+
+@pytest.fixture
+def own_console_cluster():
+    yield from running()

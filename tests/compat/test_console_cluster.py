@@ -8,31 +8,40 @@ import pytest
 from cluster import free_ports
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import NewTopic
-from console_cluster import console_cluster  # noqa: F401
+from console_cluster import console_cluster, own_console_cluster  # noqa: F401
+from test_command_line import run, wait
 from test_monitoring import get
+from test_security import ADMIN, AUTHORIZER, certificates, client, command_config, get_by_tls, start  # noqa: F401
 
 # Records in the partitions of "orders".
 RECORDS = [10, 20, 30]
 
 
-@pytest.fixture(scope="module")
-def cluster(console_cluster):  # noqa: F811
-    cluster = console_cluster
+def filled(cluster):
     cluster.create("orders", 3, **{"retention.ms": 3_600_000})
-    cluster.create("Order-notes", 3, 1, **{"min.insync.replicas": 1})
+    admin, notes = cluster.admin(), NewTopic("Order-notes", 3, replica_assignment=[[1], [2], [3]])
+    admin.create_topics([notes])["Order-notes"].result(30)
+    cluster.create("busy", 3)
     cluster.create("secret", 5)
     producer = Producer({"bootstrap.servers": cluster.bootstrap})
     for partition, count in enumerate(RECORDS):
         for _ in range(count):
             producer.produce("orders", b"x" * 100, partition=partition)
         producer.produce("Order-notes", b"x", partition=partition)
-    producer.produce("secret", b"x" * 500_000)
+    producer.produce("secret", b"x" * 900_000)
     assert producer.flush(60) == 0
     cluster.limit("TOPIC", "secret")
+    # It exists only after a test has used a group.
+    cluster.limit("TOPIC", "__consumer_offsets")
     cluster.limit("TOPIC", "Order-notes", "DESCRIBE")
     for at in (1, 2):
-        cluster.until("topics", lambda found: found["total"] == 2, at)
+        cluster.until("topics", lambda found: found["total"] == 3, at)
     return cluster
+
+
+@pytest.fixture(scope="module")
+def cluster(console_cluster):  # noqa: F811
+    return filled(console_cluster)
 
 
 def names(found):
@@ -42,24 +51,24 @@ def names(found):
 @pytest.mark.parametrize("at", [1, 2])
 def test_any_node_shows_all_nodes_and_counts_no_hidden_topic(cluster, at):
     found = cluster.until("overview", lambda found: not found["problems"] and found["bytes"] > 3 * 100 * sum(RECORDS), at)
-    assert (found["me"], found["topics"], found["partitions"], found["offline"]) == (at, 2, 6, 0)
+    assert (found["me"], found["topics"], found["partitions"], found["offline"]) == (at, 3, 9, 0)
     assert found["viewer"] == {"principal": "User:ANONYMOUS", "is_restricted": True}
     assert found["racks"] == [{"name": f"rack-{n}", "nodes": [n]} for n in (1, 2, 3)]
     assert [(n["id"], n["state"], n["cores"], n["address"]) for n in found["nodes"]] == [
         (node.number, "up", node.cores, f"127.0.0.1:{node.port}") for node in cluster.nodes]
-    assert [sum(node[key] for node in found["nodes"]) for key in ("leads", "replicas")] == [6, 12]
-    assert found["bytes"] < 500_000
+    assert [sum(node[key] for node in found["nodes"]) for key in ("leads", "replicas")] == [9, 21]
+    assert found["bytes"] < 3 * 900_000
 
 
 def test_topics_have_the_sums_of_all_leaders_and_are_sorted_and_paged(cluster):
-    found = cluster.until("topics", lambda found: [row["records"] for row in found["rows"]] == [3, sum(RECORDS)])
+    found = cluster.until("topics", lambda found: [row["records"] for row in found["rows"]] == [3, sum(RECORDS)], filter="order")
     assert [(row["name"], row["partitions"], row["replicas"], row["is_partial"]) for row in found["rows"]] == [
         ("Order-notes", 3, 1, False), ("orders", 3, 3, False)]
-    assert names(cluster.until("topics", sort="bytes", order="desc")) == ["orders", "Order-notes"]
+    assert names(cluster.until("topics", filter="order", sort="bytes", order="desc")) == ["orders", "Order-notes"]
     second = cluster.get("topics", filter="ORDER", offset=1, limit=1)
-    assert (names(second), second["total"], second["matching"]) == (["orders"], 2, 2)
+    assert (names(second), second["total"], second["matching"]) == (["orders"], 3, 2)
     none = cluster.get("topics", filter="secret")
-    assert (names(none), none["total"], none["matching"]) == ([], 2, 0)
+    assert (names(none), none["total"], none["matching"]) == ([], 3, 0)
 
 
 def test_a_topic_has_its_replicas_and_settings(cluster):
@@ -71,6 +80,7 @@ def test_a_topic_has_its_replicas_and_settings(cluster):
     settings = {setting["name"]: (setting["value"], setting["source"]) for setting in found["settings"]}
     assert [settings[name] for name in ("retention.ms", "min.insync.replicas", "cleanup.policy")] == [
         ("3600000", "topic"), ("2", "static"), ("delete", "default")]
+    assert [setting["readable"] for setting in found["settings"] if setting["name"] == "retention.ms"] == ["1h"]
     for sort in ("records", "partition"):
         last = cluster.until("topic", name="orders", sort=sort, order="desc", limit=2)
         assert ([row["records"] for row in last["rows"]], last["records"]) == ([30, 20], sum(RECORDS))
@@ -80,11 +90,13 @@ def test_acls_hide_topics_and_settings_on_every_route(cluster):
     assert cluster.request("topic", name="secret") == (403, 'an ACL must allow User:ANONYMOUS to describe topic "secret"\n')
     notes = cluster.get("topic", name="Order-notes")
     assert (notes["settings"], notes["may_read"]) == (None, False) and "describe the settings of" in notes["settings_hidden"]
-    for node in cluster.until("cores", lambda found: "secret" not in json.dumps(found))["nodes"]:
-        assert sum(core["replicas"] for core in node["cores"]) == len(node["partitions"]) == 4
+    cores = cluster.until("cores", lambda found: all(all(node["cores"]) and node["partitions"] for node in found["nodes"]))
+    assert "secret" not in json.dumps(cores)
+    for node in cores["nodes"]:
+        assert sum(core["replicas"] for core in node["cores"]) == len(node["partitions"]) == 7
     state = cluster.until("state", lambda found: found["cluster"] and all(found["cores"]))
     assert "secret" not in json.dumps(state) and "orders" in json.dumps(state)
-    assert (sum(core["partitions"] for core in state["cores"]), state["cluster"]["topics_left_out"]) == (4, 0)
+    assert (sum(core["partitions"] for core in state["cores"]), state["cluster"]["topics_left_out"]) == (7, 0)
 
 
 @pytest.mark.parametrize(("route", "status", "reason"), [
@@ -107,19 +119,18 @@ def test_errors_are_sentences(cluster, route, status, reason):
 
 def test_charts_have_what_happened_before_they_were_opened(cluster):
     producer = Producer({"bootstrap.servers": cluster.bootstrap})
-    cluster.create("busy", 3)
 
     def after_some_records(holds):
         def check(found):
             for partition in range(3):
-                producer.produce("busy", b"x" * 1_000, partition=partition)
+                producer.produce("busy", b"x" * 200, partition=partition)
             assert producer.flush(60) == 0
             return holds(found)
 
         return check
 
     busy = cluster.until("topics", after_some_records(lambda found: found["rows"] and found["rows"][0]["records_in"]), filter="busy")
-    assert 1_000 < busy["rows"][0]["bytes_in"] / busy["rows"][0]["records_in"] < 1_200
+    assert 200 < busy["rows"][0]["bytes_in"] / busy["rows"][0]["records_in"] < 300
     found = cluster.until("history", after_some_records(lambda found: all(any(node["records_in"]) for node in found["nodes"])))
     times, total = found["times"], found["cluster"]
     assert times == list(range(times[0], times[-1] + 1, 5_000)) and abs(times[-1] - found["at_ms"]) < 30_000
@@ -140,10 +151,11 @@ def test_a_normal_join_is_no_error(cluster):
     # The first of two requests gets MEMBER_ID_REQUIRED.
     found = cluster.until("cores", lambda found: sum(api["count"] for api in joins(found)) >= 2)
     assert "MemberIdRequired" not in json.dumps(found)
-    cluster.until("overview", lambda found: found["bytes_out"])
+    cluster.until("history", lambda found: any(found["cluster"]["bytes_out"]))
 
 
-def test_a_paused_node_and_a_killed_node_are_named_and_the_rest_is_shown(cluster):
+def test_a_paused_node_and_a_killed_node_are_named_and_the_rest_is_shown(own_console_cluster):  # noqa: F811
+    cluster = filled(own_console_cluster)
     cluster.node(3).signal(signal.SIGSTOP)
     found = cluster.until("topics", missing=[3], filter="notes")
     assert found["unanswered"][0]["reason"] in ("node 3 has not responded in 1.5 s", "node 3 is down")
@@ -190,3 +202,35 @@ def test_an_answer_larger_than_a_call_arrives_in_parts(make_cluster):
     cluster.wait("all replicas are shown", is_complete, 60)
     assert [(row["topic"], row["partition"]) for row in shown] == [(name, partition) for partition in range(3_000)]
     assert len(json.dumps(shown, separators=",:")) > 1 << 20
+
+
+def test_a_viewer_with_a_password_has_the_rights_of_that_user(make_broker, certificates, tmp_path):  # noqa: F811
+    (port,) = free_ports(1)
+    broker = start(make_broker, "SASL_SSL", ssl_keystore_location=certificates / "broker.pem", authorizer_class_name=AUTHORIZER,
+                   super_users="User:admin", admin_listen=f"127.0.0.1:{port}", admin_security_protocol="SASL_SSL")
+    as_admin = command_config(tmp_path, client(broker, certificates, **ADMIN))
+    run(broker, "user", "add", "alice", *as_admin, input="a\n")
+    for topic in ("open", "secret"):
+        run(broker, "topic", "create", topic, *as_admin)
+    for resource in (["--cluster"], ["--topic", "open"]):
+        run(broker, "acl", "add", "--user", "alice", "--operation", "describe", *resource, *as_admin)
+
+    def seen_by(login, route):
+        return get_by_tls(certificates, port, f"/console/{route}", login)[1]
+
+    for route in ("topics", "cores", "state"):
+        assert get_by_tls(certificates, port, f"/console/{route}", None)[0] == 401
+        wait("all is shown", lambda route=route: '"secret"' in seen_by("admin:admin:secret", route))
+        # The second viewer asks while what was collected for the first is still shared.
+        of_admin, of_alice = seen_by("admin:admin:secret", route), seen_by("alice:a", route)
+        assert ("super.users" in of_admin) == (route != "topics"), of_admin
+        assert '"secret"' not in of_alice and "super.users" not in of_alice, of_alice
+        wait("her topic is shown", lambda route=route: '"open"' in seen_by("alice:a", route))
+
+
+def test_a_stranger_sees_no_settings_where_clients_must_log_in(make_broker, tmp_path):
+    (port,) = free_ports(1)
+    broker = start(make_broker, "SASL_PLAINTEXT", admin_listen=f"127.0.0.1:{port}")
+    run(broker, "topic", "create", "orders", *command_config(tmp_path, client(broker, **ADMIN)))
+    found = json.loads(get(port, "/console/topic?name=orders")[1])
+    assert (found["settings"], found["may_read"]) == (None, False) and "must log in" in found["settings_hidden"]
