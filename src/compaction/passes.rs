@@ -24,7 +24,7 @@ const RETRY_MS: i64 = 60_000;
 pub(super) async fn round<P: Platform>(replicas: &Replicas<P>) -> bool {
     let context = &replicas.replication.context;
     let mut round = Round::default();
-    for some in replicas.all().chunks(LOOKED_AT_ONCE) {
+    for some in replicas.all().await.chunks(LOOKED_AT_ONCE) {
         for (slot, topic) in some.iter().filter_map(|key| replicas.compacted(key)) {
             let horizon = replicas.horizon(&slot);
             let mut config = schedule::config(&topic, horizon);

@@ -3,13 +3,17 @@
 use std::{cell::RefCell, rc::Rc};
 
 use millrace_cluster::metadata::{COMPACTION_LEVEL, Image, NodeId, PartitionImage};
-use millrace_engine::{Offset, PartitionKey, PartitionMap};
+use millrace_engine::{Offset, PartitionKey, PartitionMap, host::Host};
 
 use super::horizon::{Exchange, Horizon, Report, Standing};
 use crate::{
     config::TopicSettings,
     replication::{Replication, services::Platform, slot::Slot},
 };
+
+/// Partitions whose policy is looked up before other tasks run. After a change of a default, each
+/// lookup reads its topic's settings again.
+const FILTERED_AT_ONCE: usize = 64;
 
 /// What is remembered of one replica.
 #[derive(Default)]
@@ -55,12 +59,20 @@ impl<P: Platform> Replicas<P> {
     }
 
     /// All partitions that are to be compacted, in a repeatable order. Forgets the others.
-    pub(super) fn all(&self) -> Vec<PartitionKey> {
+    pub(super) async fn all(&self) -> Vec<PartitionKey> {
+        let context = &self.replication.context;
         let is_compacted = |key: &PartitionKey| self.compacted(key).is_some();
-        self.notes.borrow_mut().retain(|key, _| is_compacted(key));
-        let partitions = self.replication.context.engine.partitions();
-        let mut keys: Vec<PartitionKey> = partitions.iter().map(|p| p.key).filter(is_compacted).collect();
+        let here: Vec<PartitionKey> = context.engine.partitions().iter().map(|p| p.key).collect();
+        let mut keys = Vec::new();
+        for (n, some) in here.chunks(FILTERED_AT_ONCE).enumerate() {
+            if n > 0 {
+                context.host.yield_now().await;
+            }
+            keys.extend(some.iter().copied().filter(is_compacted));
+        }
         keys.sort_unstable();
+        // A partition may have become compacted since it was looked at.
+        (self.notes.borrow_mut()).retain(|key, _| keys.binary_search(key).is_ok() || is_compacted(key));
         keys
     }
 

@@ -44,7 +44,7 @@ fn respond<P: Platform>(replicas: &Replicas<P>, key: PartitionKey, request: &[u8
 
 /// Reports once for each follower on this shard.
 pub(super) async fn send_all<P: Platform>(replicas: &Replicas<P>) {
-    for some in replicas.all().chunks(REPORTS_AT_ONCE) {
+    for some in replicas.all().await.chunks(REPORTS_AT_ONCE) {
         concurrently(some.len(), some.iter().map(|key| send(replicas, *key))).await;
         replicas.replication.context.host.yield_now().await;
     }
