@@ -5,7 +5,7 @@
 
 use millrace_cluster::metadata::{ConfigResource, Image, NodeId};
 
-use super::{entries::TopicSettings, registry::find_topic_setting, static_settings::StaticSettings};
+use super::{registry::find_topic_setting, static_settings::StaticSettings, topic_entries::TopicSettings};
 
 /// The value of a broker setting in the metadata: that of `node`, or else that of all brokers.
 #[must_use]

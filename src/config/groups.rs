@@ -14,8 +14,8 @@ use millrace_cluster::{
 };
 
 use super::{
+    choices::{GroupAssignor, GroupMigration},
     dynamic::dynamic_value,
-    entries::{GroupAssignor, GroupMigration},
     group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, OFFSET_RESET, bounds_of},
     registry::{Entry, Scope, find_group_setting},
     static_settings::StaticSettings,

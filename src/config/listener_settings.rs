@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    entries::SaslMechanism,
+    choices::SaslMechanism,
     errors::ConfigError,
     kafka_names::{Meaning, elements, meaning, of_listener},
     listeners::{self, Addresses},

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::{entries::SecurityProtocol, kafka_names::elements};
+use super::{choices::SecurityProtocol, kafka_names::elements};
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";

@@ -1,10 +1,11 @@
 //! Settings of brokers, topics and groups.
 //!
-//! One table, `entries.rs`, makes the registry that text is checked against, the typed structs that
-//! the broker's code reads, and the reference for users. [`Sources`] collects what file,
-//! environment and command line say; [`StaticSettings`] is what counts of it. Names are Kafka's
-//! where Kafka has the setting; its other names are in `kafka_names.rs`. `group_entries.rs` is the
-//! table of group settings, and [`GroupSources`] combines them with the broker's.
+//! The tables in `entries.rs` and `topic_entries.rs` make the registry that text is checked against,
+//! the typed structs that the broker's code reads, and the reference for users. `choices.rs` has
+//! their enums. [`Sources`] collects what file, environment and command line say;
+//! [`StaticSettings`] is what counts of it. Names are Kafka's where Kafka has the setting; its other
+//! names are in `kafka_names.rs`. `group_entries.rs` is the table of group settings, and
+//! [`GroupSources`] combines them with the broker's.
 //!
 //! `sources.rs` reads `files.rs` (TOML, and Java's properties), `value.rs` parses and
 //! `suggestions.rs` finds the name that was meant. `listeners.rs` understands Kafka's `listeners`,
@@ -14,6 +15,7 @@
 //! prints times and sizes. What clients need too is in [`millrace_net::settings`].
 
 mod alterable;
+mod choices;
 mod dynamic;
 mod entries;
 mod errors;
@@ -30,17 +32,19 @@ mod sources;
 mod static_settings;
 mod suggestions;
 mod tls;
+mod topic_entries;
 pub mod units;
 mod value;
 
 pub use alterable::Alterable;
 pub(crate) use alterable::{AlterableWith, check_defaults};
-pub(crate) use dynamic::dynamic_value;
-pub use entries::{
-    AdminProtocol, AuthorizerClass, BrokerSettings, CleanupPolicy, CompressionType, Durability, GroupAssignor,
-    GroupMigration, LocalSocketUsers, LogFormat, MEMORY_MIN, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol,
-    ShardPlacement, SslClientAuth, TimestampType, TlsVersion, TopicSettings,
+pub use choices::{
+    AdminProtocol, AuthorizerClass, CleanupPolicy, CompressionType, Durability, GroupAssignor, GroupMigration,
+    LocalSocketUsers, LogFormat, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement,
+    SslClientAuth, TimestampType, TlsVersion,
 };
+pub(crate) use dynamic::dynamic_value;
+pub use entries::{BrokerSettings, MEMORY_MIN};
 pub use errors::{ConfigError, Origin};
 pub use files::read_properties;
 pub use group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
@@ -49,4 +53,5 @@ pub use millrace_net::settings::stores::StoreError;
 pub use reference::{as_json, as_toml, for_terminal};
 pub use sources::Sources;
 pub use static_settings::StaticSettings;
+pub use topic_entries::TopicSettings;
 pub use value::{ByteSize, Decimal, Kind};

@@ -1,9 +1,10 @@
 //! The registry of settings, and the macros that make it, with documentation and typed structs,
-//! from one table (`entries.rs`).
+//! from tables (`entries.rs`, `topic_entries.rs`).
 
 use super::{
-    entries::{BROKER, TOPIC},
+    entries::BROKER,
     group_entries::{GROUP, check_text},
+    topic_entries::TOPIC,
     value::Kind,
 };
 

@@ -351,7 +351,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::config::{entries::SslClientAuth, registry::broker_settings};
+    use crate::config::{choices::SslClientAuth, registry::broker_settings};
 
     /// Settings given in a file, in the environment and on the command line.
     type Layers<'a> = [&'a [(&'a str, &'a str)]; 3];

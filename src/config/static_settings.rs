@@ -4,8 +4,10 @@
 use std::{collections::BTreeMap, fmt};
 
 use super::{
-    entries::{AdminProtocol, BrokerSettings, SecurityProtocol, TopicSettings},
+    choices::{AdminProtocol, SecurityProtocol},
+    entries::BrokerSettings,
     registry::{Entry, Scope, find_broker_setting, find_topic_setting},
+    topic_entries::TopicSettings,
 };
 
 /// Broker settings from file, environment and command line, as checked text. DescribeConfigs
@@ -190,7 +192,7 @@ mod tests {
 
     use super::*;
     use crate::config::{
-        entries::{CleanupPolicy, CompressionType},
+        choices::{CleanupPolicy, CompressionType},
         registry::{broker_settings, topic_settings},
         value::{ByteSize, Kind},
     };

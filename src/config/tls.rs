@@ -5,7 +5,7 @@ use millrace_net::{
     settings::stores::{StoreError, key_store, source},
 };
 
-use super::entries::{BrokerSettings, TlsVersion};
+use super::{choices::TlsVersion, entries::BrokerSettings};
 
 impl BrokerSettings {
     /// The key and the certificates that clients are shown, if any are set.
