@@ -1,4 +1,19 @@
-//! Records of one partition for somebody who looks at them in the console.
+//! Records for somebody who looks at them in the console. `src/monitoring/console/records/` drives
+//! these parts, of which only [`partitions`] runs on a shard.
+//!
+//! [`partitions`] reads batches, and [`batches`] walks their records. [`sinks`] and [`merge`] keep
+//! some, each as a [`record`] of text. [`messages`] carry them between nodes, and a [`cursor`] says
+//! where the next request goes on.
+//!
+//! [`read`] and [`read_isolated`] are for other crates: they return the batches of a local partition.
+
+pub mod batches;
+pub mod cursor;
+pub mod merge;
+pub mod messages;
+pub mod partitions;
+pub mod record;
+pub mod sinks;
 
 use std::{net::IpAddr, rc::Rc};
 
@@ -13,6 +28,7 @@ use millrace_net::kafka::{
         list_offsets::{ListOffsetsPartition, ListOffsetsTopic},
     },
 };
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{
@@ -35,7 +51,7 @@ const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
 /// Where to begin.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Start {
     /// At this offset, or the next one that there is.
     Offset(i64),

@@ -13,6 +13,7 @@ use super::{
     topic::TopicReplicas,
     topics::TopicSums,
 };
+use crate::kafka::browse::messages;
 
 /// A kind of question or answer in JSON.
 #[derive(Debug)]
@@ -45,6 +46,8 @@ pub const FORMATS: &[Format] = &[
     format_of!(NodeCores, "cores"),
     format_of!(Partial<TopicSums>, "topics"),
     format_of!(Partial<TopicReplicas>, "topic"),
+    format_of!(messages::Question, "records_question"),
+    format_of!(messages::Answer, "records"),
 ];
 
 /// Decodes the payload of a call as a request and as a response, and encodes each again.

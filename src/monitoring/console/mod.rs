@@ -23,6 +23,7 @@ mod overview;
 mod parts;
 mod query;
 mod questions;
+mod readers;
 mod recent;
 mod records;
 mod replicas;

@@ -56,6 +56,8 @@ async fn route(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &
         "/console/topics" => topics::list(console, &viewer, query).await,
         "/console/topic" => topic::describe(console, &viewer, query).await,
         "/console/records" => records::read(console, &viewer, raw_query).await,
+        "/console/browse" => records::browse(console, &viewer, query).await,
+        "/console/search" => records::search(console, &viewer, query).await,
 
         _ => Err(Failure::not_found(format!("the console has no route {path}"))),
     }
@@ -66,6 +68,7 @@ async fn respond(console: Rc<Console>, kind: CallKind, question: Bytes) -> Reply
     match kind {
         CallKind::ConsoleGroups => coordinators::respond(&console, question).await,
         CallKind::ConsoleState => respond_with_state(&console, nodes::question(&question)?).await,
+        CallKind::ConsoleRecords => records::respond(&console, question).await,
 
         _ => Err(Failure::bad_request("its version does not know the question")),
     }

@@ -9,6 +9,7 @@
 pub mod answers;
 mod calls;
 mod console;
+mod console_records;
 mod memory_journal;
 mod modern_group_record;
 mod share_state;
@@ -143,6 +144,11 @@ pub const TARGETS: &[Target] = &[
         name: "calls",
         run: calls::run,
         seeds: calls::seeds,
+    },
+    Target {
+        name: "console_records",
+        run: console_records::run,
+        seeds: console_records::seeds,
     },
     Target {
         name: "group_record",

@@ -1,0 +1,123 @@
+//! What runs on the shard that leads a partition. It copies batches, and never decompresses one.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use millrace_engine::{
+    BatchError, LeaderEpoch, Offset, PartitionKey, host::Host, kafka_batch::BatchInfo, shard::RecordTimes,
+};
+
+use super::{batches::Batches, messages::Bounds};
+use crate::{
+    error::BrokerError,
+    kafka::service::Service,
+    replication::partition_operations::{self, Isolation, Lookup, Read},
+};
+
+/// Partitions and segments that are looked at before other tasks have their turn.
+const TURN: usize = 256;
+
+/// A partition that this node leads.
+#[derive(Clone, Copy, Debug)]
+pub struct Led {
+    /// The partition.
+    pub key: PartitionKey,
+    /// Its leader epoch.
+    pub epoch: LeaderEpoch,
+    /// Its shard.
+    pub shard: usize,
+}
+
+/// What is known of a partition without a read.
+#[derive(Clone, Copy, Debug)]
+pub struct Outline {
+    /// Its offsets.
+    pub bounds: Bounds,
+    /// No record has a later timestamp, ms.
+    pub max_timestamp: i64,
+}
+
+/// The outline of each partition.
+pub async fn outlines(service: Rc<Service>, partitions: Vec<Led>) -> Vec<Result<Outline, BrokerError>> {
+    let replication = &service.replication;
+    let (mut outlines, mut work) = (Vec::with_capacity(partitions.len()), 0);
+    for led in partitions {
+        let mut outline = || {
+            let slot = replication.slot(&led.key).ok_or(BrokerError::NotLeader)?;
+            slot.check_leads(led.epoch)?;
+            slot.check_not_deposed(replication)?;
+            slot.check_end_known()?;
+            Ok(slot.partition.with_state(|log| {
+                work += log.segments().len();
+                Outline {
+                    bounds: Bounds {
+                        log_start: log.log_start().0,
+                        high_watermark: log.high_watermark().0,
+                        last_stable_offset: log.last_stable_offset().0,
+                    },
+                    max_timestamp: log.segments().iter().map(|s| s.max_timestamp).fold(-1, i64::max),
+                }
+            }))
+        };
+        outlines.push(outline());
+        work += 1;
+        if work >= TURN {
+            work = 0;
+            service.context.host.yield_now().await;
+        }
+    }
+    outlines
+}
+
+/// Takes a compressed batch for its last offset with its largest timestamp.
+struct Unopened;
+
+impl RecordTimes for Unopened {
+    async fn each(
+        &self,
+        info: &BatchInfo,
+        _: Bytes,
+        visit: &mut dyn FnMut(i32, i64) -> bool,
+    ) -> Result<(), BatchError> {
+        visit(info.last_offset_delta, info.max_timestamp);
+        Ok(())
+    }
+}
+
+/// An offset in the first batch with a record at or after a time, if there is one.
+///
+/// # Errors
+/// [`BrokerError`].
+pub async fn batch_at(service: Rc<Service>, led: Led, time_ms: i64) -> Result<Option<i64>, BrokerError> {
+    let lookup = Lookup::Time(time_ms);
+    let found = partition_operations::lookup(&service.replication, led.key, led.epoch, lookup, &Unopened).await?;
+    Ok(Some(found.offset.0).filter(|offset| *offset >= 0))
+}
+
+/// Batches from the one that holds `offset` on: up to `max_bytes`, but at least one.
+///
+/// # Errors
+/// [`BrokerError`].
+pub async fn read(
+    service: Rc<Service>,
+    led: Led,
+    offset: i64,
+    max_bytes: usize,
+    isolation: Isolation,
+) -> Result<Batches, BrokerError> {
+    let read = Read {
+        key: led.key,
+        epoch: led.epoch,
+        followers: false,
+        rack: None,
+        offset: Offset(offset),
+        max_bytes,
+        last_fetched_epoch: LeaderEpoch::NONE,
+    };
+    let given = partition_operations::read_one(&service.replication, &read, isolation, max_bytes, true).await?;
+    Ok(Batches {
+        partition: led.key.partition,
+        bytes: given.bytes,
+        aborted: given.aborted,
+    })
+}

@@ -1,0 +1,270 @@
+//! Answers a question for records of the partitions that this node leads.
+
+use std::{cmp::Reverse, net::IpAddr, ops::Range, rc::Rc};
+
+use bytes::Bytes;
+use millrace_cluster::{
+    access::acl::{Operation, ResourceType},
+    metadata::{NodeId, TopicImage},
+};
+use millrace_engine::sync::concurrently;
+use uuid::Uuid;
+
+use super::reading::{Halt, READ_PATIENCE, Reading};
+use crate::{
+    kafka::{
+        access,
+        browse::{
+            Start,
+            batches::Sink,
+            merge::{Direction, Merge, PAGE_BYTES},
+            messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Span, Task, Walk},
+            partitions::{self, Led, Outline},
+            sinks::{Matches, Newest},
+        },
+        service::Service,
+    },
+    monitoring::console::{
+        context::Console,
+        nodes,
+        reply::{Failure, Reply, json},
+    },
+    router::by_shard,
+    shard::view::View,
+};
+
+/// A partition of the question that can be read.
+struct Wanted {
+    led: Led,
+    start: Start,
+    outline: Outline,
+}
+
+impl Wanted {
+    fn span(&self, walk: Option<Walk>) -> Span {
+        Span {
+            partition: self.led.key.partition,
+            bounds: self.outline.bounds,
+            walk,
+        }
+    }
+}
+
+/// The handler of [`ConsoleRecords`](crate::replication::calls::CallKind::ConsoleRecords).
+pub(in crate::monitoring::console) async fn respond(console: &Rc<Console>, question: Bytes) -> Reply {
+    let question: Question = nodes::question(&question)?;
+    if question.partitions.len() > PARTITIONS_MAX || question.limit > RECORDS_MAX {
+        return Err(Failure::bad_request("too many partitions or records were asked for"));
+    }
+    let mut reading = Reading::new(console, &question)?;
+    let _turn = console.readers.questions.acquire(1).await;
+    // A page, and the entries that wait to be offered to it.
+    let _memory = console.reserve(2 * PAGE_BYTES as u64).await?;
+    let view = console.view().await?;
+    let topic = view.image.topic_by_id(&Uuid::from_bytes(question.topic));
+    let topic = topic.ok_or_else(|| Failure::not_found("it does not know the topic yet, or any longer"))?;
+    admit(console, &view, &question.reader, &topic.name).await?;
+    let mut answer = Answer::default();
+    let wanted = outline(console, &view, topic, &question, &mut answer).await;
+    match &question.task {
+        Task::Forward => forward(&mut reading, &question, wanted, &mut answer).await,
+        Task::Backward | Task::Tail => backward(&mut reading, &question, wanted, &mut answer).await,
+        Task::Search { text, .. } => search(&mut reading, &question, text, wanted, &mut answer).await,
+    }
+    answer.bytes = reading.bytes;
+    json(&answer)
+}
+
+/// Judges a reader of another node's console again. Listeners, the authorizer and super users are
+/// settings of each node, and a client would have to pass this node's.
+async fn admit(console: &Rc<Console>, view: &View, reader: &Reader, topic: &str) -> Result<(), Failure> {
+    if NodeId(reader.node) == view.me {
+        return Ok(());
+    }
+    let is_on_this_host = reader.host.to_canonical().is_loopback() && shares_host(view, NodeId(reader.node));
+    let is_reachable = |listener: &IpAddr| is_on_this_host || !listener.is_loopback();
+    if reader.user.is_none() && !console.monitor.clients.open_at.iter().any(is_reachable) {
+        return Err(Failure::forbidden("its clients must log in, and so must you"));
+    }
+    let (reader, topic) = (reader.clone(), topic.to_owned());
+    let judge = move |service: Rc<Service>| async move {
+        let reader = (reader.user.as_deref(), reader.host);
+        access::may(&service, reader, Operation::Read, ResourceType::Topic, &topic)
+    };
+    match console.on_shard_within(0, READ_PATIENCE, judge).await? {
+        true => Ok(()),
+        false => Err(Failure::forbidden("an ACL must allow you to read this topic")),
+    }
+}
+
+/// Whether another node runs on this host, as far as their addresses tell.
+fn shares_host(view: &View, node: NodeId) -> bool {
+    let host = |node| Some(&view.image.broker(node)?.registration.peers.first()?.host);
+    let is_loopback = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    host(node).is_some_and(|other| host(view.me) == Some(other) || is_loopback(other))
+}
+
+/// Asks each shard once for the offsets of its partitions. Those without any go into the answer.
+async fn outline(
+    console: &Rc<Console>,
+    view: &View,
+    topic: &TopicImage,
+    question: &Question,
+    answer: &mut Answer,
+) -> Vec<Wanted> {
+    let mut here = Vec::new();
+    for (index, (partition, _)) in question.partitions.iter().enumerate() {
+        match view.resolve_leader(topic, partition.cast_signed()) {
+            Ok(found) => {
+                let (key, epoch, shard) = (found.key, found.leader_epoch, found.shard);
+                here.push((index, shard, Led { key, epoch, shard }));
+            }
+            Err(error) => answer.problems.push((*partition, Halt::from(error).to_string())),
+        }
+    }
+    let parts = by_shard(here.into_iter());
+    let asked = parts.iter().map(|part| {
+        let led = part.items.clone();
+        console.on_shard_within(part.shard, READ_PATIENCE, move |service| {
+            partitions::outlines(service, led)
+        })
+    });
+    let mut wanted = Vec::new();
+    for (outlines, part) in concurrently(parts.len(), asked).await.into_iter().zip(&parts) {
+        let outlines: Vec<_> = match outlines {
+            Ok(outlines) => outlines.into_iter().map(|one| one.map_err(Halt::from)).collect(),
+            Err(failure) => (part.items.iter().map(|_| Err(Halt::Failed(failure.message.clone())))).collect(),
+        };
+        for ((index, &led), outline) in part.places.iter().zip(&part.items).zip(outlines) {
+            let (partition, start) = question.partitions[*index];
+            match outline {
+                Ok(outline) => wanted.push(Wanted { led, start, outline }),
+                Err(halt) => answer.problems.push((partition, halt.to_string())),
+            }
+        }
+    }
+    wanted
+}
+
+/// Gives `sink` a partition's records from its start on.
+async fn read_on<S: Sink + Send + 'static>(
+    reading: &mut Reading<'_>,
+    question: &Question,
+    wanted: &Wanted,
+    sink: S,
+) -> (S, Option<Walk>, Result<(), Halt>) {
+    let bounds = wanted.outline.bounds;
+    let start = match reading.resolve(wanted.led, bounds, wanted.start).await {
+        Ok(start) => start,
+        Err(halt) => return (sink, None, Err(halt)),
+    };
+    let offsets = start..bounds.end(question.is_committed);
+    let (sink, scan, outcome) = reading.scan(wanted.led, start, offsets, sink).await;
+    let reached = scan.next;
+    (sink, Some(Walk { start, reached }), outcome)
+}
+
+async fn forward(reading: &mut Reading<'_>, question: &Question, wanted: Vec<Wanted>, answer: &mut Answer) {
+    let mut page = Merge::new(Direction::Forward, question.limit);
+    for wanted in wanted {
+        let (walk, outcome);
+        (page, walk, outcome) = read_on(reading, question, &wanted, page).await;
+        note(answer, wanted.span(walk), outcome);
+    }
+    fill(answer, page);
+}
+
+async fn backward(reading: &mut Reading<'_>, question: &Question, mut wanted: Vec<Wanted>, answer: &mut Answer) {
+    let mut page = Merge::new(Direction::Backward, question.limit);
+    // Once the partitions with the latest records have filled the page, the others need no read.
+    wanted.sort_by_key(|wanted| Reverse((wanted.outline.max_timestamp, wanted.led.key.partition)));
+    for wanted in wanted {
+        let bounds = wanted.outline.bounds;
+        let start = match reading.resolve(wanted.led, bounds, wanted.start).await {
+            Ok(start) => start,
+            Err(halt) => {
+                note(answer, wanted.span(None), Err(halt));
+                continue;
+            }
+        };
+        let is_tail = question.task == Task::Tail;
+        let offsets = match is_tail {
+            true => start..bounds.end(question.is_committed),
+            false => bounds.log_start..start,
+        };
+        let (reached, outcome) = read_back(reading, &wanted, offsets.clone(), &mut page).await;
+        // A tail that has shown nothing of a partition tries the same offsets again.
+        let is_repeated = is_tail && outcome.is_err() && reached == offsets.end;
+        note(
+            answer,
+            wanted.span((!is_repeated).then_some(Walk { start, reached })),
+            outcome,
+        );
+    }
+    fill(answer, page);
+}
+
+/// Offers the page a partition's records from the end of `offsets` down, and returns how far it came.
+/// Compaction and transactions leave offsets without records, so it reads ever longer stretches.
+async fn read_back(
+    reading: &mut Reading<'_>,
+    wanted: &Wanted,
+    mut offsets: Range<i64>,
+    page: &mut Merge,
+) -> (i64, Result<(), Halt>) {
+    let mut stretch = 1_i64;
+    while !offsets.is_empty() && page.may_want(wanted.led.key.partition, wanted.outline.max_timestamp) {
+        let from = offsets.end.saturating_sub(stretch).max(offsets.start);
+        let (newest, scan, outcome) = (reading.scan(wanted.led, from, offsets.clone(), Newest::new(page))).await;
+        if outcome.is_err() {
+            return (offsets.end, outcome);
+        }
+        if let Some(reached) = newest.offer_to(page) {
+            return (reached, Ok(()));
+        }
+        offsets.end = scan.first;
+        stretch = stretch.saturating_mul(4);
+    }
+    (offsets.end, Ok(()))
+}
+
+async fn search(
+    reading: &mut Reading<'_>,
+    question: &Question,
+    text: &str,
+    mut wanted: Vec<Wanted>,
+    answer: &mut Answer,
+) {
+    // The shortest first: a partition that grows faster than it is searched must not keep the others
+    // waiting.
+    wanted.sort_by_key(|wanted| {
+        let bounds = wanted.outline.bounds;
+        match wanted.start {
+            Start::Offset(offset) => bounds.high_watermark.saturating_sub(offset.max(bounds.log_start)),
+            Start::Last(_) | Start::Time(_) => 0,
+        }
+    });
+    let mut matches = Matches::new(text, question.limit);
+    for wanted in wanted {
+        let (walk, outcome);
+        (matches, walk, outcome) = read_on(reading, question, &wanted, matches).await;
+        if matches.is_full() {
+            reading.end();
+        }
+        let outcome = outcome.or_else(|halt| if matches!(halt, Halt::Spent) { Ok(()) } else { Err(halt) });
+        note(answer, wanted.span(walk), outcome);
+    }
+    answer.entries = matches.entries;
+    answer.records = matches.records;
+}
+
+fn note(answer: &mut Answer, span: Span, outcome: Result<(), Halt>) {
+    answer.spans.push(span);
+    (answer.problems).extend(outcome.err().map(|halt| (span.partition, halt.to_string())));
+}
+
+fn fill(answer: &mut Answer, page: Merge) {
+    page.rewind(&mut answer.spans);
+    answer.cutoff = page.cutoff();
+    answer.entries = page.into_entries();
+}

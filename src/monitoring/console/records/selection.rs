@@ -1,0 +1,231 @@
+//! The partitions that a request names, and the questions to their leaders.
+
+use std::{collections::BTreeMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
+
+use millrace_cluster::{
+    access::acl::{Operation, ResourceType},
+    metadata::{NodeId, PartitionImage, TopicImage},
+};
+use millrace_engine::sync::{Permit, concurrently};
+
+use super::{reading::READ_PATIENCE, shown::Problems};
+use crate::{
+    client::isolation::Isolation,
+    kafka::{
+        browse::{
+            Start,
+            cursor::Cursor,
+            messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Task},
+        },
+        common::topics::catch_up,
+        service::Service,
+    },
+    monitoring::console::{
+        context::Console,
+        query::Query,
+        reply::{Failure, json},
+        viewer::Viewer,
+    },
+    replication::calls::{self, CallKind},
+    shard::view::View,
+};
+
+/// Records in a response unless `limit` says otherwise.
+const RECORDS_DEFAULT: usize = 50;
+
+/// What all requests for records say.
+pub(super) struct Asked {
+    pub(super) topic: String,
+    /// `None` for all.
+    pub(super) partitions: Option<Range<i64>>,
+    pub(super) isolation: Isolation,
+    pub(super) limit: usize,
+}
+
+impl Asked {
+    /// Takes `topic`, `partition`, `isolation` and `limit` out of a query.
+    pub(super) fn read(query: &mut Query) -> Result<Self, Failure> {
+        let topic = query.required("topic")?;
+        let partitions = query.text("partition").map(|text| {
+            let (first, last) = text.split_once('-').unwrap_or((&text, &text));
+            match (first.parse::<u32>(), last.parse::<u32>()) {
+                (Ok(first), Ok(last)) if first <= last => Ok(i64::from(first)..i64::from(last) + 1),
+                _ => Err(Failure::bad_request(
+                    "partition must be a number, or a range such as 0-99",
+                )),
+            }
+        });
+        let isolation = query.text("isolation").map(|text| text.parse()).transpose();
+        let isolation = isolation.map_err(|error| Failure::bad_request(format!("for isolation, {error}")))?;
+        let limit = query.parsed("limit")?.unwrap_or(RECORDS_DEFAULT);
+        if !(1..=RECORDS_MAX).contains(&limit) {
+            return Err(Failure::bad_request(format!("limit must be from 1 to {RECORDS_MAX}")));
+        }
+        Ok(Self {
+            topic,
+            partitions: partitions.transpose()?,
+            isolation: isolation.unwrap_or_default(),
+            limit,
+        })
+    }
+}
+
+/// Where a request starts.
+pub(super) enum Origin {
+    /// At the same in each partition.
+    Start(Start),
+    /// At a cursor that is not checked yet.
+    Cursor(String),
+}
+
+/// Partitions that exist and that the viewer may read.
+pub(super) struct Selection<'a> {
+    console: &'a Rc<Console>,
+    viewer: &'a Viewer,
+    view: Arc<View>,
+    topic: Arc<TopicImage>,
+    partitions: Range<usize>,
+    pub(super) is_committed: bool,
+    pub(super) limit: usize,
+}
+
+/// What the leaders have answered.
+#[derive(Default)]
+pub(super) struct Answers {
+    pub(super) answers: Vec<Answer>,
+    pub(super) problems: Problems,
+    /// The memory of the answers.
+    pub(super) memory: Vec<Permit>,
+}
+
+impl<'a> Selection<'a> {
+    /// Checks the viewer's rights first, so that nobody learns which topics there are.
+    pub(super) async fn new(console: &'a Rc<Console>, viewer: &'a Viewer, asked: &Asked) -> Result<Self, Failure> {
+        let name = &asked.topic;
+        viewer.require_login()?;
+        viewer.require(Operation::Read, ResourceType::Topic, name)?;
+        let mut view = Arc::clone(&viewer.view);
+        if view.image.topic(name).is_none() {
+            // Another node may have just created it. Without a quorum, what this one knows has to do.
+            let latest = |service: Rc<Service>| async move {
+                catch_up(&service).await;
+                service.context.view()
+            };
+            view = (console.on_shard_within(0, READ_PATIENCE, latest).await).unwrap_or(view);
+        }
+        let topic = view.image.topic(name).cloned();
+        let topic = topic.ok_or_else(|| Failure::not_found(format!("there is no topic {name}")))?;
+        let count = topic.partitions.len() as i64;
+        let partitions = asked.partitions.clone().unwrap_or(0..count);
+        if partitions.start < 0 || partitions.end > count {
+            let (missing, last) = (partitions.end - 1, count - 1);
+            let message = format!("topic {name} has no partition {missing}: its last is {last}");
+            return Err(Failure::not_found(message));
+        }
+        let partitions = partitions.start as usize..partitions.end as usize;
+        if partitions.len() > PARTITIONS_MAX {
+            return Err(Failure::bad_request(format!(
+                "{PARTITIONS_MAX} partitions can be read at once, not {}: choose a range such as 0-{}",
+                partitions.len(),
+                PARTITIONS_MAX - 1
+            )));
+        }
+        Ok(Self {
+            console,
+            viewer,
+            view,
+            topic,
+            partitions,
+            is_committed: asked.isolation == Isolation::ReadCommitted,
+            limit: asked.limit,
+        })
+    }
+
+    pub(super) fn cursor(&self, origin: &Origin) -> Result<Cursor, Failure> {
+        let (topic, first, count) = (self.topic.id, self.partitions.start as u32, self.partitions.len());
+        match origin {
+            Origin::Start(start) => Ok(Cursor::new(topic, first, count, *start)),
+            Origin::Cursor(text) => Cursor::decode(text, topic, first, count).map_err(Failure::bad_request),
+        }
+    }
+
+    /// Asks the nodes that lead the partitions, all at once. `task` gets their number, and returns
+    /// what each is to do and how many entries it may return.
+    pub(super) async fn ask(&self, cursor: &Cursor, task: impl FnOnce(usize) -> (Task, usize)) -> Answers {
+        let mut all = Answers::default();
+        let mut by_leader = BTreeMap::<NodeId, Vec<_>>::new();
+        for (partition, start) in cursor.starts() {
+            let image = &self.topic.partitions[partition as usize];
+            match image.leader {
+                Some(leader) => by_leader.entry(leader).or_default().push((partition, start)),
+                None => all.problems.note_leaderless(partition, self.why_leaderless(image)),
+            }
+        }
+        let (task, limit) = task(by_leader.len().max(1));
+        let asked = by_leader.iter().map(|(node, partitions)| {
+            let question = Question {
+                reader: Reader {
+                    user: self.viewer.user.clone(),
+                    host: self.viewer.host,
+                    node: self.view.me.0,
+                },
+                topic: self.topic.id.into_bytes(),
+                is_committed: self.is_committed,
+                task: task.clone(),
+                limit,
+                partitions: partitions.clone(),
+            };
+            self.ask_node(*node, question)
+        });
+        for (answered, partitions) in (concurrently(by_leader.len(), asked).await.into_iter()).zip(by_leader.values()) {
+            match answered {
+                Ok((mut answer, memory)) => {
+                    for (partition, reason) in answer.problems.drain(..) {
+                        all.problems.note(partition, reason);
+                    }
+                    all.answers.push(answer);
+                    all.memory.push(memory);
+                }
+                Err(reason) => {
+                    for (partition, _) in partitions {
+                        all.problems.note(*partition, reason.clone());
+                    }
+                }
+            }
+        }
+        all
+    }
+
+    async fn ask_node(&self, node: NodeId, question: Question) -> Result<(Answer, Permit), String> {
+        let question = json(&question).map_err(|failure| failure.message)?;
+        // A call ends by itself before that. This node is asked without one.
+        let patience = calls::TIMEOUT + Duration::from_secs(5);
+        let asked = (self.console).ask_bytes(CallKind::ConsoleRecords, node, question, patience);
+        let (bytes, mut memory) = asked.await.map_err(|unanswered| unanswered.reason)?;
+        // What is decoded from it, and the response that is made of that.
+        memory.resize(2 * bytes.len() as u64);
+        let answer = serde_json::from_slice(&bytes);
+        let answer = answer.map_err(|error| format!("the answer of node {node} is not understood: {error}"))?;
+        Ok((answer, memory))
+    }
+
+    fn why_leaderless(&self, partition: &PartitionImage) -> String {
+        let is_down = |node: &&NodeId| self.view.image.broker(**node).is_none_or(|broker| broker.fenced);
+        let mut down: Vec<_> = partition.replicas.iter().filter(is_down).map(|node| node.0).collect();
+        down.sort_unstable();
+        match &down[..] {
+            [] => "no replica is both sound and in sync".to_owned(),
+            [node] => format!("node {node} is down"),
+            nodes => format!("nodes {} are down", super::shown::listed(nodes)),
+        }
+    }
+}
+
+/// The only one of some alternatives that a query has, if any. `names` lists their parameters.
+pub(super) fn one_of<T>(names: &str, given: impl IntoIterator<Item = Option<T>>) -> Result<Option<T>, Failure> {
+    let mut given = given.into_iter().flatten();
+    match (given.next(), given.next()) {
+        (first, None) => Ok(first),
+        _ => Err(Failure::bad_request(format!("give only one of {names}"))),
+    }
+}

@@ -1,0 +1,114 @@
+//! The JSON that pages and searches have in common.
+
+use std::{collections::BTreeMap, fmt::Display};
+
+use serde::Serialize;
+
+use crate::kafka::browse::{messages::Entry, record::Record};
+
+/// Numbers that a sentence lists; it counts the others.
+const LISTED_MAX: usize = 10;
+
+/// Records, and the offsets among them that cannot be read.
+#[derive(Serialize, Default)]
+pub(super) struct Shown {
+    pub(super) records: Vec<ShownRecord>,
+    pub(super) unreadable: Vec<Unreadable>,
+}
+
+#[derive(Serialize)]
+pub(super) struct ShownRecord {
+    partition: u32,
+    offset: i64,
+    timestamp: i64,
+    #[serde(flatten)]
+    record: Record,
+}
+
+#[derive(Serialize)]
+pub(super) struct Unreadable {
+    partition: u32,
+    first_offset: i64,
+    last_offset: i64,
+    message: String,
+}
+
+impl Shown {
+    pub(super) fn new(entries: Vec<Entry>) -> Self {
+        let mut shown = Self::default();
+        for Entry { place, content } in entries {
+            let (partition, first_offset, last_offset) = (place.partition, place.first_offset, place.last_offset);
+            match content {
+                Ok(record) => shown.records.push(ShownRecord {
+                    partition,
+                    offset: first_offset,
+                    timestamp: place.timestamp,
+                    record,
+                }),
+                Err(reason) => {
+                    let offsets = match first_offset == last_offset {
+                        true => format!("offset {first_offset}"),
+                        false => format!("offsets {first_offset} to {last_offset}"),
+                    };
+                    shown.unreadable.push(Unreadable {
+                        partition,
+                        first_offset,
+                        last_offset,
+                        message: format!("{offsets} of partition {partition} cannot be read: {reason}"),
+                    });
+                }
+            }
+        }
+        shown
+    }
+}
+
+/// Partitions that cannot be read, by whether they have a leader and by the reason.
+#[derive(Default)]
+pub(super) struct Problems(BTreeMap<(bool, String), Vec<u32>>);
+
+/// Partitions that cannot be read for one reason.
+#[derive(Serialize)]
+pub(super) struct Problem {
+    pub(super) partitions: Vec<u32>,
+    pub(super) message: String,
+}
+
+impl Problems {
+    pub(super) fn note(&mut self, partition: u32, reason: String) {
+        self.0.entry((true, reason)).or_default().push(partition);
+    }
+
+    pub(super) fn note_leaderless(&mut self, partition: u32, reason: String) {
+        self.0.entry((false, reason)).or_default().push(partition);
+    }
+
+    pub(super) fn into_sentences(self) -> Vec<Problem> {
+        let sentence = |((has_leader, reason), mut partitions): ((bool, String), Vec<u32>)| {
+            partitions.sort_unstable();
+            let (subject, has) = match partitions.len() {
+                1 => ("partition", "has"),
+                _ => ("partitions", "have"),
+            };
+            let numbers = listed(&partitions);
+            let message = match has_leader {
+                true => format!("{subject} {numbers} cannot be read: {reason}"),
+                false => format!("{subject} {numbers} {has} no leader: {reason}"),
+            };
+            Problem { partitions, message }
+        };
+        self.0.into_iter().map(sentence).collect()
+    }
+}
+
+/// "1", "1 and 2", "1, 2 and 3", or the first ones "and 7 more".
+pub(super) fn listed(numbers: &[impl Display]) -> String {
+    let mut words: Vec<_> = numbers.iter().take(LISTED_MAX).map(ToString::to_string).collect();
+    if numbers.len() > LISTED_MAX {
+        words.push(format!("{} more", numbers.len() - LISTED_MAX));
+    }
+    match words.split_last() {
+        Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
+        _ => words.concat(),
+    }
+}
