@@ -99,6 +99,8 @@ struct Draft {
     assignments: Vec<Assignment>,
     /// The assigned topics of such a group, with repetitions.
     topic_ids: Vec<Uuid>,
+    /// The topics in which a share group has state, and in how many partitions.
+    shared: Vec<(Uuid, i32)>,
 }
 
 /// The first group and topic that are not copied yet.
@@ -183,8 +185,7 @@ fn copy_some<'a>(
                 return Some(cursor(""));
             }
             let draft = Draft::without_offsets(group, has_details);
-            copied += ENTRY_WEIGHT * (1 + group.member_count());
-            copied += (draft.copy.positions.iter().map(|(_, all)| ENTRY_WEIGHT + all.len())).sum::<usize>();
+            copied += ENTRY_WEIGHT * (1 + group.member_count()) + draft.topic_ids.len() + draft.shared.len();
             drafts.push(draft);
         }
         let positions = &mut drafts.last_mut().expect("this group's draft").copy.positions;
@@ -204,7 +205,6 @@ fn copy_some<'a>(
 }
 
 impl Draft {
-    /// A share group gets a position without an offset for each partition that has state.
     fn without_offsets(group: &Group, has_details: bool) -> Self {
         let mut draft = Self {
             copy: GroupCopy {
@@ -220,16 +220,14 @@ impl Draft {
             embedded: Vec::new(),
             assignments: Vec::new(),
             topic_ids: Vec::new(),
+            shared: Vec::new(),
         };
         if let Some(modern) = group.modern() {
             draft.topic_ids.extend(modern.members().flat_map(|m| m.topic_ids()));
             if has_details {
                 draft.assignments.extend(modern.members().map(|m| m.assignment()));
             }
-            for (_, topic, count) in modern.initialized_topics() {
-                let unknown = (0..count.cast_unsigned()).map(|index| Position(index, None, 0));
-                draft.copy.positions.push((topic.to_owned(), unknown.collect()));
-            }
+            (draft.shared).extend(modern.initialized_topics().map(|(id, _, count)| (id, count)));
         } else if group.protocol_type.as_deref() == Some(CONSUMER) {
             draft
                 .embedded
@@ -251,11 +249,17 @@ impl Draft {
             + members.map(of_member).sum::<usize>()
             + self.embedded.iter().map(Bytes::len).sum::<usize>()
             + size_of_val(self.topic_ids.as_slice())
+            + self.shared.iter().map(|(_, count)| *count as usize).sum::<usize>() * size_of::<Position>()
     }
 
-    /// Decodes the assignments, and names their topics. Deleted topics are left out.
+    /// Decodes the assignments and names the topics, leaving out deleted ones. A share group gets a
+    /// position without an offset for each partition that has state.
     fn finish(mut self, image: &Image) -> GroupCopy {
         let name = |id: &Uuid| image.topic_by_id(id).map(|topic| &topic.name);
+        for (id, count) in &self.shared {
+            let unknown = (0..count.cast_unsigned()).map(|index| Position(index, None, 0));
+            (self.copy.positions).extend(name(id).map(|name| (name.clone(), unknown.collect())));
+        }
         for embedded in &self.embedded {
             // The coordinator does not check what a group's leader assigns.
             let assignment = decode_assignment(embedded, image).unwrap_or_default();
