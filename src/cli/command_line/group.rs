@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use self::{modern::SHARE, seek::Destination};
-use super::{At, brokers::complete, partitions::tell_of_missing_offsets};
+use super::{At, brokers::complete, partitions::tell_of_missing_offsets, place::place};
 use crate::{
     cli::output::{Output, or_dash, report, show, table},
     client::{
@@ -70,7 +70,10 @@ pub enum Group {
         partition: Vec<i32>,
         /// beginning, end, an offset, a time such as 2026-01-31T12:00:00Z, or an age such as 1h. A
         /// partition without that offset gets the nearest one that it has.
-        #[arg(long, value_name = "PLACE", group = "destination", requires = "topic")]
+        #[arg(
+            long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true,
+            group = "destination", requires = "topic"
+        )]
         to: Option<Place>,
         /// Copy the offsets of this group.
         #[arg(long, value_name = "GROUP", group = "destination")]

@@ -21,6 +21,7 @@ use super::{
     config::{self, Kind},
     name_and_value,
     partitions::tell_of_missing_offsets,
+    place::place,
 };
 use crate::{
     cli::{
@@ -133,7 +134,7 @@ pub enum Topic {
         partition: Vec<i32>,
         /// The first record that stays: an offset, a time such as 2026-01-31T12:00:00Z, or an age such
         /// as 7d. end deletes all records.
-        #[arg(long, value_name = "PLACE")]
+        #[arg(long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
         before: Place,
         /// Only print what would change.
         #[arg(long)]
