@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what scripts/test.sh needs into a folder, or by apt-get. What is there already stays.
 #
-# usage: scripts/test-tools.sh FOLDER [lint] [clients]
+# usage: scripts/test-tools.sh FOLDER [lint] [clients] [release]
 set -euo pipefail
 WORK=$(realpath -m "$1")
 shift
@@ -122,13 +122,13 @@ clients() {
   if command -v mvn >/dev/null; then java_clients; fi
   if command -v go >/dev/null; then go_clients; fi
   if command -v npm >/dev/null; then js_clients; fi
-  previous_release
 }
 
 for part in "$@"; do
   case "$part" in
     lint) lint ;;
     clients) clients ;;
-    *) echo "test-tools.sh: there are lint and clients, and no $part" >&2; exit 2 ;;
+    release) previous_release ;;
+    *) echo "test-tools.sh: there are lint, clients and release, and no $part" >&2; exit 2 ;;
   esac
 done

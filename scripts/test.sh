@@ -37,7 +37,7 @@ RUST_ALONE=(
 # time, so two cores bear four.
 WORKERS=4
 
-passed=0 failed=0 skipped=0 remarks=() in_memory=
+passed=0 failed=0 skipped=0 remarks=() in_memory='' spare_what='' spare_pid=''
 
 step() { # WHAT BEGINS
   printf 'test.sh: %d:%02d %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$1" >&2
@@ -52,6 +52,21 @@ fail() { # WHAT
 check() { # WHAT, COMMAND…
   step "$1"
   "${@:2}" || fail "$1"
+}
+
+# Starts a check in the background, on CPU time that nothing else wants. One runs at a time.
+in_spare_time() { # WHAT, COMMAND…
+  step "$1, in the background"
+  chrt --idle 0 "${@:2}" >"$WORK/spare.log" 2>&1 &
+  spare_what=$1 spare_pid=$!
+}
+
+# Waits for that check, if there is one.
+finish_spare() {
+  [ -n "$spare_pid" ] || return 0
+  check "$spare_what" wait "$spare_pid"
+  spare_pid=
+  cat "$WORK/spare.log" >&2
 }
 
 # Runs cargo test or pytest, and adds its tests to the counts.
@@ -82,6 +97,7 @@ report() {
   local status=$?
   [ "$status" = 0 ] || fail "the run ended early, with exit code $status"
   [ $((passed + failed + skipped)) != 0 ] || [ "$what" = lint ] || fail "no test was selected"
+  [ -z "$spare_pid" ] || { pkill -P "$spare_pid"; kill "$spare_pid"; } 2>/dev/null || true
   [ -z "$in_memory" ] || rm -rf "$in_memory" || true
   step "done"
   [ ${#remarks[@]} = 0 ] || printf '%s\n' "${remarks[@]}"
@@ -125,8 +141,13 @@ rust() {
   count "Rust tests" "${test[@]}" --tests -- --exact "${RUST_ALONE[@]/#/--skip=}"
   count "Rust tests of times" "${test[@]}" --tests --quiet -- --exact --test-threads=1 "${RUST_ALONE[@]}"
   count "examples in the documentation" "${test[@]}" --doc
-  check "documentation" env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --lib --no-deps --quiet
-  check "the cores without I/O" cargo check --quiet -p millrace-engine -p millrace-net --no-default-features
+}
+
+# It holds cargo's lock, so no build may follow.
+documentation() {
+  in_spare_time "documentation, and the cores without I/O" env RUSTDOCFLAGS="-D warnings" sh -ec '
+    cargo doc --workspace --lib --no-deps --quiet
+    cargo check --quiet -p millrace-engine -p millrace-net --no-default-features'
 }
 
 run_pytest() { # ARGUMENTS…
@@ -155,6 +176,7 @@ clients() { # PYTEST ARGUMENTS…
     export MILLRACE_TEST_DISK="${TMPDIR:-/tmp}" TMPDIR="$in_memory"
   fi
   count "client tests" run_pytest "$@" --part=together -n "$WORKERS" --dist worksteal
+  finish_spare
   count "client tests of times" run_pytest "$@" --part=alone -n 0
 }
 
@@ -162,8 +184,11 @@ trap report EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
 case "$what" in
-  all) build lint clients; lint; rust; clients "$@" ;;
+  all)
+    in_spare_time "building the last release" scripts/test-tools.sh "$WORK" release
+    build lint clients; lint; rust; finish_spare; documentation; clients "$@"
+    ;;
   lint) scripts/test-tools.sh "$WORK" lint; lint ;;
-  rust) build; rust ;;
-  clients) build clients; clients "$@" ;;
+  rust) build; rust; documentation; finish_spare ;;
+  clients) build clients release; clients "$@" ;;
 esac
