@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Options that choose the targets.
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone)]
 pub(crate) struct Choice {
     /// Folder in which Kafka's jars are kept.
     #[arg(long, default_value = "target/bench-cache")]
@@ -91,6 +91,19 @@ pub(crate) struct Entrant {
     pub target: Target,
     /// Measured one after the other.
     pub variants: Vec<Variant>,
+}
+
+/// Millrace alone, with these settings.
+pub(crate) fn millrace(choice: &Choice, with: &[&str]) -> Outcome<Entrant> {
+    let choice = Choice {
+        no_kafka: true,
+        ..choice.clone()
+    };
+    let mut entrant = all(&choice)?.swap_remove(0);
+    if let Target::Millrace { settings, .. } = &mut entrant.target {
+        settings.extend(with.iter().map(|setting| (*setting).to_owned()));
+    }
+    Ok(entrant)
 }
 
 /// All targets, in the order of a round.

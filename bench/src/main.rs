@@ -2,9 +2,9 @@
 //!
 //! `compare` runs Millrace, Apache Kafka and the floor in turn and writes a report. `run` drives
 //! one running broker, `report` writes the report of existing results again, and `floor` measures
-//! disk and network without a broker. `transactions`, `compaction` and `groups` measure these features.
-//! `latency` measures the paths from a producer to a consumer on one host, and `clients` compares
-//! `millrace-client` with rdkafka.
+//! disk and network without a broker. `transactions`, `compaction`, `groups` and `console` measure
+//! these features. `latency` measures the paths from a producer to a consumer on one host, and
+//! `clients` compares `millrace-client` with rdkafka.
 
 mod catch_up;
 mod compare;
@@ -54,6 +54,8 @@ enum Command {
     Compaction(features::compaction::Options),
     /// Measures consumer groups and share groups on Millrace and Apache Kafka in turn.
     Groups(features::groups::Options),
+    /// Measures the console's pages, and producers beside the console, a search and the scrubber.
+    Console(features::console::Options),
     /// Measures the time from a producer to a consumer on this host for each durability level and
     /// transport, beside a bare relay, NATS and librdkafka, and draws a chart.
     Latency(latency::Options),
@@ -154,6 +156,7 @@ fn main() -> ExitCode {
         Command::Transactions(options) => features::transactions::run(&options),
         Command::Compaction(options) => features::compaction::run(&options),
         Command::Groups(options) => features::groups::run(&options),
+        Command::Console(options) => features::console::run(&options),
         Command::Latency(options) => latency::run(&options),
         #[cfg(feature = "rdkafka")]
         Command::Clients(options) => features::clients::run(&options),

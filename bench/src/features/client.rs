@@ -56,10 +56,20 @@ fn retry<T>(what: &str, mut attempt: impl FnMut() -> Outcome<(i16, T)>) -> Outco
 
 /// Changes one setting of a resource.
 pub(super) fn set(address: &str, resource_type: i8, resource: &str, name: &str, value: &str) -> Outcome<()> {
+    alter(address, resource_type, resource, name, Some(value))
+}
+
+/// Gives one setting of a resource its default.
+pub(super) fn unset(address: &str, resource_type: i8, resource: &str, name: &str) -> Outcome<()> {
+    alter(address, resource_type, resource, name, None)
+}
+
+fn alter(address: &str, resource_type: i8, resource: &str, name: &str, value: Option<&str>) -> Outcome<()> {
     let config = AlterableConfig {
         name: name.into(),
-        value: Some(value.into()),
-        ..Default::default()
+        // SET is 0, and DELETE 1.
+        config_operation: value.is_none().into(),
+        value: value.map(Into::into),
     };
     let request = IncrementalAlterConfigsRequest {
         resources: vec![AlterConfigsResource {
@@ -71,7 +81,7 @@ pub(super) fn set(address: &str, resource_type: i8, resource: &str, name: &str, 
     };
     let response = wire::call(&mut wire::connect(address)?, 1, &request)?;
     match response.responses.iter().find(|r| r.error_code != 0) {
-        Some(refused) => Err(format!("{name}={value} was refused with error {}", refused.error_code).into()),
+        Some(refused) => Err(format!("the change of {name} was refused with error {}", refused.error_code).into()),
         None => Ok(()),
     }
 }

@@ -15,7 +15,7 @@ use super::{
     Common, Subject,
     client::{BROKER, PATIENCE, Partition, Producer, RECORD, TOPIC, set},
 };
-use crate::{Outcome, load, process, workload::Workload};
+use crate::{Outcome, process};
 
 /// Records of each key.
 const VERSIONS: u32 = 10;
@@ -33,6 +33,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Outcome<()> {
+    let workload = options.common.workload();
     super::run(&options.common, "compaction", |subject| {
         set(&subject.broker.address, BROKER, "", "log.cleaner.backoff.ms", "20")?;
         // Also waits for the end of the cleaner's present pause.
@@ -48,8 +49,8 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
             }
             let (alone, beside) = subject.with_partition(|partition| {
                 let filled = Filled::new(partition, options.keys)?;
-                let alone = produce_p99(subject, options, || Ok(()))?;
-                let beside = produce_p99(subject, options, || filled.start_cleaner())?;
+                let alone = subject.produce_p99(&workload, || Ok(()))?;
+                let beside = subject.produce_p99(&workload, || filled.start_cleaner())?;
                 filled.wait_cleaned(|| ())?;
                 Ok((alone, beside))
             })?;
@@ -149,26 +150,4 @@ fn clean(subject: &Subject, keys: u32) -> Outcome<Pass> {
             grown: resident - before.resident,
         })
     })
-}
-
-/// The p99 of producers on another topic, in ms. `begin` is called when the measured time begins.
-fn produce_p99(subject: &Subject, options: &Options, begin: impl FnOnce() -> Outcome<()>) -> Outcome<f64> {
-    let workload = Workload {
-        warm_up: 1,
-        seconds: options.common.seconds,
-        ..Workload::default()
-    };
-    let topic = subject.create_topic(workload.partitions)?;
-    let (mut begin, mut begun) = (Some(begin), Ok(()));
-    let measured = load::run(&subject.broker, &topic, &workload, || {
-        if let Some(begin) = begin.take() {
-            begun = begin();
-        }
-    })?;
-    begun?;
-    if let Some(reason) = measured.invalid {
-        eprintln!("  the next producers' p99 is not reliable: {reason}");
-    }
-    subject.delete_topic(&topic)?;
-    Ok(measured.produce.value_at_quantile(0.99) as f64 / 1e6)
 }

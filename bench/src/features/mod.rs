@@ -1,11 +1,12 @@
 //! The commands that measure one feature on Millrace and Kafka in turn, each with its defaults:
-//! [`transactions`], [`compaction`], [`groups`] and `clients`. They print one table, and store it as
-//! JSON.
+//! [`transactions`], [`compaction`], [`groups`] and `clients`. [`console`] measures Millrace alone.
+//! They print one table, and store it as JSON.
 
 mod client;
 #[cfg(feature = "rdkafka")]
 pub(crate) mod clients;
 pub(crate) mod compaction;
+pub(crate) mod console;
 pub(crate) mod groups;
 pub(crate) mod transactions;
 
@@ -20,9 +21,12 @@ use bytestring::ByteString;
 use millrace_client::requests::wire;
 
 use crate::{
-    Outcome, compare, entrants,
+    Outcome, compare,
+    entrants::{self, Entrant},
+    load,
     protocol::Protocol,
     target::{Broker, Running, Target},
+    workload::Workload,
 };
 
 /// Options of these commands.
@@ -45,6 +49,15 @@ pub(crate) struct Common {
 impl Common {
     fn time(&self) -> Duration {
         Duration::from_secs(self.seconds)
+    }
+
+    /// Producers whose latency is compared with and without other work.
+    fn workload(&self) -> Workload {
+        Workload {
+            warm_up: 1,
+            seconds: self.seconds,
+            ..Workload::default()
+        }
     }
 }
 
@@ -82,6 +95,23 @@ impl Subject {
         Ok(result)
     }
 
+    /// The p99 of producers on a topic of their own, in ms. `begin` is called when the measured time begins.
+    fn produce_p99(&self, workload: &Workload, begin: impl FnOnce() -> Outcome<()>) -> Outcome<f64> {
+        let topic = self.create_topic(workload.partitions)?;
+        let (mut begin, mut begun) = (Some(begin), Ok(()));
+        let measured = load::run(&self.broker, &topic, workload, || {
+            if let Some(begin) = begin.take() {
+                begun = begin();
+            }
+        })?;
+        begun?;
+        if let Some(reason) = measured.invalid {
+            eprintln!("  the next producers' p99 is not reliable: {reason}");
+        }
+        self.delete_topic(&topic)?;
+        Ok(measured.produce.value_at_quantile(0.99) as f64 / 1e6)
+    }
+
     fn note(&mut self, name: &str, value: f64) {
         eprintln!("  {name}: {value:.2}");
         match self.figures.iter_mut().find(|(known, _)| *known == name) {
@@ -105,19 +135,27 @@ fn unique_name() -> ByteString {
 /// A target's name and figures.
 type Column = (String, Vec<(String, Vec<f64>)>);
 
+/// Measures the brokers that speak Kafka's protocol and have their defaults.
+fn run(common: &Common, feature: &str, measure: impl Fn(&mut Subject) -> Outcome<()>) -> Outcome<()> {
+    let mut entrants = entrants::all(&common.choice)?;
+    entrants.retain(|entrant| match &entrant.target {
+        Target::Millrace { settings, .. } => settings.is_empty(),
+        Target::Kafka { .. } | Target::External { .. } => true,
+        Target::Floor | Target::Relay { .. } | Target::Nats { .. } | Target::Redis { .. } => false,
+    });
+    run_each(entrants, common, feature, measure)
+}
+
 /// Starts each target on an empty folder, measures it and stops it. If one fails, the others are
 /// still measured and the table is printed before the error is returned.
-fn run(common: &Common, feature: &str, measure: impl Fn(&mut Subject) -> Outcome<()>) -> Outcome<()> {
+fn run_each(
+    entrants: Vec<Entrant>,
+    common: &Common,
+    feature: &str,
+    measure: impl Fn(&mut Subject) -> Outcome<()>,
+) -> Outcome<()> {
     let (mut columns, mut outcome): (Vec<Column>, _) = (Vec::new(), Ok(()));
-    for mut entrant in entrants::all(&common.choice)? {
-        let has_defaults = match &entrant.target {
-            Target::Millrace { settings, .. } => settings.is_empty(),
-            Target::Kafka { .. } | Target::External { .. } => true,
-            Target::Floor | Target::Relay { .. } | Target::Nats { .. } | Target::Redis { .. } => false,
-        };
-        if !has_defaults {
-            continue;
-        }
+    for mut entrant in entrants {
         eprintln!("{}", entrant.target.describe());
         let (variant, folder) = (
             entrant.variants.remove(0),

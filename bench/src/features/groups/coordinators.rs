@@ -12,8 +12,10 @@ use millrace_client::requests::wire::{self, WireError};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
-        ConsumerGroupDescribeRequest, FindCoordinatorRequest, MetadataRequest, Request, ShareGroupDescribeRequest,
+        ConsumerGroupDescribeRequest, FindCoordinatorRequest, MetadataRequest, OffsetCommitRequest, Request,
+        ShareGroupDescribeRequest,
         consumer_group_describe::DescribedGroup,
+        offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     },
 };
 
@@ -23,7 +25,7 @@ use crate::{
 };
 
 /// One connection to each node, for any number of groups.
-pub(super) struct Coordinators {
+pub(crate) struct Coordinators {
     /// Each node's id and address. The first is asked for coordinators.
     nodes: Vec<(i32, String)>,
     streams: HashMap<i32, TcpStream>,
@@ -38,7 +40,7 @@ enum Setback {
 }
 
 impl Coordinators {
-    pub(super) fn new(address: &str) -> Outcome<Self> {
+    pub(crate) fn new(address: &str) -> Outcome<Self> {
         let request = MetadataRequest {
             topics: Some(Vec::new()),
             ..Default::default()
@@ -127,6 +129,35 @@ impl Coordinators {
             self.named.retain(|_, named| *named != node);
             Setback::Wire(error)
         })
+    }
+
+    /// Commits an offset of partition 0, as a member with its epoch.
+    pub(crate) fn commit(
+        &mut self,
+        group: &ByteString,
+        (member, epoch): (&str, i32),
+        topic: &ByteString,
+        offset: i64,
+    ) -> Outcome<()> {
+        let request = OffsetCommitRequest {
+            group_id: group.clone(),
+            generation_id_or_member_epoch: epoch,
+            member_id: member.into(),
+            topics: vec![OffsetCommitRequestTopic {
+                name: topic.clone(),
+                partitions: vec![OffsetCommitRequestPartition {
+                    committed_offset: offset,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        self.call(group, 9, &request, |response| {
+            let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+            partitions.next().map_or(-1, |partition| partition.error_code)
+        })?;
+        Ok(())
     }
 
     /// Describes a consumer group.

@@ -9,11 +9,7 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_net::kafka::messages::{
-    OffsetCommitRequest, OffsetFetchRequest,
-    offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
-    offset_fetch::OffsetFetchRequestGroup,
-};
+use millrace_net::kafka::messages::{OffsetFetchRequest, offset_fetch::OffsetFetchRequestGroup};
 
 use super::{Options, coordinators::Coordinators, member::Member};
 use crate::{
@@ -138,25 +134,7 @@ fn each(shares: &mut [Share], work: impl Fn(&mut Coordinators, &mut Member, i64)
 }
 
 fn commit(coordinators: &mut Coordinators, member: &Member, topic: &ByteString, offset: i64) -> Outcome<()> {
-    let request = OffsetCommitRequest {
-        group_id: member.group.clone(),
-        generation_id_or_member_epoch: member.epoch,
-        member_id: member.id.clone(),
-        topics: vec![OffsetCommitRequestTopic {
-            name: topic.clone(),
-            partitions: vec![OffsetCommitRequestPartition {
-                committed_offset: offset,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    coordinators.call(&member.group, 9, &request, |response| {
-        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.next().map_or(-1, |partition| partition.error_code)
-    })?;
-    Ok(())
+    coordinators.commit(&member.group, (&member.id, member.epoch), topic, offset)
 }
 
 fn committed(coordinators: &mut Coordinators, member: &Member) -> Outcome<Option<i64>> {

@@ -3,7 +3,7 @@
 //! Each workload checks what it sees, and fails instead of giving a figure for a wrong result.
 
 mod assignment;
-mod coordinators;
+pub(super) mod coordinators;
 mod crew;
 mod failover;
 mod library;

@@ -1,0 +1,261 @@
+//! `millrace-bench console`: the time of the console's pages in a large cluster, and what an open
+//! console, a search and the scrubber cost producers.
+
+use std::{
+    fs,
+    process::Command,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::{Duration, Instant},
+};
+
+use bytestring::ByteString;
+use millrace_client::requests::wire;
+use millrace_net::kafka::messages::{CreateTopicsRequest, create_topics::CreatableTopic};
+use serde_json::Value;
+
+use super::{
+    Common, Subject,
+    client::{BROKER, PATIENCE, Partition, Producer, RECORD, TOPIC, set, unset},
+    groups::coordinators::Coordinators,
+    ms,
+};
+use crate::{Outcome, entrants, process, workload::Workload};
+
+/// The setting of the scrubber's rate.
+const SCRUB_RATE: &str = "log.scrubber.io.max.bytes.per.second";
+/// The counter of the bytes that it has verified.
+const SCRUBBED: &str = "millrace_log_scrubber_verified_bytes_total";
+const SETTINGS: [&str; 2] = ["admin.listen=127.0.0.1:0", "log.scrubber.interval.ms=100"];
+/// Topics that one request creates.
+const TOPICS_AT_ONCE: usize = 500;
+
+/// Each page, with the requests that it needs.
+const PAGES: [(&str, &[&str]); 6] = [
+    (
+        "overview",
+        &["overview", "history", "groups?sort=lag&order=desc&limit=5"],
+    ),
+    ("cores", &["cores"]),
+    ("topics", &["topics?sort=bytes&order=desc"]),
+    ("topic", &["topic?name=topic-0", "groups?topic=topic-0"]),
+    ("groups", &["groups?sort=lag&order=desc"]),
+    ("group", &["group?id=group-0"]),
+];
+
+/// Options of `console`.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    common: Common,
+    /// Topics, with one partition and one consumer group each.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+    topics: u32,
+    /// Megabytes that are searched and scrubbed.
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
+    stored_mb: u32,
+    /// Records per second of the producers.
+    #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..))]
+    rate: u64,
+    /// Time between two refreshes of a page. With less than the default, a page may be timed with
+    /// data that was collected for an earlier one.
+    #[arg(long, default_value_t = 2_100)]
+    refresh_ms: u64,
+}
+
+pub(crate) fn run(options: &Options) -> Outcome<()> {
+    let entrant = entrants::millrace(&options.common.choice, &SETTINGS)?;
+    let workload = Workload {
+        rate: options.rate,
+        ..options.common.workload()
+    };
+    let refresh = Duration::from_millis(options.refresh_ms);
+    super::run_each(vec![entrant], &options.common, "console", |subject| {
+        let console = Console::of(subject)?;
+        let address = subject.broker.address.clone();
+        set(&address, BROKER, "", SCRUB_RATE, "0")?;
+        let stored = fill(subject, options.stored_mb)?;
+        populate(subject, options.topics)?;
+        console.wait_for_all(options.topics)?;
+        Command::new("sync").status()?;
+        for _ in 0..options.common.rounds {
+            for (name, routes) in PAGES {
+                thread::sleep(refresh);
+                subject.note(&format!("page of {name}, ms"), ms(console.load(routes)?));
+            }
+            compare(subject, &workload, "an open console", |stop| {
+                console.view(refresh, stop)
+            })?;
+            compare(subject, &workload, "a search", |stop| console.search(&stored, stop))?;
+            compare(subject, &workload, "the scrubber", |stop| console.scrub(&address, stop))?;
+        }
+        Ok(())
+    })
+}
+
+/// Measures producers alone, and then beside `work`, which runs until its flag is set and returns
+/// the bytes that it has gone through.
+fn compare(
+    subject: &mut Subject,
+    workload: &Workload,
+    name: &str,
+    work: impl FnOnce(&AtomicBool) -> Outcome<u64> + Send,
+) -> Outcome<()> {
+    let alone = subject.produce_p99(workload, || Ok(()))?;
+    let resident = || process::usage_of_all(&subject.broker.pids).resident as f64 / f64::from(1 << 20);
+    let (stop, before, began) = (AtomicBool::new(false), resident(), Instant::now());
+    let (beside, grown, bytes) = thread::scope(|scope| {
+        let working = scope.spawn(|| work(&stop));
+        let beside = subject.produce_p99(workload, || Ok(()));
+        let grown = resident() - before;
+        stop.store(true, Ordering::Relaxed);
+        (beside, grown, working.join().expect("the work does not panic"))
+    });
+    let (beside, rate) = (beside?, bytes? as f64 / 1e6 / began.elapsed().as_secs_f64());
+    subject.note(&format!("{name}: MB/s"), rate);
+    subject.note(&format!("{name}: growth of resident memory, MiB"), grown);
+    subject.note(&format!("{name}: producers' p99 without, ms"), alone);
+    subject.note(&format!("{name}: producers' p99 with, ms"), beside);
+    subject.note(&format!("{name}: producers' p99 with / without"), beside / alone);
+    Ok(())
+}
+
+/// Makes a topic with so many megabytes in ten segments.
+fn fill(subject: &Subject, megabytes: u32) -> Outcome<ByteString> {
+    let (address, topic) = (&subject.broker.address, subject.create_topic(1)?);
+    let segment_bytes = (u64::from(megabytes) * 100_000).clamp(1 << 20, 1 << 30);
+    set(address, TOPIC, &topic, "segment.bytes", &segment_bytes.to_string())?;
+    for partition in Partition::all(address, &topic)? {
+        let mut producer = Producer::new(&partition, None, 128)?;
+        producer.send(0..megabytes * (1_000_000 / RECORD as u32))?;
+        producer.flush()?;
+    }
+    Ok(topic)
+}
+
+/// Creates `topic-N`, and `group-N` with an offset in it.
+fn populate(subject: &Subject, count: u32) -> Outcome<()> {
+    let names: Vec<ByteString> = (0..count).map(|n| format!("topic-{n}").into()).collect();
+    let mut stream = wire::connect(&subject.broker.address)?;
+    for some in names.chunks(TOPICS_AT_ONCE) {
+        let topics = some.iter().map(|name| CreatableTopic {
+            name: name.clone(),
+            num_partitions: 1,
+            replication_factor: subject.replicas,
+            ..Default::default()
+        });
+        let request = CreateTopicsRequest {
+            topics: topics.collect(),
+            timeout_ms: 60_000,
+            ..Default::default()
+        };
+        if let Some(failed) = (wire::call(&mut stream, 4, &request)?.topics.iter()).find(|t| t.error_code != 0) {
+            let reason = failed.error_message.as_deref().unwrap_or_default();
+            return Err(format!("{} was not created: {reason}", failed.name).into());
+        }
+    }
+    let mut coordinators = Coordinators::new(&subject.broker.address)?;
+    (names.iter().enumerate())
+        .try_for_each(|(n, topic)| coordinators.commit(&format!("group-{n}").into(), ("", -1), topic, 0))
+}
+
+/// The first node's HTTP port.
+struct Console {
+    url: String,
+}
+
+impl Console {
+    fn of(subject: &Subject) -> Outcome<Self> {
+        let log = fs::read_to_string(subject.folder.join("1/broker.log"))?;
+        let rest = log.split_once("serving the console at ").map(|(_, rest)| rest);
+        let url = rest.and_then(|rest| rest.split(',').next());
+        Ok(Self {
+            url: url.ok_or("the first node's log names no console")?.to_owned(),
+        })
+    }
+
+    fn get(&self, path: &str) -> Outcome<String> {
+        let response = ureq::get(format!("{}/{path}", self.url)).call();
+        let mut response = response.map_err(|error| format!("/{path}: {error}"))?;
+        Ok(response.body_mut().read_to_string()?)
+    }
+
+    /// A response that lacks a node's part is an error: it may have come sooner than a whole one.
+    fn whole(&self, route: &str) -> Outcome<(Value, u64)> {
+        let text = self.get(&format!("console/{route}"))?;
+        let response: Value = serde_json::from_str(&text)?;
+        match ["unanswered", "warnings"].iter().find_map(|key| response[key].get(0)) {
+            Some(missing) => Err(format!("/console/{route} is incomplete: {missing}").into()),
+            None => Ok((response, text.len() as u64)),
+        }
+    }
+
+    /// Waits until the cluster has settled and the console lists all groups.
+    fn wait_for_all(&self, groups: u32) -> Outcome<()> {
+        let began = Instant::now();
+        loop {
+            let seen = (self.whole("overview")).and_then(|(overview, _)| Ok((overview, self.whole("groups")?.0)));
+            match seen {
+                Ok((overview, listed)) if overview["under_replicated"] == 0 && listed["total"] == groups => {
+                    return Ok(());
+                }
+                _ if began.elapsed() < PATIENCE => thread::sleep(Duration::from_millis(500)),
+                seen => return Err(format!("the cluster has not settled: {}", seen?.0["problems"]).into()),
+            }
+        }
+    }
+
+    /// The time for a page's requests, one after the other.
+    fn load(&self, routes: &[&str]) -> Outcome<Duration> {
+        let began = Instant::now();
+        routes.iter().try_for_each(|route| self.whole(route).map(drop))?;
+        Ok(began.elapsed())
+    }
+
+    /// Refreshes all pages, as if each were open in a window of its own.
+    fn view(&self, refresh: Duration, stop: &AtomicBool) -> Outcome<u64> {
+        let mut bytes = 0;
+        for (_, routes) in PAGES.iter().cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
+            for route in *routes {
+                bytes += self.whole(route)?.1;
+            }
+            thread::sleep(refresh / PAGES.len() as u32);
+        }
+        Ok(bytes)
+    }
+
+    /// Searches for a text that no record has, and begins again at the end.
+    fn search(&self, topic: &str, stop: &AtomicBool) -> Outcome<u64> {
+        let (mut earlier, mut bytes, mut from) = (0, 0, String::new());
+        while !stop.load(Ordering::Relaxed) {
+            let (step, _) = self.whole(&format!("search?topic={topic}&text=absent{from}"))?;
+            bytes = (step["progress"]["bytes"].as_u64()).ok_or("a search tells no progress")?;
+            from = match step["cursor"].as_str() {
+                Some(cursor) if step["state"] == "running" => format!("&cursor={cursor}"),
+                _ => {
+                    earlier += std::mem::take(&mut bytes);
+                    String::new()
+                }
+            };
+        }
+        Ok(earlier + bytes)
+    }
+
+    /// Lets the scrubber run at its default rate. The bytes are those of the first node.
+    fn scrub(&self, address: &str, stop: &AtomicBool) -> Outcome<u64> {
+        let before = self.scrubbed()?;
+        unset(address, BROKER, "", SCRUB_RATE)?;
+        while !stop.load(Ordering::Relaxed) {
+            thread::sleep(Duration::from_millis(50));
+        }
+        set(address, BROKER, "", SCRUB_RATE, "0")?;
+        Ok(self.scrubbed()? - before)
+    }
+
+    fn scrubbed(&self) -> Outcome<u64> {
+        let metrics = self.get("metrics")?;
+        let samples = metrics.lines().filter(|line| line.starts_with(SCRUBBED));
+        let values = samples.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
+        Ok(values.sum::<f64>() as u64)
+    }
+}

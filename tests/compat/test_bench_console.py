@@ -1,0 +1,21 @@
+"""`millrace-bench console` with a broker of this checkout. No time is asserted."""
+
+import json
+import subprocess
+
+import pytest
+from conftest import BINARY
+from test_bench_groups import BENCH
+
+
+@pytest.mark.skipif(not BENCH.exists(), reason="the workspace's binaries are not built")
+def test_pages_search_and_scrubber_give_their_figures(tmp_path):
+    small = ["--rounds=1", "--seconds=1", "--memory=256m", "--topics=5", "--stored-mb=10", "--rate=100", "--refresh-ms=60"]
+    command = [BENCH, "console", "--millrace", BINARY, "--dir", tmp_path, *small]
+    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=240)
+    assert done.returncode == 0, done.stdout + done.stderr
+    [(_, rows)] = json.loads((tmp_path / "console.json").read_text())
+    found = {figure: value for figure, [value] in rows}
+    assert found["page of groups, ms"] > 0
+    for work in ["an open console", "a search", "the scrubber"]:
+        assert found[f"{work}: MB/s"] > 0 and found[f"{work}: producers' p99 with / without"] > 0
