@@ -240,16 +240,18 @@ def test_users_are_shown_to_those_who_may_describe_the_cluster(make_broker, cert
         {"name": "admin", "is_super_user": True, "mechanisms": mechanisms},
         {"name": "alice", "is_super_user": False, "mechanisms": mechanisms},
     ]
+    # This broker has no internal topic yet.
+    empty = json.loads(get_by_tls(certificates, port, "/console/transactions", "admin:admin:secret")[1])
+    assert columns([empty], "rows", "warnings") == [([], [])]
+    assert get_by_tls(certificates, port, "/console/group?id=none", "admin:admin:secret")[0] == 404
     # Clients need a password, and the console asks for none.
     port = free_port()
     start(make_broker, "SASL_PLAINTEXT", admin_listen=f"127.0.0.1:{port}")
-    for route in ["users", "acls"]:
+    for route in ["users", "acls", "transactions", "group?id=none"]:
         status, text = get(port, f"/console/{route}")
         assert status == 403 and "must log in" in text
-    # This broker has no internal topic yet.
-    for route in ["groups", "transactions"]:
-        assert columns([json.loads(get(port, f"/console/{route}")[1])], "rows", "warnings") == [([], [])]
-    assert get(port, "/console/group?id=none")[0] == 404
+    # The list of groups shows no more than the metrics do.
+    assert columns([json.loads(get(port, "/console/groups")[1])], "rows", "warnings") == [([], [])]
 
 
 def test_nodes_that_do_not_answer_are_named(site):

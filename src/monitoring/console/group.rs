@@ -80,6 +80,7 @@ pub(super) async fn describe(console: &Rc<Console>, viewer: &Viewer, mut query: 
     if members_limit > MEMBERS_MAX {
         return Err(Failure::bad_request(format!("members_limit is at most {MEMBERS_MAX}")));
     }
+    viewer.require_login()?;
     viewer.require(Operation::Describe, ResourceType::Group, &id)?;
     let (partition, coordinator) = coordinator(viewer, &id)?;
     let question = Question::Group { id: id.clone() };

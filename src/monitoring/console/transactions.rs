@@ -75,6 +75,7 @@ pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Quer
     let list = List::read(&mut query, COLUMNS)?;
     let state = query.one_of("state", &TransactionState::ALL.map(TransactionState::name))?;
     query.finish()?;
+    viewer.require_login()?;
     let ask = async || Coordinated::ask(console, &viewer.view, TRANSACTIONS_TOPIC, Question::Transactions).await;
     let all = console.transactions.get((), ask).await;
     let may_describe = |resource, name: &str| viewer.may(Operation::Describe, resource, name);
