@@ -7,7 +7,7 @@
 //!
 //! Reading order: [`mod@format`] (formats on disk) → [`journal`] (how an append becomes durable) →
 //! [`log`] (one partition) → [`segment`] (its files) → [`shard`] (all partitions: appends, reads,
-//! write-back) → [`recovery`] → [`compaction`] → [`memory_journal`].
+//! write-back) → [`recovery`] → [`compaction`] → [`scrub`] → [`memory_journal`].
 
 pub mod collections;
 pub mod compaction;
@@ -24,6 +24,7 @@ pub mod latencies;
 pub mod log;
 pub mod memory_journal;
 pub mod recovery;
+pub mod scrub;
 pub mod segment;
 pub mod shard;
 pub mod stream;

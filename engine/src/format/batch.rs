@@ -382,6 +382,11 @@ impl BatchHeader {
         *out = aligned.0;
     }
 
+    /// Whether bytes begin as a header does: a quick test before [`decode`](Self::decode).
+    pub(crate) fn has_magic(bytes: &[u8; HEADER_LEN]) -> bool {
+        bytes.starts_with(&MAGIC.to_le_bytes())
+    }
+
     /// Decodes and checks 128 bytes from a disk or a peer.
     ///
     /// # Errors

@@ -50,12 +50,14 @@ pub(crate) struct Swap {
     pub until: Offset,
     /// The records that replace those that it lacks are all below this offset.
     pub replaced_below: Offset,
+    /// A pass of the cleaner wrote it, and not a repair.
+    pub is_cleaned: bool,
 }
 
 /// The state of a log's compaction.
 ///
-/// Invariants: `generations` is ordered by base; each segment that it names is closed, and ends at or
-/// below `replaced_below`.
+/// Invariants: `generations` is ordered by base; each segment that it names is closed and committed. It
+/// ends at or below `replaced_below`, unless a repair wrote it.
 #[derive(Archive, Serialize, Deserialize, Clone, Default, PartialEq, Eq, Debug)]
 pub struct Cleaning {
     /// The log's files may hold formats of compaction, and its folder leftovers of a pass.

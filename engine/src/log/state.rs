@@ -302,6 +302,13 @@ impl LogState {
         &self.segments
     }
 
+    /// The end of the last segment that was cleaned or repaired. No truncation may go below it.
+    pub(crate) fn rewritten_end(&self) -> Offset {
+        let last = self.cleaning.generations().last();
+        let next = last.and_then(|(base, _)| self.segments.get(self.segments.partition_point(|s| s.base <= *base)));
+        next.map_or(Offset(0), |next| next.base)
+    }
+
     /// Bytes of all segments.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
@@ -482,11 +489,13 @@ impl LogState {
         self.segments.drain(..kept_from.saturating_sub(1)).collect()
     }
 
-    /// Puts a cleaned segment in the place of those that it was made from.
+    /// Puts a cleaned or repaired segment in the place of those that it was made from.
     pub(crate) fn swap(&mut self, swap: &Swap) {
         self.cleaning.swap(&mut self.segments, swap);
         // A pass begins at the log start, and leaves nothing of an aborted transaction but its marker.
-        self.transactions.trim_start(swap.until);
+        if swap.is_cleaned {
+            self.transactions.trim_start(swap.until);
+        }
     }
 
     /// Forgets the generations of segments that the log start has passed, once their files are removed.

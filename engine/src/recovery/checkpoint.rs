@@ -80,6 +80,10 @@ impl Captured {
         self.cleaning.progress = progress;
     }
 
+    pub(crate) fn log_end(&self) -> Offset {
+        self.log_end
+    }
+
     /// Base offset and end of the segment that takes appends.
     #[must_use]
     pub fn active_end(&self) -> Option<(Offset, u64)> {

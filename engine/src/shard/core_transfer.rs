@@ -36,9 +36,12 @@ impl<H: Host> Shard<H> {
     /// before is still acknowledged.
     ///
     /// # Errors
-    /// [`StorageError::InTransfer`] if it is held already; [`StorageError::Offline`],
-    /// [`StorageError::Removed`].
+    /// [`StorageError::InTransfer`] if it is held already; [`StorageError::Offline`], also
+    /// while a segment is damaged, because its mark would be lost; [`StorageError::Removed`].
     pub fn hold(&self, partition: &Partition) -> Result<(), StorageError> {
+        if let Some(damaged) = partition.damage().pop() {
+            return Err(StorageError::Offline { cause: damaged.reason });
+        }
         partition.hold()
     }
 

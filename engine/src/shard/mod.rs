@@ -13,6 +13,7 @@
 //! - Transactions: [`transactions`] (markers, and reads up to the last stable offset).
 //! - Follower: [`replica`] (appends at a leader's offsets, truncations).
 //! - Compaction: [`cleaner`].
+//! - Damage: [`verify`] (with a [`segment_walk`]) → [`damage_marks`] → the [`cleaner`]'s repair.
 //! - Removal: [`retention`], [`replica_removal`] (the partition leaves the node), [`core_transfer`]
 //!   (it goes to another shard), [`file_reaper`].
 //!
@@ -23,6 +24,7 @@ mod cleaner;
 mod cleaner_turn;
 mod commit;
 mod core_transfer;
+mod damage_marks;
 mod disk_space;
 mod file_reaper;
 mod flush_timer;
@@ -36,11 +38,13 @@ mod replica;
 mod replica_removal;
 mod retention;
 mod segment_reads;
+mod segment_walk;
 mod segment_writes;
 mod small_segments;
 mod staging;
 mod time_lookup;
 mod transactions;
+mod verify;
 mod write_back;
 mod write_back_schedule;
 
@@ -59,8 +63,8 @@ pub use self::{
     time_lookup::{FoundTime, RecordTimes},
 };
 use self::{
-    cleaner_turn::CleanerTurn, disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer,
-    producer_shares::ProducerShares, read_memory::ReadMemory, recent_memory::RecentMemory,
+    cleaner_turn::CleanerTurn, damage_marks::DamageMarks, disk_space::DiskSpace, file_reaper::FileReaper,
+    flush_timer::FlushTimer, producer_shares::ProducerShares, read_memory::ReadMemory, recent_memory::RecentMemory,
     replica_removal::ReplicaRemoval, small_segments::SmallSegments, staging::Staging, write_back_schedule::WriteBack,
 };
 pub use crate::config::ShardConfig;
@@ -137,6 +141,7 @@ struct Inner<H: Host> {
     files: FileCache<H>,
     reaper: FileReaper<H>,
     cleaner: CleanerTurn,
+    damage: DamageMarks,
     replica_removal: ReplicaRemoval,
     read_cache: ReadCache,
     read_memory: ReadMemory,
@@ -217,6 +222,7 @@ impl<H: Host> Shard<H> {
             files: FileCache::new(host.clone(), config.logs_dir(), config.open_files),
             reaper,
             cleaner: CleanerTurn::default(),
+            damage: DamageMarks::default(),
             replica_removal: ReplicaRemoval::default(),
             read_cache: ReadCache::new(config.read_cache_bytes - index_bytes),
             read_memory: ReadMemory::new(config.read_cache_bytes),

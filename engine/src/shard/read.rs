@@ -343,7 +343,11 @@ impl<H: Host> Shard<H> {
 
     fn missing(&self, partition: &Partition, segment: &SegmentSnapshot, position: u64, offset: Offset) -> StorageError {
         let reason = format!("offset {offset} should stand here and does not");
-        self.corrupt(partition, segment, position, &reason)
+        // The reader has gone on to the next segment if the end of the last one reads as zeros.
+        match (partition.segment_before(segment.meta.base)).filter(|_| offset < segment.meta.base) {
+            Some(meta) => self.corrupt(partition, &SegmentSnapshot { meta, ..*segment }, meta.end, &reason),
+            None => self.corrupt(partition, segment, position, &reason),
+        }
     }
 }
 

@@ -147,11 +147,11 @@ impl<H: Host> Shard<H> {
     pub async fn truncate(&self, partition: &Rc<Partition>, to: Offset) -> Result<(), ReadError> {
         partition.check_writable()?;
         let _truncating = partition.begin_truncation();
-        // After a restart only settled transactions and compaction tell how far the high watermark had
-        // come.
+        // After a restart only settled transactions, compaction and repairs tell how far the high
+        // watermark had come.
         let known = |s: &LogState| {
             let passed = s.transactions.settled_end().max(s.cleaning.replaced_below());
-            s.high_watermark().max(passed.min(s.log_end()))
+            s.high_watermark().max(passed.min(s.log_end())).max(s.rewritten_end())
         };
         let (high_watermark, log_end) = partition.with_state(|s| (known(s), s.log_end()));
         if to < high_watermark {
@@ -166,7 +166,15 @@ impl<H: Host> Shard<H> {
         let last = partition.with_state(|s| s.segments().iter().rfind(|s| s.base < to).copied());
         // A cleaned segment stays whole, and its positions must not be applied to an earlier generation.
         let last = match last.filter(|s| partition.name_of(s.base).generation == 0) {
-            Some(segment) => Some(self.truncated_segment(partition, segment, to).await?),
+            Some(segment) => {
+                let kept = self.truncated_segment(partition, segment, to).await;
+                // A repair would wait for ever until the records from `to` on are committed.
+                Some(kept.inspect_err(|error| {
+                    if partition.damage().iter().any(|damaged| damaged.base == segment.base) {
+                        partition.take_offline(&error.to_string());
+                    }
+                })?)
+            }
             None => None,
         };
         Ok(self

@@ -286,14 +286,19 @@ impl<H: Host> Shard<H> {
         error
     }
 
-    /// Takes a partition offline whose segment cannot be read, or is not what was written: other
-    /// replicas may be sound, and can lead.
+    /// Marks a segment that cannot be read, or is not what was written. Unless a repair will follow, the
+    /// partition goes offline: other replicas may be sound, and can lead.
     pub(super) fn damaged(&self, partition: &Partition, segment: &SegmentSnapshot, error: &StorageError) {
         // The file of a segment that was removed or truncated changes while it is still being read.
         if partition.is_removed()
             || partition.truncations() != segment.truncations
             || partition.segment(segment.meta.base).is_none()
         {
+            return;
+        }
+        let name = partition.name_of(segment.meta.base);
+        self.mark_damaged(partition, name, error, |mark| mark.has_failed_reads = true);
+        if self.0.damage.are_repaired.get() && partition.is_replicated() {
             return;
         }
         if partition.check_healthy().is_ok() {

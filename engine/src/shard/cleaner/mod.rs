@@ -8,7 +8,10 @@
 //!
 //! Parsing, hashing and compression run on helper threads, a window at a time. After each await the
 //! pass checks that the log is still the one that it began with ([`Run::check`]).
+//!
+//! The [`repair`] of a damaged segment takes step 1 and the same swap.
 
+mod repair;
 mod scan;
 mod swap;
 
@@ -30,7 +33,7 @@ use crate::{
     error::ReadError,
     format::batch::Batch,
     host::Host,
-    log::cleaning::Progress,
+    log::cleaning::{Progress, Swap},
     shard::{Shard, partition::Partition},
     types::Offset,
 };
@@ -59,10 +62,10 @@ impl Partition {
 
 impl<H: Host> Shard<H> {
     /// How much a partition needs a pass. Closes its active segment if the maximum lag asks for that. A
-    /// partition that is offline or held is never due.
+    /// partition that is offline, held or damaged is never due.
     #[must_use]
     pub fn cleaning_need(&self, partition: &Rc<Partition>, config: &CompactionConfig, removable_below: Offset) -> Need {
-        let (now_ms, may_change) = (self.expiry_now(), partition.may_be_cleaned());
+        let (now_ms, may_change) = (self.expiry_now(), partition.may_be_cleaned() && !partition.is_damaged());
         if may_change && partition.with_state(|state| plan::must_roll(state, config, now_ms)) {
             partition.state.borrow_mut().roll(self.0.host.now_ms());
         }
@@ -80,20 +83,12 @@ impl<H: Host> Shard<H> {
     /// [`CleanError`]. Segments that were swapped by then stay cleaned.
     pub async fn clean(&self, partition: &Rc<Partition>, pass: Pass<'_>) -> Result<PassReport, CleanError> {
         let _turn = self.0.cleaner.turn.acquire(1).await;
-        let run = Run {
-            shard: self,
-            partition,
-            pass,
-            truncations: Cell::new(partition.truncations()),
-            front: Cell::new(None),
-            report: Cell::default(),
-            throttled_until: Cell::new(self.0.host.uptime()),
-        };
+        let run = Run::new(self, partition, pass.bytes_per_second, pass.is_wanted);
         run.check()?;
         let now_ms = self.expiry_now();
-        let segments = partition.with_state(|state| plan::cleanable(state, &run.pass.config, now_ms));
+        let segments = partition.with_state(|state| plan::cleanable(state, &pass.config, now_ms));
         if !segments.is_empty() {
-            run.clean(&segments, now_ms).await?;
+            run.clean(&pass, &segments, now_ms).await?;
         }
         Ok(PassReport {
             cleaned_to: partition.cleaned_to(),
@@ -102,11 +97,12 @@ impl<H: Host> Shard<H> {
     }
 }
 
-/// A pass that is running.
+/// A pass or a repair that is running.
 struct Run<'a, H: Host> {
     shard: &'a Shard<H>,
     partition: &'a Rc<Partition>,
-    pass: Pass<'a>,
+    bytes_per_second: u64,
+    is_wanted: &'a dyn Fn() -> bool,
     /// [`Partition::truncations`] after its last swap.
     truncations: Cell<u64>,
     /// Base offset of the first segment that it still needs.
@@ -123,7 +119,25 @@ fn with<T, R>(lent: &Lent<T>, work: impl FnOnce(&mut T) -> R) -> R {
     work(&mut lent.lock().expect("a panic ends the process"))
 }
 
-impl<H: Host> Run<'_, H> {
+impl<'a, H: Host> Run<'a, H> {
+    fn new(
+        shard: &'a Shard<H>,
+        partition: &'a Rc<Partition>,
+        bytes_per_second: u64,
+        is_wanted: &'a dyn Fn() -> bool,
+    ) -> Self {
+        Self {
+            shard,
+            partition,
+            bytes_per_second,
+            is_wanted,
+            truncations: Cell::new(partition.truncations()),
+            front: Cell::new(None),
+            report: Cell::default(),
+            throttled_until: Cell::new(shard.0.host.uptime()),
+        }
+    }
+
     fn host(&self) -> &H {
         &self.shard.0.host
     }
@@ -136,7 +150,7 @@ impl<H: Host> Run<'_, H> {
             && partition.truncations() == self.truncations.get()
             && self.front.get().is_none_or(|base| partition.segment(base).is_some())
             && !self.shard.0.cleaner.is_stopped.get()
-            && (self.pass.is_wanted)();
+            && (self.is_wanted)();
         goes_on.then_some(()).ok_or(CleanError::Interrupted)
     }
 
@@ -154,7 +168,7 @@ impl<H: Host> Run<'_, H> {
 
     /// Waits until the limit allows bytes that were just read or written.
     async fn throttle(&self, bytes: u64) -> Result<(), CleanError> {
-        let time = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / self.pass.bytes_per_second.max(1));
+        let time = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / self.bytes_per_second.max(1));
         // Time that was not used is saved up for one step at most.
         let from = (self.throttled_until.get()).max(self.host().uptime().saturating_sub(THROTTLE_STEP));
         self.throttled_until.set(from + time);
@@ -176,10 +190,10 @@ impl<H: Host> Run<'_, H> {
         self.host().spawn_blocking(move || with(&filter, work)).await
     }
 
-    async fn clean(&self, segments: &[Closed], now_ms: i64) -> Result<(), CleanError> {
+    async fn clean(&self, pass: &Pass<'_>, segments: &[Closed], now_ms: i64) -> Result<(), CleanError> {
         self.front.set(Some(segments[0].meta.base));
         self.leave_journal().await?;
-        let filter = self.new_filter(segments, now_ms).await;
+        let filter = self.new_filter(pass, segments, now_ms).await;
         let cleaned = self.map_and_filter(&filter, segments).await;
         // Unmapping a large map takes milliseconds.
         self.host().spawn_blocking(move || drop(filter)).await;
@@ -201,7 +215,7 @@ impl<H: Host> Run<'_, H> {
         }
     }
 
-    async fn new_filter(&self, segments: &[Closed], now_ms: i64) -> Lent<Filter> {
+    async fn new_filter(&self, pass: &Pass<'_>, segments: &[Closed], now_ms: i64) -> Lent<Filter> {
         let (rules, producers, high_watermark) = self.partition.with_state(|state| {
             let rules = Rules {
                 log_start: state.log_start(),
@@ -209,15 +223,15 @@ impl<H: Host> Run<'_, H> {
                     cleaned_to: plan::cleaned_to(state),
                     ..state.cleaning.progress
                 },
-                removable_below: self.pass.removable_below,
+                removable_below: pass.removable_below,
                 now_ms,
                 wall_ms: self.host().now_ms(),
-                delete_retention_ms: self.pass.config.delete_retention_ms,
+                delete_retention_ms: pass.config.delete_retention_ms,
             };
             (rules, state.producers.snapshot(), state.high_watermark())
         });
         let dirty_offsets = segments.last().map_or(0, |last| last.until - rules.before.cleaned_to);
-        let (codecs, map_bytes) = (Arc::clone(&self.pass.codecs), self.pass.map_bytes);
+        let (codecs, map_bytes) = (Arc::clone(&pass.codecs), pass.map_bytes);
         let secret = self.host().random_id().into_bytes();
         let make = move || {
             let mut filter = Filter::new(rules, codecs, secret, map_bytes, dirty_offsets.max(0).cast_unsigned());
@@ -234,7 +248,15 @@ impl<H: Host> Run<'_, H> {
             let room_bytes = self.shard.0.disk_space.for_cleaner();
             let (group, rest) = left.split_at(plan::group_len(left, &self.partition.config(), room_bytes));
             let swap = match group.len() > 1 || self.would_change(filter, first).await? {
-                true => Some(self.rewrite(filter, group).await?),
+                true => {
+                    let copy = async |new: &mut NewSegment<'_, H>| self.copy(filter, group, new).await;
+                    let offsets = first.meta.base..group[group.len() - 1].until;
+                    let swap = self.rewrite(offsets, copy).await?;
+                    Some(Swap {
+                        is_cleaned: true,
+                        ..swap
+                    })
+                }
                 false => None,
             };
             let (progress, tally) = with(filter, |f| (f.progress(group[group.len() - 1].until), f.tally));
@@ -312,7 +334,7 @@ impl<H: Host> Run<'_, H> {
         filter: &Lent<Filter>,
         group: &[Closed],
         new: &mut NewSegment<'_, H>,
-    ) -> Result<Output, CleanError> {
+    ) -> Result<(Output, Offset), CleanError> {
         let mut output = Output::new(self.partition.key, &group[0].meta);
         for segment in group {
             let mut scan = Scan::new(self, segment);
@@ -329,7 +351,7 @@ impl<H: Host> Run<'_, H> {
         }
         output.finish();
         new.append(&output.take_blocks()).await?;
-        Ok(output)
+        Ok((output, with(filter, |filter| filter.until())))
     }
 }
 

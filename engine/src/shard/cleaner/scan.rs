@@ -40,8 +40,8 @@ impl<'a, H: Host> Scan<'a, H> {
         }
     }
 
-    /// The next batches, with their checksums checked; `None` at the segment's end. Damage takes the
-    /// partition offline, as it does when a consumer finds it.
+    /// The next batches, with their checksums checked; `None` at the segment's end. Damage is handled
+    /// as when a consumer finds it.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Batch>>, CleanError> {
         let (run, mut parser) = (self.run, self.parser);
         if parser.offset == parser.segment.until {

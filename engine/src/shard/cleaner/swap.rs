@@ -10,19 +10,16 @@
 //! Recovery removes whichever files the checkpoint does not name. If the checkpoint fails, both old
 //! and new files stay until then.
 
-use std::path::PathBuf;
+use std::{ops::Range, path::PathBuf};
 
 use crate::{
-    compaction::{CleanError, filter::Filter, plan::Closed},
+    compaction::{CleanError, output::Output},
     error::StorageError,
     host::{Host, HostFile, OpenMode},
     late_writes,
     log::cleaning::{Progress, Swap},
     segment::{self, Part, SegmentName},
-    shard::{
-        PAUSE,
-        cleaner::{Lent, Run, with},
-    },
+    shard::{PAUSE, cleaner::Run},
     types::Offset,
 };
 
@@ -59,22 +56,32 @@ impl<H: Host> NewSegment<'_, H> {
 }
 
 impl<H: Host> Run<'_, H> {
-    fn path(&self, name: SegmentName, part: Part) -> PathBuf {
+    pub(super) fn path(&self, name: SegmentName, part: Part) -> PathBuf {
         name.path(self.shard.0.files.logs(), &self.partition.key, part)
     }
 
-    /// Makes a durable file of what stays of a group of segments. After a failure none is left.
-    pub(super) async fn rewrite(&self, filter: &Lent<Filter>, group: &[Closed]) -> Result<Swap, CleanError> {
+    /// Makes a durable file for the segments with these offsets. `copy` writes its batches, and also
+    /// returns [`Swap::replaced_below`]. After a failure no file is left.
+    pub(super) async fn rewrite<E: From<CleanError>>(
+        &self,
+        offsets: Range<Offset>,
+        copy: impl AsyncFnOnce(&mut NewSegment<'_, H>) -> Result<(Output, Offset), E>,
+    ) -> Result<Swap, E> {
         self.check()?;
         let name = SegmentName {
-            base: group[0].meta.base,
+            base: offsets.start,
             generation: self.partition.state.borrow_mut().cleaning.next_generation(),
         };
-        let written = self.write(filter, group, name).await;
+        let written = self.write(name, offsets.end, copy).await;
         written.inspect_err(|_| self.discard(name))
     }
 
-    async fn write(&self, filter: &Lent<Filter>, group: &[Closed], name: SegmentName) -> Result<Swap, CleanError> {
+    async fn write<E: From<CleanError>>(
+        &self,
+        name: SegmentName,
+        until: Offset,
+        copy: impl AsyncFnOnce(&mut NewSegment<'_, H>) -> Result<(Output, Offset), E>,
+    ) -> Result<Swap, E> {
         let (host, key, path) = (self.host(), self.partition.key, self.path(name, Part::Unfinished));
         let file = late_writes::open(host, &path, OpenMode::Create).await;
         let mut new = NewSegment {
@@ -83,7 +90,7 @@ impl<H: Host> Run<'_, H> {
             path,
             len: 0,
         };
-        let output = self.copy(filter, group, &mut new).await?;
+        let (output, replaced_below) = copy(&mut new).await?;
         self.checked(new.file.flush().await.map_err(StorageError::io("flush", &new.path)))?;
         let index = self.path(name, Part::Index);
         self.checked(output.index.store(host, &index, key, name.base).await)?;
@@ -94,8 +101,9 @@ impl<H: Host> Run<'_, H> {
         Ok(Swap {
             segment: output.meta,
             generation: name.generation,
-            until: group[group.len() - 1].until,
-            replaced_below: with(filter, |filter| filter.until()),
+            until,
+            replaced_below,
+            is_cleaned: false,
         })
     }
 

@@ -12,6 +12,7 @@ mod waits;
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     ops::ControlFlow,
 };
 
@@ -28,6 +29,7 @@ use self::{
 use crate::{
     error::StorageError,
     log::{LogConfig, LogState, SegmentMeta},
+    scrub::DamagedSegment,
     segment::SegmentName,
     types::{LeaderEpoch, Offset, PartitionKey},
 };
@@ -47,6 +49,8 @@ pub struct Partition {
     pub(super) direct_writes: RefCell<DirectWrites>,
     pub(super) unpersisted: RefCell<Unpersisted>,
     pub(super) indexes: RefCell<UnstoredIndexes>,
+    /// Damaged segments, and some that are gone by now.
+    pub(super) marks: RefCell<BTreeMap<SegmentName, DamagedSegment>>,
     cursors: RefCell<Cursors>,
     lifecycle: RefCell<Lifecycle>,
     config: Cell<LogConfig>,
@@ -154,6 +158,7 @@ impl Partition {
             recent: RefCell::default(),
             direct_writes: RefCell::default(),
             indexes: RefCell::default(),
+            marks: RefCell::default(),
             cursors: RefCell::default(),
             lifecycle: RefCell::new(Lifecycle::Serving),
             config: Cell::new(config),

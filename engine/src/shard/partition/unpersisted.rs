@@ -53,6 +53,13 @@ impl Unpersisted {
         self.written_end
     }
 
+    /// The offset below which all batches are in their segments, also after a restart. `None` after a
+    /// truncation, until the next pass.
+    pub(crate) fn checkpointed_end(&self) -> Option<Offset> {
+        let is_truncated = self.markers.iter().any(|marker| Truncation::of(marker).is_some());
+        (!is_truncated).then(|| self.in_segments.log_end())
+    }
+
     /// Returns whether it was not listed before.
     pub(crate) fn list(&mut self) -> bool {
         !std::mem::replace(&mut self.is_listed, true)

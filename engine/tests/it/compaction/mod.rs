@@ -1,9 +1,11 @@
 //! Log compaction. [`model`] says what a cleaned log may hold; [`histories`] checks that over random
-//! histories with a cut at every write, and [`rules`] has one case for each rule.
+//! histories with a cut at every write, and [`rules`] has one case for each rule. [`repairs`] has the
+//! repair of damaged segments, which are swapped in as cleaned ones are.
 
 mod formats;
 mod histories;
 mod model;
+mod repairs;
 mod rules;
 
 use std::{rc::Rc, sync::Arc};

@@ -1,0 +1,126 @@
+//! Decides which batches of another replica may fill a hole.
+//!
+//! A batch must have its checksum, the next offsets, and the leader epoch that this log has for them:
+//! epoch and offset identify a batch on all replicas. Replicas compact at different times, though:
+//!
+//! - The payload that a sound header here names is always taken, under that header.
+//! - A gap or thinned batch is taken if the records that replace the removed ones are committed here.
+//! - Other records may have been cleaned away here, so the log is dirty again from there.
+//! - A transaction's batch is refused where this log is cleaned: the marker here may not list its
+//!   abort any more.
+//! - A cleaned abort marker no longer says where its transaction began. It is taken if this log is
+//!   cleaned there, too, or knows that offset.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::{
+    format::batch::{Batch, BatchHeader, PayloadFormat, RecordKind},
+    kafka_batch::Outcome,
+    log::{Aborted, LogState},
+    scrub::SoundBatches,
+    types::{Offset, PartitionKey},
+};
+
+/// Offsets whose batches cannot be read.
+#[derive(Clone, Debug)]
+pub(crate) struct Hole {
+    pub offsets: Range<Offset>,
+    /// The header of its only batch, if just the payload is damaged.
+    pub header: Option<BatchHeader>,
+}
+
+/// What one repair knows, and what it has taken so far.
+pub(crate) struct Patch {
+    /// All below is committed, and in this log's segments before the repair counts.
+    committed: Offset,
+    /// The aborted transactions that the segment's index file lists.
+    aborted: Vec<Aborted>,
+    /// The first offset of records that may have been cleaned away here.
+    pub dirty_from: Offset,
+    /// The records that replace those that the taken batches lack are all below this offset.
+    pub replaced_below: Offset,
+}
+
+impl Patch {
+    pub(crate) fn new(committed: Offset, aborted: Vec<Aborted>) -> Self {
+        Self {
+            committed,
+            aborted,
+            dirty_from: Offset::MAX,
+            replaced_below: Offset(0),
+        }
+    }
+
+    /// The batches that fill a hole from its start on, up to the first that does not fit.
+    pub(crate) fn take(&mut self, log: &LogState, hole: &Hole, copy: SoundBatches) -> Vec<Batch> {
+        let (mut taken, mut next) = (Vec::new(), hole.offsets.start);
+        for Batch { mut header, payload } in copy.batches {
+            if header.is_gap() {
+                header.base_offset = header.base_offset.max(next);
+                header.last_offset = header.last_offset.min(hole.offsets.end - 1);
+            }
+            let is_next = header.base_offset == next || (next..=log.log_start()).contains(&header.base_offset);
+            let is_sound = header.key == log.key
+                && header.kind == RecordKind::Batch
+                && (header.base_offset..hole.offsets.end).contains(&header.last_offset)
+                && log.epochs.epoch_of(header.last_offset) == Some(header.leader_epoch)
+                && header.payload_len as usize == payload.len()
+                && header.payload_crc == crc32c::crc32c(&payload);
+            let fitting = (is_next && is_sound).then(|| self.fit(log, hole, header, copy.is_compacted));
+            let Some(header) = fitting.flatten() else { break };
+            if header.base_offset > next {
+                taken.push(deleted(log.key, next..header.base_offset));
+            }
+            next = header.last_offset + 1;
+            taken.push(Batch { header, payload });
+        }
+        taken
+    }
+
+    /// The header under which a sound batch is stored here, if it may be.
+    fn fit(&mut self, log: &LogState, hole: &Hole, mut header: BatchHeader, is_compacted: bool) -> Option<BatchHeader> {
+        let identity = |h: &BatchHeader| (h.base_offset, h.last_offset, h.payload_len, h.payload_crc);
+        if let Some(own) = hole.header.filter(|own| identity(own) == identity(&header)) {
+            return Some(own);
+        }
+        let offset = header.base_offset;
+        if header.is_transactional() && !header.is_marker() && offset < log.cleaning.replaced_below() {
+            return None;
+        }
+        if let PayloadFormat::Marker {
+            outcome: Outcome::Abort,
+            first_offset,
+        } = &mut header.format
+            && *first_offset == offset
+            && is_compacted
+            && offset >= log.cleaning.progress.cleaned_to
+        {
+            let is_it = |aborted: &Aborted| (aborted.marker, aborted.producer_id) == (offset, header.producer_id);
+            let listed = self.aborted.iter().copied().find(is_it);
+            *first_offset = hole.header.as_ref().and_then(Aborted::by).or(listed)?.first_offset;
+        }
+        let replaced_below = header.replaced_below().unwrap_or_default();
+        if replaced_below > self.committed {
+            return None;
+        }
+        self.replaced_below = self.replaced_below.max(replaced_below);
+        if !header.is_gap() {
+            self.dirty_from = self.dirty_from.min(offset);
+        }
+        Some(header)
+    }
+}
+
+/// A gap for offsets below the log start, which nobody reads and no replica need have.
+pub(crate) fn deleted(key: PartitionKey, offsets: Range<Offset>) -> Batch {
+    let header = BatchHeader {
+        last_offset: offsets.end - 1,
+        ..BatchHeader::marker(RecordKind::Batch, key, offsets.start)
+    };
+    Batch {
+        header: header.gap(),
+        payload: Bytes::new(),
+    }
+}

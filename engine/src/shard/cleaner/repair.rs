@@ -1,0 +1,171 @@
+//! Writes a damaged segment anew, with other replicas' batches in its holes, and [swaps](super::swap) it
+//! in as a cleaned one. Until then the old file stays as it is, and serves other replicas' repairs.
+
+use std::rc::Rc;
+
+use crate::{
+    compaction::{output::Output, plan::Closed},
+    format::batch::Batch,
+    host::Host,
+    scrub::{
+        Replicas, ScrubError,
+        patch::{self, Hole, Patch},
+    },
+    segment::{Part, SegmentName, index::SegmentIndex},
+    shard::{
+        Shard,
+        cleaner::{Run, swap::NewSegment},
+        partition::Partition,
+        segment_walk::{Step, Walk},
+    },
+    types::Offset,
+};
+
+/// Bytes of the new segment that are gathered before they are written.
+const WRITTEN_AT_ONCE: u64 = 128 << 10;
+
+impl<H: Host> Shard<H> {
+    /// Repairs the [marked](Partition::damage) segment that begins at `base`, and closes it first if it is
+    /// the active one. Offsets below the log start need no copy. The future must not be dropped:
+    /// `is_wanted` ends it.
+    ///
+    /// # Errors
+    /// [`ScrubError`]. The mark stays, and the repair may be tried again.
+    pub async fn repair(
+        &self,
+        partition: &Rc<Partition>,
+        base: Offset,
+        replicas: &impl Replicas,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<(), ScrubError> {
+        let run = Run::new(self, partition, u64::MAX, is_wanted);
+        run.front.set(Some(base));
+        run.check()?;
+        let name = partition.name_of(base);
+        let index = SegmentIndex::load(&self.0.host, &run.path(name, Part::Index)).await;
+        run.check()?;
+        let aborted = index.map_or_else(Vec::new, |index| index.aborted_from(base).to_vec());
+        let committed = partition.status().high_watermark;
+        let mut repair = Repair {
+            run: &run,
+            replicas,
+            name,
+            patch: Patch::new(committed, aborted),
+        };
+        repair.probe().await?;
+        let segment = repair.close(committed)?;
+        // Filling the disk in vain would stop all appends.
+        if segment.meta.end > self.0.disk_space.for_clients() {
+            return Err(ScrubError::DiskFull);
+        }
+        run.leave_journal().await?;
+        let copy = async |new: &mut NewSegment<'_, H>| repair.copy(segment, new).await;
+        let swap = run.rewrite(base..segment.until, copy).await?;
+        // At once, because the swap stays in memory if its checkpoint fails.
+        let progress = {
+            let progress = &mut partition.state.borrow_mut().cleaning.progress;
+            progress.cleaned_to = progress.cleaned_to.min(repair.patch.dirty_from);
+            *progress
+        };
+        Ok(run.commit(Some(swap), progress).await?)
+    }
+}
+
+struct Repair<'a, H: Host, R> {
+    run: &'a Run<'a, H>,
+    replicas: &'a R,
+    name: SegmentName,
+    patch: Patch,
+}
+
+impl<H: Host, R: Replicas> Repair<'_, H, R> {
+    /// Asks for what the last attempt lacked, so that no segment is written again and again in vain.
+    async fn probe(&mut self) -> Result<(), ScrubError> {
+        let partition = self.run.partition;
+        let lacking = (partition.marks.borrow().get(&self.name)).and_then(|mark| mark.lacking.clone());
+        let next = partition.segment_after(self.name.base);
+        let until = next.map_or(partition.status().log_end, |next| next.base);
+        // A truncation may have removed the hole.
+        match lacking.filter(|hole| hole.offsets.end <= until) {
+            Some(hole) if hole.offsets.end > partition.status().high_watermark => Err(ScrubError::Uncommitted),
+            Some(hole) => self.fetch(&hole).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Closes the segment, which must end at or below `committed`.
+    fn close(&self, committed: Offset) -> Result<Closed, ScrubError> {
+        let (partition, base) = (self.run.partition, self.name.base);
+        self.run.check()?;
+        if partition.segment_after(base).is_none() {
+            partition.state.borrow_mut().roll(self.run.host().now_ms());
+        }
+        match partition.segment(base).zip(partition.segment_after(base)) {
+            Some((meta, next)) if next.base <= committed => Ok(Closed { meta, until: next.base }),
+            Some(_) => Err(ScrubError::Uncommitted),
+            None => {
+                // A truncation has left it empty.
+                partition.marks.borrow_mut().remove(&self.name);
+                Err(ScrubError::Interrupted)
+            }
+        }
+    }
+
+    /// Writes all of the segment's batches into `new`.
+    async fn copy(&mut self, segment: Closed, new: &mut NewSegment<'_, H>) -> Result<(Output, Offset), ScrubError> {
+        let run = self.run;
+        let mut output = Output::new(run.partition.key, &segment.meta);
+        let mut written = 0;
+        let mut walk = Walk::begin(run.shard, run.partition, segment, async |_| run.check().is_ok()).await?;
+        let mut rest: Option<Hole> = None;
+        loop {
+            let step = match rest.take() {
+                Some(hole) => Some(Step::Hole(hole)),
+                None => walk.next(true).await?,
+            };
+            match step {
+                Some(Step::Batch(batch)) => output.push(&batch),
+                Some(Step::Hole(mut hole)) => {
+                    for batch in self.fetch(&hole).await? {
+                        output.push(&batch);
+                        hole.offsets.start = batch.header.last_offset + 1;
+                    }
+                    rest = Some(hole).filter(|hole| !hole.offsets.is_empty());
+                }
+                None => break,
+            }
+            if output.meta.end >= written + WRITTEN_AT_ONCE {
+                written = output.meta.end;
+                new.append(&output.take_blocks()).await?;
+            }
+        }
+        output.finish();
+        new.append(&output.take_blocks()).await?;
+        Ok((output, self.patch.replaced_below))
+    }
+
+    /// The first batches of a hole, at least one, from the first replica that has any.
+    async fn fetch(&mut self, hole: &Hole) -> Result<Vec<Batch>, ScrubError> {
+        let partition = self.run.partition;
+        let offset = hole.offsets.start.max(partition.status().log_start);
+        if offset >= hole.offsets.end {
+            return Ok(vec![patch::deleted(partition.key, hole.offsets.clone())]);
+        }
+        let mut error = ScrubError::NoSoundCopy { offset };
+        for replica in 0..self.replicas.count() {
+            let copy = self.replicas.read(replica, offset..hole.offsets.end).await;
+            self.run.check()?;
+            if !copy.batches.is_empty() {
+                error = ScrubError::NoFittingCopy { offset };
+            }
+            let batches = partition.with_state(|log| self.patch.take(log, hole, copy));
+            if !batches.is_empty() {
+                return Ok(batches);
+            }
+        }
+        if let Some(mark) = partition.marks.borrow_mut().get_mut(&self.name) {
+            mark.lacking = Some(hole.clone());
+        }
+        Err(error)
+    }
+}

@@ -1,0 +1,123 @@
+//! Which segments are known to be damaged.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    ops::Range,
+    rc::Rc,
+};
+
+use crate::{
+    error::StorageError,
+    host::Host,
+    scrub::DamagedSegment,
+    segment::SegmentName,
+    shard::{Shard, partition::Partition},
+    sync::WaitList,
+    types::{Offset, PartitionKey},
+};
+
+/// The partitions of a shard that may have marks.
+#[derive(Default)]
+pub(super) struct DamageMarks {
+    partitions: RefCell<BTreeSet<PartitionKey>>,
+    /// Segments that were marked so far.
+    count: Cell<u64>,
+    marked: WaitList,
+    pub(super) are_repaired: Cell<bool>,
+}
+
+impl Partition {
+    /// Its damaged segments, in order.
+    #[must_use]
+    pub fn damage(&self) -> Vec<DamagedSegment> {
+        self.forget_replaced_marks();
+        self.marks.borrow().values().cloned().collect()
+    }
+
+    /// The offsets from the log start on that cannot be read, in order, as far as they are known.
+    #[must_use]
+    pub fn damaged_offsets(&self) -> Vec<Range<Offset>> {
+        let log_start = self.status().log_start;
+        let all = self
+            .damage()
+            .into_iter()
+            .filter_map(|damaged| damaged.offsets)
+            .flatten();
+        let kept = all.map(|range| range.start.max(log_start)..range.end);
+        kept.filter(|range| !range.is_empty()).collect()
+    }
+
+    /// Whether it has a damaged segment.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        self.forget_replaced_marks();
+        !self.marks.borrow().is_empty()
+    }
+
+    fn forget_replaced_marks(&self) {
+        let counts = |name: SegmentName| self.segment(name.base).is_some() && self.name_of(name.base) == name;
+        self.marks.borrow_mut().retain(|name, _| counts(*name));
+    }
+
+    /// Takes back a segment's mark, unless readers have failed on it: its index may be to blame, or a
+    /// block that can be read only sometimes.
+    pub(super) fn note_sound(&self, name: SegmentName) {
+        let mut marks = self.marks.borrow_mut();
+        match marks.get_mut(&name) {
+            Some(mark) if mark.has_failed_reads => (mark.offsets, mark.lacking) = (Some(Vec::new()), None),
+            _ => _ = marks.remove(&name),
+        }
+    }
+}
+
+impl<H: Host> Shard<H> {
+    /// Says whether somebody [repairs](Self::repair) marked segments. If so, a partition that has other
+    /// replicas stays online when a reader finds damage. Offline it would be emptied and copied from its
+    /// leader, which may be damaged elsewhere.
+    pub fn set_repairing(&self, is_repairing: bool) {
+        self.0.damage.are_repaired.set(is_repairing);
+    }
+
+    /// The partitions that have [damaged segments](Partition::damage), in order.
+    #[must_use]
+    pub fn damaged_partitions(&self) -> Vec<Rc<Partition>> {
+        let mut keys = self.0.damage.partitions.borrow_mut();
+        keys.retain(|key| self.partition(key).is_some_and(|partition| partition.is_damaged()));
+        keys.iter().filter_map(|key| self.partition(key)).collect()
+    }
+
+    /// Segments that were found damaged since the shard was opened.
+    #[must_use]
+    pub fn damage_count(&self) -> u64 {
+        self.0.damage.count.get()
+    }
+
+    /// Waits until [`damage_count`](Self::damage_count) is above `seen`.
+    pub async fn wait_damage(&self, seen: u64) {
+        (self.0.damage.marked.wait(|| (self.damage_count() > seen).then_some(()))).await;
+    }
+
+    /// Marks a segment, or adds to its mark.
+    pub(super) fn mark_damaged(
+        &self,
+        partition: &Partition,
+        name: SegmentName,
+        error: &StorageError,
+        add: impl FnOnce(&mut DamagedSegment),
+    ) {
+        let damage = &self.0.damage;
+        add(partition.marks.borrow_mut().entry(name).or_insert_with(|| {
+            damage.count.set(damage.count.get() + 1);
+            DamagedSegment {
+                base: name.base,
+                reason: error.to_string(),
+                offsets: None,
+                has_failed_reads: false,
+                lacking: None,
+            }
+        }));
+        damage.partitions.borrow_mut().insert(partition.key);
+        damage.marked.wake_all();
+    }
+}

@@ -1,0 +1,178 @@
+//! Verifies segments on the disk, and gives other replicas what is sound in them.
+
+use std::{ops::Range, path::PathBuf, rc::Rc};
+
+use crate::{
+    compaction::plan::Closed,
+    error::{ReadError, StorageError},
+    format::{
+        archive,
+        batch::Batch,
+        layout::{BLOCK, FileKind},
+    },
+    host::Host,
+    scrub::{RANGES_MAX, ScrubError, SoundBatches, Verified},
+    segment::{Part, index::SegmentIndex},
+    shard::{
+        Shard,
+        partition::Partition,
+        segment_walk::{Step, Walk},
+    },
+    types::Offset,
+};
+
+impl Partition {
+    /// The segment that holds `offset`, or the log's first, as far as a checkpoint says that it is in its
+    /// file. `None` if nothing from `offset` on is.
+    fn written_segment(&self, offset: Offset) -> Option<Closed> {
+        let written_end = self.unpersisted.borrow().checkpointed_end()?;
+        let state = self.state.borrow();
+        let at = state.segments().partition_point(|s| s.base <= offset).saturating_sub(1);
+        let meta = *state.segments().get(at)?;
+        let until = (state.segments().get(at + 1)).map_or(state.log_end(), |next| next.base);
+        let until = until.min(written_end);
+        (until > offset.max(meta.base)).then_some(Closed { meta, until })
+    }
+}
+
+impl<H: Host> Shard<H> {
+    /// Reads the segment that holds `offset`, or the log's first, and checks its headers, checksums and
+    /// offsets. Of the active segment it reads what write-back has written. A damaged segment is
+    /// [marked](Partition::damage), and a damaged index file is written anew. `None` if no file holds
+    /// records from `offset` on.
+    ///
+    /// `pace` is told the bytes of each read, of at most 64 KiB, and ends the work by returning false.
+    ///
+    /// # Errors
+    /// [`ScrubError::Interrupted`]; [`ScrubError::Storage`] for lack of memory or file descriptors, or if
+    /// the index cannot be written.
+    pub async fn verify(
+        &self,
+        partition: &Partition,
+        offset: Offset,
+        pace: impl AsyncFn(u64) -> bool,
+    ) -> Result<Option<Verified>, ScrubError> {
+        let Some(segment) = partition.written_segment(offset) else {
+            return Ok(None);
+        };
+        let next = partition.segment_after(segment.meta.base);
+        let is_whole = next.is_some_and(|next| next.base == segment.until);
+        let mut walk = Walk::begin(self, partition, segment, pace).await?;
+        walk.check_file_header().await?;
+        let (mut index, mut first_hole) = (SegmentIndex::new(BLOCK), None);
+        let mut offsets: Vec<Range<Offset>> = Vec::new();
+        while let Some(step) = walk.next(false).await? {
+            match step {
+                Step::Batch(batch) => index.note(&batch.header),
+                Step::Hole(hole) => {
+                    let is_full = offsets.len() == RANGES_MAX;
+                    match offsets.last_mut() {
+                        Some(last) if is_full || last.end == hole.offsets.start => last.end = hole.offsets.end,
+                        _ => offsets.push(hole.offsets.clone()),
+                    }
+                    first_hole.get_or_insert(hole);
+                }
+            }
+        }
+        let is_damaged = walk.damage.is_some();
+        match &walk.damage {
+            Some(error) => self.mark_damaged(partition, walk.name, error, |mark| {
+                (mark.offsets, mark.lacking) = (Some(offsets), first_hole);
+            }),
+            None => partition.note_sound(walk.name),
+        }
+        // A repair writes a new index.
+        let rebuilt_index = match is_whole && !is_damaged {
+            true => self.verify_index(partition, &walk, &index).await?,
+            false => None,
+        };
+        Ok(Some(Verified {
+            until: segment.until,
+            is_damaged,
+            rebuilt_index,
+        }))
+    }
+
+    /// Replaces a closed segment's index file with `index` if it is damaged; returns its path then. A
+    /// missing file is no damage: the index is made when it is needed.
+    async fn verify_index(
+        &self,
+        partition: &Partition,
+        walk: &Walk<'_, H, impl AsyncFn(u64) -> bool>,
+        index: &SegmentIndex,
+    ) -> Result<Option<PathBuf>, StorageError> {
+        let (inner, path) = (&self.0, walk.path(Part::Index));
+        let is_damaged = async || {
+            let loaded = archive::load(&inner.host, &path, FileKind::Index).await;
+            walk.check().map(|()| loaded.is_err_and(|error| !error.is_shortage()))
+        };
+        let rebuild = async {
+            // Write-back may have been writing it at the first look.
+            if !is_damaged().await? {
+                return Ok(None);
+            }
+            inner.reaper.remove_file(&path);
+            let stored = index.store(&inner.host, &path, partition.key, walk.name.base).await;
+            let stored = walk.check().and(stored);
+            stored.inspect_err(|_| inner.reaper.remove_file(&path))?;
+            Ok(Some(path.clone()))
+        };
+        match is_damaged().await? {
+            true => inner.write_back.alone(rebuild).await,
+            false => Ok(None),
+        }
+    }
+
+    /// Sound batches for the repair of another replica: from the one that holds the first of `offsets`,
+    /// up to their end, to damage, or to `max_bytes` as they are stored. The first may be larger.
+    pub async fn sound_batches(
+        &self,
+        partition: &Rc<Partition>,
+        offsets: Range<Offset>,
+        max_bytes: u64,
+    ) -> SoundBatches {
+        let mut batches = match self
+            .batches_from(partition.key, offsets.start, max_bytes as usize)
+            .await
+        {
+            Ok(batches) => batches,
+            // A reader fails on a damaged header shortly before its own batch, too.
+            Err(ReadError::Storage(_)) => {
+                let found = self.batches_behind_damage(partition, offsets.start, max_bytes).await;
+                found.unwrap_or_default()
+            }
+            Err(_) => Vec::new(),
+        };
+        let mut bytes = 0;
+        batches.retain(|batch| {
+            let is_first = bytes == 0;
+            bytes += batch.header.stored_len();
+            batch.header.base_offset < offsets.end && (is_first || bytes <= max_bytes)
+        });
+        SoundBatches {
+            batches,
+            is_compacted: partition.with_state(|state| state.cleaning.replaced_below() > Offset(0)),
+        }
+    }
+
+    async fn batches_behind_damage(&self, partition: &Partition, offset: Offset, max_bytes: u64) -> Option<Vec<Batch>> {
+        let segment = partition.written_segment(offset)?;
+        let mut walk = Walk::begin(self, partition, segment, async |_| true).await.ok()?;
+        if let Some(index) = SegmentIndex::load(&self.0.host, &walk.path(Part::Index)).await {
+            walk.skip_to(index.position_of(offset));
+        }
+        let (mut batches, mut bytes) = (Vec::new(), 0);
+        while bytes < max_bytes {
+            match walk.next(true).await.ok()? {
+                Some(Step::Batch(batch)) if batch.header.last_offset >= offset => {
+                    bytes += batch.header.stored_len();
+                    batches.push(batch);
+                }
+                Some(Step::Hole(hole)) if hole.offsets.end > offset => break,
+                Some(_) => {}
+                None => break,
+            }
+        }
+        Some(batches)
+    }
+}

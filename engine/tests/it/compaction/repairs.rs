@@ -1,0 +1,579 @@
+//! Verification and repair. The replicas of one log are partitions of one shard, with segments of
+//! different sizes.
+
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    path::PathBuf,
+    rc::Rc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_lite::future::zip;
+use millrace_engine::{
+    LeaderEpoch, Offset, PartitionKey,
+    compaction::{CompactionConfig, Pass},
+    disk::sim::{Fault, SimHost, SimRng},
+    host::Host,
+    kafka_batch::Outcome,
+    log::{LogConfig, LogState},
+    recovery,
+    scrub::{Replicas, ScrubError, SoundBatches},
+    segment::{index_path, partition_dir},
+};
+
+use super::{CONFIG, Log, SMALL, Writer, model::Entry, pass};
+use crate::common::{after_cut, config, key, open_shards, seeds};
+
+/// The other replicas of `of`. `forge` may change what they send.
+struct Others<'a> {
+    of: PartitionKey,
+    logs: Vec<&'a Log>,
+    forge: fn(&mut SoundBatches),
+}
+
+impl Replicas for Others<'_> {
+    fn count(&self) -> usize {
+        self.logs.len()
+    }
+
+    async fn read(&self, replica: usize, offsets: Range<Offset>) -> SoundBatches {
+        let log = self.logs[replica];
+        let mut copy = log.shard.sound_batches(&log.partition, offsets, 2_000).await;
+        copy.batches.iter_mut().for_each(|batch| batch.header.key = self.of);
+        (self.forge)(&mut copy);
+        copy
+    }
+}
+
+fn others<'a>(log: &Log, all: &'a [Log]) -> Others<'a> {
+    let of = log.partition.key;
+    Others {
+        of,
+        logs: all.iter().filter(|other| other.partition.key != of).collect(),
+        forge: |_| (),
+    }
+}
+
+/// Recovers so many replicas, with all their records committed.
+async fn open(host: &SimHost, count: u32) -> Vec<Log> {
+    let recovered = recovery::recover(host, &config(0, 0), 1).await.expect("recovers");
+    let shard = open_shards(host, recovered.incarnation, 1)
+        .await
+        .expect("opens")
+        .remove(0);
+    shard.set_repairing(true);
+    let mut states: BTreeMap<_, _> = recovered.partitions.into_iter().map(|s| (s.key, s)).collect();
+    let open = |n: u32| {
+        let log = Log::add(&shard, states.remove(&key(n)).unwrap_or_else(|| LogState::new(key(n))));
+        log.partition.set_config(LogConfig {
+            segment_bytes: SMALL.segment_bytes + u64::from(n) * 9_000,
+            ..SMALL
+        });
+        log
+    };
+    (0..count).map(open).collect()
+}
+
+fn entry(key: u64, value: Option<String>) -> Entry {
+    Entry {
+        key: Some(format!("k{key}").into()),
+        value: value.map(Bytes::from),
+        timestamp: 1,
+    }
+}
+
+/// Writes values, tombstones and transactions in several epochs to the first log, and copies them.
+async fn fill(logs: &[Log], rng: &mut SimRng) {
+    let mut leader = logs[0].clone();
+    for n in 0..50 {
+        leader.epoch = LeaderEpoch(1 + n / 20);
+        let len = if rng.below(10) == 0 { 7_000 } else { rng.below(900) };
+        let value = |name: &str| Some(format!("{name} {n} {}", "x".repeat(len as usize)));
+        let (kind, key) = (rng.below(6), rng.below(12));
+        let in_transaction = Writer {
+            producer: Some((n.into(), 0)),
+            is_transactional: true,
+            ..Writer::default()
+        };
+        match kind {
+            0 => leader.write(&[entry(key, None)], Writer::default()).await,
+            1 | 2 => {
+                let (name, outcome) = [("aborted", Outcome::Abort), ("committed", Outcome::Commit)][kind as usize - 1];
+                leader.write(&[entry(key, value(name))], in_transaction).await;
+                leader.end_transaction(n.into(), outcome).await;
+            }
+            _ => {
+                let entries = [entry(key, value("first")), entry(rng.below(12), value("second"))];
+                leader.write(&entries, Writer::default()).await;
+            }
+        }
+    }
+    for follower in &logs[1..] {
+        leader.replicate_to(follower, leader.partition.status().log_end).await;
+    }
+    leader.shard.flush_all().await.expect("flushed");
+}
+
+/// A disk with filled replicas, of which no batch is in memory after a start.
+fn filled(seed: u64, count: u32, then: impl AsyncFnOnce(&[Log])) -> SimHost {
+    let host = SimHost::new();
+    let run = host.run(async {
+        let logs = open(&host, count).await;
+        fill(&logs, &mut SimRng::new(seed)).await;
+        then(&logs).await;
+        logs[0].shard.close().await.expect("closes");
+    });
+    run.expect("ends");
+    host.after_kill()
+}
+
+fn files(host: &SimHost, replica: u32, extension: &str) -> Vec<PathBuf> {
+    let dir = partition_dir(&config(0, 0).logs_dir(), &key(replica));
+    let is_it = |path: &PathBuf| path.parent() == Some(&dir) && path.extension().is_some_and(|e| e == extension);
+    host.files().into_iter().filter(is_it).collect()
+}
+
+/// Flips a bit of a replica's segments, every other time in a header; or spoils a block.
+fn damage(host: &SimHost, replica: u32, rng: &mut SimRng) {
+    let segments = files(host, replica, "segment");
+    let path = &segments[rng.below(segments.len() as u64) as usize];
+    let bytes = host.contents(path);
+    let headers: Vec<usize> = (0..bytes.len())
+        .filter(|at| bytes[*at..].starts_with(b"MRB1"))
+        .collect();
+    let anywhere = rng.below(bytes.len() as u64);
+    match rng.below(8) {
+        0 => host.spoil_block(path, anywhere),
+        1..4 => host.flip_bit(path, anywhere),
+        _ => host.flip_bit(
+            path,
+            headers[rng.below(headers.len() as u64) as usize] as u64 + rng.below(160),
+        ),
+    }
+}
+
+/// Verifies a log. Returns its damaged offsets.
+async fn scrub(log: &Log) -> BTreeSet<i64> {
+    let mut offset = Offset(0);
+    while let Some(verified) = (log.shard.verify(&log.partition, offset, async |_| true).await).expect("verified") {
+        offset = verified.until;
+    }
+    let ranges = log
+        .partition
+        .damage()
+        .into_iter()
+        .flat_map(|d| d.offsets.expect("verified"));
+    ranges.flat_map(|range| range.start.0..range.end.0).collect()
+}
+
+/// Tries each damaged segment once.
+async fn repair(log: &Log, from: &Others<'_>) -> Vec<ScrubError> {
+    let mut errors = Vec::new();
+    for damaged in log.partition.damage() {
+        errors.extend(
+            log.shard
+                .repair(&log.partition, damaged.base, from, &|| true)
+                .await
+                .err(),
+        );
+    }
+    errors
+}
+
+/// All replicas verify and repair at the same time, three times over.
+async fn repair_all(logs: &[Log]) {
+    for log in logs {
+        log.shard.set_replicated(&log.partition, true);
+    }
+    for _ in 0..3 {
+        let each = logs.iter().map(|log| async move {
+            scrub(log).await;
+            repair(log, &others(log, logs)).await
+        });
+        millrace_engine::sync::concurrently(logs.len(), each).await;
+    }
+}
+
+/// Offsets, epoch and payload of each batch that can be read.
+async fn batches(log: &Log) -> BTreeMap<i64, (Offset, LeaderEpoch, Bytes)> {
+    let (mut all, end) = (BTreeMap::new(), log.partition.status().log_end);
+    for offset in 0..end.0 {
+        for batch in log
+            .shard
+            .sound_batches(&log.partition, Offset(offset)..end, 1)
+            .await
+            .batches
+        {
+            let header = batch.header;
+            all.insert(
+                header.base_offset.0,
+                (header.last_offset, header.leader_epoch, batch.payload),
+            );
+        }
+    }
+    all
+}
+
+#[test]
+fn damage_anywhere_is_repaired_unless_all_replicas_have_it_and_no_copy_is_lost() {
+    let (mut repaired, mut hopeless) = (0, 0);
+    for seed in seeds(60) {
+        let (count, mut written) = (2 + seed as u32 % 2, None);
+        let host = filled(seed, count, async |logs| {
+            written = Some((batches(&logs[0]).await, logs[0].consume().await));
+        });
+        let (mut expected, consumed) = written.expect("filled");
+        let mut rng = SimRng::new(seed);
+        for n in 0..count * 4 {
+            damage(&host, n % count, &mut rng);
+        }
+        let run = host.run(async {
+            let logs = open(&host, count).await;
+            let mut lost = scrub(&logs[0]).await;
+            for log in &logs[1..] {
+                lost = &lost & &scrub(log).await;
+            }
+            repair_all(&logs).await;
+            if lost.is_empty() {
+                for log in &logs {
+                    assert!(
+                        scrub(log).await.is_empty() && !log.partition.is_damaged(),
+                        "seed {seed}"
+                    );
+                    assert!(batches(log).await == expected, "seed {seed}");
+                    assert!(log.consume().await == consumed, "seed {seed}");
+                    assert!(!log.partition.is_damaged(), "seed {seed}: a reader has found more");
+                }
+                return repaired += 1;
+            }
+            let mut left = BTreeMap::new();
+            for log in &logs {
+                assert!(scrub(log).await.is_superset(&lost), "seed {seed}");
+                left.extend(batches(log).await);
+            }
+            expected.retain(|offset, _| !lost.contains(offset));
+            assert!(left == expected, "seed {seed}");
+            hopeless += 1;
+        });
+        run.expect("ends");
+    }
+    assert!(
+        seeds(60).len() == 1 || repaired > 20 && hopeless > 2,
+        "{repaired} {hopeless}"
+    );
+}
+
+#[test]
+fn a_crash_at_any_step_of_a_repair_loses_nothing() {
+    for seed in seeds(3) {
+        let mut expected = BTreeMap::new();
+        let disk = filled(seed, 2, async |logs| expected = batches(&logs[0]).await);
+        // Each has the only copy of a batch.
+        disk.flip_bit(&files(&disk, 0, "segment")[0], 4096 + 20);
+        disk.flip_bit(files(&disk, 1, "segment").last().expect("some"), 4096 + 130);
+        for cut in 0.. {
+            let host = disk.after_kill();
+            let ended = host.run(async {
+                let logs = open(&host, 2).await;
+                host.sleep(Duration::from_millis(50)).await;
+                host.inject(Fault::CutAfter(cut));
+                repair_all(&logs).await;
+            });
+            let (after, _) = after_cut(&host, seed, cut);
+            let run = after.run(async {
+                let logs = open(&after, 2).await;
+                for log in logs.iter().filter(|_| ended.is_some() && !host.is_cut()) {
+                    assert!(scrub(log).await.is_empty(), "seed {seed}: a repair has not lasted");
+                }
+                repair_all(&logs).await;
+                for (n, log) in (0..).zip(&logs) {
+                    assert!(batches(log).await == expected, "seed {seed} cut {cut}");
+                    let named = |s: &LogState| s.segments().iter().filter(|meta| meta.base < s.log_end()).count();
+                    assert_eq!(files(&after, n, "segment").len(), log.partition.with_state(named));
+                    assert_eq!(files(&after, n, "cleaning"), [] as [PathBuf; 0]);
+                }
+            });
+            run.expect("ends");
+            if !host.is_cut() {
+                assert!(cut > 20, "two repairs take more steps than {cut}");
+                break;
+            }
+        }
+    }
+}
+
+/// The last value of each key.
+async fn table(log: &Log) -> BTreeMap<Option<Bytes>, Option<Bytes>> {
+    let records = log.consume().await.records.into_values();
+    let is_aborted = |entry: &Entry| entry.value.as_ref().is_some_and(|value| value.starts_with(b"aborted"));
+    let records = records.inspect(|entry| assert!(!is_aborted(entry), "an aborted record is visible"));
+    let mut table: BTreeMap<_, _> = records.map(|entry| (entry.key, entry.value)).collect();
+    table.retain(|_, value| value.is_some());
+    table
+}
+
+#[test]
+fn replicas_that_are_cleaned_differently_repair_each_other_and_keep_their_values() {
+    let expiring = |removable_below| Pass {
+        config: CompactionConfig {
+            delete_retention_ms: 0,
+            ..CONFIG
+        },
+        removable_below,
+        ..pass()
+    };
+    let mut at_once = 0;
+    for seed in seeds(150) {
+        let mut expected = BTreeMap::new();
+        let host = filled(seed, 2, async |logs| {
+            expected = table(&logs[0]).await;
+            logs[0].clean(expiring(Offset(0))).await.expect("cleaned");
+        });
+        let (damaged, mut rng) = (seed as usize % 2, SimRng::new(seed));
+        for _ in 0..2 {
+            damage(&host, damaged as u32, &mut rng);
+        }
+        if rng.below(2) == 0 {
+            for index in files(&host, damaged as u32, "index") {
+                host.flip_bit(&index, 4096 + 20);
+            }
+        }
+        let run = host.run(async {
+            let logs = open(&host, 2).await;
+            let log = &logs[damaged];
+            repair_all(&logs).await;
+            at_once += usize::from(!log.partition.is_damaged());
+            if log.partition.is_damaged() && damaged == 0 {
+                // The other replica has an aborted batch until it is cleaned.
+                logs[1].clean(expiring(Offset(0))).await.expect("cleaned");
+                repair_all(&logs).await;
+                assert!(!log.partition.is_damaged(), "seed {seed}");
+            }
+            if !log.partition.is_damaged() {
+                assert!(table(log).await == expected, "seed {seed}");
+                for _ in 0..3 {
+                    log.clean(expiring(log.partition.cleaned_to())).await.expect("cleaned");
+                    assert!(table(log).await == expected, "seed {seed}: after a pass");
+                }
+            }
+        });
+        run.expect("ends");
+    }
+    assert!(seeds(150).len() == 1 || at_once > 75, "{at_once}");
+}
+
+#[test]
+fn retention_compaction_truncation_and_removal_do_not_look_like_damage() {
+    let (mut verified, mut interrupted) = (0, 0);
+    for seed in seeds(40) {
+        let host = filled(seed, 1, async |_| ());
+        let run = host.run(async {
+            let (log, is_over) = (&open(&host, 1).await[0], Cell::new(false));
+            let (shard, partition, mut rng) = (&log.shard, &log.partition, SimRng::new(seed));
+            shard.set_replicated(partition, true);
+            let change = async {
+                for _ in 0..12 {
+                    let before = partition.status();
+                    for n in 0..rng.below(12) {
+                        let entries = [entry(n, Some("x".repeat(rng.below(7_000) as usize)))];
+                        log.write(&entries, Writer::default()).await;
+                    }
+                    if rng.below(3) > 0 {
+                        shard.flush_all().await.expect("flushed");
+                    }
+                    host.sleep(Duration::from_millis(rng.below(30))).await;
+                    let start = before.log_start + rng.below((before.log_end - before.log_start + 1) as u64) as i64;
+                    match rng.below(8) {
+                        0..3 => shard.truncate(partition, before.log_end).await.expect("truncated"),
+                        3 | 4 => _ = shard.delete_records(partition, start).await.expect("deleted"),
+                        5 => shard.restart_at(partition, start).await.expect("emptied"),
+                        _ => _ = log.clean(pass()).await.expect("cleaned"),
+                    }
+                    shard.advance_high_watermark(partition, partition.status().log_end);
+                }
+                shard.remove_partition(&partition.key, seed % 2 == 0);
+                host.sleep(Duration::from_millis(50)).await;
+                is_over.set(true);
+            };
+            let verify = async {
+                let mut offset = Offset(0);
+                let slowly = async |_| {
+                    host.sleep(Duration::from_millis(1 + seed % 5)).await;
+                    true
+                };
+                while !is_over.get() {
+                    offset = match shard.verify(partition, offset, &slowly).await {
+                        Ok(Some(found)) => {
+                            assert_eq!(found.rebuilt_index, None, "seed {seed}");
+                            verified += 1;
+                            found.until
+                        }
+                        Ok(None) => Offset(0),
+                        Err(error) => {
+                            assert!(matches!(error, ScrubError::Interrupted), "seed {seed}: {error}");
+                            interrupted += 1;
+                            offset
+                        }
+                    };
+                    assert_eq!(shard.damage_count(), 0, "seed {seed}: {:?}", partition.damage());
+                    if offset == Offset(0) || partition.is_removed() {
+                        host.sleep(Duration::from_millis(1)).await;
+                    }
+                }
+            };
+            zip(change, verify).await;
+        });
+        run.expect("ends");
+    }
+    assert!(verified > 0 && interrupted > 0);
+}
+
+/// Runs a test on two replicas of which the first has a flipped bit in its first payload.
+fn with_damage(test: impl AsyncFnOnce(&SimHost, &Log, &[Log])) {
+    let host = filled(1, 2, async |_| ());
+    host.flip_bit(&files(&host, 0, "segment")[0], 4096 + 130);
+    let run = host.run(async {
+        let logs = open(&host, 2).await;
+        test(&host, &logs[0], &logs).await;
+    });
+    run.expect("ends");
+}
+
+#[test]
+fn a_copy_of_another_epoch_or_offset_or_with_a_wrong_checksum_is_refused_and_nothing_changes() {
+    with_damage(async |host, log, logs| {
+        let forgeries: [fn(&mut SoundBatches); 4] = [
+            |copy| copy.batches[0].header.leader_epoch = LeaderEpoch(2),
+            |copy| copy.batches[0].header.last_offset += 1,
+            |copy| copy.batches[0].payload = vec![0; copy.batches[0].payload.len()].into(),
+            |copy| copy.batches.clear(),
+        ];
+        assert_eq!(scrub(log).await.first(), Some(&0));
+        host.sleep(Duration::from_millis(50)).await;
+        let operations = host.operations();
+        for forge in forgeries {
+            let errors = repair(
+                log,
+                &Others {
+                    forge,
+                    ..others(log, logs)
+                },
+            )
+            .await;
+            assert!(
+                matches!(errors[..], [ScrubError::NoSoundCopy { offset } | ScrubError::NoFittingCopy { offset }] if offset == Offset(0)),
+                "{errors:?}"
+            );
+        }
+        assert_eq!(host.operations(), operations);
+        // Only a reader takes a partition offline.
+        log.partition.check_healthy().expect("online");
+        log.shard
+            .hold(&log.partition)
+            .expect_err("a transfer would lose the mark");
+    });
+}
+
+#[test]
+fn damage_that_a_reader_finds_is_repaired_while_the_partition_stays_online() {
+    with_damage(async |_, log, logs| {
+        log.shard.set_replicated(&log.partition, true);
+        (log.shard.read(key(0), Offset(0), 1, true).await).expect_err("damaged");
+        log.partition.check_healthy().expect("online");
+        assert!(Rc::ptr_eq(&log.shard.damaged_partitions()[0], &log.partition));
+        assert!(repair(log, &others(log, logs)).await.is_empty());
+        assert!(log.shard.damaged_partitions().is_empty());
+        assert!(log.consume().await == logs[1].consume().await);
+    });
+}
+
+#[test]
+fn damage_below_the_log_start_needs_no_copy() {
+    with_damage(async |_, log, logs| {
+        let end = Offset(scrub(log).await.last().expect("damaged") + 1);
+        log.shard.delete_records(&log.partition, end).await.expect("deleted");
+        assert!(log.partition.is_damaged() && repair(log, &others(log, &[])).await.is_empty());
+        assert!(scrub(log).await.is_empty());
+        let expected = logs[1].consume().await.records.split_off(&end.0);
+        assert!(log.consume().await.records == expected);
+    });
+}
+
+#[test]
+fn a_missing_segment_and_a_damaged_index_are_written_anew() {
+    with_damage(async |host, log, logs| {
+        let (gone, base) = (
+            &files(host, 0, "segment")[0],
+            log.partition.with_state(|s| s.segments()[1].base),
+        );
+        host.remove_file(gone).await.expect("removed");
+        let index = index_path(&config(0, 0).logs_dir(), &key(0), base);
+        let sound = host.contents(&index);
+        host.flip_bit(&index, 4096 + 20);
+        let verified = log.shard.verify(&log.partition, base, async |_| true).await;
+        assert_eq!(
+            verified.expect("read").expect("there").rebuilt_index,
+            Some(index.clone())
+        );
+        assert_eq!(host.contents(&index), sound);
+        assert_eq!(scrub(log).await, (0..base.0).collect());
+        assert!(repair(log, &others(log, logs)).await.is_empty());
+        assert!(log.consume().await == logs[1].consume().await);
+    });
+}
+
+/// The log as a replica has it after a restart: without a high watermark.
+async fn unsure(log: &Log) -> Log {
+    let mut state = log.partition.with_state(LogState::clone);
+    log.shard.release(&state.key).await.expect("released");
+    state.forget_high_watermark();
+    let log = Log::add(&log.shard, state);
+    log.shard.set_replicated(&log.partition, true);
+    log
+}
+
+#[test]
+fn only_a_committed_segment_is_repaired() {
+    let host = filled(1, 2, async |_| ());
+    host.flip_bit(&files(&host, 0, "segment")[0], 4096 + 130);
+    let run = host.run(async {
+        let logs = open(&host, 2).await;
+        let log = unsure(&logs[0]).await;
+        let damaged_end = Offset(scrub(&log).await.last().expect("damaged") + 1);
+        for high_watermark in [Offset(0), damaged_end] {
+            log.shard.advance_high_watermark(&log.partition, high_watermark);
+            let errors = repair(&log, &others(&log, &logs)).await;
+            assert!(matches!(errors[..], [ScrubError::Uncommitted]), "{errors:?}");
+        }
+        log.shard.advance_high_watermark(&log.partition, Offset::MAX);
+        assert!(repair(&log, &others(&log, &logs)).await.is_empty());
+        assert!(scrub(&log).await.is_empty());
+    });
+    run.expect("ends");
+}
+
+#[test]
+fn a_repaired_segment_is_not_truncated_after_a_restart() {
+    let host = SimHost::new();
+    let run = host.run(async {
+        let log = &open(&host, 1).await[0];
+        for n in 0..3 {
+            log.write(&[entry(n, None)], Writer::default()).await;
+        }
+        log.shard.flush_all().await.expect("flushed");
+        // The file header of the active segment.
+        host.flip_bit(&files(&host, 0, "segment")[0], 20);
+        assert!(scrub(log).await.is_empty() && log.partition.is_damaged());
+        assert!(repair(log, &others(log, &[])).await.is_empty());
+        let log = &unsure(log).await;
+        log.shard.truncate(&log.partition, Offset(3)).await.expect("its end");
+        log.shard
+            .truncate(&log.partition, Offset(2))
+            .await
+            .expect_err("committed");
+    });
+    run.expect("ends");
+}
