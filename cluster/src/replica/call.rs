@@ -44,7 +44,7 @@ pub enum CallKind {
     ConsoleGroups,
     /// To a node, for the console: records of partitions that it leads.
     ConsoleRecords,
-    /// To a node, for the scrubber.
+    /// To a node, for the scrubber: sound batches for a damaged segment.
     Scrub,
 }
 

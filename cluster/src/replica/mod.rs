@@ -14,6 +14,7 @@ pub mod follower;
 pub mod leader;
 pub mod message;
 pub mod rebuild;
+pub mod repair_call;
 pub mod sequence_gap_grace;
 pub mod state;
 

@@ -7,13 +7,21 @@ use millrace_cluster::{
         NodeId,
         record::{decode, encode},
     },
-    replica::call::{Call, CallKind, Refusal, Reply},
+    replica::{
+        call::{Call, CallKind, Refusal, Reply},
+        repair_call::{Assembly, RepairRequest, encode_response},
+    },
     transaction::{
         Producer, TransactionError,
         calls::{Enlist, Enlisted, Mark, Marked},
     },
 };
-use millrace_engine::{LeaderEpoch, PartitionKey, ShardId, kafka_batch::Marker};
+use millrace_engine::{
+    LeaderEpoch, Offset, PartitionKey, ShardId,
+    format::batch::{Batch, BatchHeader, RecordKind},
+    kafka_batch::Marker,
+    scrub::SoundBatches,
+};
 use uuid::Uuid;
 
 pub(crate) fn run(data: &[u8]) {
@@ -31,6 +39,13 @@ pub(crate) fn run(data: &[u8]) {
     let _ = decode::<Mark>(data).map(|mark| Marker::from(mark).to_batch(0));
     let _ = decode::<Marked>(data);
     let _ = decode::<Report>(data);
+    let _ = decode::<RepairRequest>(data);
+    let (mut assembly, (first, second)) = (Assembly::default(), data.split_at(data.len() / 2));
+    for response in [data, first, second] {
+        if let Ok(Some(sound)) = assembly.add(response) {
+            encode_response(&sound, data.len() as u64 % 200);
+        }
+    }
     let _ = decode::<Option<Horizon>>(data);
 }
 
@@ -62,6 +77,21 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         partition_epoch: 6,
         standing: Standing::default(),
     };
+    let repair = RepairRequest::Batches {
+        key: key.into(),
+        from: Offset(1),
+        until: Offset(2),
+        skip: 0,
+    };
+    let header = BatchHeader {
+        payload_len: 7,
+        ..BatchHeader::marker(RecordKind::Batch, key, Offset(1))
+    };
+    let payload = Bytes::from_static(b"payload");
+    let sound = SoundBatches {
+        batches: vec![Batch { header, payload }; 2],
+        is_compacted: true,
+    };
     let reason = "this broker does not lead the partition".into();
     vec![
         encode(&enlist),
@@ -69,6 +99,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         encode(&Mark::from(super::stored::MARKER)),
         encode(&Marked::Failed(reason)),
         encode(&report),
+        encode(&repair),
+        encode_response(&sound, 0),
         encode(&Some(Horizon::default())),
         call.encode(Bytes::from_static(b"request")).concat(),
         reply(None).encode(Bytes::from_static(b"response")).concat(),

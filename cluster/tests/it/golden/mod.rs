@@ -10,6 +10,7 @@ mod metadata;
 mod modern_groups;
 mod node_calls;
 mod quorum;
+mod repair_calls;
 mod share_state;
 mod transactions;
 

@@ -1,0 +1,104 @@
+//! Payloads of [`CallKind::Scrub`](super::call::CallKind::Scrub): a replica asks another for the batches
+//! that a damaged segment lacks.
+//!
+//! The request is an archive of [`RepairRequest`]. The response is one byte, which is 1 if the log is
+//! compacted and else 0, and then the batches as segments store them. One that is too large for a
+//! response comes in several.
+
+#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
+
+use bytes::Bytes;
+use millrace_engine::{
+    Offset,
+    format::batch::{Batch, BatchHeader, HEADER_LEN},
+    scrub::SoundBatches,
+};
+use rkyv::{Archive, Deserialize, Serialize};
+
+use super::{call::PAYLOAD_MAX, message::Key};
+use crate::metadata::record::DecodeError;
+
+/// Bytes of batches in a response, unless the first is larger. Other calls wait behind it.
+pub const BATCH_BYTES: u64 = 256 << 10;
+/// The largest batch that is taken. Leaders send no larger one to their followers either.
+const BATCH_MAX: u64 = 256 << 20;
+
+/// What a replica asks of another.
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub enum RepairRequest {
+    /// Sound batches.
+    Batches {
+        /// The partition.
+        key: Key,
+        /// The first offset wanted.
+        from: Offset,
+        /// The offset after the last.
+        until: Offset,
+        /// Bytes of the first batch that earlier responses have brought.
+        skip: u64,
+    },
+}
+
+/// The response that has these batches, without their first `skip` bytes.
+#[must_use]
+pub fn encode_response(sound: &SoundBatches, mut skip: u64) -> Vec<u8> {
+    let mut response = vec![u8::from(sound.is_compacted)];
+    for batch in &sound.batches {
+        let (start, left) = (response.len(), batch.header.stored_len().saturating_sub(skip));
+        if left == 0 {
+            break;
+        }
+        response.resize(PAYLOAD_MAX.min(start + left as usize), 0);
+        batch.encode_part(skip as usize, &mut response[start..]);
+        skip = 0;
+    }
+    response
+}
+
+/// Puts batches together from responses. It checks headers, and leaves payloads to the repair.
+#[derive(Default)]
+pub struct Assembly {
+    /// The start of the first batch.
+    bytes: Vec<u8>,
+}
+
+impl Assembly {
+    /// The `skip` of the next request.
+    #[must_use]
+    pub fn received(&self) -> u64 {
+        self.bytes.len() as u64
+    }
+
+    /// Takes in a response. Returns the whole batches, or `None` if the first has more bytes.
+    ///
+    /// # Errors
+    /// The response is malformed, or does not continue the last one.
+    pub fn add(&mut self, response: &[u8]) -> Result<Option<SoundBatches>, DecodeError> {
+        let invalid = DecodeError::new;
+        let (is_compacted, bytes) = match response {
+            [flag @ (0 | 1), bytes @ ..] if !bytes.is_empty() || self.bytes.is_empty() => (*flag == 1, bytes),
+            _ => return Err(invalid("a response with batches is cut short, or has an unknown flag")),
+        };
+        self.bytes.extend_from_slice(bytes);
+        let (mut headers, mut at) = (Vec::new(), 0);
+        while let Some(head) = self.bytes[at..].first_chunk() {
+            let header = BatchHeader::decode(head).ok().filter(|h| h.stored_len() <= BATCH_MAX);
+            let header = header.ok_or_else(|| invalid("a batch header is damaged"))?;
+            if header.stored_len() > (self.bytes.len() - at) as u64 {
+                break;
+            }
+            headers.push((header, at + HEADER_LEN));
+            at += header.stored_len() as usize;
+        }
+        if headers.is_empty() && !self.bytes.is_empty() {
+            return Ok(None);
+        }
+        let bytes = Bytes::from(std::mem::take(&mut self.bytes));
+        let batch = |(header, at): (BatchHeader, usize)| Batch {
+            payload: bytes.slice(at..at + header.payload_len as usize),
+            header,
+        };
+        let batches = headers.into_iter().map(batch).collect();
+        Ok(Some(SoundBatches { batches, is_compacted }))
+    }
+}
