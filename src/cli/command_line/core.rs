@@ -29,6 +29,7 @@ use crate::{
         progress::Progress,
     },
     client::{ClientError, Cluster, Connection, tell},
+    kafka::common::core_dirs::DAMAGED_DIR_SUFFIX,
 };
 
 /// How often a move is looked at, and for how long.
@@ -138,8 +139,10 @@ fn log_dirs(
     broker: i32,
     topics: Option<Vec<DescribableLogDirTopic>>,
 ) -> Result<DescribeLogDirsResponse, ClientError> {
-    let answer = connection.call(4, &DescribeLogDirsRequest { topics })?;
+    let mut answer = connection.call(4, &DescribeLogDirsRequest { topics })?;
     ClientError::check_about(&format!("broker {broker}"), answer.error_code, None)?;
+    // Damaged replicas are listed again, in directories that are no cores.
+    (answer.results).retain(|dir| dir.error_code == 0 || !dir.log_dir.contains(DAMAGED_DIR_SUFFIX));
     Ok(answer)
 }
 
