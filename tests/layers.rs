@@ -30,6 +30,7 @@ const LAYERS: &[&str] = &[
     "peers",
     "share",
     "coordinator",
+    "scrubber",
     "kafka",
 ];
 

@@ -55,6 +55,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} replicas of shard {{ $labels.shard }} of {{ $labels.instance }} are damaged"
+      - alert: MillraceDamagedRecords
+        expr: millrace_partition_damaged_segments > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Offsets {{ $labels.offsets }} of {{ $labels.topic }}-{{ $labels.partition }} are damaged on {{ $labels.instance }}, and could not be repaired: start the replicas that are down, and read the broker's log"
       - alert: MillraceFullDisk
         expr: millrace_disk_free_bytes < 0.1 * millrace_disk_size_bytes
         for: 5m

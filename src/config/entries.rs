@@ -479,6 +479,14 @@ define_broker_settings! {
             log_cleaner_io_max_bytes_per_second: Decimal =
                 "log.cleaner.io.max.bytes.per.second", Positive, "1.7976931348623157E308", dynamic;
         }
+        "Scrubber" {
+            /// Rate at which the scrubber reads segments to verify them, divided among the shards. 0
+            /// stops it. Damage that a reader finds is still repaired.
+            log_scrubber_io_max_bytes_per_second: ByteSize =
+                "log.scrubber.io.max.bytes.per.second", Long(0, MAX), "8388608", dynamic;
+            /// Minimum time from the start of one pass of the scrubber to the start of the next.
+            log_scrubber_interval: Duration = "log.scrubber.interval.ms", Long(100, MAX), "86400000", dynamic;
+        }
     }
     others {
         "Set by millrace cluster" {

@@ -18,7 +18,7 @@ use super::{
     page::{Labels, Page},
     process,
     report::{CoordinatorReport, PartitionReport, ShardReport},
-    shard_metrics, share_metrics, transaction_metrics,
+    scrubber_metrics, shard_metrics, share_metrics, transaction_metrics,
 };
 use crate::{kafka::limits::connection_counts::ConnectionCounts, shard::view::View};
 
@@ -130,6 +130,8 @@ pub(super) fn broker(
         transaction_metrics::add(&mut page, reports);
         share_metrics::add(&mut page, reports);
         cleaner_metrics::add(&mut page, reports);
+        let scrubbers = reports.iter().flatten().map(|report| &report.scrubber);
+        scrubber_metrics::add(&mut page, scrubbers, coordinator.map(|c| &*c.view));
         if let Some(coordinator) = coordinator {
             totals.update(reports, &coordinator.view);
             topics(&mut page, reports, totals, &coordinator.view);
@@ -481,6 +483,7 @@ mod tests {
             shares: Default::default(),
             share_sessions: 0,
             cleaner: Default::default(),
+            scrubber: Default::default(),
             requests: vec![RequestReport {
                 api: ApiKey::Produce,
                 latencies,

@@ -17,6 +17,7 @@ mod page;
 mod process;
 mod protection;
 mod report;
+mod scrubber_metrics;
 mod shard_metrics;
 mod share_metrics;
 mod transaction_metrics;

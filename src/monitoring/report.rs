@@ -14,6 +14,7 @@ use millrace_engine::{
 };
 use millrace_net::quic::PathStats;
 
+use super::scrubber_metrics::ScrubberReport;
 use crate::{
     coordinator::node::Node,
     kafka::service::{Service, api_stats::RequestReport, subscriptions::SubscriptionCounts},
@@ -65,6 +66,8 @@ pub(super) struct ShardReport {
     pub share_sessions: usize,
     /// What its cleaner has done, and has left to do.
     pub cleaner: CleanerStats,
+    /// What its scrubber has done, and its damaged replicas.
+    pub scrubber: ScrubberReport,
     /// Requests by API.
     pub requests: Vec<RequestReport>,
     /// Its partitions.
@@ -183,6 +186,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         shares: service.node.shares.totals(),
         share_sessions: service.clients.share_sessions.count(),
         cleaner: service.context.cleaner_stats.get(),
+        scrubber: ScrubberReport::of(&service.context),
         requests: service.stats.report(),
         partitions,
         coordinator: service.node.is_coordinator().then(|| of_coordinator(&service.node)),

@@ -9,7 +9,7 @@ use millrace_cluster::{
     metadata::{Image, NodeId},
     replica::message::FollowerStatus,
 };
-use millrace_engine::{LeaderEpoch, Offset, host::Host};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 
 use super::{Replication, after, link, services::Platform, slot::Slot};
 use crate::shard::{context::Context, view::registered_anew};
@@ -198,6 +198,20 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
         if !proposals.is_empty() {
             propose(&replication, proposals).await;
         }
+    }
+}
+
+/// Has another replica lead a partition, if this one does and another can. This one leaves the ISR,
+/// keeps its log, and joins again as a follower.
+pub async fn step_down<P: Platform>(replication: &Replication<P>, key: PartitionKey) {
+    let can = |slot: &Rc<Slot>| slot.has_followers() && others_can_lead(&replication.context, slot);
+    let Some(slot) = replication.slot(&key).filter(can) else {
+        return;
+    };
+    tracing::warn!(partition = %key, "this broker cannot serve all records of a partition: it asks for another leader");
+    let change = replication.controller().give_up(vec![(key.topic, key.partition)]);
+    if let Err(error) = hand_over(replication, &[slot], change).await {
+        tracing::warn!(partition = %key, %error, "the controller elected no other leader; it will be asked again");
     }
 }
 

@@ -49,6 +49,7 @@ use crate::{
     },
     replication::{self, Replication},
     router::{self, Job, Router},
+    scrubber,
     server::first_user,
     shard::{
         context::{Context, Shared},
@@ -291,6 +292,7 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
         ready.recv_async().await.map_err(|_| ServeError::Other)?;
     }
     compaction::start(&service.replication);
+    scrubber::start(&service.node);
     levels::announce(&service.context);
     join::coordinate(&service.node, registration, &view);
     let addresses: Vec<String> = bound.iter().map(|b| b.address.clone()).collect();
@@ -338,6 +340,7 @@ pub(super) async fn other_shard(
         .install(init.view, &Delta::everything(), mine, &service.replication)
         .await;
     compaction::start(&service.replication);
+    scrubber::start(&service.node);
     ready.send_async(shard).await.map_err(|_| ServeError::Other)?;
     drop(ready);
     wait_and_stop(&service).await

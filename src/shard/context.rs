@@ -19,7 +19,9 @@ use millrace_cluster::{
 use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::WaitList};
 use uuid::Uuid;
 
-use super::{cleaner_stats::CleanerStats, durability, settings::KnownGroups, view::View};
+use super::{
+    cleaner_stats::CleanerStats, durability, scrubber_stats::ScrubberStats, settings::KnownGroups, view::View,
+};
 use crate::config::{BrokerSettings, StaticSettings, TopicSettings};
 
 /// What all shards of this node share. Only the flags change.
@@ -76,6 +78,8 @@ pub struct Context<H: Host = LinuxHost> {
     pub stop: WaitList,
     /// Kept up to date by this shard's cleaner.
     pub cleaner_stats: Cell<CleanerStats>,
+    /// Kept up to date by this shard's scrubber.
+    pub scrubber_stats: Cell<ScrubberStats>,
     /// [`Host::uptime`] when this shard started.
     started: Duration,
     /// When this shard started, ms since the epoch.
@@ -113,6 +117,7 @@ impl<H: Host> Context<H> {
             start,
             stop: WaitList::default(),
             cleaner_stats: Cell::default(),
+            scrubber_stats: Cell::default(),
             started,
             started_ms,
             view: RefCell::default(),

@@ -14,6 +14,7 @@ pub mod install;
 mod lease;
 pub mod levels;
 mod recovered;
+pub mod scrubber_stats;
 pub mod settings;
 pub mod topics;
 pub mod view;

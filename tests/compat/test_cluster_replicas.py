@@ -172,7 +172,7 @@ def test_what_was_acknowledged_is_read_from_the_one_replica_that_is_back(make_cl
 
 @needs_java
 @pytest.mark.parametrize("damage", ["a byte", "the file"])
-def test_a_leader_whose_log_is_damaged_is_followed_by_another(make_cluster, damage):
+def test_a_leader_whose_log_is_damaged_is_repaired_from_its_followers(make_cluster, damage):
     cluster = make_cluster()
     cluster.create("t", 1)
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "linger.ms": 0})
@@ -207,11 +207,11 @@ def test_a_leader_whose_log_is_damaged_is_followed_by_another(make_cluster, dama
     consumer.close()
     assert got == [f"{n:06}".encode() for n in range(300)], leader.log_text()
     assert "stored records are damaged" in leader.log_text()
-    assert cluster.partitions("t")[0].leader != leader.number
+    assert cluster.partitions("t")[0].leader == leader.number
 
-    # The damaged replica is rebuilt and in sync again, also after a kill.
+    # The damaged replica is repaired and in sync, also after a kill.
     cluster.wait_in_sync("t")
-    assert "the log of a follower has failed: it is emptied" in leader.log_text()
+    assert "a damaged segment was repaired" in leader.log_text() and "it is emptied" not in leader.log_text()
     for _ in range(2):
         leader.kill()
         leader.launch().wait_ready()

@@ -8,11 +8,32 @@ use serde::Serialize;
 use crate::{
     address,
     client::{ClientError, Connection, Target},
-    kafka::common::core_dirs::DAMAGED_DIR_SUFFIX,
+    kafka::common::core_dirs::{DAMAGED_DIR_SUFFIX, damaged_offsets_of},
 };
 
-/// A replica whose log has failed or cannot be read, and takes no records.
+/// Ranges of offsets that the text names for one replica.
+const NAMED_MAX: usize = 5;
+
+/// What the nodes know.
+#[derive(Serialize, Default)]
+pub(super) struct Damage {
+    pub damaged: Vec<DamagedReplica>,
+    damaged_offsets: Vec<DamagedOffsets>,
+    /// Nodes that are up, and did not say whether they have damaged replicas.
+    pub unchecked: Vec<UncheckedNode>,
+}
+
+/// Offsets that a replica cannot read.
 #[derive(Serialize)]
+struct DamagedOffsets {
+    #[serde(flatten)]
+    replica: DamagedReplica,
+    first_offset: i64,
+    last_offset: i64,
+}
+
+/// A replica whose log has failed, or has a damaged segment.
+#[derive(Serialize, PartialEq, Eq)]
 pub(super) struct DamagedReplica {
     pub topic: String,
     pub partition: i32,
@@ -27,40 +48,80 @@ pub(super) struct UncheckedNode {
 }
 
 /// Asks these brokers, all at the same time.
-pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker]) -> (Vec<DamagedReplica>, Vec<UncheckedNode>) {
-    let (mut damaged, mut unchecked) = (Vec::new(), Vec::new());
+pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker]) -> Damage {
+    let mut all = Damage::default();
     thread::scope(|scope| {
         let asked: Vec<_> = (brokers.iter())
             .map(|broker| (broker.node_id, scope.spawn(move || ask(target, broker))))
             .collect();
         for (node, asked) in asked {
             match asked.join().expect("asking does not panic") {
-                Ok(replicas) => damaged.extend(replicas),
-                Err(error) => unchecked.push(UncheckedNode {
+                Ok(mut found) => {
+                    all.damaged.append(&mut found.damaged);
+                    all.damaged_offsets.append(&mut found.damaged_offsets);
+                }
+                Err(error) => all.unchecked.push(UncheckedNode {
                     node,
                     reason: error.to_string(),
                 }),
             }
         }
     });
-    (damaged, unchecked)
+    all
 }
 
-fn ask(target: &Target, broker: &MetadataResponseBroker) -> Result<Vec<DamagedReplica>, ClientError> {
+fn ask(target: &Target, broker: &MetadataResponseBroker) -> Result<Damage, ClientError> {
     let request = DescribeLogDirsRequest { topics: None };
     let address = address::join(&broker.host, u16::try_from(broker.port).unwrap_or_default());
     let answer = Connection::open(&address, &target.security)?.call(4, &request)?;
     ClientError::check(answer.error_code, None)?;
-    let dirs = answer
-        .results
-        .iter()
-        .filter(|dir| dir.log_dir.ends_with(DAMAGED_DIR_SUFFIX));
-    let replicas = dirs.flat_map(|dir| &dir.topics).flat_map(|topic| {
-        topic.partitions.iter().map(|partition| DamagedReplica {
-            topic: topic.name.to_string(),
-            partition: partition.partition_index,
-            node: broker.node_id,
-        })
-    });
-    Ok(replicas.collect())
+    let mut found = Damage::default();
+    for dir in &answer.results {
+        let replicas = dir.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|partition| DamagedReplica {
+                topic: topic.name.to_string(),
+                partition: partition.partition_index,
+                node: broker.node_id,
+            })
+        });
+        if dir.log_dir.ends_with(DAMAGED_DIR_SUFFIX) {
+            found.damaged.extend(replicas);
+        } else if let Some(offsets) = damaged_offsets_of(&dir.log_dir) {
+            found.damaged_offsets.extend(replicas.map(|replica| DamagedOffsets {
+                replica,
+                first_offset: *offsets.start(),
+                last_offset: *offsets.end(),
+            }));
+        }
+    }
+    found.damaged_offsets.sort_by_key(|offsets| offsets.first_offset);
+    Ok(found)
+}
+
+impl Damage {
+    /// One line about a damaged replica.
+    pub(super) fn describe(&self, replica: &DamagedReplica) -> String {
+        let DamagedReplica { topic, partition, node } = replica;
+        let mut own = self
+            .damaged_offsets
+            .iter()
+            .filter(|offsets| offsets.replica == *replica);
+        let named = own.by_ref().take(NAMED_MAX);
+        let named: Vec<String> = named.map(|o| format!("{}-{}", o.first_offset, o.last_offset)).collect();
+        let offsets = match (named.is_empty(), own.next()) {
+            (true, _) => String::new(),
+            (false, None) => format!(": offsets {}", named.join(", ")),
+            (false, Some(_)) => format!(": offsets {} and more", named.join(", ")),
+        };
+        format!("damaged: {topic}-{partition} on node {node}, whose log says why{offsets}")
+    }
+
+    /// What to do, if any offsets are damaged.
+    pub(super) fn advice(&self) -> Option<&'static str> {
+        (!self.damaged_offsets.is_empty()).then_some(
+            "damaged offsets are repaired as soon as another replica has them: start the nodes that are down. If none \
+             has them, save the records before them (`millrace log export`), and delete all up to the damage's end \
+             (`millrace topic trim`)",
+        )
+    }
 }

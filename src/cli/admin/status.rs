@@ -7,7 +7,7 @@ use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 use serde::Serialize;
 
 use super::{
-    damage::{self, DamagedReplica, UncheckedNode},
+    damage::{self, Damage, UncheckedNode},
     replicas::ids,
     snapshot::{self, Snapshot},
     upgrade::Step,
@@ -34,9 +34,8 @@ pub struct Status {
     degraded: Vec<DegradedPartition>,
     /// The partitions that span fewer racks than they could.
     too_few_racks: Vec<NarrowPartition>,
-    damaged: Vec<DamagedReplica>,
-    /// Nodes that are up, and did not say whether they have damaged replicas.
-    unchecked: Vec<UncheckedNode>,
+    #[serde(flatten)]
+    damage: Damage,
     /// The feature level, and what waits for a higher one. `None` for Apache Kafka.
     features: Option<Step>,
 }
@@ -143,7 +142,7 @@ impl Status {
         }
         let Snapshot { quorum, mut metadata } = snapshot;
         (metadata.brokers).retain(|broker| places.iter().any(|p| p.active && p.node.0 == broker.node_id));
-        let (damaged, unchecked) = damage::find(target, &metadata.brokers);
+        let damage = damage::find(target, &metadata.brokers);
         let mut nodes: Vec<i32> = quorum.voters.iter().chain(&quorum.learners).copied().collect();
         nodes.sort_unstable();
         let status_of = |node: i32| {
@@ -172,8 +171,7 @@ impl Status {
             offline: degraded.iter().filter(|p| p.leader.is_none()).count(),
             degraded,
             too_few_racks,
-            damaged,
-            unchecked,
+            damage,
             features,
         })
     }
@@ -184,7 +182,7 @@ impl Status {
     pub fn is_degraded(&self) -> bool {
         !self.has_quorum
             || self.offline > 0
-            || !self.damaged.is_empty()
+            || !self.damage.damaged.is_empty()
             || self.nodes.iter().any(|n| n.address.is_none())
     }
 }
@@ -229,9 +227,7 @@ impl fmt::Display for Status {
             self.partitions, self.under_replicated, self.offline
         )?;
         let (offline, lagging): (Vec<_>, Vec<_>) = self.degraded.iter().partition(|p| p.leader.is_none());
-        let damaged = self.damaged.iter().map(|DamagedReplica { topic, partition, node }| {
-            format!("damaged: {topic}-{partition} on node {node}, whose log says why")
-        });
+        let damaged = self.damage.damaged.iter().map(|replica| self.damage.describe(replica));
         let narrow = self.too_few_racks.iter().map(|p| {
             let (name, on) = (format!("{}-{}", p.topic, p.partition), ids(&p.replicas));
             format!("in too few racks: {name} on nodes {on}; `millrace cluster rebalance` spreads it")
@@ -244,7 +240,10 @@ impl fmt::Display for Status {
         if left_out > 0 {
             writeln!(f, "and {left_out} more: --output json lists all")?;
         }
-        for UncheckedNode { node, reason } in &self.unchecked {
+        if let Some(advice) = self.damage.advice() {
+            writeln!(f, "{advice}")?;
+        }
+        for UncheckedNode { node, reason } in &self.damage.unchecked {
             writeln!(f, "node {node} was not checked for damaged replicas: {reason}")?;
         }
         self.features.as_ref().map_or(Ok(()), |step| step.write_waiting(f))

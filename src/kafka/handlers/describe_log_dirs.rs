@@ -1,14 +1,16 @@
 //! DescribeLogDirs, versions 1 to 5. Each core is a log directory ([`core_dir`]); all have the same
 //! free space (KIP-827). A partition that is to be transferred to another core is a future replica
-//! there (KIP-113). Damaged replicas are listed once more, in a directory that has failed.
+//! there (KIP-113). Damaged replicas are listed once more, in a directory that has failed,
+//! and in one for each range of damaged offsets.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
+    ops::RangeInclusive,
     rc::Rc,
 };
 
 use bytestring::ByteString;
-use millrace_engine::{PartitionKey, host::Host};
+use millrace_engine::{PartitionKey, host::Host, shard::Partition};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -18,9 +20,12 @@ use millrace_net::kafka::{
 };
 
 use crate::kafka::{
-    common::core_dirs::{DAMAGED_DIR_SUFFIX, core_dir},
+    common::core_dirs::{DAMAGED_DIR_SUFFIX, core_dir, damaged_offsets_dir},
     service::{Peer, Service},
 };
+
+/// Ranges of damaged offsets that are listed for one replica. The last reaches to the end of all others.
+const RANGES_MAX: usize = 16;
 
 type Topics = BTreeMap<String, Vec<DescribeLogDirsPartition>>;
 
@@ -71,16 +76,23 @@ pub async fn handle(
         .scatter(service, work, |service, keys| async move {
             keys.iter()
                 .map(|k| service.context.engine.partition(k))
-                .map(|log| log.map_or((0, false), |p| (p.size_bytes() as i64, p.check_healthy().is_err())))
+                .map(|log| log.map_or((0, None), |p| (p.size_bytes() as i64, damage(&p))))
                 .collect()
         })
         .await;
     let mut dirs: Vec<Topics> = (0..cores).map(|_| Topics::new()).collect();
-    let mut damaged = Topics::new();
+    let data = &service.context.shared.data_dir;
+    let mut failed: BTreeMap<String, Topics> = BTreeMap::new();
     for (at, ((name, partition, home, _), log)) in found.into_iter().zip(logs).enumerate() {
-        let (size, is_damaged) = log.unwrap_or_default();
-        if is_damaged {
-            damaged
+        let (size, damage) = log.unwrap_or_default();
+        let whole = damage.iter().map(|_| format!("{}{DAMAGED_DIR_SUFFIX}", data.display()));
+        for dir in whole.chain(
+            damage
+                .iter()
+                .flatten()
+                .map(|offsets| damaged_offsets_dir(data, offsets)),
+        ) {
+            (failed.entry(dir).or_default())
                 .entry(name.to_owned())
                 .or_default()
                 .push(DescribeLogDirsPartition {
@@ -105,7 +117,6 @@ pub async fn handle(
         }
     }
     let space = |r: std::io::Result<u64>| r.map_or(-1, |n| n as i64);
-    let data = &service.context.shared.data_dir;
     let room = (version >= 4).then(|| {
         (
             space(service.context.host.free_space(data)),
@@ -124,16 +135,29 @@ pub async fn handle(
         }
         result
     });
-    let damaged = (!damaged.is_empty()).then(|| DescribeLogDirsResult {
+    let damaged = failed.into_iter().map(|(dir, topics)| DescribeLogDirsResult {
         error_code: ResponseError::KafkaStorageError.code(),
-        log_dir: ByteString::from(format!("{}{DAMAGED_DIR_SUFFIX}", data.display())),
-        topics: damaged.into_iter().map(topic).collect(),
+        log_dir: ByteString::from(dir),
+        topics: topics.into_iter().map(topic).collect(),
         ..Default::default()
     });
     DescribeLogDirsResponse {
         results: results.chain(damaged).collect(),
         ..Default::default()
     }
+}
+
+/// The damaged offsets of a replica, as far as they are known; `None` if it is sound.
+fn damage(partition: &Partition) -> Option<Vec<RangeInclusive<i64>>> {
+    if !partition.is_damaged() && partition.check_healthy().is_ok() {
+        return None;
+    }
+    let mut ranges = partition.damaged_offsets();
+    if ranges.len() > RANGES_MAX {
+        ranges[RANGES_MAX - 1].end = ranges[ranges.len() - 1].end;
+        ranges.truncate(RANGES_MAX);
+    }
+    Some(ranges.iter().map(|range| range.start.0..=range.end.0 - 1).collect())
 }
 
 fn topic((name, partitions): (String, Vec<DescribeLogDirsPartition>)) -> DescribeLogDirsTopic {

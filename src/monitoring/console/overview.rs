@@ -44,7 +44,7 @@ pub(super) struct NodeSummary {
     cores: usize,
     /// Cores whose journal has failed, with the cause.
     offline_cores: Vec<(usize, String)>,
-    /// Replicas whose log has failed.
+    /// Replicas whose log has failed, or has a damaged segment.
     offline_replicas: usize,
     bytes: u64,
     load: Option<Load>,
@@ -199,7 +199,7 @@ fn storage_problems(census: &Census, summaries: &BTreeMap<NodeId, &NodeSummary>)
         problems.extend(counted(
             summary.offline_replicas,
             "replica",
-            &format!("offline on node {node}"),
+            &format!("damaged or offline on node {node}"),
         ));
     }
     problems.extend(counted(census.offline, "partition", "offline"));

@@ -59,6 +59,7 @@ pub(super) struct Replica {
 /// What a shard copies of a replica.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Log {
+    /// It has failed, or has a damaged segment.
     pub is_offline: bool,
     /// False on a new leader whose high watermark is only a lower bound.
     pub is_end_known: bool,
@@ -236,7 +237,7 @@ async fn copy_logs(service: Rc<Service>, mut replicas: Vec<Replica>) -> (Instant
             replica.log = service.context.engine.partition(&replica.key).map(|partition| {
                 let (status, slot) = (partition.status(), service.replication.slot(&replica.key));
                 Log {
-                    is_offline: partition.check_healthy().is_err(),
+                    is_offline: partition.check_healthy().is_err() || partition.is_damaged(),
                     is_end_known: slot.is_some_and(|slot| slot.check_end_known().is_ok()),
                     bytes: partition.size_bytes(),
                     log_start: status.log_start.0,

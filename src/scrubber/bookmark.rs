@@ -1,0 +1,108 @@
+//! Where a shard's scrubber stands, kept in `scrubber-SHARD.json` in the data folder.
+//!
+//! The file is only advice, so it is not flushed. Without it a new pass begins, and finds known damage
+//! again.
+
+use std::{cell::RefCell, fs, io, path::PathBuf, rc::Rc};
+
+use millrace_engine::{Offset, PartitionKey, host::Host, sync::Budget};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::shard::context::Context;
+
+/// Damaged segments that the file lists. The next pass finds the others again.
+pub(super) const DAMAGED_MAX: usize = 1_000;
+/// A larger file is not ours.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// An offset of a partition. Passes take places in their order.
+#[derive(Serialize, Deserialize, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Place {
+    topic: [u8; 16],
+    partition: u32,
+    offset: i64,
+}
+
+impl Place {
+    pub(super) fn new(key: PartitionKey, offset: Offset) -> Self {
+        Self {
+            topic: key.topic.into_bytes(),
+            partition: key.partition,
+            offset: offset.0,
+        }
+    }
+
+    pub(super) fn key(self) -> PartitionKey {
+        PartitionKey {
+            topic: Uuid::from_bytes(self.topic),
+            partition: self.partition,
+        }
+    }
+
+    pub(super) fn offset(self) -> Offset {
+        Offset(self.offset)
+    }
+}
+
+/// The content of the file. Times are in ms since the epoch.
+#[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq, Debug)]
+#[serde(default)]
+pub(super) struct Bookmark {
+    pub pass_began_ms: Option<i64>,
+    /// As [`ScrubberStats::pass_ended_ms`](crate::shard::scrubber_stats::ScrubberStats::pass_ended_ms).
+    pub pass_ended_ms: Option<i64>,
+    /// Where the current pass goes on; `None` between passes.
+    pub next: Option<Place>,
+    /// The first offsets of damaged segments.
+    pub damaged: Vec<Place>,
+}
+
+/// A shard's bookmark, and its file.
+pub(super) struct Keeper {
+    context: Rc<Context>,
+    path: PathBuf,
+    pub bookmark: RefCell<Bookmark>,
+    /// Held while the file is written.
+    turn: Rc<Budget>,
+}
+
+impl Keeper {
+    pub(super) async fn load(context: Rc<Context>) -> Self {
+        let path = (context.shared.data_dir).join(format!("scrubber-{}.json", context.shard));
+        let file = path.clone();
+        let read = move || -> io::Result<Bookmark> {
+            let text = io::read_to_string(io::Read::take(fs::File::open(file)?, FILE_BYTES_MAX))?;
+            Ok(serde_json::from_str(&text)?)
+        };
+        let mut bookmark = context.host.spawn_blocking(read).await.unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(file = %path.display(), %error, "the scrubber's place is lost: it begins a new pass");
+            }
+            Bookmark::default()
+        });
+        bookmark.pass_ended_ms.get_or_insert(context.wall_ms());
+        Self {
+            context,
+            path,
+            bookmark: RefCell::new(bookmark),
+            turn: Budget::new(1),
+        }
+    }
+
+    pub(super) async fn save(&self) {
+        let _turn = self.turn.acquire(1).await;
+        let (path, bookmark) = (self.path.clone(), self.bookmark.borrow().clone());
+        let write = move || -> io::Result<()> {
+            let new = path.with_extension("new");
+            fs::write(&new, serde_json::to_vec(&bookmark)?)?;
+            fs::rename(new, path)
+        };
+        if let Err(error) = self.context.host.spawn_blocking(write).await {
+            tracing::warn!(
+                file = %self.path.display(), %error,
+                "the scrubber's place cannot be saved: after a restart it repeats some of its work"
+            );
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Gets sound batches from the other replicas of a partition, and serves theirs.
+
+use std::{ops::Range, rc::Rc};
+
+use bytes::Bytes;
+use millrace_cluster::{
+    metadata::{NodeId, record},
+    replica::repair_call::{self, Assembly, RepairRequest},
+};
+use millrace_engine::{
+    Offset, PartitionKey,
+    scrub::{Replicas, SoundBatches},
+};
+
+use crate::{
+    coordinator::node::Node,
+    replication::{Replication, calls::CallKind, node_calls::call_node},
+};
+
+/// Responds to other nodes, on the first shard.
+pub(super) fn serve(node: &Rc<Node>) {
+    let weak = Rc::downgrade(node);
+    let handler = move |request: Bytes| {
+        let node = weak.upgrade();
+        async move {
+            let response = async { respond(&node?, &request).await }.await;
+            Bytes::from(response.unwrap_or_else(|| repair_call::encode_response(&SoundBatches::default(), 0)))
+        }
+    };
+    node.replication.calls.serve_node(CallKind::Scrub, handler);
+}
+
+/// `None` if this node has no such replica.
+async fn respond(node: &Rc<Node>, request: &[u8]) -> Option<Vec<u8>> {
+    let RepairRequest::Batches { key, from, until, skip } = record::decode(request)
+        .inspect_err(|error| tracing::warn!(%error, "another node's request for sound batches is invalid"))
+        .ok()?;
+    let key = PartitionKey::from(key);
+    let shard = node.context.view().placement.get(&key)?.index();
+    let read = node.router.call(node, shard, move |node| async move {
+        let engine = &node.context.engine;
+        let partition = engine.partition(&key)?;
+        let sound = engine
+            .sound_batches(&partition, from..until, repair_call::BATCH_BYTES)
+            .await;
+        Some(repair_call::encode_response(&sound, skip))
+    });
+    read.await.ok()?
+}
+
+/// The other replicas of a partition. Those outside the ISR count, too: the repair compares epochs.
+pub(super) struct OtherNodes<'a> {
+    replication: &'a Rc<Replication>,
+    key: PartitionKey,
+    nodes: Vec<NodeId>,
+}
+
+impl<'a> OtherNodes<'a> {
+    pub(super) fn of(replication: &'a Rc<Replication>, key: PartitionKey) -> Self {
+        let view = replication.context.view();
+        let mut nodes = Vec::new();
+        if let Some(image) = view.image.partition(&key.topic, key.partition) {
+            nodes.extend(image.replicas.iter().filter(|node| **node != view.me));
+            // A node that hangs leaves the ISR, and would cost a timeout for each response.
+            nodes.sort_by_key(|node| !image.isr.contains(node));
+        }
+        Self {
+            replication,
+            key,
+            nodes,
+        }
+    }
+
+    async fn ask(&self, node: NodeId, offsets: Range<Offset>) -> Result<SoundBatches, String> {
+        let mut assembly = Assembly::default();
+        loop {
+            let request = record::encode(&RepairRequest::Batches {
+                key: self.key.into(),
+                from: offsets.start,
+                until: offsets.end,
+                skip: assembly.received(),
+            });
+            let response = call_node(self.replication, CallKind::Scrub, node, request.into()).await;
+            let response = response.map_err(|error| error.to_string())?;
+            if let Some(sound) = assembly.add(&response).map_err(|error| error.to_string())? {
+                return Ok(sound);
+            }
+        }
+    }
+}
+
+impl Replicas for OtherNodes<'_> {
+    fn count(&self) -> usize {
+        self.nodes.len()
+    }
+
+    async fn read(&self, replica: usize, offsets: Range<Offset>) -> SoundBatches {
+        let node = self.nodes[replica];
+        self.ask(node, offsets).await.unwrap_or_else(|error| {
+            tracing::debug!(partition = %self.key, %node, error, "cannot get sound batches from a replica");
+            SoundBatches::default()
+        })
+    }
+}

@@ -1,0 +1,57 @@
+//! The scrubber of one shard. The engine verifies and repairs a segment; this module says which, when,
+//! and where sound batches come from.
+//!
+//! `passes.rs` verifies all replicas at the set rate. `repairs.rs` repairs what passes and readers have
+//! found, with batches that `copies.rs` gets from other nodes. `bookmark.rs` keeps the place of both
+//! over a restart. Nothing is repaired below the scrubber's feature level.
+
+mod bookmark;
+mod copies;
+mod passes;
+mod repairs;
+
+use std::rc::Rc;
+
+use millrace_cluster::metadata::CLUSTER_WIDE_LEVEL;
+use millrace_engine::{host::Host, sync::WaitList};
+
+use self::bookmark::Keeper;
+use crate::{
+    coordinator::node::Node,
+    shard::{context::Context, scrubber_stats::ScrubberStats, view::View},
+};
+
+/// Starts a shard's scrubber, which runs until the broker stops. Call it once.
+pub fn start(node: &Rc<Node>) {
+    let context = &node.context;
+    if context.shard == 0 {
+        copies::serve(node);
+    }
+    let views = Rc::new(WaitList::default());
+    let (woken, engine) = (Rc::clone(&views), context.engine.clone());
+    engine.set_repairing(may_repair(&context.view()));
+    context.on_new_view(move |_, view| {
+        engine.set_repairing(may_repair(view));
+        woken.wake_all();
+    });
+    let node = Rc::clone(node);
+    context.host.spawn_background(async move {
+        let keeper = Keeper::load(Rc::clone(&node.context)).await;
+        // Side by side, because a pass can take days.
+        futures_lite::future::zip(
+            passes::run(&node.context, &keeper, &views),
+            repairs::run(&node, &keeper),
+        )
+        .await;
+    });
+}
+
+fn may_repair(view: &View) -> bool {
+    view.image.feature_level >= CLUSTER_WIDE_LEVEL
+}
+
+fn count(context: &Context, change: impl FnOnce(&mut ScrubberStats)) {
+    let mut stats = context.scrubber_stats.get();
+    change(&mut stats);
+    context.scrubber_stats.set(stats);
+}

@@ -1,0 +1,175 @@
+//! Passes over all replicas of a shard, at the set rate.
+
+use std::{cell::Cell, rc::Rc, time::Duration};
+
+use millrace_engine::{Offset, PartitionKey, host::Host, scrub::ScrubError, shard::Partition, sync::WaitList};
+
+use super::{
+    bookmark::{Keeper, Place},
+    count,
+};
+use crate::{
+    replication::after,
+    shard::{context::Context, topics::METADATA_KEY},
+};
+
+/// The longest wait after a start, which has enough to read without the scrubber.
+const FIRST_WAIT: Duration = Duration::from_secs(60);
+/// Time between two saves of the bookmark during a pass.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest sleep before the wall clock is read again.
+const SLEEP_MAX: Duration = Duration::from_secs(60);
+/// Bytes that a read counts at least, so that many small files cost no more I/O than a large one.
+const READ_BYTES_MIN: u64 = 64 << 10;
+/// Unused time is saved up for so long at most.
+const BURST: Duration = Duration::from_millis(10);
+/// Attempts at a segment that keeps changing, before it is left to the next pass.
+const ATTEMPTS_MAX: u32 = 3;
+
+struct Passes<'a> {
+    context: &'a Context,
+    keeper: &'a Keeper,
+    /// Woken at each new view, which may bring new settings.
+    views: &'a WaitList,
+    /// When the reads so far will have taken their time, and when the bookmark was last saved
+    /// ([`Host::uptime`]).
+    paced_until: Cell<Duration>,
+    saved: Cell<Duration>,
+}
+
+pub(super) async fn run(context: &Context, keeper: &Keeper, views: &WaitList) {
+    let started = context.host.uptime();
+    let passes = Passes {
+        context,
+        keeper,
+        views,
+        paced_until: Cell::new(started),
+        saved: Cell::new(started),
+    };
+    while !context.is_stopping() {
+        count(context, |stats| {
+            stats.pass_ended_ms = keeper.bookmark.borrow().pass_ended_ms
+        });
+        match passes.time_to_pass(context.host.uptime() - started) {
+            Duration::ZERO => _ = passes.pass().await,
+            time => _ = passes.pause(time.min(SLEEP_MAX)).await,
+        }
+    }
+}
+
+impl Passes<'_> {
+    /// This shard's bytes per second; `None` while it is to verify nothing.
+    fn rate(&self) -> Option<u64> {
+        let of_node = self.context.settings().log_scrubber_io_max_bytes_per_second.0;
+        (of_node > 0 && !self.context.is_stopping()).then(|| of_node.div_ceil(self.context.shared.shards as u64))
+    }
+
+    fn time_to_pass(&self, since_start: Duration) -> Duration {
+        if self.rate().is_none() {
+            return Duration::MAX;
+        }
+        let (bookmark, interval) = (
+            self.keeper.bookmark.borrow(),
+            self.context.settings().log_scrubber_interval,
+        );
+        // A pass that began while the clock was ahead is as old as the clock has gone back.
+        let age = |began_ms: i64| Duration::from_millis(self.context.wall_ms().abs_diff(began_ms));
+        let last = bookmark.pass_began_ms.filter(|_| bookmark.next.is_none());
+        let left = last.map_or(Duration::ZERO, |began_ms| interval.saturating_sub(age(began_ms)));
+        left.max(interval.min(FIRST_WAIT).saturating_sub(since_start))
+    }
+
+    /// Sleeps, at most until the broker's settings change. Returns whether they have.
+    async fn pause(&self, time: Duration) -> bool {
+        let settings = self.context.settings();
+        let have_changed = || !Rc::ptr_eq(&settings, &self.context.settings());
+        after(self.context, time, self.views, have_changed).await;
+        have_changed()
+    }
+
+    /// Begins a pass, or goes on with the one of the bookmark. `None` if it was stopped.
+    async fn pass(&self) -> Option<()> {
+        let context = self.context;
+        let from = {
+            let mut bookmark = self.keeper.bookmark.borrow_mut();
+            if bookmark.next.is_none() {
+                bookmark.pass_began_ms = Some(context.wall_ms());
+            }
+            *bookmark.next.get_or_insert_default()
+        };
+        let all = context.engine.partitions().into_iter().map(|partition| partition.key);
+        let mut keys: Vec<PartitionKey> = all.filter(|key| *key >= from.key() && *key != METADATA_KEY).collect();
+        let sort = move || {
+            keys.sort_unstable();
+            keys
+        };
+        for key in context.host.spawn_blocking(sort).await {
+            if let Some(partition) = context.engine.partition(&key) {
+                let offset = if key == from.key() { from.offset() } else { Offset(0) };
+                self.verify_log(&partition, offset).await?;
+            }
+            context.host.yield_now().await;
+        }
+        self.keeper.bookmark.borrow_mut().next = None;
+        self.keeper.bookmark.borrow_mut().pass_ended_ms = Some(context.wall_ms());
+        self.keeper.save().await;
+        count(context, |stats| stats.passes += 1);
+        Some(())
+    }
+
+    /// Verifies a log from `offset` to where it ends now, for it may grow faster than it is read.
+    async fn verify_log(&self, partition: &Partition, mut offset: Offset) -> Option<()> {
+        let (context, log_end) = (self.context, partition.status().log_end);
+        let mut attempts = 0;
+        while offset < log_end && !partition.is_removed() {
+            self.note_place(Place::new(partition.key, offset)).await;
+            let verified = (context
+                .engine
+                .verify(partition, offset, async |bytes| self.pace(bytes).await))
+            .await;
+            self.rate()?;
+            attempts += 1;
+            offset = match verified {
+                Ok(Some(verified)) => {
+                    if let Some(path) = verified.rebuilt_index {
+                        count(context, |stats| stats.rebuilt_indexes += 1);
+                        let file = path.display();
+                        tracing::warn!(partition = %partition.key, %file, "a damaged index was written anew");
+                    }
+                    verified.until
+                }
+                Ok(None) => break,
+                Err(ScrubError::Interrupted) if attempts < ATTEMPTS_MAX => continue,
+                Err(error) => {
+                    tracing::info!(partition = %partition.key, %offset, %error, "a segment is left to the next pass");
+                    let is_next = |base: &Offset| *base > offset.max(partition.status().log_start);
+                    let next = partition.with_state(|log| log.segments().iter().map(|s| s.base).find(is_next));
+                    next.unwrap_or(log_end)
+                }
+            };
+            attempts = 0;
+        }
+        Some(())
+    }
+
+    async fn note_place(&self, place: Place) {
+        self.keeper.bookmark.borrow_mut().next = Some(place);
+        let now = self.context.host.uptime();
+        if now - self.saved.get() >= SAVE_INTERVAL {
+            self.saved.set(now);
+            self.keeper.save().await;
+        }
+    }
+
+    /// Waits until the rate allows bytes that were just read. False if the pass is to stop.
+    async fn pace(&self, bytes: u64) -> bool {
+        count(self.context, |stats| stats.verified_bytes += bytes);
+        let Some(rate) = self.rate() else { return false };
+        let now = self.context.host.uptime();
+        let time = Duration::from_nanos(bytes.max(READ_BYTES_MIN) * 1_000_000_000 / rate);
+        let until = self.paced_until.get().max(now.saturating_sub(BURST)) + time;
+        let is_cut_short = until > now && self.pause(until - now).await;
+        self.paced_until.set(if is_cut_short { now } else { until });
+        true
+    }
+}

@@ -1,0 +1,18 @@
+//! What a shard's scrubber has done, for metrics.
+
+/// Totals since the start.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ScrubberStats {
+    /// Bytes that passes have read.
+    pub verified_bytes: u64,
+    /// Passes that ran to their end.
+    pub passes: u64,
+    /// When the last of them ended, also before this start, in ms since the epoch. Until then, when the
+    /// scrubber first ran on this data folder.
+    pub pass_ended_ms: Option<i64>,
+    /// Damaged segments that were written anew.
+    pub repaired_segments: u64,
+    /// Damaged index files that were written anew.
+    pub rebuilt_indexes: u64,
+}
