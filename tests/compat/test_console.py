@@ -1,25 +1,21 @@
 """The console: its page in headless Chromium, and the records that it shows."""
 
 import json
-import os
-import shutil
-import subprocess
+import re
 import time
 import urllib.error
 import urllib.request
 
 import pytest
+from browser import console_tab, needs_chromium
 from confluent_kafka import Producer
 from conftest import free_port
+from playwright.sync_api import expect
 from test_bad_input import connect
 from test_bad_input import produce as send
 from test_batches import batch, zigzag
 from test_monitoring import get
 from test_security import ADMIN, AUTHORIZER, client, start
-
-CHROMIUM = shutil.which("chromium")
-QUIET = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update",
-         "--disable-sync"]
 
 
 @pytest.fixture
@@ -33,23 +29,27 @@ def console(make_broker):
     return broker, port
 
 
-def page(port, path, folder):
-    """The page after some seconds, as HTML."""
-    sandbox = ["--no-sandbox"] if os.geteuid() == 0 else []
-    command = [CHROMIUM, "--headless", *sandbox, *QUIET, f"--user-data-dir={folder}", "--virtual-time-budget=5000", "--dump-dom",
-               f"http://127.0.0.1:{port}{path}"]
-    return subprocess.run(command, capture_output=True, text=True, timeout=120).stdout
-
-
-@pytest.mark.skipif(not CHROMIUM, reason="scripts/test.sh installs chromium")
-def test_the_page_shows_the_state_and_records(console, tmp_path):
+@needs_chromium
+def test_the_page_shows_the_state_and_records(console):
     broker, port = console
-    shown = page(port, "/?topic=orders&partition=1", tmp_path / "profile")
-    assert "version 0.1.0, up for" in shown, shown
-    for text in ["Core 1", ">orders</a>", ">Produce</td>", "(this one)", broker.bootstrap, ">admin.listen</td>"]:
-        assert text in shown, (text, shown)
-    # Records are text, whatever they hold.
-    assert "&lt;b&gt;value 499&lt;/b&gt;" in shown and "value 479" not in shown and "source: shop" in shown
+    with console_tab(port) as tab:
+        page = tab.open("?topic=orders&partition=1")
+        # Records are text, whatever they hold.
+        expect(page.locator(".record .value")).to_have_text([f"<b>value {n}</b>" for n in range(499, 449, -1)])
+        page.locator(".record button").first.click()
+        expect(page.locator(".record-body")).to_contain_text("source: shop")
+        for address, texts in {
+            "#/": ["healthy", "(this one)", broker.bootstrap],
+            "#/cores": ["version 0.1.0, up for", "Core 1", "admin.listen"],
+            "#/topics": ["orders"],
+            "#/groups": ["There are no groups. Start a consumer"],
+            "#/acls": ["ACLs are off"],
+        }.items():
+            tab.open(address)
+            for text in texts:
+                expect(page.locator("main")).to_contain_text(text)
+        tab.open("#/cores")
+        expect(tab.column("API").filter(has_text=re.compile("^Produce$"))).to_have_count(1)
 
 
 def records(port, query, status=200):

@@ -5,11 +5,12 @@ import json
 import subprocess
 import sys
 
+from browser import CHROMIUM, console_tab
 from confluent_kafka import Producer
 from conftest import free_port
 from group_requests import LEAVE, GroupClient, Member, settle
+from playwright.sync_api import expect
 from test_command_line import run, shown, wait
-from test_console import CHROMIUM, page
 from test_monitoring import get, samples
 from transaction_requests import OK
 
@@ -98,7 +99,7 @@ def worker(broker):
         process.wait()
 
 
-def test_a_share_group(make_broker, tmp_path):
+def test_a_share_group(make_broker):
     broker, port = monitored_broker(make_broker, "jobs", 1)
     run(broker, "topic", "create", "dlq.jobs", "--config", "errors.deadletterqueue.group.enable=true")
     settings = ["share.auto.offset.reset=earliest", "share.record.lock.duration.ms=60000"]
@@ -127,8 +128,12 @@ def test_a_share_group(make_broker, tmp_path):
         assert [(g["group_type"], g["lag"]) for g in state["cluster"]["groups"]] == [("share", 2)]
         assert state["shares"].items() >= {"locked": 2, "accepted": 7, "dead_letters": 1}.items()
         if CHROMIUM:
-            html = page(port, "/", tmp_path / "profile")
-            assert ">share</td>" in html and '<section id="shares">' in html and ">dead letter written</td>" in html
+            with console_tab(port) as tab:
+                tab.open("#/groups")
+                expect(tab.column("Type")).to_have_text(["share"])
+                written = tab.open("#/cores").get_by_role("region", name="Share groups").locator('[data-key="dead_letters"] td')
+                expect(written.first).to_have_text("dead letter written")
+                expect(written.last).to_have_text("1")
         assert "group workers" in run(broker, *seek, code=1)
 
     wait("the worker has left", lambda: shown(broker, "group", "describe", "workers")["state"] == "Empty")

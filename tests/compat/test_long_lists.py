@@ -6,11 +6,13 @@ import struct
 import subprocess
 
 import pytest
+from browser import CHROMIUM, console_tab, needs_chromium
 from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
 from conftest import ROOT, free_port
+from playwright.sync_api import expect
 from test_bad_input import answer, connect, request
 from test_command_line import run, wait
-from test_console import CHROMIUM, page, records
+from test_console import records
 from test_hang_ups import text
 from test_monitoring import get, samples
 
@@ -45,7 +47,7 @@ def monitored(make_broker):
     return make_broker(settings={"admin.listen": f"127.0.0.1:{port}"}), port
 
 
-def test_every_lagging_group_has_a_total(monitored, tmp_path):
+def test_every_lagging_group_has_a_total(monitored):
     broker, port = monitored
     run(broker, "topic", "create", "t", "--partitions", PARTITIONS)
     fill(broker.bootstrap, PARTITIONS, GROUPS)
@@ -65,11 +67,16 @@ def test_every_lagging_group_has_a_total(monitored, tmp_path):
     assert [(group["id"], group["lag"]) for group in state["groups"]] == most_behind
     assert state["groups_left_out"] == 100
     if CHROMIUM:
-        assert "Group (100 more are not shown)" in page(port, "/", tmp_path / "profile")
+        with console_tab(port) as tab:
+            page = tab.open("#/groups?sort=lag&order=desc")
+            expect(tab.column("Group").first).to_have_text("g1099")
+            page.get_by_role("link", name="Last").click()
+            expect(page.locator(".pager")).to_contain_text("1,051 to 1,100 of 1,100")
+            expect(tab.column("Group").last).to_have_text("g0")
 
 
-@pytest.mark.skipif(not CHROMIUM, reason="scripts/test.sh installs chromium")
-def test_the_page_says_how_many_replicas_and_headers_it_leaves_out(monitored, tmp_path):
+@needs_chromium
+def test_the_page_says_how_many_replicas_and_headers_it_leaves_out(monitored):
     broker, port = monitored
     run(broker, "topic", "create", "t", "--partitions", 3_007)
     producer = Producer({"bootstrap.servers": broker.bootstrap})
@@ -77,8 +84,12 @@ def test_the_page_says_how_many_replicas_and_headers_it_leaves_out(monitored, tm
     assert producer.flush(60) == 0
     record, = records(port, "topic=t&partition=0&offset=0")["records"]
     assert (len(record["headers"]), record["headers_left_out"]) == (100, 30)
-    shown = page(port, "/?topic=t&partition=0", tmp_path / "profile")
-    assert ">7 replicas with little traffic are not shown" in shown and "(30 more are not shown)" in shown
+    with console_tab(port) as tab:
+        page = tab.open("?topic=t&partition=0")
+        page.locator(".record button").click()
+        expect(page.locator(".record-body")).to_contain_text("(30 more are not shown)")
+        tab.open("#/cores?node=0")
+        expect(page.get_by_text("7 replicas with little traffic are not shown.", exact=True)).to_be_visible()
 
 
 @pytest.fixture

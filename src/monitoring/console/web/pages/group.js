@@ -1,0 +1,105 @@
+// One group: its lag by partition, and its members.
+
+import { href } from '../ui/address.js'
+import { get } from '../ui/api.js'
+import { h } from '../ui/dom.js'
+import { atLeast, count, number, plain, UNKNOWN } from '../ui/format.js'
+import { lagChart } from '../ui/history.js'
+import { list, listParameters, PAGE_ROWS, pageNumber, pager, table } from '../ui/table.js'
+import { assignment, empty, figures, heading, name, nodeLink, section, soft, topicLink } from '../ui/widgets.js'
+import { groupState } from './groups.js'
+
+/** @import { Page } from '../console.js' */
+/** @import { Column } from '../ui/table.js' */
+/**
+ * @typedef {object} Position
+ * @property {string} topic
+ * @property {number} partition
+ * @property {number | null} committed
+ * @property {number | null} end
+ * @property {number | null} lag
+ * @property {string | null} member
+ */
+/**
+ * @typedef {object} Member
+ * @property {string} id
+ * @property {string | null} instance_id
+ * @property {string} client_id
+ * @property {string} host
+ * @property {{ topic: string, partitions: number[] }[]} assignment
+ */
+
+/** @type {Column<Member>[]} */
+const MEMBER_COLUMNS = [
+  { title: 'Member', cell: ({ id, instance_id }) => [name(id), instance_id && soft(' instance ', name(instance_id))] },
+  { title: 'Client', cell: member => name(member.client_id) },
+  { title: 'Host', cell: member => name(member.host) },
+  { title: 'Assigned partitions', kind: 'wide', cell: member => assignment(member.assignment) },
+]
+
+/**
+ * @param {boolean} isShareGroup Its members share partitions, and it has start offsets.
+ * @returns {Column<Position>[]}
+ */
+function positionColumns(isShareGroup) {
+  /** @type {Column<Position>} */
+  const member = { title: 'Member', sort: 'member', kind: 'wide', cell: row => name(row.member) }
+  return [
+    { title: 'Topic', sort: 'topic', cell: row => topicLink(row.topic) },
+    { title: 'Partition', sort: 'partition', kind: 'id', cell: row => plain(row.partition) },
+    { title: isShareGroup ? 'Start offset' : 'Committed', sort: 'committed', kind: 'number', cell: committedLink },
+    { title: 'End offset', sort: 'end', kind: 'number', cell: row => plain(row.end) },
+    { title: 'Lag', sort: 'lag', kind: 'number', cell: row => number(row.lag) },
+    ...isShareGroup ? [] : [member],
+  ]
+}
+
+/**
+ * Leads to the records that the group reads next.
+ * @param {Position} position
+ */
+function committedLink({ topic, partition, committed }) {
+  if (committed == null) return UNKNOWN
+  const address = href('topic/records', { name: topic, partition, from: 'offset', at: committed })
+  return h('a', { href: address, title: 'Show the records from this offset on' }, plain(committed))
+}
+
+/**
+ * @param {URLSearchParams} query
+ * @param {any} group
+ */
+function members(query, group) {
+  if (group.members_total === null) return empty('Your ACLs do not let you see the members.')
+  if (!group.members_total) return empty('The group has no members now. Start a consumer to continue from its offsets.')
+  return [table(MEMBER_COLUMNS, group.members, member => member.id), pager(query, group.members_total, 'members_page')]
+}
+
+/** @type {Page} */
+export async function groupPage(query, signal) {
+  const group = await get('group', {
+    ...listParameters(query),
+    id: query.get('id') ?? '',
+    members_offset: (pageNumber(query, 'members_page') - 1) * PAGE_ROWS,
+    members_limit: PAGE_ROWS,
+  }, signal)
+  const unknown = group.partitions_without_lag
+  const content = [
+    heading(name(group.id), groupState(group.state), soft(`${group.type} group`)),
+    figures([
+      ['Lag', atLeast(group.lag, unknown), unknown > 0 && `unknown in ${count(unknown, 'partition')}`],
+      ['Members', number(group.members_total)],
+      ['Topics', number(group.topics.length)],
+      ['Coordinator', nodeLink(group.coordinator)],
+      ['Assignor', name(group.assignor || null)],
+      [group.type === 'classic' ? 'Generation' : 'Epoch', plain(group.epoch)],
+    ]),
+    lagChart('Lag', `group ${group.id}`, group),
+    section('Partitions', list({
+      query, response: group, noun: 'partition', filter: 'topic or member', defaultSort: 'topic',
+      columns: positionColumns(group.type === 'share'), key: row => `${row.topic} ${row.partition}`,
+      none: 'The group has no offsets or assigned partitions. They appear when a member subscribes to a topic.',
+    })),
+    section('Members', members(query, group)),
+  ]
+  return { title: `Group ${group.id}`, content, responses: [group] }
+}

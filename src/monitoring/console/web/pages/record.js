@@ -1,0 +1,122 @@
+// One record: a line with its start, and when it is open all of its key, value and headers.
+
+import { href } from '../ui/address.js'
+import { h, multiline } from '../ui/dom.js'
+import { bytes, count, dateTime, number } from '../ui/format.js'
+import { jsonTokens } from '../ui/json.js'
+import { name, soft } from '../ui/widgets.js'
+
+/**
+ * @typedef {object} KafkaRecord
+ * @property {number} partition
+ * @property {number} offset
+ * @property {number} timestamp
+ * @property {string | null} key
+ * @property {number} key_bytes
+ * @property {'text' | 'hex'} key_format
+ * @property {boolean} key_cut
+ * @property {string | null} value
+ * @property {number} value_bytes
+ * @property {'text' | 'hex'} value_format
+ * @property {boolean} value_cut
+ * @property {[name: string, value: string | null][]} headers
+ * @property {number} headers_left_out
+ * @property {{ in: string, excerpt: string }} [match]
+ */
+/**
+ * @typedef {object} Display
+ * @property {string} topic
+ * @property {string | null} search Text to mark.
+ * @property {boolean} isOpen
+ * @property {() => void} toggle
+ */
+
+/** More than a line holds on a wide screen. */
+const PREVIEW_CHARACTERS = 300
+
+/**
+ * @param {string} text
+ * @param {string | null} search
+ */
+function marked(text, search) {
+  if (!search) return multiline(text)
+  return text.split(search).map((part, index) => [index > 0 && h('mark', {}, multiline(search)), multiline(part)])
+}
+
+/**
+ * @param {string | null} text
+ * @param {string | null} search
+ */
+function preview(text, search) {
+  if (!text) return h('i', { class: 'soft' }, text === null ? 'null' : 'empty')
+  return marked(text.length > PREVIEW_CHARACTERS ? `${text.slice(0, PREVIEW_CHARACTERS)}…` : text, search)
+}
+
+/**
+ * All that the broker has sent of a key or value.
+ * @param {KafkaRecord} record
+ * @param {'key' | 'value'} part
+ * @param {string | null} search
+ */
+function field(record, part, search) {
+  const text = record[part]
+  const title = part === 'key' ? 'Key' : 'Value'
+  if (!text) return [h('dt', {}, title), h('dd', { class: 'data' }, preview(text, null))]
+  const tokens = jsonTokens(text)
+  const format = tokens ? 'JSON' : record[`${part}_format`] === 'hex' ? 'binary, in hexadecimal' : 'text'
+  const cut = record[`${part}_cut`] && '. Only its start is shown; millrace consume prints all of it.'
+  const content = tokens?.map(({ kind, text }) => h('span', { class: `json-${kind}` }, marked(text, search)))
+  return [
+    h('dt', {}, title, ' ', soft(`${bytes(record[`${part}_bytes`])}, ${format}`, cut)),
+    h('dd', {}, h('pre', { class: `data ${part}` }, content ?? marked(text, search))),
+  ]
+}
+
+/**
+ * @param {KafkaRecord} record
+ * @param {string | null} search
+ */
+function headers({ headers, headers_left_out }, search) {
+  const header = (/** @type {[string, string | null]} */ [key, value]) =>
+    h('li', {}, name(key), ': ', h('bdi', {}, value ? marked(value, search) : preview(value, null)))
+  return headers.length > 0 && [
+    h('dt', {}, 'Headers', headers_left_out > 0 && soft(` (${number(headers_left_out)} more are not shown)`)),
+    h('dd', {}, h('ul', { class: 'data' }, headers.map(header))),
+  ]
+}
+
+/** The titles of the columns. Each record repeats them for screen readers and narrow screens. */
+export function recordTitles() {
+  return h('div', { class: 'record-line titles', 'aria-hidden': 'true' },
+    ['', 'Partition', 'Offset', 'Time', 'Key', 'Value'].map(title => h('span', {}, title)))
+}
+
+/**
+ * @param {KafkaRecord} record
+ * @param {Display} display
+ */
+export function recordItem(record, { topic, search, isOpen, toggle }) {
+  const { partition, offset, match } = record
+  const cell = (/** @type {string} */ title, /** @type {import('../ui/dom.js').Child} */ content, kind = '') =>
+    h('span', { class: `${title.toLowerCase()} ${kind}`, 'data-title': title }, content)
+  // Whoever drags across a line wants its text.
+  const onclick = (/** @type {MouseEvent} */ event) => {
+    if (event.target instanceof HTMLButtonElement || getSelection()?.type !== 'Range') toggle()
+  }
+  const headerCount = record.headers.length + record.headers_left_out
+  const own = href('topic/records', { name: topic, partition, from: 'offset', at: offset })
+  return h('li', { class: 'record', 'data-key': `${partition} ${offset}` },
+    h('div', { class: 'record-line', onclick },
+      h('button', { type: 'button', 'aria-expanded': String(isOpen), 'aria-label': `Record ${partition}:${offset}` }),
+      cell('Partition', String(partition)),
+      cell('Offset', String(offset)),
+      cell('Time', dateTime(record.timestamp)),
+      cell('Key', preview(record.key, search), 'data'),
+      cell('Value', preview(record.value, search), 'data'),
+      headerCount > 0 && h('span', { class: 'header-count soft' }, count(headerCount, 'header'))),
+    match && h('p', { class: 'match' },
+      soft(`In the ${match.in}: `), h('bdi', { class: 'data' }, marked(match.excerpt, search))),
+    isOpen && h('div', { class: 'record-body' },
+      h('dl', {}, field(record, 'key', search), field(record, 'value', search), headers(record, search)),
+      h('a', { href: own }, 'Read the partition from here')))
+}

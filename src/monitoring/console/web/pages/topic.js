@@ -1,0 +1,178 @@
+// One topic, in four tabs: its partitions, records, groups and settings.
+
+import { href } from '../ui/address.js'
+import { get } from '../ui/api.js'
+import { h } from '../ui/dom.js'
+import { atLeast, byteRate, bytes, number, plain, sentence } from '../ui/format.js'
+import { collect, recordsChart, throughputChart } from '../ui/history.js'
+import { list, listParameters, table } from '../ui/table.js'
+import { badge, charts, code, empty, figures, heading, hint, name, nodeLink, panel, soft, tabs } from '../ui/widgets.js'
+import { getGroups, groupList } from './groups.js'
+
+/** @import { Page, View } from '../console.js' */
+/** @import { Child } from '../ui/dom.js' */
+/** @import { Value } from '../ui/format.js' */
+/** @import { Gaps } from '../ui/gaps.js' */
+/** @import { Column } from '../ui/table.js' */
+/**
+ * @typedef {object} Replica
+ * @property {number} node
+ * @property {boolean} is_in_sync
+ * @property {'adding' | 'removing' | null} reassignment
+ * @property {Value} core
+ * @property {Value} bytes
+ * @property {Value} log_end
+ * @property {boolean | null} is_offline
+ */
+/**
+ * @typedef {object} Partition
+ * @property {number} partition
+ * @property {Value} leader
+ * @property {Value} log_start
+ * @property {Value} high_watermark
+ * @property {Value} bytes
+ * @property {Value} bytes_in
+ * @property {Value} bytes_out
+ * @property {Replica[]} replicas
+ */
+/**
+ * @typedef {object} Setting
+ * @property {string} name
+ * @property {string | null} value
+ * @property {string | null} readable
+ * @property {boolean} is_secret
+ * @property {string} doc
+ * @property {string} source
+ */
+
+const TABS = { topic: 'Partitions', 'topic/records': 'Records', 'topic/groups': 'Groups', 'topic/settings': 'Settings' }
+
+/** @type {Column<Setting>[]} */
+const SETTING_COLUMNS = [
+  { title: 'Setting', cell: setting => [name(setting.name), hint(withCode(setting.doc))] },
+  {
+    title: 'Value', kind: 'wide',
+    cell: ({ value, readable, is_secret }) =>
+      is_secret ? soft('secret') : [name(value), readable && soft(` (${readable})`)],
+  },
+  { title: 'Source', cell: ({ source }) => source === 'default' ? soft(source) : badge(source, 'good') },
+]
+
+/**
+ * Text with `code spans` as in Markdown.
+ * @param {string} text
+ */
+function withCode(text) {
+  return text.split('`').map((part, index) => index % 2 ? code(part) : part)
+}
+
+/** @param {Replica} replica */
+function replicaBadge({ node, is_in_sync, is_offline, reassignment, core, log_end, ...replica }) {
+  const trouble = is_offline ? 'offline' : reassignment ?? (!is_in_sync ? 'out of sync' : core == null && 'no answer')
+  const shown = badge(trouble ? `${node} ${trouble}` : String(node), is_offline ? 'bad' : trouble ? 'warning' : 'good')
+  shown.title = core == null
+    ? `Node ${node} has not reported this replica`
+    : `Node ${node}, core ${core}: ${bytes(replica.bytes)}, log end offset ${log_end}`
+  return shown
+}
+
+/**
+ * @param {string} topic
+ * @returns {Column<Partition>[]}
+ */
+function partitionColumns(topic) {
+  const link = (/** @type {Partition} */ { partition }) =>
+    h('a', { href: href('topic/records', { name: topic, partition }), title: 'Show the records' }, plain(partition))
+  return [
+    { title: 'Partition', sort: 'partition', kind: 'id', cell: link },
+    {
+      title: 'Replicas', sort: 'in_sync', kind: 'wide',
+      cell: row => h('span', { class: 'badges' }, row.replicas.map(replicaBadge)),
+    },
+    { title: 'Leader', sort: 'leader', cell: row => row.leader == null ? badge('none', 'bad') : nodeLink(row.leader) },
+    { title: 'Start offset', sort: 'log_start', kind: 'number', cell: row => plain(row.log_start) },
+    { title: 'End offset', sort: 'high_watermark', kind: 'number', cell: row => plain(row.high_watermark) },
+    { title: 'Size', sort: 'bytes', kind: 'number', cell: row => bytes(row.bytes) },
+    { title: 'In', sort: 'bytes_in', kind: 'number', cell: row => byteRate(row.bytes_in) },
+    { title: 'Out', sort: 'bytes_out', kind: 'number', cell: row => byteRate(row.bytes_out) },
+  ]
+}
+
+/**
+ * @param {URLSearchParams} query
+ * @param {AbortSignal} signal
+ * @param {import('../ui/address.js').Parameters} partitions Which of them to list.
+ */
+function getTopic(query, signal, partitions = { limit: 1 }) {
+  return get('topic', { name: query.get('name') ?? '', ...partitions }, signal)
+}
+
+/**
+ * A tab, under the topic's name.
+ * @param {import('./topics.js').Topic & Gaps} topic
+ * @param {keyof typeof TABS} tab
+ * @param {Child} content
+ * @param {Gaps[]} responses
+ * @returns {View}
+ */
+function view(topic, tab, content, ...responses) {
+  const links = Object.entries(TABS).map(([page, text]) =>
+    /** @type {const} */ ([text, href(page, { name: topic.name }), page === tab]))
+  return {
+    title: `${TABS[tab]} of ${topic.name}`,
+    content: [
+      heading(name(topic.name), topic.is_internal && badge('internal'),
+        topic.offline > 0 && badge(`${number(topic.offline)} offline`, 'bad'),
+        topic.under_replicated > 0 && badge(`${number(topic.under_replicated)} under-replicated`, 'warning')),
+      tabs('Topic', links),
+      content,
+    ],
+    responses: [topic, ...responses],
+  }
+}
+
+/** @type {Page} */
+export async function topicPage(query, signal) {
+  const topic = await getTopic(query, signal, listParameters(query))
+  const { bytes_in, bytes_out, records_in } = topic
+  const history = collect(`topic ${topic.id}`, topic.at_ms, { bytes_in, bytes_out, records_in })
+  return view(topic, 'topic', [
+    figures([
+      ['Partitions', number(topic.partitions)],
+      ['Replicas', number(topic.replicas), `writes need ${topic.min_isr} in sync`],
+      ['Records', atLeast(topic.records, topic.is_partial)],
+      ['Size', atLeast(topic.bytes, topic.is_partial, bytes), 'of one copy'],
+    ]),
+    charts(throughputChart(history), recordsChart(history)),
+    panel(list({
+      query, response: topic, noun: 'partition', filter: 'number, offline or under-replicated',
+      columns: partitionColumns(topic.name), key: row => row.partition, defaultSort: 'partition',
+      none: 'The topic has no partitions.',
+    })),
+  ])
+}
+
+/**
+ * The head of the page; the records below it update themselves.
+ * @type {Page}
+ */
+export async function topicRecordsPage(query, signal) {
+  return view(await getTopic(query, signal), 'topic/records', null)
+}
+
+/** @type {Page} */
+export async function topicGroupsPage(query, signal) {
+  const [topic, groups] = await Promise.all([getTopic(query, signal), getGroups(query, signal, query.get('name'))])
+  const none = ['No group reads this topic. Start one with ', code(`millrace consume ${topic.name} --group NAME`), '.']
+  return view(topic, 'topic/groups', groupList(query, groups, none), groups)
+}
+
+/** @type {Page} */
+export async function topicSettingsPage(query, signal) {
+  const topic = await getTopic(query, signal)
+  /** @type {Setting[] | undefined} */
+  const settings = topic.settings?.toSorted(
+    (/** @type {Setting} */ a, /** @type {Setting} */ b) => Number(b.source === 'topic') - Number(a.source === 'topic'))
+  const content = settings ? table(SETTING_COLUMNS, settings, row => row.name) : empty(sentence(topic.settings_hidden))
+  return view(topic, 'topic/settings', panel(content))
+}

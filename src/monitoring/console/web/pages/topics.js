@@ -1,0 +1,60 @@
+// The list of topics.
+
+import { href } from '../ui/address.js'
+import { get } from '../ui/api.js'
+import { h } from '../ui/dom.js'
+import { atLeast, byteRate, bytes, number } from '../ui/format.js'
+import { list, listParameters } from '../ui/table.js'
+import { alarming, badge, code, heading, panel, topicLink } from '../ui/widgets.js'
+
+/** @import { Page } from '../console.js' */
+/** @import { Value } from '../ui/format.js' */
+/** @import { Column } from '../ui/table.js' */
+/**
+ * @typedef {object} Topic
+ * @property {string} name
+ * @property {boolean} is_internal
+ * @property {number} partitions
+ * @property {number} replicas
+ * @property {number} offline
+ * @property {number} under_replicated
+ * @property {Value} records
+ * @property {Value} bytes
+ * @property {boolean} is_partial Whether some leaders are missing from the sums.
+ * @property {Value} bytes_in
+ * @property {Value} bytes_out
+ */
+
+/** @type {Column<Topic>[]} */
+const COLUMNS = [
+  { title: 'Topic', sort: 'name', cell: row => [topicLink(row.name), row.is_internal && [' ', badge('internal')]] },
+  { title: 'Partitions', sort: 'partitions', kind: 'number', cell: row => number(row.partitions) },
+  { title: 'Replicas', sort: 'replicas', kind: 'number', cell: row => number(row.replicas) },
+  { title: 'Offline', sort: 'offline', kind: 'number', cell: row => alarming(row.offline) },
+  {
+    title: 'Under-replicated', sort: 'under_replicated', kind: 'number',
+    cell: row => alarming(row.under_replicated, 'warning'),
+  },
+  { title: 'Records', sort: 'records', kind: 'number', cell: recordsLink },
+  { title: 'Size', sort: 'bytes', kind: 'number', cell: row => atLeast(row.bytes, row.is_partial, bytes) },
+  { title: 'In', sort: 'bytes_in', kind: 'number', cell: row => byteRate(row.bytes_in) },
+  { title: 'Out', sort: 'bytes_out', kind: 'number', cell: row => byteRate(row.bytes_out) },
+]
+
+/** @param {Topic} topic */
+function recordsLink({ name, records, is_partial }) {
+  return h('a', { href: href('topic/records', { name }), title: 'Show the records' }, atLeast(records, is_partial))
+}
+
+/** @type {Page} */
+export async function topicsPage(query, signal) {
+  const response = await get('topics', { ...listParameters(query), internal: query.get('internal') }, signal)
+  const topics = list({
+    query, response, noun: 'topic', filter: 'name', columns: COLUMNS, key: row => row.name, defaultSort: 'name',
+    choices: [
+      { parameter: 'internal', label: 'Internal topics', texts: { '': 'All topics', false: 'No internal topics' } },
+    ],
+    none: ['There are no topics. Create one with ', code('millrace topic create NAME'), '.'],
+  })
+  return { title: 'Topics', content: [heading('Topics'), panel(topics)], responses: [response] }
+}
