@@ -261,7 +261,7 @@ pub fn review_open_partitions<'a>(
 
 /// Whether a partition has no leader, or eligible replicas outside its ISR. For others nothing
 /// follows from which brokers are active, nor from settings.
-fn is_open((_, _, p): &PartitionOf<'_>) -> bool {
+pub(super) fn is_open((_, _, p): &PartitionOf<'_>) -> bool {
     p.leader.is_none() || !p.elr.is_empty()
 }
 

@@ -23,11 +23,10 @@ pub(super) fn with_consequences(image: &Image, settings: Vec<MetadataRecord>) ->
         return settings;
     }
     let after = image.apply(&settings);
-    let review = |has_leader: bool| {
-        let partitions = after.partitions().filter(|(_, _, p)| p.leader.is_some() == has_leader);
-        brokers::review_open_partitions(&after, partitions)
-    };
-    [review(true), settings, review(false)].concat()
+    let open = after.partitions().filter(brokers::is_open);
+    let (led, offline): (Vec<_>, Vec<_>) = open.partition(|(_, _, p)| p.leader.is_some());
+    let [dropped, elected] = [led, offline].map(|some| brokers::review_open_partitions(&after, some.into_iter()));
+    [dropped, settings, elected].concat()
 }
 
 /// Leaves as many records of a change of defaults as can be committed at once, with all settings or
