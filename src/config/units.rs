@@ -121,7 +121,7 @@ pub fn plain<'a>(name: &str, value: &'a str) -> Result<Cow<'a, str>, UnitError> 
             }
             time_us / unit_us
         }
-        None => match value.trim().parse::<ByteSize>() {
+        None => match value.replace(char::is_whitespace, " ").trim().parse::<ByteSize>() {
             Ok(size) => size.0.into(),
             Err(parse_size::Error::PosOverflow) => return Err(UnitError::TooLarge),
             Err(_) => return Err(UnitError::NotASize),
@@ -194,6 +194,7 @@ mod tests {
             ("leader.imbalance.check.interval.seconds", "5min", "300"),
             ("segment.bytes", "1GiB", "1073741824"),
             ("segment.bytes", "1.5 mb", "1572864"),
+            ("segment.bytes", "1\u{a0}MiB", "1048576"),
             ("leader.replication.throttled.rate", "10MiB", "10485760"),
             ("log.cleaner.dedupe.buffer.size", "1M", "1048576"),
             // These have no unit, or their settings take none.
