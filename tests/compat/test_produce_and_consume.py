@@ -199,12 +199,12 @@ def test_lines_go_to_the_topics_and_partitions_that_they_name(broker):
     keep = ["produce", "--input", "json", "--keep-topic", "--keep-partition"]
     good = [{"topic": "left", "partition": 1, "value": "l"}, {"topic": "right", "partition": 0, "value": "r"}]
     cases = [({"topic": "middle"}, "topic middle does not exist"), ({"partition": 2}, "no partition 2"),
-             ({"topic": None}, "no topic"), ({"partition": None}, "no partition for")]
+             ({"topic": None}, "no topic"), ({"topic": ""}, "no valid name"), ({"partition": None}, "no partition for")]
     for change, said in cases:
         error = run(broker, *keep, input=lines(*good, {**good[0], **change}, *good), code=1)
         assert "line 3 is refused" in error and said in error and "lines 1 to 2 were written, and no later" in error, error
     assert [[value for _, value, _, _ in it] for it in stored(broker, "left") + stored(broker, "right")] == [
-        [], [b"l"] * 4, [b"r"] * 4, []]
+        [], [b"l"] * 5, [b"r"] * 5, []]
     for wrong in (["left", "--keep-partition"], ["left", "--input", "json", "--raw"], ["--input", "json"], ["--keep-topic"]):
         assert millrace("produce", *wrong, input="").returncode == 2, wrong
 
@@ -239,6 +239,7 @@ def test_a_malformed_line_is_named_and_ends_the_input(broker):
         (b'{"value": "x", "value": "y"}', "duplicate field"),
         (b'{"key": "k"}', "the value is missing"),
         (b'{"value": {"a": 1}}', "expected a string"),
+        (b'{"value": "x", "timestamp": "today"}', "expected a whole number"),
         (b'{"value": "x", "value_base64": "eA=="}', "both as text and in Base64"),
         (b'{"value_base64": "!"}', "not valid Base64"),
         (b'{"value": "\xe9"}', "byte 12 is not UTF-8"),
@@ -313,7 +314,7 @@ def test_progress_is_shown_on_a_terminal(broker, tmp_path, monkeypatch):
         producing.stdin.flush()
         for watched in (screen, other_screen):
             seen = b""
-            while b"2 records in" not in seen:
+            while b" 2 records" not in seen:
                 assert select.select([watched], [], [], 30)[0], seen
                 seen += os.read(watched, 4096)
         assert producing.communicate(timeout=30)[0] == "" and (tmp_path / "out").read_text() == "a\nb\n"

@@ -200,11 +200,13 @@ fn invalid(error: &serde_json::Error) -> JsonError {
     // The parser sees one line at a time, so its line number is always 1.
     let message = error.to_string();
     let message = message.rsplit_once(" at line ").map_or(&*message, |(reason, _)| reason);
+    let message =
+        (message.replace("expected i32", "expected a whole number")).replace("expected i64", "expected a whole number");
     let head = message.floor_char_boundary(QUOTED_BYTES);
     let tail = message.ceil_char_boundary(message.len().saturating_sub(QUOTED_BYTES));
     let reason = match head < tail {
         true => format!("{}…{}", &message[..head], &message[tail..]),
-        false => message.to_owned(),
+        false => message,
     };
     JsonError::Invalid {
         reason: escaped(&reason).into_owned(),

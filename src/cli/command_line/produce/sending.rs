@@ -168,7 +168,7 @@ impl<'a> Sending<'a> {
         if self.topics.contains_key(topic) {
             return self.send(topic, partition, timestamp_ms, &shape);
         }
-        if topic.len() > TOPIC_BYTES_MAX || escaped(topic) != topic {
+        if !(1..=TOPIC_BYTES_MAX).contains(&topic.len()) || escaped(topic) != topic {
             return Err(self.writing.refuse(number, "its topic is no valid name"));
         }
         let added = Cluster::connect(&self.target).and_then(|mut cluster| self.add_topic(&mut cluster, topic.into()));
