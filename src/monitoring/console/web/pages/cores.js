@@ -96,9 +96,10 @@ function square(replica, mostTraffic) {
   const share = mostTraffic ? traffic(replica) / mostTraffic : 0
   const heat = share > HOT ? 'hot' : share > WARM ? 'warm' : ''
   const rates = `in ${byteRate(replica.bytes_in)}, out ${byteRate(replica.bytes_out)}`
+  const trouble = replica.is_offline ? ', damaged or offline' : ''
   return h('a', {
     href: href('topic/records', { name: topic, partition }),
-    title: `${topic}-${partition}: ${rates}, ${bytes(replica.bytes)}`,
+    title: `${topic}-${partition}: ${rates}, ${bytes(replica.bytes)}${trouble}`,
     class: [heat, replica.is_leader && 'leads', replica.is_offline && 'offline'].filter(Boolean).join(' '),
     // Thousands of idle replicas would trap the Tab key. The list of topics leads to them, too.
     tabindex: !heat && -1,

@@ -103,7 +103,7 @@ function pageStatus(reading) {
   const { partitions, older, newer } = reading
   const [only] = partitions.length === 1 ? partitions : []
   const text = [
-    reading.isRunning ? 'Loading…' : `${count(reading.records.length, 'record')}.`,
+    reading.isRunning ? 'Loading…' : !reading.error && `${count(reading.records.length, 'record')}.`,
     only && only.high_watermark > only.log_start &&
       `The partition has offsets ${only.log_start} to ${only.high_watermark - 1}.`,
     only && only.last_stable_offset < only.high_watermark &&

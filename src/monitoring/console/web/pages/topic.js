@@ -68,7 +68,9 @@ function withCode(text) {
 
 /** @param {Replica} replica */
 function replicaBadge({ node, is_in_sync, is_offline, reassignment, core, log_end, ...replica }) {
-  const trouble = is_offline ? 'offline' : reassignment ?? (!is_in_sync ? 'out of sync' : core == null && 'no answer')
+  const trouble = is_offline
+    ? 'damaged or offline'
+    : reassignment ?? (!is_in_sync ? 'out of sync' : core == null && 'no answer')
   const shown = badge(trouble ? `${node} ${trouble}` : String(node), is_offline ? 'bad' : trouble ? 'warning' : 'good')
   shown.title = core == null
     ? `Node ${node} has not reported this replica`
