@@ -171,7 +171,10 @@ function shareTotals({ node, shares }, time) {
 
 /** @param {NodeReport} node */
 function givenSettings({ settings }) {
-  if (!settings) return empty('An ACL must allow you to describe the settings of the cluster.')
+  if (!settings) {
+    return empty('To see these, you must log in if clients must, and an ACL must allow you to describe the ',
+      'settings of the cluster.')
+  }
   if (!settings.length) return empty('All settings have their defaults.')
   /** @type {Column<string[]>[]} */
   const columns = [
