@@ -7,6 +7,7 @@ use std::{
     io,
     rc::Rc,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use millrace_cluster::{
     peer::Arrival,
     raft,
 };
-use millrace_engine::log::LogState;
+use millrace_engine::{host::Host, log::LogState};
 use thiserror::Error;
 
 use super::{
@@ -38,8 +39,11 @@ use crate::{
         introduce,
         ports::{self, Ports, PortsError},
     },
-    shard::view::View,
+    shard::{context::Context, view::View},
 };
+
+/// Time between two attempts to note the flush policy in the data folder.
+const NOTE_RETRY: Duration = Duration::from_secs(1);
 
 /// Why a node cannot take part in a cluster.
 #[derive(Debug, Error)]
@@ -197,17 +201,32 @@ fn note_flush_policy(node: &Rc<Node>) -> io::Result<()> {
         .flush_messages
         > 1;
     power_loss::begin(&shared.data_dir, is_unflushed)?;
-    let (context, is_noted) = (Rc::downgrade(&node.context), Cell::new(is_unflushed));
+    let (context, is_begun) = (Rc::downgrade(&node.context), Cell::new(is_unflushed));
     node.context.on_new_view(move |_, _| {
         if let Some(context) = context.upgrade()
             && context.topic_defaults().flush_messages > 1
-            && !is_noted.replace(true)
+            && !is_begun.replace(true)
             && let Err(error) = power_loss::begin(&context.shared.data_dir, true)
         {
-            tracing::warn!(%error, "cannot note in the data folder that records are acknowledged before their flush");
+            tracing::warn!(
+                %error,
+                "cannot note in the data folder that records are acknowledged before their flush; trying again"
+            );
+            context.host.spawn_background(retry_flush_note(Rc::clone(&context)));
         }
     });
     Ok(())
+}
+
+/// Repeats a failed write of that note until it succeeds. No further view may come to prompt it.
+async fn retry_flush_note(context: Rc<Context>) {
+    loop {
+        context.sleep(NOTE_RETRY).await;
+        // An orderly stop removes the file.
+        if context.is_stopping() || power_loss::begin(&context.shared.data_dir, true).is_ok() {
+            return;
+        }
+    }
 }
 
 /// Addresses of members, the latest last, and the last registration of each broker, in the records of
