@@ -9,6 +9,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from conftest import Broker
 from kafka_tools import needs_java
 from kafka_tools import run as java
+from test_command_input import on_terminal
 from test_command_line import run, shown, wait
 from test_topic_settings import change, create, described, earliest
 
@@ -116,10 +117,15 @@ def test_new_batches_follow_the_defaults(broker, admin):
 def test_a_node_remembers_that_it_has_acknowledged_without_a_flush(broker, admin):
     topic, note = create(admin), pathlib.Path(broker.data_dir, "millrace.boot")
     assert "unflushed" not in note.read_text()
+    # The first write of the note fails, because a folder has the name of its temporary file.
+    obstacle = note.with_name("millrace.new")
+    obstacle.mkdir()
     run(broker, "config", "set", *ALL, "log.flush.interval.messages=1000")
     assert shown(broker, "topic", "describe", topic)["durability"]["level"] == "written"
     run(broker, "config", "unset", *ALL, "log.flush.interval.messages")
-    assert "unflushed" in note.read_text()
+    assert "unflushed" not in note.read_text()
+    obstacle.rmdir()
+    wait("the note is written", lambda: "unflushed" in note.read_text())
 
 
 def test_what_cannot_change_is_refused_with_a_reason(broker, admin):
@@ -156,17 +162,20 @@ def test_the_older_request_replaces_all_dynamic_settings(broker, admin):
 
 def test_units_are_stored_as_numbers_and_shown_beside_them(broker, admin):
     run(broker, "topic", "create", "units", "--config", "retention.ms=36h", "--config", "segment.bytes=1GiB")
-    assert run(broker, "config", "set", "topic", "units", "segment.ms=1w") == "units: segment.ms is 604800000 (7d)\n"
+    assert run(broker, "config", "set", "topic", "units", "segment.ms=1w") == "units: segment.ms is 604800000\n"
     change(admin, "units", "retention.bytes", "1.5 GiB", AlterConfigOpType.SET)
     wanted = {"retention.ms": "129600000", "segment.bytes": "1073741824", "retention.bytes": "1610612736"}
     assert wanted.items() <= described(admin, "units").items()
-    assert "retention.ms=129600000 (1d12h)\n" in run(broker, "topic", "describe", "units")
-    assert "1610612736 (1.5GiB)" in run(broker, "config", "get", "topic", "units")
+    assert "retention.ms=129600000 (1d12h)" in on_terminal(broker, "topic", "describe", "units")
+    assert "1610612736 (1.5GiB)" in on_terminal(broker, "config", "get", "topic", "units")
+    assert "retention.ms=129600000\n" in run(broker, "topic", "describe", "units"), "scripts get the number alone"
     changed = shown(broker, "config", "set", "group", "units", "consumer.session.timeout.ms=1m")
     assert changed == [{"name": "consumer.session.timeout.ms", "value": "60000", "source": "group"}]
     changed = shown(broker, "config", "unset", "topic", "units", "retention.ms")
     assert changed == [{"name": "retention.ms", "value": "3600000000", "source": "static"}]
     run(broker, "config", "set", *ALL, "log.roll.ms=12h")
+    assert run(broker, "config", "get", *ALL).split()[3:] == ["log.roll.ms", "43200000", "dynamic"]
+    assert "dynamic, all brokers" in on_terminal(broker, "config", "get", *ALL)
     assert shown(broker, "config", "get", *ALL) == [{"name": "log.roll.ms", "value": "43200000", "readable": "12h",
                                                     "source": "dynamic", "is_cluster_default": True, "read_only": False}]
     for setting, why in [("retention.ms=1M", "minutes or months"), ("retention.ms=1GiB", "expected a time"),

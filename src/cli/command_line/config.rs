@@ -1,6 +1,9 @@
 //! `millrace config`: settings of topics, brokers and groups that can be changed while they serve.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    io::{IsTerminal, stdout},
+};
 
 use bytestring::ByteString;
 use clap::{Subcommand, ValueEnum};
@@ -149,7 +152,7 @@ impl Setting {
     }
 
     fn row(&self) -> [String; 3] {
-        let source = match self.is_cluster_default {
+        let source = match self.is_cluster_default && stdout().is_terminal() {
             true => "dynamic, all brokers",
             false => self.source,
         };
@@ -167,9 +170,11 @@ struct Changed {
     source: Option<&'static str>,
 }
 
-/// A setting's value, followed by a form that is easier to read if it has one: `604800000 (7d)`.
+/// A setting's value. On a terminal a form that is easier to read follows: `604800000 (7d)`. Scripts
+/// get the number alone.
 pub(super) fn with_readable(name: &str, value: Option<&str>) -> String {
-    match value.and_then(|value| Some((value, units::readable(name, value)?))) {
+    let for_people = value.filter(|_| stdout().is_terminal());
+    match for_people.and_then(|value| Some((value, units::readable(name, value)?))) {
         Some((value, readable)) => format!("{value} ({readable})"),
         None => or_dash(value),
     }
