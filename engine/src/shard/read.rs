@@ -53,10 +53,13 @@ impl<H: Host> Shard<H> {
         at_least_one: bool,
     ) -> Result<Records, ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
-        (self.read_below(&partition, offset, LogState::high_watermark, max_bytes, at_least_one)).await
+        let records = (self.read_below(&partition, offset, LogState::high_watermark, max_bytes, at_least_one)).await?;
+        partition.note_read(records.bytes.len());
+        Ok(records)
     }
 
-    /// As [`read`](Self::read), below the offset that `limit` gives when the call begins.
+    /// As [`read`](Self::read), below the offset that `limit` gives when the call begins. It counts
+    /// no traffic.
     pub(super) async fn read_below(
         &self,
         partition: &Partition,
@@ -112,7 +115,6 @@ impl<H: Host> Shard<H> {
         if out.bytes.len() < out.bytes.capacity() / 2 {
             out.bytes.shrink_to_fit();
         }
-        partition.note_read(out.bytes.len());
         self.counters().read_bytes.update(|sum| sum + out.bytes.len() as u64);
         let state = partition.state.borrow();
         out.log_start = state.log_start();

@@ -101,11 +101,43 @@ impl<H: Host> Shard<H> {
         at_least_one: bool,
     ) -> Result<(Records, Vec<Aborted>), ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
+        let (records, aborted) = self.read_stable(&partition, offset, max_bytes, at_least_one).await?;
+        partition.note_read(records.bytes.len());
+        Ok((records, aborted))
+    }
+
+    /// As [`read`](Self::read) or [`read_committed`](Self::read_committed) of at least one batch, for
+    /// a reader that is no client: it does not count as the partition's traffic.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    pub async fn inspect(
+        &self,
+        key: PartitionKey,
+        offset: Offset,
+        max_bytes: usize,
+        is_committed: bool,
+    ) -> Result<(Records, Vec<Aborted>), ReadError> {
+        let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
+        if is_committed {
+            return self.read_stable(&partition, offset, max_bytes, true).await;
+        }
+        let records = (self.read_below(&partition, offset, LogState::high_watermark, max_bytes, true)).await?;
+        Ok((records, Vec::new()))
+    }
+
+    async fn read_stable(
+        &self,
+        partition: &Rc<Partition>,
+        offset: Offset,
+        max_bytes: usize,
+        at_least_one: bool,
+    ) -> Result<(Records, Vec<Aborted>), ReadError> {
         loop {
             let truncations = partition.truncations();
             let limit = LogState::last_stable_offset;
-            let records = (self.read_below(&partition, offset, limit, max_bytes, at_least_one)).await?;
-            let aborted = self.aborted(&partition, offset, records.next_offset).await;
+            let records = (self.read_below(partition, offset, limit, max_bytes, at_least_one)).await?;
+            let aborted = self.aborted(partition, offset, records.next_offset).await;
             if partition.truncations() == truncations {
                 return Ok((records, aborted?));
             }
