@@ -9,7 +9,7 @@ import urllib.parse
 import pytest
 from cluster import free_ports
 from compacted import PROMPT, WHOLE_LOG
-from confluent_kafka import Producer
+from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import NewPartitions, NewTopic
 from console_cluster import ConsoleCluster
 from test_bad_input import connect
@@ -275,6 +275,25 @@ def test_a_search_stops_at_its_bound_and_is_continued(cluster):
         stops.append(search(node, "hay", "needle", {"cursor": stops[-1]["cursor"]}, max_bytes=600_000))
     assert 3 <= len(stops) <= 6 and values(stops[-1]) == ["needle"]
     assert stops[-1]["message"] == "Found 1 match in 2.89 MiB (3,001 records). The search has reached the end."
+    # A search is no consumer.
+    [replica] = [p for p in ask(node, "state")["cluster"]["partitions"] if p["topic"] == "hay"]
+    assert (replica["appended"] > 1_000_000, replica["read"]) == (True, 0)
+
+
+def test_offsets_that_are_deleted_from_under_a_cursor_are_named(cluster):
+    create(cluster, "trimmed", [[2]])
+    write(producer(cluster), "trimmed", [{"value": f"v{n}"} for n in range(10)])
+    node = cluster.node(1)
+    page, step = ask(node, "browse", topic="trimmed", offset=0, limit=2), ask(node, "search", topic="trimmed", text="v", limit=2)
+    admin = cluster.admin()
+    for deleted in admin.delete_records([TopicPartition("trimmed", 0, 8)]).values():
+        deleted.result(30)
+    found = search(node, "trimmed", "v", {"cursor": step["cursor"]})
+    named = ["offsets 2 to 7 of partition 0 cannot be read: the records have been deleted"]
+    for shown in [*(ask(node, "browse", topic="trimmed", **{way: page["newer"]}) for way in ["after", "tail"]), found]:
+        assert (values(shown), [one["message"] for one in shown["unreadable"]]) == (["v8", "v9"], named)
+    assert "It missed 6 offsets that were deleted meanwhile." in found["message"]
+    assert ask(node, "browse", topic="trimmed", **{"from": "oldest"})["unreadable"] == []
 
 
 def test_bad_queries_and_cursors_are_explained(cluster, orders):

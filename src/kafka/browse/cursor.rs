@@ -7,6 +7,8 @@
 //! Numbers are varints. The checksum also covers the topic's id and the first partition. It catches
 //! mistakes, not forgeries: a cursor gives no right, and any offset may be asked for.
 
+use std::ops::Range;
+
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use integer_encoding::VarInt;
 use thiserror::Error;
@@ -34,6 +36,8 @@ pub struct Progress {
     pub unreadable_batches: u64,
     /// Offsets that were passed, with or without a record.
     pub offsets: u64,
+    /// Those of them that were deleted before the search came to them.
+    pub deleted_offsets: u64,
     /// Bytes since the search began, or last reached its bound.
     pub spent_bytes: u64,
     /// Time of the steps since then.
@@ -41,13 +45,14 @@ pub struct Progress {
 }
 
 impl Progress {
-    fn numbers(&mut self) -> [&mut u64; 7] {
+    fn numbers(&mut self) -> [&mut u64; 8] {
         [
             &mut self.bytes,
             &mut self.records,
             &mut self.matches,
             &mut self.unreadable_batches,
             &mut self.offsets,
+            &mut self.deleted_offsets,
             &mut self.spent_bytes,
             &mut self.spent_ms,
         ]
@@ -143,6 +148,14 @@ impl Cursor {
     pub fn starts(&self) -> impl Iterator<Item = (u32, Start)> {
         let starts = self.offsets.iter().map(|at| at.map_or(self.start, Start::Offset));
         starts.zip(self.first..).map(|(start, partition)| (partition, start))
+    }
+
+    /// The offsets between its place in a partition and `start`, where reading had to begin because
+    /// they are deleted.
+    #[must_use]
+    pub fn deleted(&self, partition: u32, start: i64) -> Option<Range<i64>> {
+        let offset = (*self.offsets.get(partition.checked_sub(self.first)? as usize)?)?;
+        (offset < start).then_some(offset..start)
     }
 
     /// Moves the place in one of its partitions.

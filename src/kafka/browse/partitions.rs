@@ -11,7 +11,7 @@ use super::{batches::Batches, messages::Bounds};
 use crate::{
     error::BrokerError,
     kafka::service::Service,
-    replication::partition_operations::{self, Isolation, Lookup, Read},
+    replication::partition_operations::{self, Lookup},
 };
 
 /// Partitions and segments that are looked at before other tasks have their turn.
@@ -103,21 +103,16 @@ pub async fn read(
     led: Led,
     offset: i64,
     max_bytes: usize,
-    isolation: Isolation,
+    is_committed: bool,
 ) -> Result<Batches, BrokerError> {
-    let read = Read {
-        key: led.key,
-        epoch: led.epoch,
-        followers: false,
-        rack: None,
-        offset: Offset(offset),
-        max_bytes,
-        last_fetched_epoch: LeaderEpoch::NONE,
-    };
-    let given = partition_operations::read_one(&service.replication, &read, isolation, max_bytes, true).await?;
+    let slot = service.replication.slot(&led.key).ok_or(BrokerError::NotLeader)?;
+    slot.check_leads(led.epoch)?;
+    slot.check_not_deposed(&service.replication)?;
+    let engine = &service.context.engine;
+    let (records, aborted) = engine.inspect(led.key, Offset(offset), max_bytes, is_committed).await?;
     Ok(Batches {
         partition: led.key.partition,
-        bytes: given.bytes,
-        aborted: given.aborted,
+        bytes: records.bytes.into(),
+        aborted,
     })
 }

@@ -47,7 +47,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     };
     vec![
         Cursor::new(TOPIC, 0, PARTITIONS, Start::Time(9)).encode().into(),
-        vec![1, 2, 0, 1, 2, 3, 4, 5, 6, 7, 0, 200, 1],
+        vec![1, 2, 0, 1, 2, 3, 4, 5, 6, 7, 8, 0, 200, 1],
         millrace::client::records::encode(&vec![record; 4], (-1, -1), -1).to_vec(),
     ]
 }

@@ -1,6 +1,12 @@
 //! Answers a question for records of the partitions that this node leads.
 
-use std::{cmp::Reverse, net::IpAddr, ops::Range, rc::Rc};
+use std::{
+    cmp::Reverse,
+    net::IpAddr,
+    ops::Range,
+    rc::Rc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use millrace_cluster::{
@@ -33,6 +39,9 @@ use crate::{
     shard::view::View,
 };
 
+/// Time that a shard has to tell its offsets. If one hangs, the others still have time for reads.
+const OUTLINE_PATIENCE: Duration = Duration::from_secs(2);
+
 /// A partition of the question that can be read.
 struct Wanted {
     led: Led,
@@ -56,7 +65,7 @@ pub(in crate::monitoring::console) async fn respond(console: &Rc<Console>, quest
     if question.partitions.len() > PARTITIONS_MAX || question.limit > RECORDS_MAX {
         return Err(Failure::bad_request("too many partitions or records were asked for"));
     }
-    let mut reading = Reading::new(console, &question)?;
+    let arrived = Instant::now();
     let _turn = console.readers.questions.acquire(1).await;
     // A page, and the entries that wait to be offered to it.
     let _memory = console.reserve(2 * PAGE_BYTES as u64).await?;
@@ -66,6 +75,7 @@ pub(in crate::monitoring::console) async fn respond(console: &Rc<Console>, quest
     admit(console, &view, &question.reader, &topic.name).await?;
     let mut answer = Answer::default();
     let wanted = outline(console, &view, topic, &question, &mut answer).await;
+    let mut reading = Reading::new(console, &question, arrived)?;
     match &question.task {
         Task::Forward => forward(&mut reading, &question, wanted, &mut answer).await,
         Task::Backward | Task::Tail => backward(&mut reading, &question, wanted, &mut answer).await,
@@ -125,7 +135,7 @@ async fn outline(
     let parts = by_shard(here.into_iter());
     let asked = parts.iter().map(|part| {
         let led = part.items.clone();
-        console.on_shard_within(part.shard, READ_PATIENCE, move |service| {
+        console.on_shard_within(part.shard, OUTLINE_PATIENCE, move |service| {
             partitions::outlines(service, led)
         })
     });
@@ -251,7 +261,13 @@ async fn search(
         if matches.is_full() {
             reading.end();
         }
-        let outcome = outcome.or_else(|halt| if matches!(halt, Halt::Spent) { Ok(()) } else { Err(halt) });
+        let outcome = outcome.or_else(|halt| {
+            if matches!(halt, Halt::Spent | Halt::Deleted) {
+                Ok(())
+            } else {
+                Err(halt)
+            }
+        });
         note(answer, wanted.span(walk), outcome);
     }
     answer.entries = matches.entries;

@@ -98,7 +98,8 @@ pub(in crate::monitoring::console) async fn browse(console: &Rc<Console>, viewer
         entries.reverse();
     }
 
-    let (mut older, mut newer) = (cursor.clone(), cursor);
+    let mut shown = Shown::new(entries);
+    let (mut older, mut newer) = (cursor.clone(), cursor.clone());
     let (mut has_older, mut has_newer, mut skipped) = (false, false, 0_i64);
     for (span, walk) in spans.iter().filter_map(|span| Some((span, span.walk?))) {
         let end = span.bounds.end(selection.is_committed);
@@ -110,6 +111,11 @@ pub(in crate::monitoring::console) async fn browse(console: &Rc<Console>, viewer
                 walk.reached..end
             }
         };
+        if task != Task::Backward
+            && let Some(deleted) = cursor.deleted(span.partition, walk.start)
+        {
+            shown.note_deleted(span.partition, deleted);
+        }
         older.set(span.partition, offsets.start);
         newer.set(span.partition, offsets.end);
         has_older |= offsets.start > span.bounds.log_start;
@@ -120,7 +126,7 @@ pub(in crate::monitoring::console) async fn browse(console: &Rc<Console>, viewer
         bounds: span.bounds,
     });
     json(&Page {
-        shown: Shown::new(entries),
+        shown,
         problems: problems.into_sentences(),
         partitions: partitions.collect(),
         older: older.encode(),

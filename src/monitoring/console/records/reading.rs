@@ -24,13 +24,14 @@ use crate::{
         readers::{Pace, Worker},
         reply::Failure,
     },
-    replication::partition_operations::Isolation,
 };
 
-/// Time after which no further read begins for a page. A call may take 5 s.
+/// Time after which no further read begins for a page.
 pub(super) const PAGE_TIME: Duration = Duration::from_secs(3);
 /// The same for a step of a search.
 const STEP_TIME: Duration = Duration::from_secs(1);
+/// No read begins later than this after a question has arrived: a call may take 5 s.
+const QUESTION_TIME: Duration = Duration::from_secs(4);
 /// Time that a shard has for one read.
 pub(super) const READ_PATIENCE: Duration = Duration::from_secs(4);
 /// Bytes of a scan's first read: of most partitions a page needs only one batch.
@@ -46,8 +47,9 @@ pub(super) enum Halt {
     Spent,
     #[error("the leader is changing; try again in a moment")]
     Moving,
+    /// The next request names the offsets.
     #[error("the records have just been deleted; try again")]
-    Deleted { log_start: i64 },
+    Deleted,
     #[error("{0}")]
     Failed(String),
 }
@@ -56,7 +58,7 @@ impl From<BrokerError> for Halt {
     fn from(error: BrokerError) -> Self {
         match error {
             BrokerError::Read(ReadError::OffsetOutOfRange { offset, log_start, .. }) if offset < log_start => {
-                Self::Deleted { log_start: log_start.0 }
+                Self::Deleted
             }
             BrokerError::Read(ReadError::OffsetOutOfRange { .. })
             | BrokerError::EndUnknown
@@ -96,8 +98,8 @@ pub(super) struct Reading<'a> {
 }
 
 impl<'a> Reading<'a> {
-    /// The question's time begins now.
-    pub(super) fn new(console: &'a Rc<Console>, question: &Question) -> Result<Self, Failure> {
+    /// The time for reads begins now.
+    pub(super) fn new(console: &'a Rc<Console>, question: &Question, arrived: Instant) -> Result<Self, Failure> {
         let readers = &console.readers;
         let failed = |error| Failure::unavailable(format!("no thread to read records can be started: {error}"));
         let worker = readers.worker().map_err(failed)?;
@@ -110,7 +112,7 @@ impl<'a> Reading<'a> {
             worker,
             pace,
             is_committed: question.is_committed,
-            deadline: Instant::now() + time,
+            deadline: (Instant::now() + time).min(arrived + QUESTION_TIME),
             bytes_max,
             has_begun: false,
             bytes: 0,
@@ -182,7 +184,6 @@ impl<'a> Reading<'a> {
                         break;
                     }
                 }
-                Err(Halt::Deleted { log_start }) => scan.next = log_start.min(offsets.end),
                 Err(halt) => return (sink, scan, Err(halt)),
             }
             offsets.start = scan.next;
@@ -216,8 +217,8 @@ impl<'a> Reading<'a> {
     /// The batches, and the memory for a usual walk through them.
     async fn read(&self, led: Led, offset: i64, max_bytes: usize) -> Result<(Batches, Permit), Halt> {
         let mut memory = self.console.reserve(2 * DECOMPRESSED_USUAL as u64).await?;
-        let isolation = Isolation::of_level(self.is_committed.into());
-        let read = move |service| partitions::read(service, led, offset, max_bytes, isolation);
+        let is_committed = self.is_committed;
+        let read = move |service| partitions::read(service, led, offset, max_bytes, is_committed);
         let batches = self.console.on_shard_within(led.shard, READ_PATIENCE, read).await;
         let batches = batches??;
         memory.resize(memory.bytes() + batches.bytes.len() as u64);

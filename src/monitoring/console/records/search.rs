@@ -49,6 +49,7 @@ struct Totals {
     records: u64,
     matches: u64,
     unreadable_batches: u64,
+    deleted_offsets: u64,
     offsets_done: u64,
     /// In the partitions whose leaders have answered.
     offsets_left: u64,
@@ -104,6 +105,7 @@ pub(in crate::monitoring::console) async fn search(console: &Rc<Console>, viewer
     let (began, bytes_left) = (Instant::now(), bound.saturating_sub(cursor.progress.spent_bytes));
     let share = |nodes: usize| {
         let bytes_max = STEP_BYTES.min(bytes_left.div_ceil(nodes as u64));
+        // Rounded up: a node that may return no match could not search at all.
         (Task::Search { text, bytes_max }, selection.limit.div_ceil(nodes))
     };
     let Answers {
@@ -119,11 +121,13 @@ pub(in crate::monitoring::console) async fn search(console: &Rc<Console>, viewer
         .collect();
 
     let (mut entries, mut offsets_left, mut can_go_on) = (Vec::new(), 0_u64, false);
+    let mut deleted = Vec::new();
     for answer in answers {
         let mut offsets = 0_u64;
         for span in &answer.spans {
             let reached = span.walk.map_or(span.bounds.log_start, |walk| walk.reached);
             if let Some(walk) = span.walk {
+                deleted.extend((cursor.deleted(span.partition, walk.start)).map(|offsets| (span.partition, offsets)));
                 cursor.set(span.partition, reached);
                 offsets = offsets.saturating_add(reached.abs_diff(walk.start));
             }
@@ -141,7 +145,7 @@ pub(in crate::monitoring::console) async fn search(console: &Rc<Console>, viewer
         entries.extend(answer.entries);
     }
     entries.sort_by_key(|entry| (entry.place.timestamp, entry.place.partition));
-    let shown = Shown::new(entries);
+    let mut shown = Shown::new(entries);
     let progress = &mut cursor.progress;
     progress.add(Progress {
         matches: shown.records.len() as u64,
@@ -149,6 +153,15 @@ pub(in crate::monitoring::console) async fn search(console: &Rc<Console>, viewer
         spent_ms: began.elapsed().as_millis() as u64,
         ..Progress::default()
     });
+    for (partition, offsets) in deleted {
+        let count = offsets.end.abs_diff(offsets.start);
+        progress.add(Progress {
+            offsets: count,
+            deleted_offsets: count,
+            ..Progress::default()
+        });
+        shown.note_deleted(partition, offsets);
+    }
 
     let is_spent = progress.spent_bytes >= bound || Duration::from_millis(progress.spent_ms) >= SEARCH_TIME;
     let state = match can_go_on {
@@ -165,6 +178,7 @@ pub(in crate::monitoring::console) async fn search(console: &Rc<Console>, viewer
         records: progress.records,
         matches: progress.matches,
         unreadable_batches: progress.unreadable_batches,
+        deleted_offsets: progress.deleted_offsets,
         offsets_done: progress.offsets,
         offsets_left,
     };
@@ -201,8 +215,15 @@ fn message(state: State, totals: &Totals, partitions_stuck: u64) -> Option<Strin
         0 => String::new(),
         count => format!(" {} could not be searched.", counted(count, "batch", "batches")),
     };
+    let deleted = match totals.deleted_offsets {
+        0 => String::new(),
+        count => format!(
+            " It missed {} deleted meanwhile.",
+            counted(count, "offset that was", "offsets that were")
+        ),
+    };
     Some(format!(
-        "Found {} in {} ({}).{unreadable} {ending}",
+        "Found {} in {} ({}).{unreadable}{deleted} {ending}",
         counted(totals.matches, "match", "matches"),
         HumanBytes(totals.bytes),
         counted(totals.records, "record", "records"),

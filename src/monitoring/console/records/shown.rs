@@ -1,6 +1,6 @@
 //! The JSON that pages and searches have in common.
 
-use std::{collections::BTreeMap, fmt::Display};
+use std::{collections::BTreeMap, fmt::Display, ops::Range};
 
 use serde::Serialize;
 
@@ -37,29 +37,40 @@ impl Shown {
     pub(super) fn new(entries: Vec<Entry>) -> Self {
         let mut shown = Self::default();
         for Entry { place, content } in entries {
-            let (partition, first_offset, last_offset) = (place.partition, place.first_offset, place.last_offset);
             match content {
                 Ok(record) => shown.records.push(ShownRecord {
-                    partition,
-                    offset: first_offset,
+                    partition: place.partition,
+                    offset: place.first_offset,
                     timestamp: place.timestamp,
                     record,
                 }),
-                Err(reason) => {
-                    let offsets = match first_offset == last_offset {
-                        true => format!("offset {first_offset}"),
-                        false => format!("offsets {first_offset} to {last_offset}"),
-                    };
-                    shown.unreadable.push(Unreadable {
-                        partition,
-                        first_offset,
-                        last_offset,
-                        message: format!("{offsets} of partition {partition} cannot be read: {reason}"),
-                    });
-                }
+                Err(reason) => shown.note_unreadable(place.partition, place.first_offset, place.last_offset, &reason),
             }
         }
         shown
+    }
+
+    /// Names offsets that retention or a trim has taken from under a cursor.
+    pub(super) fn note_deleted(&mut self, partition: u32, offsets: Range<i64>) {
+        self.note_unreadable(
+            partition,
+            offsets.start,
+            offsets.end - 1,
+            "the records have been deleted",
+        );
+    }
+
+    fn note_unreadable(&mut self, partition: u32, first_offset: i64, last_offset: i64, reason: &str) {
+        let offsets = match first_offset == last_offset {
+            true => format!("offset {first_offset}"),
+            false => format!("offsets {first_offset} to {last_offset}"),
+        };
+        self.unreadable.push(Unreadable {
+            partition,
+            first_offset,
+            last_offset,
+            message: format!("{offsets} of partition {partition} cannot be read: {reason}"),
+        });
     }
 }
 
