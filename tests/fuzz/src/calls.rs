@@ -43,7 +43,7 @@ pub(crate) fn run(data: &[u8]) {
     let (mut assembly, (first, second)) = (Assembly::default(), data.split_at(data.len() / 2));
     for response in [data, first, second] {
         if let Ok(Some(sound)) = assembly.add(response) {
-            encode_response(&sound, data.len() as u64 % 200);
+            let _ = encode_response(&sound, data.len() as u64 % 200);
         }
     }
     let _ = decode::<Option<Horizon>>(data);
