@@ -1,6 +1,8 @@
 """Profiles and variables choose the cluster of a command."""
 
 import json
+import select
+import socket
 import subprocess
 
 import pytest
@@ -76,6 +78,25 @@ def test_options_come_before_variables_and_these_before_the_current_profile(user
     assert user.run("topic", "describe", "of-dev", code=1).endswith(f"(cluster {guarded.bootstrap} of profile prod)\n")
     user.run("profile", "use", "dev")
     assert user.topics() == ["of-dev"]
+
+
+def test_the_login_of_a_file_goes_to_no_profile_that_it_may_not_be_for(user, guarded):
+    login = user.folder / "login.properties"
+    password = PASSWORD.replace("\\", "\\\\")
+    login.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.username=alice\nsasl.password={password}\n")
+    whole = user.folder / "prod.properties"
+    whole.write_text(f"bootstrap.servers={guarded.bootstrap}\n{login.read_text()}")
+    with socket.create_server(("127.0.0.1", 0)) as dev:
+        user.run("profile", "create", "dev", "-b", f"127.0.0.1:{dev.getsockname()[1]}", "--use")
+        listing = ["topic", "list", "--command-config"]
+        for variables in ({}, {"MILLRACE_PROFILE": "dev"}):
+            assert "has no bootstrap.servers" in user.run(*listing, login, code=1, **variables)
+        assert f"is for {guarded.bootstrap}, but profile dev" in user.run(*listing, whole, "--profile", "dev", code=1)
+        assert select.select([dev], [], [], 0)[0] == [], "nothing has connected"
+    user.run("profile", "create", "prod", "-b", guarded.bootstrap)
+    user.run(*listing, login, MILLRACE_BOOTSTRAP=guarded.bootstrap)
+    for file in (login, whole):
+        user.run(*listing, file, "--profile", "prod")
 
 
 def test_profiles_are_kept_in_a_private_file_and_shown_without_secrets(user):

@@ -1,13 +1,17 @@
 //! Which cluster a command is for: options come first, then variables, then the current profile.
 //!
-//! A profile's security settings are only ever used with that profile's brokers.
+//! A profile's security settings are only ever used with that profile's brokers. Those of a file go
+//! to a profile's brokers only if `--profile` names it, and the file names no others.
 
 use std::{
+    collections::BTreeSet,
     env,
     io::{self, IsTerminal},
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
+
+use millrace_net::address;
 
 use super::profile_file::{Profiles, Properties, check_brokers};
 use crate::client::{ClientError, Security, Target, tell, terminal::escaped};
@@ -41,7 +45,7 @@ pub struct At {
     )]
     pub bootstrap: String,
     /// File that says how to connect: security.protocol, sasl.username, ssl.ca.location and others,
-    /// as for kcat -F or Kafka's tools. It replaces the security settings of a profile.
+    /// as for kcat -F or Kafka's tools. With --profile, it replaces the profile's security settings.
     #[arg(long, value_name = "FILE")]
     pub command_config: Option<PathBuf>,
     /// Profile with the brokers and how to connect to them; `millrace profile list` shows all.
@@ -74,6 +78,9 @@ impl At {
                 (brokers, given)
             }
             Choice::Profile(name, properties) => {
+                if let Some(file) = &self.command_config {
+                    self.check_file_fits(file, brokers_in_file, &name, properties.brokers())?;
+                }
                 let security = given.map_or_else(|| properties.security(&name), Ok)?;
                 announce(properties.brokers(), &format!("profile {name}"));
                 (properties.brokers().to_owned(), Some(security))
@@ -83,6 +90,29 @@ impl At {
             bootstrap,
             security: Arc::new(security.unwrap_or_default()),
         })
+    }
+
+    /// Refuses to send the login of a `file` to the `brokers` of a profile that it may not be for.
+    fn check_file_fits(
+        &self,
+        file: &Path,
+        in_file: Option<&str>,
+        name: &str,
+        brokers: &str,
+    ) -> Result<(), ClientError> {
+        let addresses = |list| BTreeSet::from_iter(address::of_brokers(list).into_iter().map(|(_, address)| address));
+        let file = file.display();
+        let reason = match in_file {
+            Some(others) if addresses(others) != addresses(brokers) => format!(
+                "{file} is for {others}, but profile {name} is for {brokers}: leave out --profile or --command-config"
+            ),
+            None if self.profile.is_none() => format!(
+                "{file} has no bootstrap.servers, and its login may not be for profile {name} ({brokers}): name the \
+                 cluster with --bootstrap or --profile"
+            ),
+            _ => return Ok(()),
+        };
+        Err(ClientError::Refused(escaped(&reason).into_owned()))
     }
 
     /// `in_file` is the file of `--command-config` with its brokers, if it has any.
