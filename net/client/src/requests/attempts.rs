@@ -35,9 +35,14 @@ impl Attempts {
         }
     }
 
+    /// Whether the last attempt has begun.
+    pub(crate) fn are_over(&self) -> bool {
+        self.last - self.first >= self.patience
+    }
+
     /// Waits a moment before the next attempt. False, at once, if there is to be none.
     pub fn wait_next(&mut self) -> bool {
-        if self.last - self.first >= self.patience {
+        if self.are_over() {
             return false;
         }
         thread::sleep(PAUSE);

@@ -1,6 +1,11 @@
 //! The brokers of a cluster: which of them a request is for, and connections to them.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    thread,
+    time::Duration,
+};
 
 use bytestring::ByteString;
 use millrace_wire::{
@@ -32,6 +37,8 @@ pub struct Cluster {
     addresses: BTreeMap<i32, String>,
     /// Connections without a request in flight.
     connections: BTreeMap<i32, Connection>,
+    /// Brokers whose last request by [`Self::call_each`] has failed.
+    failed: BTreeSet<i32>,
     /// The group that was last asked for, and its coordinator.
     coordinator: Option<(ByteString, i32)>,
 }
@@ -47,6 +54,7 @@ impl Cluster {
             target: target.clone(),
             addresses: BTreeMap::new(),
             connections: BTreeMap::new(),
+            failed: BTreeSet::new(),
             coordinator: None,
         })
     }
@@ -173,6 +181,42 @@ impl Cluster {
     ) -> Result<Q::Response, ClientError> {
         let answer = self.broker(broker).and_then(|c| c.call(highest, request));
         answer.inspect_err(|_| self.disconnect(broker))
+    }
+
+    /// As [`Self::call`], for several brokers at the same time, so that the waits for those that hang
+    /// do not add up.
+    pub(crate) fn call_each<Q: Request<Response: Send> + Send>(
+        &mut self,
+        highest: i16,
+        requests: impl IntoIterator<Item = (i32, Q)>,
+    ) -> Vec<Result<Q::Response, ClientError>> {
+        let calls: Vec<_> = (requests.into_iter())
+            .map(|(broker, request)| (broker, self.connections.remove(&broker), request))
+            .collect();
+        let call = |broker, kept: Option<Connection>, request: Q| {
+            let mut connection = kept.map_or_else(|| self.open(broker), Ok)?;
+            Ok((connection.call(highest, &request)?, connection))
+        };
+        let results: Vec<(i32, Result<_, ClientError>)> = thread::scope(|scope| {
+            let running: Vec<_> = (calls.into_iter())
+                .map(|(broker, kept, request)| scope.spawn(move || (broker, call(broker, kept, request))))
+                .collect();
+            (running.into_iter())
+                .map(|call| call.join().expect("a call does not panic"))
+                .collect()
+        });
+        let keep = |(broker, result): (i32, Result<_, ClientError>)| {
+            let (response, connection) = result.inspect_err(|_| _ = self.failed.insert(broker))?;
+            self.failed.remove(&broker);
+            self.connections.insert(broker, connection);
+            Ok(response)
+        };
+        results.into_iter().map(keep).collect()
+    }
+
+    /// Whether the last request to a broker by [`Self::call_each`] has failed.
+    pub(crate) fn has_failed(&self, broker: i32) -> bool {
+        self.failed.contains(&broker)
     }
 
     /// The broker that coordinates a group.

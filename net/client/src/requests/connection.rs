@@ -283,13 +283,13 @@ impl AsFd for Connection {
 /// How long a broker may be silent before or within the response to a request.
 fn response_timeout(api: ApiKey) -> Duration {
     use ApiKey::{
-        ApiVersions, Fetch, FindCoordinator, Heartbeat, LeaveGroup, ListOffsets, Metadata, OffsetCommit, OffsetFetch,
-        Produce,
+        ApiVersions, Fetch, FindCoordinator, Heartbeat, LeaveGroup, ListGroups, ListOffsets, Metadata, OffsetCommit,
+        OffsetFetch, Produce,
     };
     match api {
         ApiVersions => GREETING_TIMEOUT,
-        Fetch | FindCoordinator | Heartbeat | LeaveGroup | ListOffsets | Metadata | OffsetCommit | OffsetFetch
-        | Produce => PROMPT_TIMEOUT,
+        Fetch | FindCoordinator | Heartbeat | LeaveGroup | ListGroups | ListOffsets | Metadata | OffsetCommit
+        | OffsetFetch | Produce => PROMPT_TIMEOUT,
         _ => RESPONSE_TIMEOUT,
     }
 }

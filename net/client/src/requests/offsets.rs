@@ -82,7 +82,8 @@ pub fn list(
     list_within(cluster, topic, partitions, time, &mut Attempts::new(ELECTION))
 }
 
-/// As [`list`], for one of several topics, which share their `attempts`.
+/// As [`list`], for one of several topics or times, which share their `attempts`. Once those are
+/// used up, leaders that did not answer are not asked again.
 ///
 /// # Errors
 /// [`ClientError`].
@@ -104,6 +105,7 @@ fn list_isolated(
     attempts: &mut Attempts,
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
     let mut found = BTreeMap::new();
+    let is_late = attempts.are_over();
     loop {
         let mut wanted: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
         for partition in cluster.topic(topic)?.partitions {
@@ -119,7 +121,8 @@ fn list_isolated(
                     });
             }
         }
-        for (leader, partitions) in wanted {
+        wanted.retain(|leader, _| !(is_late && cluster.has_failed(*leader)));
+        let request = |(leader, partitions)| {
             let request = ListOffsetsRequest {
                 replica_id: -1,
                 isolation_level: isolation.level(),
@@ -129,11 +132,11 @@ fn list_isolated(
                 }],
                 ..Default::default()
             };
-            let response = match cluster.broker(leader).and_then(|c| c.call(7, &request)) {
-                Err(error) if error.passes() => {
-                    cluster.disconnect(leader);
-                    continue;
-                }
+            (leader, request)
+        };
+        for response in cluster.call_each(7, wanted.into_iter().map(request)) {
+            let response = match response {
+                Err(error) if error.passes() => continue,
                 answered => answered?,
             };
             for partition in response.topics.iter().flat_map(|t| &t.partitions) {
