@@ -50,6 +50,10 @@ def offsets(cluster, group):
     return {f"{p['topic']}-{p['partition']}": p["committed_offset"] for p in partitions}
 
 
+def start_offsets(cluster, topic):
+    return [p["start_offset"] for p in shown(cluster, "topic", "describe", topic)["partitions"]]
+
+
 def on_terminal(*arguments, typed=""):
     """The exit code, standard output, and what a terminal with the other two streams shows."""
     screen, terminal = pty.openpty()
@@ -131,7 +135,7 @@ def test_groups_of_all_types_on_three_nodes(cluster):
 
 def test_trim_of_all_partitions_and_by_time(cluster):
     def starts():
-        return [p["start_offset"] for p in shown(cluster, "topic", "describe", "old")["partitions"]]
+        return start_offsets(cluster, "old")
 
     fill(cluster, "old")
     trim = ["topic", "trim", "old", "--before"]
@@ -147,6 +151,42 @@ def test_trim_of_all_partitions_and_by_time(cluster):
     assert run(cluster, *trim, "end", "--partition", 1) == "partition 1 of topic old begins at offset 5\n"
     assert starts() == [2, 5, 4]
     assert "does not exist" in run(cluster, "topic", "trim", "none", "--before", "end", code=1)
+
+
+def test_trim_refuses_a_time_in_the_future(cluster):
+    fill(cluster, "kept")
+    for flags in ([], ["--dry-run"], ["--partition", 0]):
+        error = run(cluster, "topic", "trim", "kept", "--before", "2262-01-31", *flags, code=1)
+        assert "in the future" in error and "--before end" in error
+    assert start_offsets(cluster, "kept") == [0, 0, 0]
+    run(cluster, "topic", "trim", "kept", "--before", "now")
+    assert start_offsets(cluster, "kept") == [4, 5, 6]
+
+
+def test_a_dry_run_of_trim_fails_where_the_real_one_does(broker):
+    run(broker, "topic", "create", "__consumer_offsets")
+    run(broker, "topic", "create", "table", "--config", "cleanup.policy=compact")
+    run(broker, "topic", "create", "both", "--config", "cleanup.policy=compact,delete")
+    for topic, code, text in [("__consumer_offsets", 1, "internal"), ("table", 1, "compact"), ("both", 0, "would begin")]:
+        trim = ["topic", "trim", topic, "--before", "end"]
+        run(broker, *trim, code=code)
+        assert text in run(broker, *trim, "--dry-run", code=code)
+        run(broker, "topic", "delete", topic)
+
+
+def test_trim_of_all_partitions_asks_on_a_terminal(cluster):
+    fill(cluster, "asked")
+    trim = ["topic", "trim", "asked", "-b", cluster.bootstrap, "--before"]
+    for place, flags in [(4, ["--partition", 0]), (1, ["--yes"]), ("end", ["--dry-run"]), ("beginning", [])]:
+        code, _, screen = on_terminal(*trim, place, *flags, typed="n\n")
+        assert code == 0 and "[y/N]" not in screen
+    code, out, screen = on_terminal(*trim, "end", typed="\n")
+    assert (code, out) == (1, "") and "2 of 3 partitions of topic asked" in screen and cluster.bootstrap in screen
+    assert [row for row in rows(screen) if row and row[0].isdigit()] == [["1", "1", "4"], ["2", "1", "5"]]
+    assert start_offsets(cluster, "asked") == [4, 1, 1]
+    code, out, _ = on_terminal(*trim, "end", "--output", "json", typed="y\n")
+    assert code == 0 and [p["start_offset"] for p in json.loads(out)["partitions"]] == [4, 5, 6]
+    assert start_offsets(cluster, "asked") == [4, 5, 6]
 
 
 def test_deleting_an_internal_topic_asks_on_a_terminal_only(broker):

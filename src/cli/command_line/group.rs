@@ -53,10 +53,23 @@ pub enum Group {
         #[command(flatten)]
         at: At,
     },
+    /// Sets where a group goes on to read in all partitions of a topic. It is for programs: the
+    /// command line gives [`Self::SeekPartitions`].
+    #[command(skip)]
+    Seek {
+        /// Name of the group.
+        group: String,
+        /// Name of the topic.
+        topic: String,
+        /// The place in each partition.
+        to: Place,
+        /// The cluster.
+        at: At,
+    },
     /// Sets where a group goes on to read, and prints the new and the old offsets. Its consumers
     /// have to be stopped. A group that does not exist becomes a consumer group.
-    #[command(group = clap::ArgGroup::new("destination").required(true))]
-    Seek {
+    #[command(name = "seek", group = clap::ArgGroup::new("destination").required(true))]
+    SeekPartitions {
         /// Name of the group.
         group: String,
         /// Name of the topic. With --to-group, the default is all topics of that group.
@@ -183,7 +196,11 @@ impl Group {
                 let group = describe(&mut Cluster::connect(&at.target()?)?, &group.into())?;
                 Ok(show(output, &group, Described::to_text))
             }
-            Self::Seek {
+            Self::Seek { group, topic, to, at } => {
+                let to = Destination::Place(topic.into(), to);
+                Ok(seek::seek(&at.target()?, &group.into(), &to, &[], false)?.to_text())
+            }
+            Self::SeekPartitions {
                 group,
                 topic,
                 partition,
@@ -198,8 +215,7 @@ impl Group {
                     (None, Some(topic), Some(place)) => Destination::Place(topic, place),
                     _ => unreachable!("clap asks for a group, or a topic and a place"),
                 };
-                let cluster = &mut Cluster::connect(&at.target()?)?;
-                let sought = seek::seek(cluster, &group.into(), &to, &partition, dry_run)?;
+                let sought = seek::seek(&at.target()?, &group.into(), &to, &partition, dry_run)?;
                 Ok(show(output, &sought, seek::Sought::to_text))
             }
             Self::Delete { group, output, at } => {

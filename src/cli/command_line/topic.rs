@@ -1,6 +1,7 @@
 //! `millrace topic`: topics and their partitions.
 
 mod delete;
+mod question;
 mod trim;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,7 @@ use millrace_net::kafka::messages::{
 use serde::Serialize;
 use serde_json::json;
 
+use self::trim::Mode;
 use super::{
     At,
     config::{self, Kind},
@@ -30,6 +32,7 @@ use crate::{
     },
     client::{
         ClientError, Cluster,
+        attempts::Attempts,
         offsets::{self, EARLIEST, LATEST, Place},
         terminal::escaped,
     },
@@ -125,8 +128,23 @@ pub enum Topic {
         #[command(flatten)]
         at: At,
     },
-    /// Deletes the records before an offset or a time.
+    /// Deletes the records of one partition before an offset. It is for programs: the command line
+    /// gives [`Self::TrimPartitions`].
+    #[command(skip)]
     Trim {
+        /// Name of the topic.
+        name: String,
+        /// Number of the partition.
+        partition: i32,
+        /// The first offset that stays.
+        before: i64,
+        /// The cluster.
+        at: At,
+    },
+    /// Deletes the records before an offset or a time. On a terminal, it asks first unless
+    /// --partition is given.
+    #[command(name = "trim")]
+    TrimPartitions {
         /// Name of the topic.
         name: String,
         /// Numbers of the partitions [default: all of them]
@@ -139,6 +157,9 @@ pub enum Topic {
         /// Only print what would change.
         #[arg(long)]
         dry_run: bool,
+        /// Do not ask.
+        #[arg(long, short)]
+        yes: bool,
         /// Form of the output.
         #[arg(long, value_enum, default_value_t)]
         output: Output,
@@ -293,12 +314,33 @@ impl Topic {
                 name,
                 partition,
                 before,
+                at,
+            } => {
+                // DeleteRecords takes -1 for the end.
+                let before = if before == LATEST {
+                    Place::End
+                } else {
+                    Place::Offset(before)
+                };
+                Ok(trim::trim(&at.target()?, &name.into(), &[partition], before, Mode::Delete)?.to_text())
+            }
+            Self::TrimPartitions {
+                name,
+                partition,
+                before,
                 dry_run,
+                yes,
                 output,
                 at,
             } => {
-                let cluster = &mut Cluster::connect(&at.target()?)?;
-                let trimmed = trim::trim(cluster, &name.into(), &partition, before, dry_run)?;
+                let mode = if dry_run {
+                    Mode::DryRun
+                } else if partition.is_empty() && !yes && question::can_ask() {
+                    Mode::Ask
+                } else {
+                    Mode::Delete
+                };
+                let trimmed = trim::trim(&at.target()?, &name.into(), &partition, before, mode)?;
                 Ok(show(output, &trimmed, trim::Trimmed::to_text))
             }
         }
@@ -357,8 +399,9 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
     let topic = ByteString::from(name);
     let partitions = cluster.topic(&topic)?.partitions;
     let numbers: BTreeSet<i32> = partitions.iter().map(|p| p.partition_index).collect();
-    let starts = offsets::list(cluster, &topic, &numbers, EARLIEST)?;
-    let ends = offsets::list(cluster, &topic, &numbers, LATEST)?;
+    let mut attempts = Attempts::new(offsets::ELECTION);
+    let starts = offsets::list_within(cluster, &topic, &numbers, EARLIEST, &mut attempts)?;
+    let ends = offsets::list_within(cluster, &topic, &numbers, LATEST, &mut attempts)?;
     let settings = config::describe(cluster, Kind::Topic, name)?;
     // The table shows which partitions have no leader at all.
     let led = partitions.iter().filter(|p| p.leader_id >= 0);

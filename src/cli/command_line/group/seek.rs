@@ -1,6 +1,11 @@
 //! `millrace group seek`: sets a group's offsets to a place, or to those of another group.
 
-use std::io::{self, IsTerminal};
+use std::{
+    io::{self, IsTerminal},
+    sync::mpsc,
+    thread,
+    time::Duration,
+};
 
 use bytestring::ByteString;
 use millrace_net::kafka::{errors::ResponseError, messages::OffsetCommitRequest};
@@ -13,13 +18,16 @@ use crate::{
         output::{or_dash, table},
     },
     client::{
-        ClientError, Cluster,
+        ClientError, Cluster, Target,
         committed::{self, code},
         offsets::{self, Place},
         tell,
         terminal::escaped,
     },
 };
+
+/// How long the search for a group with a similar name may delay a command whose work is done.
+const HINT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where a group is to go on.
 pub(super) enum Destination {
@@ -108,12 +116,14 @@ fn find(cluster: &mut Cluster, group: &ByteString) -> Result<Option<Found>, Clie
 
 /// Moves a group in the `named` partitions, or in all if none is named.
 pub(super) fn seek(
-    cluster: &mut Cluster,
+    target: &Target,
     group: &ByteString,
     to: &Destination,
     named: &[i32],
     dry_run: bool,
 ) -> Result<Sought, ClientError> {
+    let mut connected = Cluster::connect(target)?;
+    let cluster = &mut connected;
     let offsets = match to {
         Destination::Place(topic, place) => {
             let numbers = select(cluster, topic, named)?;
@@ -133,7 +143,7 @@ pub(super) fn seek(
         _ => commit(cluster, group, &offsets)?,
     }
     if found.is_none() {
-        tell_of_new_group(cluster, group, dry_run);
+        tell_of_new_group(connected, group, dry_run);
     }
     if let Destination::Place(topic, Place::Offset(wanted)) = to
         && offsets[topic].values().all(|offset| offset < wanted)
@@ -225,9 +235,12 @@ fn commit(cluster: &mut Cluster, group: &ByteString, offsets: &ByPartition<i64>)
 }
 
 /// Scripts create groups in this way, so they are told only of a name that looks mistyped.
-fn tell_of_new_group(cluster: &mut Cluster, group: &str, dry_run: bool) {
-    let others = list::list_once(cluster).map(|listing| listing.groups);
-    let others = others.unwrap_or_default();
+fn tell_of_new_group(mut cluster: Cluster, group: &str, dry_run: bool) {
+    let (sender, listed) = mpsc::channel();
+    // If a broker hangs, the thread is left to end with its timeout, or with the process.
+    thread::spawn(move || _ = sender.send(list::list_once(&mut cluster)));
+    let listing = listed.recv_timeout(HINT_TIMEOUT).ok().and_then(Result::ok);
+    let others = listing.map(|listing| listing.groups).unwrap_or_default();
     let similar = others.iter().find(|other| looks_mistyped(group, &other.group));
     if similar.is_none() && !dry_run && !io::stderr().is_terminal() {
         return;

@@ -12,17 +12,36 @@ use millrace_net::kafka::{
 };
 use serde::Serialize;
 
-use super::TIMEOUT_MS;
+use super::{TIMEOUT_MS, question};
 use crate::{
-    cli::{admin::replicas::ids, command_line::partitions::select, progress::Progress},
+    cli::{
+        admin::replicas::ids,
+        command_line::{
+            config::{self, Kind},
+            partitions::select,
+            place::now_ms,
+        },
+        output::table,
+        progress::Progress,
+    },
     client::{
-        ClientError, Cluster,
+        ClientError, Cluster, Target,
         attempts::Attempts,
         cluster::PATIENCE,
         error::{explain, is_passing},
         offsets::{self, Place},
+        tell,
     },
 };
+
+/// Whether records are deleted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    DryRun,
+    /// Only if the user agrees.
+    Ask,
+    Delete,
+}
 
 /// What was deleted, or would be.
 #[derive(Serialize)]
@@ -56,13 +75,25 @@ impl Trimmed {
 /// Deletes the records before a place in the `named` partitions, or in all if none is named. Nothing
 /// is deleted unless the place is found in each of them.
 pub(super) fn trim(
-    cluster: &mut Cluster,
+    target: &Target,
     topic: &ByteString,
     named: &[i32],
     before: Place,
-    dry_run: bool,
+    mode: Mode,
 ) -> Result<Trimmed, ClientError> {
+    // A typing error in the year would empty every partition.
+    if matches!(before, Place::Time(time) if time > now_ms()) {
+        return Err(ClientError::Refused(
+            "the time of --before is in the future by this machine's clock, so nothing is deleted: to delete all \
+             records, write --before end"
+                .to_owned(),
+        ));
+    }
+    let cluster = &mut Cluster::connect(target)?;
     let numbers = select(cluster, topic, named)?;
+    if mode != Mode::Delete {
+        foresee_refusal(cluster, topic)?;
+    }
     offsets::refuse_time_as_offset(cluster, topic, &numbers, before)?;
     let old = offsets::resolve(cluster, topic, &numbers, Place::Beginning)?;
     let mut starts = offsets::resolve(cluster, topic, &numbers, before)?;
@@ -75,6 +106,10 @@ pub(super) fn trim(
             "partition {partition} of topic {topic} ends at offset {end}, so nothing is deleted: {reason}"
         )));
     }
+    if mode == Mode::Ask {
+        confirm(target, topic, &old, &starts)?;
+    }
+    let dry_run = mode == Mode::DryRun;
     if !dry_run {
         let mut done = BTreeMap::new();
         delete_records(cluster, topic, &starts, &mut done).map_err(|error| match done.is_empty() {
@@ -96,6 +131,55 @@ pub(super) fn trim(
         dry_run,
         partitions: partitions.collect(),
     })
+}
+
+/// Fails for a topic that brokers do not trim, before a plan for it is shown.
+fn foresee_refusal(cluster: &mut Cluster, topic: &ByteString) -> Result<(), ClientError> {
+    let refuse = |reason| {
+        Err(ClientError::Refused(format!(
+            "topic {topic} cannot be trimmed: {reason}"
+        )))
+    };
+    if cluster.topic(topic)?.is_internal {
+        return refuse("it is internal");
+    }
+    let settings = match config::describe(cluster, Kind::Topic, topic) {
+        // A user may be allowed to delete records, but not to read settings.
+        Err(ClientError::Refused(reason)) => {
+            tell(format_args!(
+                "millrace: cannot check whether cleanup.policy allows trimming: {reason}"
+            ));
+            return Ok(());
+        }
+        settings => settings?,
+    };
+    let policy = settings.into_iter().find(|s| s.name == "cleanup.policy");
+    match policy.and_then(|policy| policy.value) {
+        Some(policy) if policy.trim() == "compact" => refuse("its cleanup.policy is compact, without delete"),
+        _ => Ok(()),
+    }
+}
+
+/// Shows the offsets between the `old` and the `new` starts, if there are any, and asks.
+fn confirm(
+    target: &Target,
+    topic: &str,
+    old: &BTreeMap<i32, i64>,
+    new: &BTreeMap<i32, i64>,
+) -> Result<(), ClientError> {
+    let rows: Vec<_> = (old.iter().filter(|(partition, old)| new[*partition] > **old))
+        .map(|(partition, old)| [partition.to_string(), old.to_string(), (new[partition] - 1).to_string()])
+        .collect();
+    let loss = format!(
+        "This deletes records in {} of {} partitions of topic {topic}:\n{}",
+        rows.len(),
+        old.len(),
+        table(["partition", "first offset", "last offset"], &rows)
+    );
+    match rows.is_empty() || question::agrees(target, &loss, "them")? {
+        true => Ok(()),
+        false => Err(ClientError::Refused(format!("topic {topic} is not trimmed"))),
+    }
 }
 
 /// Notes the new start offsets in `done`, which has all `wanted` partitions after success.

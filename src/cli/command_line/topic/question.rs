@@ -1,0 +1,24 @@
+//! The question before a command deletes what cannot be brought back.
+
+use std::io::{self, IsTerminal};
+
+use crate::{
+    cli::command_line::chosen_cluster,
+    client::{ClientError, Target, terminal},
+};
+
+/// Whether somebody can see a question and answer it. Scripts are not asked.
+pub(super) fn can_ask() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Prints the `loss`, and asks whether to delete `what` on the cluster. The default is no.
+pub(super) fn agrees(target: &Target, loss: &str, what: &str) -> Result<bool, ClientError> {
+    let cluster = chosen_cluster().map_or_else(|| format!("cluster {}", target.bootstrap), str::to_owned);
+    let question = format!("{loss}Delete {what} on {cluster}? [y/N] ");
+    let failed = |stream| move |source| ClientError::Stream { stream, source };
+    terminal::write(io::stderr(), &question).map_err(failed("standard error"))?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(failed("standard input"))?;
+    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+}
