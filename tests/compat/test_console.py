@@ -81,6 +81,7 @@ def test_records_are_found_by_offset_and_time(console):
     assert found["records"][0] == {"offset": 30, "timestamp": 1_030, "key": "k", "value": "<b>value 30</b>", "headers": [["source", "shop"]]}
     assert records(port, "topic=orders&partition=1&time=1450")["records"][0]["offset"] == 450
     assert [r["offset"] for r in records(port, "topic=orders&partition=1&last=2")["records"]] == [498, 499]
+    assert [r["offset"] for r in records(port, "topic=orders&partition=1&last=2&last=1")["records"]] == [499]
     assert records(port, "topic=orders&partition=0&last=2")["records"] == []
     assert "topic=NAME" in records(port, "topic=orders", 400)
     assert "UnknownTopicOrPartition" in records(port, "topic=none&partition=0&last=1", 409)

@@ -43,6 +43,10 @@ async fn route(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &
         return state::of_node(console, visitor).await;
     }
     let viewer = Viewer::new(console, visitor, console.view().await?);
+    // Its query has rules of its own: the last of repeated parameters counts.
+    if path == "/console/records" {
+        return records::read(console, &viewer, raw_query).await;
+    }
     let query = Query::parse(raw_query)?;
     match path {
         "/console/overview" => overview::of_cluster(console, &viewer, query).await,
@@ -55,7 +59,6 @@ async fn route(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &
         "/console/acls" => security::acls(console, &viewer, query),
         "/console/topics" => topics::list(console, &viewer, query).await,
         "/console/topic" => topic::describe(console, &viewer, query).await,
-        "/console/records" => records::read(console, &viewer, raw_query).await,
         "/console/browse" => records::browse(console, &viewer, query).await,
         "/console/search" => records::search(console, &viewer, query).await,
 
