@@ -13,6 +13,7 @@ use millrace_engine::sync::{Budget, Permit, concurrently};
 
 use super::{
     coordinators::Coordinated,
+    copier::Copier,
     cores::NodeCores,
     group_copies::GroupCopy,
     history::{History, NodeHistory},
@@ -60,6 +61,8 @@ pub(in crate::monitoring) struct Console {
     pub(super) unsent: Unsent,
     pub(super) readers: Readers,
     pub(super) replicas: Replicas,
+    pub(super) group_copier: Copier,
+    pub(super) transaction_copier: Copier,
     pub(super) high_watermarks: Recent<(), HighWatermarks>,
     pub(super) groups: Recent<(), Coordinated<GroupCopy>>,
     pub(super) group: Recent<(NodeId, String), Coordinated<GroupCopy>>,
@@ -81,6 +84,7 @@ pub(super) fn now_ms() -> i64 {
 impl Console {
     pub(super) fn new(monitor: Monitor, respond: Responder) -> Self {
         let memory = monitor.shared.static_settings.broker(|_| None).memory.0;
+        let shards = monitor.services.shards();
         Self {
             scraping: Budget::new(1),
             me: monitor.shared.node_id,
@@ -91,6 +95,8 @@ impl Console {
             unsent: Unsent::default(),
             readers: Readers::default(),
             replicas: Replicas::default(),
+            group_copier: Copier::new(shards),
+            transaction_copier: Copier::new(shards),
             high_watermarks: Recent::default(),
             groups: Recent::default(),
             group: Recent::default(),

@@ -48,8 +48,8 @@ pub(super) struct Coordinated<T> {
 /// Answers the question of a node, which may be this one.
 pub(super) async fn respond(console: &Rc<Console>, question: Bytes) -> Reply {
     match nodes::question(&question)? {
-        Question::Groups => group_copies::respond(console, None).await,
-        Question::Group { id } => group_copies::respond(console, Some(id)).await,
+        Question::Groups => group_copies::of_all(console).await,
+        Question::Group { id } => group_copies::of_one(console, id).await,
         Question::Transactions => transactions::respond(console).await,
     }
 }

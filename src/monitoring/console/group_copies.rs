@@ -20,6 +20,7 @@ use uuid::Uuid;
 use super::{
     context::Console,
     coordinators::Served,
+    copier::Answer,
     reply::{Reply, json},
 };
 use crate::{
@@ -110,12 +111,22 @@ struct Cursor {
     topic: String,
 }
 
-/// Answers with all groups, or with `only` one in detail. Then the answer has just that group's
-/// partition, if this node serves it.
-pub(super) async fn respond(console: &Rc<Console>, only: Option<String>) -> Reply {
-    let drafts = console.on_shard(0, move |service| copy_all(service, only)).await?;
+/// Answers with all groups.
+pub(super) async fn of_all(console: &Rc<Console>) -> Reply {
+    let copier = &console.group_copier;
+    let copy = |service| copy_all(service, None);
+    (copier.share(async || encode(console, copier.on_shard(console, 0, copy).await?).await)).await
+}
+
+/// Answers with one group in detail: with just its partition, if this node serves that.
+pub(super) async fn of_one(console: &Rc<Console>, id: String) -> Reply {
+    let drafts = console.on_shard(0, move |service| copy_all(service, Some(id))).await?;
+    Ok(encode(console, drafts).await?.0)
+}
+
+async fn encode(console: &Rc<Console>, drafts: Vec<Served<Draft>>) -> Answer {
     let bytes: usize = drafts.iter().flat_map(|served| &served.entries).map(Draft::bytes).sum();
-    let _memory = console.reserve(bytes as u64).await?;
+    let mut memory = console.reserve(bytes as u64).await?;
     let view = console.view().await?;
     let finish_all = |served: Served<Draft>| Served {
         partition: served.partition,
@@ -134,7 +145,9 @@ pub(super) async fn respond(console: &Rc<Console>, only: Option<String>) -> Repl
         groups.filter(|g| g.is(GroupType::Share)).collect(),
     )
     .await;
-    json(&copies)
+    let answer = json(&copies)?;
+    memory.resize(answer.len() as u64);
+    Ok((answer, memory))
 }
 
 /// Runs on the first shard. A partition that is unloaded meanwhile is left out.

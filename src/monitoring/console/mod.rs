@@ -8,6 +8,7 @@ mod buckets;
 mod census;
 mod context;
 mod coordinators;
+mod copier;
 mod cores;
 pub(super) mod files;
 pub mod formats;

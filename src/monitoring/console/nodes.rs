@@ -193,7 +193,12 @@ impl Console {
                 part: answer,
             });
         }
-        let id = self.unsent.keep(answer, self.reserve(length).await?);
+        // Pages ask again and again, so answers that their callers gave up on must not pile up.
+        let patience = match kind {
+            CallKind::ConsoleRecords => TIMEOUT,
+            _ => PATIENCE,
+        };
+        let id = self.unsent.keep(answer, self.reserve(length).await?, patience);
         Ok(self.unsent.take_part(id, 0))
     }
 }

@@ -8,12 +8,10 @@
 //! | 0 | a question | the answer's id and length, and a part of it |
 //! | 1 | an answer's id, and the position of the wanted part | why there is no answer, in UTF-8 |
 
-use std::{cell::RefCell, collections::HashMap, rc::Rc};
+use std::{cell::RefCell, collections::HashMap, rc::Rc, time::Duration};
 
 use bytes::{Buf, Bytes};
 use millrace_engine::sync::Permit;
-
-use crate::replication::calls::TIMEOUT;
 
 /// Bytes of a part. Calls of transactions share the stream, and wait behind it.
 pub(super) const PART_BYTES: usize = 256 << 10;
@@ -78,13 +76,13 @@ impl Response {
 pub(super) struct Unsent(Rc<RefCell<HashMap<u64, (Bytes, Permit)>>>);
 
 impl Unsent {
-    /// Keeps an answer until its last part is taken, or its caller must have given up. Returns its id.
-    pub(super) fn keep(&self, answer: Bytes, memory: Permit) -> u64 {
+    /// Keeps an answer until its last part is taken, or for as long as its caller waits. Returns its id.
+    pub(super) fn keep(&self, answer: Bytes, memory: Permit, patience: Duration) -> u64 {
         // A random id cannot name an answer of this node's previous start.
         let (id, answers) = (fastrand::u64(..), Rc::clone(&self.0));
         answers.borrow_mut().insert(id, (answer, memory));
         tokio::task::spawn_local(async move {
-            tokio::time::sleep(TIMEOUT).await;
+            tokio::time::sleep(patience).await;
             answers.borrow_mut().remove(&id);
         });
         id

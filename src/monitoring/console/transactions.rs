@@ -6,12 +6,13 @@ use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     transaction::{Transaction, TransactionState},
 };
-use millrace_engine::LeaderEpoch;
+use millrace_engine::{LeaderEpoch, sync::concurrently};
 use serde::{Deserialize, Serialize};
 
 use super::{
     context::Console,
     coordinators::{Coordinated, Question, Served},
+    copier::Answer,
     group_copies::TopicPartitions,
     list::{Key, List, Page},
     nodes::Unanswered,
@@ -127,6 +128,10 @@ fn key<'a>(row: &'a Row<'_>, column: &'static str) -> Key<'a> {
 /// Answers with the ids that this node coordinates. The partitions of a shard that does not respond
 /// are missing.
 pub(super) async fn respond(console: &Rc<Console>) -> Reply {
+    console.transaction_copier.share(async || copy_all(console).await).await
+}
+
+async fn copy_all(console: &Console) -> Answer {
     let of_shard = |service: Rc<Service>| async move {
         let now = service.context.monotonic_ms();
         let transactions = &service.node.transactions;
@@ -137,12 +142,16 @@ pub(super) async fn respond(console: &Rc<Console>) -> Reply {
         leader_epoch: epoch.0,
         entries,
     };
-    let partitions = console.on_shards(of_shard).await.into_iter().flatten().flatten();
+    let shards = console.monitor.services.shards();
+    let copies = (0..shards).map(|shard| console.transaction_copier.on_shard(console, shard, of_shard));
+    let partitions = concurrently(shards, copies).await.into_iter().flatten().flatten();
     let partitions: Vec<Served<TransactionCopy>> = partitions.map(served).collect();
     let copies = partitions.iter().flat_map(|served| &served.entries);
     let bytes: usize = copies.map(TransactionCopy::bytes).sum();
-    let _memory = console.reserve(bytes as u64).await?;
-    json(&partitions)
+    let mut memory = console.reserve(bytes as u64).await?;
+    let answer = json(&partitions)?;
+    memory.resize(answer.len() as u64);
+    Ok((answer, memory))
 }
 
 fn copy(id: &str, transaction: &Transaction, now: i64) -> TransactionCopy {
