@@ -1,7 +1,14 @@
 //! How far groups are behind. This part runs on the first shard, after all shards have reported
 //! where their partitions end. The start offsets of a share group count as its committed offsets.
 
-use std::{cell::RefCell, cmp::Reverse, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    cell::RefCell,
+    cmp::Reverse,
+    collections::{BTreeMap, HashSet},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 use millrace_cluster::{
     group::{classic::Group, modern::GroupType},
@@ -9,6 +16,7 @@ use millrace_cluster::{
     share::state::{StateError, Summary},
 };
 use millrace_engine::{Offset, PartitionKey, PartitionMap, host::Host, sync::concurrently};
+use uuid::Uuid;
 
 use crate::kafka::service::Service;
 
@@ -28,6 +36,17 @@ const SHARED_PATIENCE: Duration = Duration::from_secs(1);
 
 /// High watermarks of the partitions with a replica on this broker.
 pub(super) type Ends = PartitionMap<Offset>;
+
+/// The ids of the topics that count in a group's lag, or `None` for all topics.
+pub(super) struct Counted(pub Option<HashSet<Uuid>>);
+
+impl Counted {
+    pub(super) const ALL: Self = Self(None);
+
+    fn has(&self, topic: &Uuid) -> bool {
+        self.0.as_ref().is_none_or(|ids| ids.contains(topic))
+    }
+}
 
 /// The groups that this node coordinates. Its size is bounded by their memory.
 #[derive(Debug, Default)]
@@ -156,10 +175,11 @@ impl ShareStates {
     }
 
     /// The number of a share group's partitions whose state is not known.
-    fn missing(&self, group: &Group, image: &Image) -> usize {
+    fn missing(&self, group: &Group, image: &Image, counted: &Counted) -> usize {
         let answers = self.0.get(&group.id).into_iter().flatten();
-        let known = answers.filter(|(_, summary)| summary.is_ok()).count();
-        shared_partitions(group, image).count().saturating_sub(known)
+        let known = answers.filter(|(key, summary)| summary.is_ok() && counted.has(&key.topic));
+        let all = shared_partitions(group, image).filter(|key| counted.has(&key.topic));
+        all.count().saturating_sub(known.count())
     }
 }
 
@@ -172,14 +192,16 @@ fn shared_partitions(group: &Group, image: &Image) -> impl Iterator<Item = Parti
 }
 
 /// Looks at every group, a few at a time.
-pub(super) async fn of_node(service: Rc<Service>, ends: Ends) -> Groups {
+pub(super) async fn of_node(service: Rc<Service>, ends: Ends, counted: Counted) -> Groups {
     let (groups, view) = (&service.node.coordinator().groups, service.context.view());
     let shares = ShareStates::ask(&service, &view.image).await;
     let mut ids = Vec::new();
     groups.for_each(|group| ids.push(group.id.clone()));
     let (mut reports, mut looked_at) = (Vec::with_capacity(ids.len()), 0);
     for id in ids {
-        let report = groups.look_at(&view.image, &id, |group| of_group(group, &view.image, &ends, &shares));
+        let report = groups.look_at(&view.image, &id, |group| {
+            of_group(group, &view.image, &ends, &shares, &counted)
+        });
         looked_at += 1 + report.as_ref().map_or(0, |report| report.offsets);
         reports.extend(report.map(|report| (id, report)));
         if looked_at >= LOOKED_AT_ONCE {
@@ -217,7 +239,7 @@ pub(super) async fn of_node(service: Rc<Service>, ends: Ends) -> Groups {
     }
 }
 
-fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates) -> GroupReport {
+fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates, counted: &Counted) -> GroupReport {
     let mut report = GroupReport {
         id: shortened(&group.id),
         group_type: group.group_type().name(),
@@ -225,14 +247,14 @@ fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates) -> 
         members: group.member_count(),
         offsets: 0,
         lag: 0,
-        offsets_without_lag: shares.missing(group, image),
+        offsets_without_lag: shares.missing(group, image, counted),
         sums: Vec::new(),
     };
     let offsets: Vec<_> = shares.positions(group, image).collect();
     report.offsets = offsets.len();
     for of_topic in offsets.chunk_by(|one, other| one.topic == other.topic) {
         // Nobody is behind in a topic that was deleted.
-        let Some(topic) = image.topic(of_topic[0].topic) else {
+        let Some(topic) = image.topic(of_topic[0].topic).filter(|topic| counted.has(&topic.id)) else {
             continue;
         };
         let mut sum = 0_i64;

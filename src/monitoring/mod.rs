@@ -29,7 +29,7 @@ use std::{
     rc::Rc,
     sync::atomic::Ordering,
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -51,6 +51,7 @@ pub use self::console::formats;
 pub use self::monitor::Monitor;
 use self::{
     console::{Console, Visitor},
+    group_report::Counted,
     metrics::{Reports, TopicTotals},
     monitor::{PATIENCE, Unavailable},
     protection::{Protection, Refused},
@@ -69,6 +70,9 @@ use crate::{
 
 /// Time for a connection from its start to its end.
 const CONNECTION: Duration = Duration::from_secs(30);
+/// Age of a connection from which a response is its last. So a request starts at most [`HEADERS`]
+/// later, and has the rest of [`CONNECTION`] for itself.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Time for the headers of a request, from the start of the connection or the last response on.
 const HEADERS: Duration = Duration::from_secs(5);
 /// Connections at once; further ones wait to be accepted.
@@ -180,12 +184,19 @@ async fn run(listener: TcpListener, server: Rc<Server>) {
             let Ok(_admitted) = server.connections.admit(from.ip()) else {
                 return server.note_refused(from.ip());
             };
+            let opened = Instant::now();
             let connection = async {
                 let at = stream.local_addr()?.ip().to_canonical();
                 let stream = server.protection.accept(stream).await?;
                 let answer = service_fn(|request| {
                     let server = Rc::clone(&server);
-                    async move { Ok::<_, Infallible>(server.answer(&request, from, at).await) }
+                    async move {
+                        let mut response = server.answer(&request, from, at).await;
+                        if opened.elapsed() >= KEEP_ALIVE {
+                            close_after(&mut response);
+                        }
+                        Ok::<_, Infallible>(response)
+                    }
                 });
                 let mut http = http1::Builder::new();
                 // A password is checked to the end even if its sender hangs up. The connection counts
@@ -264,7 +275,7 @@ impl Server {
                 let headers = refused.headers_mut();
                 headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"millrace\""));
                 // As after a failed log-in by SASL.
-                headers.insert(hyper::header::CONNECTION, HeaderValue::from_static("close"));
+                close_after(&mut refused);
                 return refused;
             }
         };
@@ -285,7 +296,7 @@ impl Server {
                 let reports = self.monitor.reports().await;
                 metrics_text(metrics::partitions_page(
                     &reports,
-                    self.monitor.groups(&reports).await.as_ref(),
+                    self.monitor.groups(&reports, Counted::ALL).await.as_ref(),
                 ))
             }
             "/delays" => {
@@ -360,6 +371,12 @@ fn is_named_by_address(request: &Request<Incoming>) -> bool {
         let is_address = host.parse::<SocketAddr>().is_ok() || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
         is_address || host.split(':').next() == Some("localhost")
     })
+}
+
+/// Makes a response the last of its connection.
+fn close_after(response: &mut Response<Full<Bytes>>) {
+    let close = HeaderValue::from_static("close");
+    response.headers_mut().insert(hyper::header::CONNECTION, close);
 }
 
 fn text(status: StatusCode, text: String) -> Response<Full<Bytes>> {

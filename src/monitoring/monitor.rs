@@ -10,7 +10,7 @@ use millrace_engine::sync::concurrently;
 use thiserror::Error;
 
 use super::{
-    group_report::{self, Groups},
+    group_report::{self, Counted, Groups},
     metrics::{self, Reports},
     report,
 };
@@ -83,11 +83,11 @@ impl Monitor {
     }
 
     /// Has the first shard compare committed offsets with the ends that the shards have reported.
-    pub(super) async fn groups(&self, reports: &Reports) -> Option<Groups> {
+    pub(super) async fn groups(&self, reports: &Reports, counted: Counted) -> Option<Groups> {
         metrics::coordinator(reports)?;
         let ends = metrics::partitions(reports).map(|p| (p.key, p.status.high_watermark));
         let ends = ends.collect();
-        let work = move |node| group_report::of_node(node, ends);
+        let work = move |node| group_report::of_node(node, ends, counted);
         let reported = self.services.call_elsewhere(0, work);
         tokio::time::timeout(GROUPS_PATIENCE, reported).await.ok()?.ok()
     }

@@ -1,8 +1,11 @@
 """The console's routes for nodes, cores, topics and charts, on a cluster."""
 
+import contextlib
+import http.client
 import json
 import os
 import signal
+import time
 
 import pytest
 from cluster import free_ports
@@ -185,6 +188,19 @@ def test_a_node_of_an_older_version_is_named(make_cluster):
     cluster.wait("it is named", lambda: problems() == ["node 1 runs an older version"])
 
 
+def test_a_connection_in_use_ends_with_a_response_that_says_so(console_cluster):  # noqa: F811
+    """The limit on a connection's time would otherwise cut a request."""
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", console_cluster.admin_ports[1], timeout=30)) as connection:
+        is_last = []
+        while not any(is_last):
+            connection.request("GET", "/livez")
+            response = connection.getresponse()
+            response.read()
+            is_last.append(response.getheader("Connection") == "close")
+            time.sleep(0.1)
+    assert not is_last[0]
+
+
 def test_an_answer_larger_than_a_call_arrives_in_parts(make_cluster):
     cluster, (port,) = make_cluster(count=2, start=False), free_ports(1)
     cluster.node(1).settings = {"admin.listen": f"127.0.0.1:{port}"}
@@ -234,3 +250,7 @@ def test_a_stranger_sees_no_settings_where_clients_must_log_in(make_broker, tmp_
     run(broker, "topic", "create", "orders", *command_config(tmp_path, client(broker, **ADMIN)))
     found = json.loads(get(port, "/console/topic?name=orders")[1])
     assert (found["settings"], found["may_read"]) == (None, False) and "must log in" in found["settings_hidden"]
+    nodes = []
+    wait("the node responds", lambda: nodes.extend(json.loads(get(port, "/console/cores")[1])["nodes"]) or nodes)
+    assert [node["settings"] for node in nodes] == [None]
+    assert json.loads(get(port, "/console/state")[1])["settings"] == []

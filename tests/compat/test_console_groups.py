@@ -197,6 +197,29 @@ def test_transactions_of_all_nodes_open_ones_first(site):
     producer.abort_transaction(30)
 
 
+def test_the_state_of_a_node_counts_no_lag_in_hidden_topics(site):
+    group = next(name for n in range(100) if site.raw.coordinator(name := f"payroll-{n}", GROUP)[1].node_id == 1)
+    # Node 1 has replicas of the first two partitions, and none of the third.
+    for topic, partition in [("salaries", 0), ("orders", 0), ("orders", 1)]:
+        assert site.raw.commit(group, topic, 4, partition=partition) == OK
+
+    def shows(*expected):
+        def rows(state):
+            return [row for row in state["cluster"]["groups"] if row["id"] == group] if state["cluster"] else []
+
+        site.until("state", lambda state: columns(rows(state), "lag", "offsets_without_lag") == [expected])
+
+    try:
+        shows(6 + 96, 1)
+        with denied(site, (ResourceType.TOPIC, "orders")):
+            shows(6, 0)
+    finally:
+        admin = site.admin()
+        admin.delete_consumer_groups([group])[group].result(30)
+        for node in site.admin_ports:
+            site.whole("groups", lambda shown: group not in by_id(shown), at=node)
+
+
 def test_acls_hide_groups_and_topics_from_lists_and_sums(site):
     with denied(site, (ResourceType.GROUP, "idle-00"), (ResourceType.TOPIC, "salaries")):
         acls = site.until("acls", lambda shown: shown["total"] == 4, filter="SALAR", sort="permission")

@@ -3,10 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use futures_lite::future::zip;
-use millrace_cluster::{
-    access::acl::{CLUSTER, Operation, ResourceType},
-    metadata::NodeId,
-};
+use millrace_cluster::metadata::NodeId;
 use millrace_net::kafka::errors::ResponseError;
 use serde::{Deserialize, Serialize};
 
@@ -171,7 +168,7 @@ pub(super) async fn own(console: &Console, viewer: &Viewer, replicas_max: usize)
     });
     let (cores, count) = (cores.collect(), replicas_max.min(REPLICAS_MAX));
     let given = console.monitor.shared.static_settings.given();
-    let shows_settings = viewer.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER);
+    let shows_settings = viewer.sees_node_settings();
     json(&NodeCores {
         node: console.me.0,
         process: Process::of(console),

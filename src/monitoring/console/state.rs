@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     monitoring::{
-        group_report::{GROUP_ID_MAX, GroupReport, Groups},
+        group_report::{Counted, GROUP_ID_MAX, GroupReport, Groups},
         metrics::{Reports, coordinator},
         page::{BUCKETS_US, counts},
         process,
@@ -125,7 +125,7 @@ struct Group {
     group_type: &'static str,
     state: &'static str,
     members: usize,
-    /// Of the partitions with a replica on this broker.
+    /// Of the partitions with a replica on this broker, in topics that the viewer may describe.
     lag: i64,
     /// Committed offsets of other partitions.
     offsets_without_lag: usize,
@@ -136,12 +136,14 @@ pub(super) async fn of_node(console: &Console, visitor: Visitor) -> Reply {
     let _turn = console.scraping.acquire(1).await;
     let monitor = &console.monitor;
     let reports = &monitor.reports().await;
-    let groups = monitor.groups(reports).await;
     let known = coordinator(reports);
     let view = known.map(|known| known.view.clone()).unwrap_or_default();
     let viewer = Viewer::new(console, visitor, view);
+    let visible = (viewer.is_restricted()).then(|| viewer.topics().map(|topic| topic.id).collect());
+    let groups = monitor.groups(reports, Counted(visible)).await;
     let cores = reports.iter().map(|report| Some(core(report.as_ref()?, &viewer)));
-    let shows_settings = viewer.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER);
+    // Without the first shard's report the ACLs are unknown, and one of them may deny it.
+    let shows_settings = (known.is_some() || !viewer.is_restricted()) && viewer.sees_node_settings();
     let settings = monitor.shared.static_settings.given().filter(|_| shows_settings);
     json(&State {
         version: env!("CARGO_PKG_VERSION"),

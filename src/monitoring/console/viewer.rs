@@ -3,7 +3,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use millrace_cluster::{
-    access::acl::{Operation, ResourceType},
+    access::acl::{CLUSTER, Operation, ResourceType},
     metadata::TopicImage,
 };
 use millrace_engine::PartitionKey;
@@ -109,6 +109,11 @@ impl Viewer {
             )),
             false => Ok(()),
         }
+    }
+
+    /// Whether the viewer may see the settings that a node was started with.
+    pub(super) fn sees_node_settings(&self) -> bool {
+        !self.is_locked_out && self.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER)
     }
 
     /// The topics that the viewer may describe, by name.
