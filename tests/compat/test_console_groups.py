@@ -191,9 +191,10 @@ def test_transactions_of_all_nodes_open_ones_first(site):
         assert oldest["topics"] == [{"topic": topic, "partitions": [0, 2]}]
         assert 0 < oldest["age_ms"] < 120_000 and rows["tx-0"]["age_ms"] is None and shown["open"] == 2
     assert list(by_id(site.whole("transactions", state="CompleteCommit"))) == ["tx-0"]
-    with denied(site, (ResourceType.TRANSACTIONAL_ID, "stock"), (ResourceType.TOPIC, topic)):
+    # Not "stock": librdkafka may look up its coordinator at any time, and a denial is fatal to it.
+    with denied(site, (ResourceType.TRANSACTIONAL_ID, "tx-5"), (ResourceType.TOPIC, topic)):
         shown = site.whole("transactions", lambda shown: shown["total"] == 6)
-        assert shown["open"] == 1 and columns(shown["rows"][:1], "id", "partitions", "topics") == [("tx-5", 0, [])]
+        assert shown["open"] == 1 and columns(shown["rows"][:1], "id", "partitions", "topics") == [("stock", 0, [])]
     producer.abort_transaction(30)
 
 
