@@ -17,6 +17,10 @@ use super::{
     cores::NodeCores,
     group_copies::GroupCopy,
     history::{History, NodeHistory},
+    http::{
+        reply::{Failure, Reply},
+        unread::Unread,
+    },
     nodes::Gathered,
     overview::NodeSummary,
     parts::Unsent,
@@ -24,11 +28,9 @@ use super::{
     readers::Readers,
     recent::Recent,
     replicas::{HighWatermarks, Partial, Replicas},
-    reply::{Failure, Reply},
     topic::TopicReplicas,
     topics::TopicSums,
     transactions::TransactionCopy,
-    unread::Unread,
 };
 use crate::{
     kafka::service::Service,

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::{
     context::Console,
     group_copies,
+    http::reply::Reply,
     nodes::{self, Gathered, Unanswered},
-    reply::Reply,
     transactions,
 };
 use crate::{replication::calls::CallKind, shard::view::View};

@@ -11,8 +11,8 @@ use tokio::sync::Mutex;
 
 use super::{
     context::Console,
+    http::reply::{Failure, Reply},
     recent::Recent,
-    reply::{Failure, Reply},
 };
 use crate::kafka::service::Service;
 

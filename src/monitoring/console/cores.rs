@@ -10,13 +10,15 @@ use serde::{Deserialize, Serialize};
 use super::{
     buckets::{Buckets, Latency},
     context::Console,
+    http::{
+        query::Query,
+        reply::{Failure, Reply, json},
+    },
     load::{self, Interval, Sample},
     nodes::Unanswered,
     overview::Process,
-    query::Query,
     questions::Question,
     replicas::{self, Log, Replica},
-    reply::{Failure, Reply, json},
     state::{Shares, shares},
     viewer::Viewer,
 };

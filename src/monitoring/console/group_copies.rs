@@ -21,7 +21,7 @@ use super::{
     context::Console,
     coordinators::Served,
     copier::Answer,
-    reply::{Reply, json},
+    http::reply::{Reply, json},
 };
 use crate::{
     coordinator::groups::partition_of,

@@ -16,11 +16,13 @@ use serde::{Deserialize, Serialize};
 use super::{
     buckets::Latency,
     context::{Console, now_ms},
+    http::{
+        query::Query,
+        reply::{Reply, json},
+    },
     load::{self, Load, Sample},
     nodes::Unanswered,
-    query::Query,
     questions::Question,
-    reply::{Reply, json},
     viewer::Viewer,
 };
 use crate::replication::calls::CallKind;

@@ -10,8 +10,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     context::{Console, now_ms},
+    http::reply::{Failure, json},
     parts::{PART_BYTES, Request, Response},
-    reply::{Failure, json},
 };
 use crate::{
     kafka::service::Service,

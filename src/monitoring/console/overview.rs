@@ -9,12 +9,14 @@ use super::{
     buckets::Latency,
     census::{Census, client_address},
     context::Console,
+    http::{
+        query::Query,
+        reply::{Reply, json},
+    },
     load::{self, Load},
     nodes::Unanswered,
-    query::Query,
     questions::Question,
     replicas,
-    reply::{Reply, json},
     viewer::Viewer,
 };
 use crate::{kafka::service::Service, monitoring::process, replication::calls::CallKind};

@@ -18,10 +18,10 @@ use uuid::Uuid;
 
 use super::{
     context::Console,
+    http::reply::{Failure, Reply, json},
     nodes::{Gathered, Unanswered},
     questions::Question,
     recent::Recent,
-    reply::{Failure, Reply, json},
 };
 use crate::{kafka::service::Service, replication::calls::CallKind, shard::view::View};
 

@@ -6,12 +6,14 @@ use bytes::Bytes;
 
 use super::{
     context::Console,
-    coordinators, cores, group, groups, history, nodes, overview,
-    query::Query,
+    coordinators, cores, groups, history,
+    http::{
+        query::Query,
+        reply::{Failure, Reply},
+    },
+    nodes, overview,
     questions::Question,
-    records, replicas,
-    reply::{Failure, Reply},
-    security, state, topic, topics, transactions,
+    records, replicas, security, state, topic, topics, transactions,
     viewer::{Viewer, Visitor},
 };
 use crate::{monitoring::monitor::Monitor, replication::calls::CallKind};
@@ -53,7 +55,7 @@ async fn route(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &
         "/console/history" => history::of_cluster(console, &viewer, query).await,
         "/console/cores" => cores::of_cluster(console, &viewer, query).await,
         "/console/groups" => groups::list(console, &viewer, query).await,
-        "/console/group" => group::describe(console, &viewer, query).await,
+        "/console/group" => groups::describe(console, &viewer, query).await,
         "/console/transactions" => transactions::list(console, &viewer, query).await,
         "/console/users" => security::users(console, &viewer, query),
         "/console/acls" => security::acls(console, &viewer, query),

@@ -8,9 +8,11 @@ use serde::Serialize;
 
 use super::{
     context::Console,
-    list::{Key, List, Page},
-    query::Query,
-    reply::{Failure, Reply, json},
+    http::{
+        list::{Key, List, Page},
+        query::Query,
+        reply::{Failure, Reply, json},
+    },
     viewer::Viewer,
 };
 

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::{
     census::{Census, Layout, client_address},
     context::Console,
+    http::reply::{Reply, json},
     load,
-    reply::{Reply, json},
     viewer::{Viewer, Visitor},
 };
 use crate::{

@@ -16,12 +16,14 @@ use uuid::Uuid;
 use super::{
     census::is_under_replicated,
     context::Console,
-    list::{Key, List, Page},
+    http::{
+        list::{Key, List, Page},
+        query::Query,
+        reply::{Failure, Reply, json},
+    },
     nodes::Unanswered,
-    query::Query,
     questions::Question,
     replicas,
-    reply::{Failure, Reply, json},
     topics::{self, Sums, Volume},
     viewer::Viewer,
 };

@@ -8,12 +8,14 @@ use serde::{Deserialize, Serialize};
 use super::{
     census::Layout,
     context::Console,
-    list::{Key, List, Page},
+    http::{
+        list::{Key, List, Page},
+        query::Query,
+        reply::{Reply, json},
+    },
     nodes::Unanswered,
-    query::Query,
     questions::Question,
     replicas::{self, Log, Replica},
-    reply::{Reply, json},
     viewer::Viewer,
 };
 use crate::{

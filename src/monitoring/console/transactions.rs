@@ -14,10 +14,12 @@ use super::{
     coordinators::{Coordinated, Question, Served},
     copier::Answer,
     group_copies::TopicPartitions,
-    list::{Key, List, Page},
+    http::{
+        list::{Key, List, Page},
+        query::Query,
+        reply::{Reply, json},
+    },
     nodes::Unanswered,
-    query::Query,
-    reply::{Reply, json},
     viewer::Viewer,
 };
 use crate::{kafka::service::Service, shard::topics::TRANSACTIONS_TOPIC};

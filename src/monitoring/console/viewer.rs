@@ -9,7 +9,7 @@ use millrace_cluster::{
 use millrace_engine::PartitionKey;
 use serde::{Deserialize, Serialize};
 
-use super::{context::Console, reply::Failure};
+use super::{context::Console, http::reply::Failure};
 use crate::{
     kafka::{
         auth::authorizer::{ANONYMOUS, Access},

@@ -32,8 +32,8 @@ use crate::{
     },
     monitoring::console::{
         context::Console,
+        http::reply::{Failure, Reply, json},
         nodes,
-        reply::{Failure, Reply, json},
     },
     router::by_shard,
     shard::view::View,

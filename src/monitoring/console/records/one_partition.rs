@@ -15,7 +15,7 @@ use crate::{
     },
     monitoring::console::{
         context::Console,
-        reply::{Failure, Reply, json},
+        http::reply::{Failure, Reply, json},
         viewer::Viewer,
     },
 };

@@ -16,8 +16,10 @@ use crate::{
     },
     monitoring::console::{
         context::Console,
-        query::Query,
-        reply::{Failure, Reply, json},
+        http::{
+            query::Query,
+            reply::{Failure, Reply, json},
+        },
         viewer::Viewer,
     },
 };

@@ -21,8 +21,8 @@ use crate::{
     },
     monitoring::console::{
         context::Console,
+        http::reply::Failure,
         readers::{Pace, Worker},
-        reply::Failure,
     },
 };
 

@@ -17,8 +17,10 @@ use crate::{
     kafka::browse::{Start, cursor::Progress, messages::Task},
     monitoring::console::{
         context::Console,
-        query::Query,
-        reply::{Failure, Reply, json},
+        http::{
+            query::Query,
+            reply::{Failure, Reply, json},
+        },
         viewer::Viewer,
     },
 };

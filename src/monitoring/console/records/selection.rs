@@ -22,8 +22,10 @@ use crate::{
     },
     monitoring::console::{
         context::Console,
-        query::Query,
-        reply::{Failure, json},
+        http::{
+            query::Query,
+            reply::{Failure, json},
+        },
         viewer::Viewer,
     },
     replication::calls::{self, CallKind},

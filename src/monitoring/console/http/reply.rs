@@ -10,7 +10,7 @@ use thiserror::Error;
 use crate::monitoring::monitor::Unavailable;
 
 /// JSON, or why there is none.
-pub(super) type Reply = Result<Bytes, Failure>;
+pub(in crate::monitoring::console) type Reply = Result<Bytes, Failure>;
 
 /// Why a request has no result.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -22,24 +22,24 @@ pub(in crate::monitoring) struct Failure {
 }
 
 impl Failure {
-    pub(super) fn new(status: StatusCode, message: impl Display) -> Self {
+    pub(in crate::monitoring::console) fn new(status: StatusCode, message: impl Display) -> Self {
         let message = message.to_string();
         Self { status, message }
     }
 
-    pub(super) fn bad_request(message: impl Display) -> Self {
+    pub(in crate::monitoring::console) fn bad_request(message: impl Display) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    pub(super) fn forbidden(message: impl Display) -> Self {
+    pub(in crate::monitoring::console) fn forbidden(message: impl Display) -> Self {
         Self::new(StatusCode::FORBIDDEN, message)
     }
 
-    pub(super) fn not_found(message: impl Display) -> Self {
+    pub(in crate::monitoring::console) fn not_found(message: impl Display) -> Self {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
-    pub(super) fn unavailable(message: impl Display) -> Self {
+    pub(in crate::monitoring::console) fn unavailable(message: impl Display) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 }
@@ -50,7 +50,7 @@ impl From<Unavailable> for Failure {
     }
 }
 
-pub(super) fn json(value: &impl Serialize) -> Reply {
+pub(in crate::monitoring::console) fn json(value: &impl Serialize) -> Reply {
     let written = serde_json::to_vec(value).map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
     Ok(written.into())
 }

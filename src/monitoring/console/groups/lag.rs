@@ -15,7 +15,7 @@ use millrace_cluster::{
 };
 use serde::Serialize;
 
-use super::{
+use crate::monitoring::console::{
     group_copies::{GroupCopy, Position},
     nodes::Unanswered,
     replicas::HighWatermarks,

@@ -6,18 +6,22 @@ use futures_lite::future::zip;
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
 use serde::Serialize;
 
-use super::{
-    context::Console,
-    coordinators::{Coordinated, Question},
-    group_lag::{self, Lag, VisibleTopics},
-    list::{Key, List, Page},
-    nodes::Unanswered,
-    query::Query,
-    replicas,
-    reply::{Failure, Reply, json},
-    viewer::Viewer,
+use super::lag::{self, Lag, VisibleTopics};
+use crate::{
+    monitoring::console::{
+        context::Console,
+        coordinators::{Coordinated, Question},
+        http::{
+            list::{Key, List, Page},
+            query::Query,
+            reply::{Failure, Reply, json},
+        },
+        nodes::Unanswered,
+        replicas,
+        viewer::Viewer,
+    },
+    shard::topics::OFFSETS_TOPIC,
 };
-use crate::shard::topics::OFFSETS_TOPIC;
 
 const COLUMNS: &[&str] = &["id", "type", "state", "members", "topics", "coordinator", "lag"];
 const TYPES: &[&str] = &["classic", "consumer", "share"];
@@ -58,7 +62,7 @@ struct Row<'a> {
     lag: Lag,
 }
 
-pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
+pub(in crate::monitoring::console) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
     let list = List::read(&mut query, COLUMNS)?;
     let topic = query.text("topic");
     let (group_type, state) = (query.one_of("type", TYPES)?, query.one_of("state", STATES)?);
@@ -106,7 +110,7 @@ pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Quer
     warnings.extend(lag.warning());
     json(&Groups {
         at_ms: groups.at_ms(),
-        unanswered: group_lag::unanswered(groups.unanswered(), &ends),
+        unanswered: lag::unanswered(groups.unanswered(), &ends),
         lag: lag.lag,
         is_lag_partial: !warnings.is_empty(),
         warnings,

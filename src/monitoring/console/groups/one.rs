@@ -10,19 +10,24 @@ use millrace_cluster::{
 };
 use serde::Serialize;
 
-use super::{
-    context::Console,
-    coordinators::{Coordinated, Question, why_unserved},
-    group_copies::{GroupCopy, MemberCopy},
-    group_lag::{self, Lag, VisibleTopics},
-    list::{Key, List, Page},
-    nodes::Unanswered,
-    query::Query,
-    replicas::{self, HighWatermarks},
-    reply::{Failure, Reply, json},
-    viewer::Viewer,
+use super::lag::{self, Lag, VisibleTopics};
+use crate::{
+    coordinator::groups::partition_of,
+    monitoring::console::{
+        context::Console,
+        coordinators::{Coordinated, Question, why_unserved},
+        group_copies::{GroupCopy, MemberCopy},
+        http::{
+            list::{Key, List, Page},
+            query::Query,
+            reply::{Failure, Reply, json},
+        },
+        nodes::Unanswered,
+        replicas::{self, HighWatermarks},
+        viewer::Viewer,
+    },
+    shard::topics::OFFSETS_TOPIC,
 };
-use crate::{coordinator::groups::partition_of, shard::topics::OFFSETS_TOPIC};
 
 const COLUMNS: &[&str] = &["topic", "partition", "committed", "end", "lag", "member"];
 /// Members in a response, by default and at most.
@@ -71,7 +76,11 @@ struct Row<'a> {
     client_id: Option<&'a str>,
 }
 
-pub(super) async fn describe(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
+pub(in crate::monitoring::console) async fn describe(
+    console: &Rc<Console>,
+    viewer: &Viewer,
+    mut query: Query,
+) -> Reply {
     let id = query.required("id")?;
     let list = List::read(&mut query, COLUMNS)?;
     let members_offset = query.parsed("members_offset")?.unwrap_or(0);
@@ -115,7 +124,7 @@ pub(super) async fn describe(console: &Rc<Console>, viewer: &Viewer, mut query: 
     };
     json(&Group {
         at_ms: answer.at_ms(),
-        unanswered: group_lag::unanswered(&[], &ends),
+        unanswered: lag::unanswered(&[], &ends),
         warnings: (details.is_none().then(|| hidden.to_owned()).into_iter())
             .chain(lag.warning())
             .collect(),
