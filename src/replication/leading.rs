@@ -202,17 +202,18 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
 }
 
 /// Has another replica lead a partition, if this one does and another can. This one leaves the ISR,
-/// keeps its log, and joins again as a follower.
-pub async fn step_down<P: Platform>(replication: &Replication<P>, key: PartitionKey) {
+/// keeps its log, and joins again as a follower. Returns whether it has asked for that.
+pub async fn step_down<P: Platform>(replication: &Replication<P>, key: PartitionKey) -> bool {
     let can = |slot: &Rc<Slot>| slot.has_followers() && others_can_lead(&replication.context, slot);
     let Some(slot) = replication.slot(&key).filter(can) else {
-        return;
+        return false;
     };
     tracing::warn!(partition = %key, "this broker cannot serve all records of a partition: it asks for another leader");
     let change = replication.controller().give_up(vec![(key.topic, key.partition)]);
     if let Err(error) = hand_over(replication, &[slot], change).await {
-        tracing::warn!(partition = %key, %error, "the controller elected no other leader; it will be asked again");
+        tracing::warn!(partition = %key, %error, "the controller elected no other leader");
     }
+    true
 }
 
 /// Waits for a change that may end these leaderships. Others may learn of it first.

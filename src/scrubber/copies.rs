@@ -94,6 +94,12 @@ impl Replicas for OtherNodes<'_> {
         self.nodes.len()
     }
 
+    fn is_in_sync(&self, replica: usize) -> bool {
+        let view = self.replication.context.view();
+        let image = view.image.partition(&self.key.topic, self.key.partition);
+        image.is_some_and(|image| image.isr.contains(&self.nodes[replica]))
+    }
+
     async fn read(&self, replica: usize, offsets: Range<Offset>) -> SoundBatches {
         let node = self.nodes[replica];
         self.ask(node, offsets).await.unwrap_or_else(|error| {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, rc::Rc, time::Duration};
 use futures_lite::future;
 use millrace_cluster::metadata::CLUSTER_WIDE_LEVEL;
 use millrace_engine::{
-    Offset,
+    Offset, PartitionKey,
     host::Host,
     scrub::{DamagedSegment, ScrubError},
     shard::Partition,
@@ -24,6 +24,10 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 const RETRY_WRITE: Duration = Duration::from_secs(60);
 /// How long readers fail on a leader before another replica takes over, if that has the records.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Readers count as failing for so long after the last one did.
+const FAILING: Duration = Duration::from_secs(15);
+/// Least time between two handovers of a partition: the next leader may be damaged, too.
+const HANDOVER_PAUSE: Duration = Duration::from_secs(600);
 /// Time until the same failure is logged again.
 const REMINDER: Duration = Duration::from_secs(3_600);
 
@@ -45,18 +49,24 @@ pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
         }
     }
     let mut all: BTreeMap<Place, Attempts> = BTreeMap::new();
+    let mut handovers: BTreeMap<PartitionKey, Duration> = BTreeMap::new();
     while !context.is_stopping() {
+        handovers.retain(|_, at| context.host.uptime() - *at < HANDOVER_PAUSE);
         let seen = engine.damage_count();
         let mut left = BTreeMap::new();
         for partition in engine.damaged_partitions() {
+            if !may_repair(&context.view()) {
+                partition.forget_deleted_damage();
+            }
             for damaged in partition.damage() {
+                context.host.yield_now().await;
                 let place = Place::new(partition.key, damaged.base);
                 let mut attempts = match all.remove(&place) {
                     Some(attempts) => attempts,
                     None => announce(node, &partition, &damaged).await,
                 };
                 if context.host.uptime() < attempts.next
-                    || !attempt(node, &partition, damaged.base, &mut attempts).await
+                    || !attempt(node, &partition, damaged.base, &mut attempts, &mut handovers).await
                 {
                     left.insert(place, attempts);
                 }
@@ -90,7 +100,7 @@ async fn locate(node: &Node, partition: &Partition, base: Offset) {
 
 /// The damaged offsets of a segment, such as "10-19, 40-40".
 fn offsets_of(partition: &Partition, base: Offset) -> String {
-    let damaged = partition.damage().into_iter().find(|damaged| damaged.base == base);
+    let damaged = partition.damaged_segment(base);
     let Some(ranges) = damaged.and_then(|damaged| damaged.offsets) else {
         return "unknown".to_owned();
     };
@@ -120,8 +130,21 @@ async fn announce(node: &Node, partition: &Partition, damaged: &DamagedSegment) 
 }
 
 /// Tries to repair a segment. Returns whether it is repaired.
-async fn attempt(node: &Node, partition: &Rc<Partition>, base: Offset, attempts: &mut Attempts) -> bool {
+async fn attempt(
+    node: &Node,
+    partition: &Rc<Partition>,
+    base: Offset,
+    attempts: &mut Attempts,
+    handovers: &mut BTreeMap<PartitionKey, Duration>,
+) -> bool {
     let (context, key) = (&node.context, partition.key);
+    // A truncation makes them unknown again.
+    if partition
+        .damaged_segment(base)
+        .is_some_and(|damaged| damaged.offsets.is_none())
+    {
+        locate(node, partition, base).await;
+    }
     let offsets = offsets_of(partition, base);
     let (others, is_wanted) = (OtherNodes::of(&node.replication, key), || !context.is_stopping());
     let error = match may_repair(&context.view()) {
@@ -152,9 +175,15 @@ async fn attempt(node: &Node, partition: &Rc<Partition>, base: Offset, attempts:
         attempts.logged = Some((failure, now));
     }
     let others_have_it = !matches!(error, None | Some(ScrubError::NoSoundCopy { .. }));
-    let is_in_the_way = (partition.damage().iter()).any(|damaged| damaged.base == base && damaged.has_failed_reads);
-    if others_have_it && is_in_the_way && is_lasting {
-        leading::step_down(&node.replication, key).await;
+    let is_in_the_way = partition
+        .damaged_segment(base)
+        .is_some_and(|damaged| damaged.has_failed_reads)
+        && partition
+            .read_failed_at()
+            .is_some_and(|at| now.saturating_sub(at) < FAILING);
+    let is_due = others_have_it && is_in_the_way && is_lasting && !handovers.contains_key(&key);
+    if is_due && leading::step_down(&node.replication, key).await {
+        handovers.insert(key, now);
     }
     false
 }

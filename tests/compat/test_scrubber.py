@@ -8,9 +8,11 @@ import time
 
 import pytest
 from cluster import Cluster, free_ports
+from conftest import BINARY
 from confluent_kafka import Consumer, ElectionType, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from pki import millrace
+from test_feature_levels import PREVIOUS, needs_previous
 from test_monitoring import samples
 
 COUNT = 60
@@ -281,13 +283,46 @@ def test_a_pass_keeps_to_its_rate_and_goes_on_after_a_restart(make_broker):
     assert broker.stop() == 0
     (last,) = segments_with(broker.data_dir, "t", COUNT - 1)
     place = {"topic": list(bytes.fromhex(last.parent.parent.name)), "partition": 0, "offset": int(last.stem)}
-    (pathlib.Path(broker.data_dir) / "scrubber-0.json").write_text(json.dumps({"next": place}))
+    # Later builds must read these fields.
+    bookmark = {"pass_began_ms": 1, "pass_ended_ms": 1, "next": place, "damaged": [place]}
+    (pathlib.Path(broker.data_dir) / "scrubber-0.json").write_text(json.dumps(bookmark))
     broker.settings |= {"log.scrubber.interval.ms": 100, RATE: 1}
     broker.start()
     wait("a read", lambda: metric(port, "millrace_log_scrubber_verified_bytes_total") > 0)
     time.sleep(0.5)
+    assert metric(port, "millrace_log_scrubber_last_pass_age_seconds") > 1e9
     assert metric(port, "millrace_log_scrubber_passes_total") == 0
     faster = ["config", "set", "broker", 0, f"{RATE}=1000000", "log.scrubber.interval.ms=86400000"]
     assert millrace(*faster, "--bootstrap", broker.bootstrap).returncode == 0
     wait("its end", lambda: metric(port, "millrace_log_scrubber_passes_total") > 0)
     assert metric(port, "millrace_log_scrubber_verified_bytes_total") == last.stat().st_size
+
+
+@needs_previous
+def test_below_its_level_it_only_reports_and_the_previous_build_still_starts(make_cluster):
+    settings = {"default.replication.factor": 1, "min.insync.replicas": 1, "num.partitions": 1}
+    cluster = make_cluster(count=1, settings=settings, start=False)
+    node = cluster.node(1)
+
+    def start(binary, *extra):
+        node.binary = binary
+        node.launch(*extra).wait_ready()
+
+    def stop_node():
+        node.signal(signal.SIGTERM)
+        assert node.process.wait(60) == 0
+
+    start(PREVIOUS)
+    produce(cluster.bootstrap, ["t"])
+    stop_node()
+    segment = damage(node.folder, "t", 5, PAYLOAD)
+    (node.folder / "scrubber-0.json").write_bytes(b'{"next": \xff')
+    start(BINARY, "--set", "log.scrubber.interval.ms=100")
+    wait("a report", lambda: "repairs need feature level 8" in node.log_text())
+    assert status(cluster.bootstrap)[0] == 3 and "the scrubber's place is lost" in node.log_text()
+    assert millrace("topic", "trim", "t", "--partition", 0, "--before", 6, "--bootstrap", cluster.bootstrap).returncode == 0
+    wait("its end", lambda: status(cluster.bootstrap)[0] == 0)
+    stop_node()
+    assert segment.exists() and json.loads((node.folder / "scrubber-0.json").read_text())["pass_ended_ms"]
+    start(PREVIOUS)
+    assert consume(cluster.bootstrap, ["t"], 6) == {"t": records("t", 6)}

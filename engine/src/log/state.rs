@@ -66,6 +66,16 @@ impl SegmentMeta {
         Self { end, ..self }
     }
 
+    /// The same segment without batches.
+    pub(crate) fn emptied(self) -> Self {
+        Self {
+            end: BLOCK,
+            max_timestamp: i64::MIN,
+            max_timestamp_offset: self.base,
+            ..self
+        }
+    }
+
     /// Takes in the segment's next batch.
     pub(crate) fn note(&mut self, header: &BatchHeader) {
         self.end = header.segment_end();

@@ -60,6 +60,9 @@ pub trait Replicas {
     /// Their number.
     fn count(&self) -> usize;
 
+    /// Whether one is in the ISR. Another may have been compacted by records that this log never had.
+    fn is_in_sync(&self, replica: usize) -> bool;
+
     /// What [`Shard::sound_batches`](crate::shard::Shard::sound_batches) gives on one of them; nothing if
     /// it does not respond. The repair checks every batch.
     fn read(&self, replica: usize, offsets: Range<Offset>) -> impl Future<Output = SoundBatches>;

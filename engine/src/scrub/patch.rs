@@ -4,12 +4,13 @@
 //! epoch and offset identify a batch on all replicas. Replicas compact at different times, though:
 //!
 //! - The payload that a sound header here names is always taken, under that header.
+//! - Nothing else is taken from a compacted replica outside the ISR: its log may have diverged.
 //! - A gap or thinned batch is taken if the records that replace the removed ones are committed here.
 //! - Other records may have been cleaned away here, so the log is dirty again from there.
 //! - A transaction's batch is refused where this log is cleaned: the marker here may not list its
 //!   abort any more.
 //! - A cleaned abort marker no longer says where its transaction began. It is taken if this log is
-//!   cleaned there, too, or knows that offset.
+//!   cleaned there, too, has no aborted records for it, or knows that offset.
 
 use std::ops::Range;
 
@@ -37,6 +38,8 @@ pub(crate) struct Patch {
     committed: Offset,
     /// The aborted transactions that the segment's index file lists.
     aborted: Vec<Aborted>,
+    /// That file was written with the segment, so it lists all of them.
+    lists_all: bool,
     /// The first offset of records that may have been cleaned away here.
     pub dirty_from: Offset,
     /// The records that replace those that the taken batches lack are all below this offset.
@@ -44,17 +47,18 @@ pub(crate) struct Patch {
 }
 
 impl Patch {
-    pub(crate) fn new(committed: Offset, aborted: Vec<Aborted>) -> Self {
+    pub(crate) fn new(committed: Offset, aborted: Vec<Aborted>, lists_all: bool) -> Self {
         Self {
             committed,
             aborted,
+            lists_all,
             dirty_from: Offset::MAX,
             replaced_below: Offset(0),
         }
     }
 
     /// The batches that fill a hole from its start on, up to the first that does not fit.
-    pub(crate) fn take(&mut self, log: &LogState, hole: &Hole, copy: SoundBatches) -> Vec<Batch> {
+    pub(crate) fn take(&mut self, log: &LogState, hole: &Hole, copy: SoundBatches, is_in_sync: bool) -> Vec<Batch> {
         let (mut taken, mut next) = (Vec::new(), hole.offsets.start);
         for Batch { mut header, payload } in copy.batches {
             if header.is_gap() {
@@ -68,7 +72,7 @@ impl Patch {
                 && log.epochs.epoch_of(header.last_offset) == Some(header.leader_epoch)
                 && header.payload_len as usize == payload.len()
                 && header.payload_crc == crc32c::crc32c(&payload);
-            let fitting = (is_next && is_sound).then(|| self.fit(log, hole, header, copy.is_compacted));
+            let fitting = (is_next && is_sound).then(|| self.fit(log, hole, header, copy.is_compacted, is_in_sync));
             let Some(header) = fitting.flatten() else { break };
             if header.base_offset > next {
                 taken.push(deleted(log.key, next..header.base_offset));
@@ -80,10 +84,20 @@ impl Patch {
     }
 
     /// The header under which a sound batch is stored here, if it may be.
-    fn fit(&mut self, log: &LogState, hole: &Hole, mut header: BatchHeader, is_compacted: bool) -> Option<BatchHeader> {
+    fn fit(
+        &mut self,
+        log: &LogState,
+        hole: &Hole,
+        mut header: BatchHeader,
+        is_compacted: bool,
+        is_in_sync: bool,
+    ) -> Option<BatchHeader> {
         let identity = |h: &BatchHeader| (h.base_offset, h.last_offset, h.payload_len, h.payload_crc);
         if let Some(own) = hole.header.filter(|own| identity(own) == identity(&header)) {
             return Some(own);
+        }
+        if is_compacted && !is_in_sync {
+            return None;
         }
         let offset = header.base_offset;
         if header.is_transactional() && !header.is_marker() && offset < log.cleaning.replaced_below() {
@@ -96,10 +110,15 @@ impl Patch {
             && *first_offset == offset
             && is_compacted
             && offset >= log.cleaning.progress.cleaned_to
+            && log.transactions.next_abort(offset, Offset::MAX) == Some(offset)
         {
             let is_it = |aborted: &Aborted| (aborted.marker, aborted.producer_id) == (offset, header.producer_id);
             let listed = self.aborted.iter().copied().find(is_it);
-            *first_offset = hole.header.as_ref().and_then(Aborted::by).or(listed)?.first_offset;
+            *first_offset = match hole.header.map(|own| own.format) {
+                Some(PayloadFormat::Marker { first_offset, .. }) => first_offset,
+                _ if self.lists_all && listed.is_none() => offset,
+                _ => listed?.first_offset,
+            };
         }
         let replaced_below = header.replaced_below().unwrap_or_default();
         if replaced_below > self.committed {

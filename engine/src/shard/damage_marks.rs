@@ -5,11 +5,13 @@ use std::{
     collections::BTreeSet,
     ops::Range,
     rc::Rc,
+    time::Duration,
 };
 
 use crate::{
     error::StorageError,
     host::Host,
+    log::SegmentMeta,
     scrub::DamagedSegment,
     segment::SegmentName,
     shard::{Shard, partition::Partition},
@@ -53,6 +55,45 @@ impl Partition {
     pub fn is_damaged(&self) -> bool {
         self.forget_replaced_marks();
         !self.marks.borrow().is_empty()
+    }
+
+    /// The mark of the segment that begins at `base`.
+    #[must_use]
+    pub fn damaged_segment(&self, base: Offset) -> Option<DamagedSegment> {
+        self.segment(base)?;
+        self.marks.borrow().get(&self.name_of(base)).cloned()
+    }
+
+    /// When a read last met damage ([`Host::uptime`]). Reads for other replicas' repairs do not count.
+    #[must_use]
+    pub fn read_failed_at(&self) -> Option<Duration> {
+        self.read_failed_at.get()
+    }
+
+    /// Takes back the marks whose damaged offsets are all below the log start, where no repair will.
+    pub fn forget_deleted_damage(&self) {
+        let log_start = self.status().log_start;
+        self.marks.borrow_mut().retain(|_, mark| {
+            let last = mark.offsets.as_ref().and_then(|offsets| offsets.last());
+            last.is_none_or(|last| last.end > log_start)
+        });
+    }
+
+    /// The first offset of its first damaged segment.
+    pub(super) fn damaged_from(&self) -> Option<Offset> {
+        self.forget_replaced_marks();
+        self.marks.borrow().keys().next().map(|name| name.base)
+    }
+
+    /// A truncation has removed segments, whose names new ones may take, and shortened the one that
+    /// begins at `last`.
+    pub(super) fn truncate_marks(&self, removed: &[SegmentMeta], last: Option<Offset>) {
+        self.marks.borrow_mut().retain(|name, mark| {
+            if Some(name.base) == last {
+                (mark.offsets, mark.lacking) = (None, None);
+            }
+            removed.binary_search_by_key(&name.base, |s| s.base).is_err()
+        });
     }
 
     fn forget_replaced_marks(&self) {

@@ -6,6 +6,7 @@ use std::{cell::RefCell, rc::Rc};
 use bytes::Bytes;
 
 use crate::{
+    compaction::plan::Closed,
     error::{AppendError, BatchError, ReadError, StorageError},
     format::{
         batch::{Batch, BatchHeader, HEADER_LEN},
@@ -19,6 +20,7 @@ use crate::{
         append::Source,
         commit::Completion,
         partition::{Partition, SegmentSnapshot},
+        segment_walk::{Step, Walk},
     },
     sync::Permit,
     types::{LeaderEpoch, Offset, PartitionKey, align_up},
@@ -166,15 +168,15 @@ impl<H: Host> Shard<H> {
         let last = partition.with_state(|s| s.segments().iter().rfind(|s| s.base < to).copied());
         // A cleaned segment stays whole, and its positions must not be applied to an earlier generation.
         let last = match last.filter(|s| partition.name_of(s.base).generation == 0) {
-            Some(segment) => {
-                let kept = self.truncated_segment(partition, segment, to).await;
+            Some(segment) => Some(match self.truncated_segment(partition, segment, to).await {
                 // A repair would wait for ever until the records from `to` on are committed.
-                Some(kept.inspect_err(|error| {
-                    if partition.damage().iter().any(|damaged| damaged.base == segment.base) {
-                        partition.take_offline(&error.to_string());
-                    }
-                })?)
-            }
+                Err(ReadError::Storage(error))
+                    if !error.is_shortage() && partition.damaged_segment(segment.base).is_some() =>
+                {
+                    self.truncated_behind_damage(partition, segment, to).await?
+                }
+                kept => kept?,
+            }),
             None => None,
         };
         Ok(self
@@ -225,6 +227,31 @@ impl<H: Host> Shard<H> {
         self.summarize(partition, &snapshot, BLOCK, to).await
     }
 
+    /// As [`truncated_segment`](Self::truncated_segment), for a damaged one. It ends with the last sound
+    /// header before `to`: behind that, truncated batches cannot be told from others.
+    async fn truncated_behind_damage(
+        &self,
+        partition: &Partition,
+        meta: SegmentMeta,
+        to: Offset,
+    ) -> Result<SegmentMeta, StorageError> {
+        // A walk does not see batches in memory.
+        self.flush_all().await?;
+        partition.check_writable()?;
+        let mut walk = Walk::begin(self, partition, Closed { meta, until: to }, async |_| true).await?;
+        let mut kept = meta.emptied();
+        while let Some(step) = walk.next(false).await? {
+            let header = match step {
+                Step::Batch(batch) => Some(batch.header),
+                Step::Hole(hole) => hole.header,
+            };
+            if let Some(header) = header {
+                kept.note(&header);
+            }
+        }
+        Ok(kept)
+    }
+
     /// End and largest timestamp of a segment by its batches from `position` on that stand before
     /// offset `to`.
     async fn summarize(
@@ -234,12 +261,7 @@ impl<H: Host> Shard<H> {
         position: u64,
         to: Offset,
     ) -> Result<SegmentMeta, ReadError> {
-        let mut kept = SegmentMeta {
-            end: BLOCK,
-            max_timestamp: i64::MIN,
-            max_timestamp_offset: segment.meta.base,
-            ..segment.meta
-        };
+        let mut kept = segment.meta.emptied();
         let mut note = |header: &BatchHeader| {
             if header.base_offset >= to {
                 return false;
@@ -314,6 +336,7 @@ impl<H: Host> Shard<H> {
         };
         let is_unchanged = |base: Offset| removed.iter().all(|s| s.base != base) && Some(base) != last;
         partition.note_truncation();
+        partition.truncate_marks(&removed, last);
         partition.indexes.borrow_mut().retain(is_unchanged);
         self.0.index_cache.forget_all(partition.key);
         self.0.read_cache.forget(partition.key);

@@ -298,6 +298,7 @@ impl<H: Host> Shard<H> {
         }
         let name = partition.name_of(segment.meta.base);
         self.mark_damaged(partition, name, error, |mark| mark.has_failed_reads = true);
+        partition.read_failed_at.set(Some(self.0.host.uptime()));
         if self.0.damage.are_repaired.get() && partition.is_replicated() {
             return;
         }

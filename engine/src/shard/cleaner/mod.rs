@@ -44,9 +44,11 @@ const THROTTLE_STEP: Duration = Duration::from_millis(100);
 impl Partition {
     /// The offset below which compaction has removed every replaced record, durably; at least the log
     /// start. It goes back when the log is emptied, or when a batch can be opened that could not before.
+    /// It stays before a damaged segment, whose repair may bring back records that later tombstones delete.
     #[must_use]
     pub fn cleaned_to(&self) -> Offset {
-        self.with_state(plan::cleaned_to)
+        let damaged_from = self.damaged_from().unwrap_or(Offset::MAX);
+        self.with_state(|state| plan::cleaned_to(state).min(damaged_from.max(state.log_start())))
     }
 
     /// As [`cleaned_to`](Self::cleaned_to), but not past a batch that could not be opened, which may
@@ -55,7 +57,7 @@ impl Partition {
     pub fn wholly_cleaned_to(&self) -> Offset {
         self.with_state(|state| {
             let unopened = (state.cleaning.progress.unopened_from).filter(|from| *from >= state.log_start());
-            plan::cleaned_to(state).min(unopened.unwrap_or(Offset::MAX))
+            self.cleaned_to().min(unopened.unwrap_or(Offset::MAX))
         })
     }
 }

@@ -44,13 +44,14 @@ impl<H: Host> Shard<H> {
         let name = partition.name_of(base);
         let index = SegmentIndex::load(&self.0.host, &run.path(name, Part::Index)).await;
         run.check()?;
+        let lists_all = index.is_some() && name.generation > 0;
         let aborted = index.map_or_else(Vec::new, |index| index.aborted_from(base).to_vec());
         let committed = partition.status().high_watermark;
         let mut repair = Repair {
             run: &run,
             replicas,
             name,
-            patch: Patch::new(committed, aborted),
+            patch: Patch::new(committed, aborted, lists_all),
         };
         repair.probe().await?;
         let segment = repair.close(committed)?;
@@ -158,7 +159,8 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
             if !copy.batches.is_empty() {
                 error = ScrubError::NoFittingCopy { offset };
             }
-            let batches = partition.with_state(|log| self.patch.take(log, hole, copy));
+            let is_in_sync = self.replicas.is_in_sync(replica);
+            let batches = partition.with_state(|log| self.patch.take(log, hole, copy, is_in_sync));
             if !batches.is_empty() {
                 return Ok(batches);
             }

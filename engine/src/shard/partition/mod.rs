@@ -14,6 +14,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
     ops::ControlFlow,
+    time::Duration,
 };
 
 use self::shares::{Counted, Rolls};
@@ -51,6 +52,7 @@ pub struct Partition {
     pub(super) indexes: RefCell<UnstoredIndexes>,
     /// Damaged segments, and some that are gone by now.
     pub(super) marks: RefCell<BTreeMap<SegmentName, DamagedSegment>>,
+    pub(super) read_failed_at: Cell<Option<Duration>>,
     cursors: RefCell<Cursors>,
     lifecycle: RefCell<Lifecycle>,
     config: Cell<LogConfig>,
@@ -159,6 +161,7 @@ impl Partition {
             direct_writes: RefCell::default(),
             indexes: RefCell::default(),
             marks: RefCell::default(),
+            read_failed_at: Cell::new(None),
             cursors: RefCell::default(),
             lifecycle: RefCell::new(Lifecycle::Serving),
             config: Cell::new(config),

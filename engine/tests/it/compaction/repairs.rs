@@ -32,11 +32,16 @@ struct Others<'a> {
     of: PartitionKey,
     logs: Vec<&'a Log>,
     forge: fn(&mut SoundBatches),
+    are_in_sync: bool,
 }
 
 impl Replicas for Others<'_> {
     fn count(&self) -> usize {
         self.logs.len()
+    }
+
+    fn is_in_sync(&self, _: usize) -> bool {
+        self.are_in_sync
     }
 
     async fn read(&self, replica: usize, offsets: Range<Offset>) -> SoundBatches {
@@ -54,6 +59,7 @@ fn others<'a>(log: &Log, all: &'a [Log]) -> Others<'a> {
         of,
         logs: all.iter().filter(|other| other.partition.key != of).collect(),
         forge: |_| (),
+        are_in_sync: true,
     }
 }
 
@@ -268,23 +274,30 @@ fn damage_anywhere_is_repaired_unless_all_replicas_have_it_and_no_copy_is_lost()
 
 #[test]
 fn a_crash_at_any_step_of_a_repair_loses_nothing() {
-    for seed in seeds(3) {
+    for seed in seeds(6) {
         let mut expected = BTreeMap::new();
         let disk = filled(seed, 2, async |logs| expected = batches(&logs[0]).await);
         // Each has the only copy of a batch.
         disk.flip_bit(&files(&disk, 0, "segment")[0], 4096 + 20);
         disk.flip_bit(files(&disk, 1, "segment").last().expect("some"), 4096 + 130);
         for cut in 0.. {
-            let host = disk.after_kill();
+            let (host, mut damaged) = (disk.after_kill(), Vec::new());
             let ended = host.run(async {
                 let logs = open(&host, 2).await;
                 host.sleep(Duration::from_millis(50)).await;
+                damaged = vec![scrub(&logs[0]).await, scrub(&logs[1]).await];
                 host.inject(Fault::CutAfter(cut));
                 repair_all(&logs).await;
             });
             let (after, _) = after_cut(&host, seed, cut);
             let run = after.run(async {
                 let logs = open(&after, 2).await;
+                for (log, before) in logs.iter().zip(&damaged) {
+                    assert!(
+                        scrub(log).await.is_subset(before),
+                        "seed {seed} cut {cut}: more is damaged"
+                    );
+                }
                 for log in logs.iter().filter(|_| ended.is_some() && !host.is_cut()) {
                     assert!(scrub(log).await.is_empty(), "seed {seed}: a repair has not lasted");
                 }
@@ -574,6 +587,89 @@ fn a_repaired_segment_is_not_truncated_after_a_restart() {
             .truncate(&log.partition, Offset(2))
             .await
             .expect_err("committed");
+    });
+    run.expect("ends");
+}
+
+#[test]
+fn a_damaged_segment_is_truncated_without_going_offline_and_then_repaired() {
+    for damaged in 0..5 {
+        let host = SimHost::new();
+        let run = host.run(async {
+            let logs = open(&host, 2).await;
+            let (log, to) = (&logs[0], Offset(3));
+            log.shard.set_replicated(&log.partition, true);
+            for n in 0..5 {
+                log.write(&[entry(n, None)], Writer::default()).await;
+            }
+            log.replicate_to(&logs[1], to).await;
+            log.shard.flush_all().await.expect("flushed");
+            let path = &files(&host, 0, "segment")[0];
+            let bytes = host.contents(path);
+            let mut headers = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"MRB1"));
+            host.flip_bit(path, headers.nth(damaged).expect("five") as u64 + 20);
+            let log = &unsure(log).await;
+            log.shard.truncate(&log.partition, to).await.expect("truncated");
+            log.shard.advance_high_watermark(&log.partition, to);
+            log.partition.check_healthy().expect("online");
+            log.shard.flush_all().await.expect("flushed");
+            assert_eq!(batches(log).await.len(), if damaged < 3 { 2 } else { 3 });
+            assert!(repair(log, &others(log, &logs)).await.is_empty());
+            assert!(log.consume().await == logs[1].consume().await, "{damaged}");
+        });
+        run.expect("ends");
+    }
+}
+
+#[test]
+fn a_new_segment_does_not_inherit_the_mark_of_a_truncated_one() {
+    with_damage(async |_, log, _| {
+        scrub(log).await;
+        log.shard.restart_at(&log.partition, Offset(0)).await.expect("emptied");
+        log.write(&[entry(0, None)], Writer::default()).await;
+        assert!(!log.partition.is_damaged());
+    });
+}
+
+#[test]
+fn a_read_for_a_repair_does_not_count_as_a_failed_reader() {
+    with_damage(async |_, log, _| {
+        log.shard.set_replicated(&log.partition, true);
+        log.shard.sound_batches(&log.partition, Offset(0)..Offset(1), 1).await;
+        assert!(log.partition.is_damaged() && log.partition.read_failed_at().is_none());
+        (log.shard.read(key(0), Offset(0), 1, true).await).expect_err("damaged");
+        assert!(log.partition.read_failed_at().is_some());
+    });
+}
+
+#[test]
+fn a_cleaned_log_holds_back_tombstones_while_it_is_damaged_and_takes_gaps_only_from_the_isr() {
+    let host = filled(1, 2, async |logs| {
+        for log in logs {
+            log.clean(pass()).await.expect("cleaned");
+        }
+    });
+    let run = host.run(async {
+        let logs = open(&host, 2).await;
+        let (log, expected) = (&logs[0], table(&logs[1]).await);
+        // The second time the log counts as dirty, and its cleaned abort markers are among the holes.
+        for _ in 0..2 {
+            for path in files(&host, 0, "segment") {
+                host.remove_file(&path).await.expect("removed");
+            }
+            scrub(log).await;
+            assert_eq!(log.partition.cleaned_to(), Offset(0));
+            assert_eq!(log.partition.wholly_cleaned_to(), Offset(0));
+            let segments = log.partition.damage().len();
+            let outside = Others {
+                are_in_sync: false,
+                ..others(log, &logs)
+            };
+            assert_eq!(repair(log, &outside).await.len(), segments);
+            let errors = repair(log, &others(log, &logs)).await;
+            assert!(errors.is_empty(), "{errors:?}");
+            assert!(table(log).await == expected);
+        }
     });
     run.expect("ends");
 }
