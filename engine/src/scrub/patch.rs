@@ -4,7 +4,8 @@
 //! epoch and offset identify a batch on all replicas. Replicas compact at different times, though:
 //!
 //! - The payload that a sound header here names is always taken, under that header.
-//! - Nothing else is taken from a compacted replica outside the ISR: its log may have diverged.
+//! - Otherwise a compacted replica outside the ISR gives no batch that its cleaner may have changed: its
+//!   log may have diverged.
 //! - A gap or thinned batch is taken if the records that replace the removed ones are committed here.
 //! - Other records may have been cleaned away here, so the log is dirty again from there.
 //! - A transaction's batch is refused where this log is cleaned: the marker here may not list its
@@ -96,7 +97,7 @@ impl Patch {
         if let Some(own) = hole.header.filter(|own| identity(own) == identity(&header)) {
             return Some(own);
         }
-        if is_compacted && !is_in_sync {
+        if is_compacted && !is_in_sync && may_be_cleaned(log, &header) {
             return None;
         }
         let offset = header.base_offset;
@@ -130,6 +131,16 @@ impl Patch {
         }
         Some(header)
     }
+}
+
+/// Whether another replica's cleaner may have changed a batch in a way that this log does not bear out.
+fn may_be_cleaned(log: &LogState, header: &BatchHeader) -> bool {
+    let offset = header.base_offset;
+    // The cleaner makes a committed batch a plain one.
+    let may_be_aborted =
+        offset >= log.last_stable_offset() || log.transactions.next_abort(offset, offset + 1).is_some();
+    let is_plain = header.producer_id >= 0 && !header.is_transactional();
+    header.is_gap() || header.is_thinned() || header.is_marker() || is_plain && may_be_aborted
 }
 
 /// A gap for offsets below the log start, which nobody reads and no replica need have.

@@ -57,6 +57,14 @@ impl Partition {
         !self.marks.borrow().is_empty()
     }
 
+    /// Whether records from the log start to `until` are known to be damaged, or are in a damaged segment
+    /// that is not verified yet.
+    #[must_use]
+    pub fn is_damaged_below(&self, until: Offset) -> bool {
+        let is_unverified = |mark: &DamagedSegment| mark.offsets.is_none() && mark.base < until;
+        self.damage().iter().any(is_unverified) || self.damaged_offsets().iter().any(|range| range.start < until)
+    }
+
     /// The mark of the segment that begins at `base`.
     #[must_use]
     pub fn damaged_segment(&self, base: Offset) -> Option<DamagedSegment> {
@@ -64,10 +72,18 @@ impl Partition {
         self.marks.borrow().get(&self.name_of(base)).cloned()
     }
 
-    /// When a read last met damage ([`Host::uptime`]). Reads for other replicas' repairs do not count.
+    /// When a read last met damage ([`Host::uptime`]). Reads for repairs and the console do not count.
     #[must_use]
     pub fn read_failed_at(&self) -> Option<Duration> {
         self.read_failed_at.get()
+    }
+
+    /// Runs a read that does not count for [`read_failed_at`](Self::read_failed_at).
+    pub(super) async fn read_aside<T>(&self, read: impl Future<Output = T>) -> T {
+        let failed_at = self.read_failed_at.get();
+        let read = read.await;
+        self.read_failed_at.set(failed_at);
+        read
     }
 
     /// Takes back the marks whose damaged offsets are all below the log start, where no repair will.

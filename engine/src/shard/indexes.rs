@@ -82,7 +82,7 @@ impl<H: Host> Shard<H> {
         segment: &SegmentSnapshot,
         until: u64,
     ) -> Result<SegmentIndex, ReadError> {
-        let (mut index, mut position) = (SegmentIndex::new(BLOCK), BLOCK);
+        let (mut index, mut start) = (SegmentIndex::new(BLOCK), (BLOCK, segment.meta.base));
         let name = partition.name_of(segment.meta.base);
         let path = name.path(self.0.files.logs(), &partition.key, Part::Index);
         let memory = self.0.read_memory.for_load().await;
@@ -98,16 +98,15 @@ impl<H: Host> Shard<H> {
                     return Ok(stored);
                 }
                 if self.stands(partition, segment, last).await? {
-                    (index, position) = (stored, last.position);
+                    (index, start) = (stored, (last.position, last.offset));
                 }
             }
         }
-        let mut note = |header: &BatchHeader| {
-            index.note(header);
-            true
-        };
-        self.visit_headers(partition, segment, position, until, &mut note)
-            .await?;
+        // An index that lacks an abort marker would have aborted records served as committed.
+        let is_closed = partition.closed_end(segment.meta.base) == Some(until);
+        let next = partition.segment_after(segment.meta.base).filter(|_| is_closed);
+        let (end, note) = (next.map(|next| next.base), |header: &BatchHeader| index.note(header));
+        (self.visit_contiguous(partition, &segment.until(until), start, end, note)).await?;
         Ok(index)
     }
 

@@ -1,7 +1,7 @@
 //! What replication needs of a log: batches as they are sent to followers, appends at the offsets
 //! that a leader gave, and truncations where a follower's log differs from its leader's.
 
-use std::{cell::RefCell, rc::Rc};
+use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 
@@ -28,6 +28,8 @@ use crate::{
 
 /// Payloads from segments are copied below this length, bytes.
 const COPIED_MAX: usize = 64 << 10;
+/// How long a truncation must fail to read the batches before it until they count as lost.
+const UNREADABLE_PATIENCE: Duration = Duration::from_secs(60);
 
 impl<H: Host> Shard<H> {
     /// Says whether other nodes have replicas of a partition: then only
@@ -219,16 +221,19 @@ impl<H: Host> Shard<H> {
         // among them.
         let near = (self.with_index(partition, &snapshot, |index| index.entry_of(to - 1).copied())).await?;
         if let Some(near) = near {
-            let kept = self.summarize(partition, &snapshot, near.position, to).await?;
+            let kept = self
+                .summarize(partition, &snapshot, (near.position, near.offset), to)
+                .await?;
             if kept.max_timestamp > near.max_timestamp_before {
                 return Ok(kept);
             }
         }
-        self.summarize(partition, &snapshot, BLOCK, to).await
+        self.summarize(partition, &snapshot, (BLOCK, segment.base), to).await
     }
 
     /// As [`truncated_segment`](Self::truncated_segment), for a damaged one. It ends with the last sound
-    /// header before `to`: behind that, truncated batches cannot be told from others.
+    /// header before `to`: behind that, truncated batches cannot be told from others. If a read error
+    /// may be hiding later ones, this fails until it has done so for [`UNREADABLE_PATIENCE`].
     async fn truncated_behind_damage(
         &self,
         partition: &Partition,
@@ -238,8 +243,9 @@ impl<H: Host> Shard<H> {
         // A walk does not see batches in memory.
         self.flush_all().await?;
         partition.check_writable()?;
+        let began = self.0.host.uptime();
         let mut walk = Walk::begin(self, partition, Closed { meta, until: to }, async |_| true).await?;
-        let mut kept = meta.emptied();
+        let (mut kept, mut lacks_header, mut lacks_end) = (meta.emptied(), false, false);
         while let Some(step) = walk.next(false).await? {
             let header = match step {
                 Step::Batch(batch) => Some(batch.header),
@@ -248,28 +254,39 @@ impl<H: Host> Shard<H> {
             if let Some(header) = header {
                 kept.note(&header);
             }
+            lacks_end = header.is_none();
+            lacks_header |= lacks_end;
+        }
+        let earlier = partition.unreadable_during.take();
+        if let Some(error) = walk.damage.filter(|_| lacks_end && walk.has_failed_io) {
+            let now = self.0.host.uptime();
+            let earlier = earlier.filter(|(_, last)| began.saturating_sub(*last) < UNREADABLE_PATIENCE);
+            let first = earlier.map_or(now, |(first, _)| first);
+            if began < first + UNREADABLE_PATIENCE {
+                partition.unreadable_during.set(Some((first, now)));
+                return Err(error);
+            }
+        }
+        // The newest record may be in a hole, and retention must not delete it early.
+        if lacks_header && meta.max_timestamp > kept.max_timestamp {
+            kept.max_timestamp = meta.max_timestamp;
+            kept.max_timestamp_offset = meta.max_timestamp_offset.min(to - 1);
         }
         Ok(kept)
     }
 
-    /// End and largest timestamp of a segment by its batches from `position` on that stand before
-    /// offset `to`.
+    /// End and largest timestamp of a segment by its batches that stand before offset `to`, from the one
+    /// at `start` (position and first offset) on.
     async fn summarize(
         &self,
         partition: &Rc<Partition>,
         segment: &SegmentSnapshot,
-        position: u64,
+        start: (u64, Offset),
         to: Offset,
     ) -> Result<SegmentMeta, ReadError> {
         let mut kept = segment.meta.emptied();
-        let mut note = |header: &BatchHeader| {
-            if header.base_offset >= to {
-                return false;
-            }
-            kept.note(header);
-            true
-        };
-        (self.visit_headers(partition, segment, position, segment.meta.end, &mut note)).await?;
+        let note = |header: &BatchHeader| kept.note(header);
+        (self.visit_contiguous(partition, segment, start, Some(to), note)).await?;
         Ok(kept)
     }
 

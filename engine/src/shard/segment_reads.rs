@@ -18,7 +18,7 @@ use crate::{
         partition::{Partition, SegmentSnapshot},
     },
     sync::Permit,
-    types::{PartitionKey, align_up},
+    types::{Offset, PartitionKey, align_up},
 };
 
 /// Bytes of one read while the journal is in use: its next write stands behind all reads in the
@@ -59,10 +59,41 @@ impl<H: Host> Shard<H> {
         Ok(None)
     }
 
+    /// Shows the headers of a segment's batches from the one at `position`, whose first offset is `next`,
+    /// to the end of the snapshot, or to offset `end`. Fails if offsets are missing: zeroed batches look
+    /// like unused blocks, and a truncation may have cut damaged ones off.
+    pub(super) async fn visit_contiguous(
+        &self,
+        partition: &Partition,
+        segment: &SegmentSnapshot,
+        (mut position, mut next): (u64, Offset),
+        end: Option<Offset>,
+        mut visit: impl FnMut(&BatchHeader),
+    ) -> Result<(), ReadError> {
+        let (start, mut is_contiguous) = (position, true);
+        let mut check = |header: &BatchHeader| {
+            is_contiguous = header.base_offset == next;
+            if is_contiguous {
+                visit(header);
+                (position, next) = (header.segment_end(), header.last_offset + 1);
+            }
+            is_contiguous && end.is_none_or(|end| next < end)
+        };
+        (self.visit_headers(partition, segment, start, segment.meta.end, &mut check)).await?;
+        if is_contiguous && end.is_none_or(|end| next >= end) {
+            return Ok(());
+        }
+        if partition.truncations() != segment.truncations {
+            return Err(StorageError::Truncated.into());
+        }
+        let reason = format!("offset {next} should stand here and does not");
+        Err(self.corrupt(partition, segment, position, &reason).into())
+    }
+
     /// Shows the headers of a segment's batches from `position`, where one stands, to `until`, or
     /// until `visit` returns false: from the segment, and from memory where they may not be in it
     /// yet.
-    pub(super) async fn visit_headers(
+    async fn visit_headers(
         &self,
         partition: &Partition,
         segment: &SegmentSnapshot,

@@ -1,16 +1,18 @@
 //! Reads a segment from the disk in small pieces, past all caches, and goes on behind damage.
 
+use std::io::ErrorKind;
+
 use bytes::{Bytes, BytesMut};
 
 use crate::{
     compaction::plan::Closed,
-    error::StorageError,
+    error::{StorageError, is_unreadable},
     format::{
         batch::{self, Batch, BatchHeader, HEADER_LEN, HeaderError},
         damage::read_around,
         layout::{BLOCK, FileHeader, FileKind},
     },
-    host::{Host, OpenMode},
+    host::{Host, HostFile, OpenMode},
     late_writes,
     scrub::patch::Hole,
     segment::{Part, SegmentName},
@@ -45,6 +47,8 @@ pub(super) struct Walk<'a, H: Host, P> {
     offset: Offset,
     /// The first check that failed.
     pub damage: Option<StorageError>,
+    /// The file is there, and an open or read has failed. Another walk may find more.
+    pub has_failed_io: bool,
 }
 
 impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
@@ -68,6 +72,7 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
             position: BLOCK,
             offset: segment.meta.base,
             damage: None,
+            has_failed_io: false,
         };
         let file = late_writes::open(&shard.0.host, &walk.path(Part::Segment), OpenMode::Existing).await;
         walk.file = walk.checked("open", file)?;
@@ -90,6 +95,7 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
     /// The result of a file operation; `None` if its failure is damage.
     fn checked<T>(&mut self, operation: &'static str, result: std::io::Result<T>) -> Result<Option<T>, StorageError> {
         self.check()?;
+        self.has_failed_io |= result.as_ref().is_err_and(|error| error.kind() != ErrorKind::NotFound);
         match result.map_err(|source| StorageError::io(operation, &self.path(Part::Segment))(source)) {
             Ok(value) => Ok(Some(value)),
             Err(error) if error.is_shortage() => Err(error),
@@ -124,7 +130,12 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
                 false => None,
             };
             let wanted = align_up(self.segment.meta.end, BLOCK).saturating_sub(start);
-            let read = read_around(file, start, PIECE.min(wanted as usize)).await;
+            let wanted = PIECE.min(wanted as usize);
+            let mut read = file.read_at(start, wanted).await;
+            if read.as_ref().is_err_and(is_unreadable) {
+                self.has_failed_io = true;
+                read = read_around(file, start, wanted).await;
+            }
             drop(turn);
             let bytes = read.as_ref().map_or(0, BytesMut::len);
             if !(self.pace)(bytes as u64).await {

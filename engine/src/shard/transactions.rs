@@ -107,7 +107,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// As [`read`](Self::read) or [`read_committed`](Self::read_committed) of at least one batch, for
-    /// a reader that is no client: it does not count as the partition's traffic.
+    /// a reader that is no client: it does not count as the partition's traffic, or as a failed reader.
     ///
     /// # Errors
     /// As [`read`](Self::read).
@@ -120,10 +120,11 @@ impl<H: Host> Shard<H> {
     ) -> Result<(Records, Vec<Aborted>), ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
         if is_committed {
-            return self.read_stable(&partition, offset, max_bytes, true).await;
+            let read = self.read_stable(&partition, offset, max_bytes, true);
+            return partition.read_aside(read).await;
         }
-        let records = (self.read_below(&partition, offset, LogState::high_watermark, max_bytes, true)).await?;
-        Ok((records, Vec::new()))
+        let read = self.read_below(&partition, offset, LogState::high_watermark, max_bytes, true);
+        Ok((partition.read_aside(read).await?, Vec::new()))
     }
 
     async fn read_stable(

@@ -131,12 +131,8 @@ impl<H: Host> Shard<H> {
         offsets: Range<Offset>,
         max_bytes: u64,
     ) -> SoundBatches {
-        let failed_at = partition.read_failed_at.get();
-        let read = self
-            .batches_from(partition.key, offsets.start, max_bytes as usize)
-            .await;
-        partition.read_failed_at.set(failed_at);
-        let mut batches = match read {
+        let read = self.batches_from(partition.key, offsets.start, max_bytes as usize);
+        let mut batches = match partition.read_aside(read).await {
             Ok(batches) => batches,
             // A reader fails on a damaged header shortly before its own batch, too.
             Err(ReadError::Storage(_)) => {

@@ -325,11 +325,30 @@ impl SimHost {
         }
     }
 
+    /// Overwrites bytes of a file with zeros, durably.
+    pub fn zero_bytes(&self, path: &Path, bytes: std::ops::Range<usize>) {
+        let mut s = self.0.borrow_mut();
+        let id = s.names[path];
+        let inode = s.inodes.get_mut(&id).expect("named files have an inode");
+        for content in [&mut inode.current, &mut inode.durable] {
+            content
+                .iter_mut()
+                .take(bytes.end)
+                .skip(bytes.start)
+                .for_each(|b| *b = 0);
+        }
+    }
+
     /// Has reads of one block of a file fail from now on, as a disk with a bad sector does.
     pub fn spoil_block(&self, path: &Path, position: u64) {
         let mut s = self.0.borrow_mut();
         let id = s.names[path];
         s.unreadable.insert((id, position / crate::format::layout::BLOCK));
+    }
+
+    /// Makes all [spoiled](Self::spoil_block) blocks readable again, as after a passing fault.
+    pub fn mend_blocks(&self) {
+        self.0.borrow_mut().unreadable.clear();
     }
 
     /// Moves the clock forward.

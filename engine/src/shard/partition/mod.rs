@@ -53,6 +53,8 @@ pub struct Partition {
     /// Damaged segments, and some that are gone by now.
     pub(super) marks: RefCell<BTreeMap<SegmentName, DamagedSegment>>,
     pub(super) read_failed_at: Cell<Option<Duration>>,
+    /// When truncations began to fail because the disk cannot read their segment, and when the last did.
+    pub(super) unreadable_during: Cell<Option<(Duration, Duration)>>,
     cursors: RefCell<Cursors>,
     lifecycle: RefCell<Lifecycle>,
     config: Cell<LogConfig>,
@@ -162,6 +164,7 @@ impl Partition {
             indexes: RefCell::default(),
             marks: RefCell::default(),
             read_failed_at: Cell::new(None),
+            unreadable_during: Cell::new(None),
             cursors: RefCell::default(),
             lifecycle: RefCell::new(Lifecycle::Serving),
             config: Cell::new(config),

@@ -1,7 +1,9 @@
 //! Log compaction. [`model`] says what a cleaned log may hold; [`histories`] checks that over random
 //! histories with a cut at every write, and [`rules`] has one case for each rule. [`repairs`] has the
-//! repair of damaged segments, which are swapped in as cleaned ones are.
+//! repair of damaged segments, which are swapped in as cleaned ones are, and
+//! [`damaged_truncations`] their truncation.
 
+mod damaged_truncations;
 mod formats;
 mod histories;
 mod model;

@@ -28,7 +28,7 @@ use super::{CONFIG, Log, SMALL, Writer, model::Entry, pass};
 use crate::common::{after_cut, config, key, open_shards, seeds};
 
 /// The other replicas of `of`. `forge` may change what they send.
-struct Others<'a> {
+pub(super) struct Others<'a> {
     of: PartitionKey,
     logs: Vec<&'a Log>,
     forge: fn(&mut SoundBatches),
@@ -53,7 +53,7 @@ impl Replicas for Others<'_> {
     }
 }
 
-fn others<'a>(log: &Log, all: &'a [Log]) -> Others<'a> {
+pub(super) fn others<'a>(log: &Log, all: &'a [Log]) -> Others<'a> {
     let of = log.partition.key;
     Others {
         of,
@@ -64,7 +64,7 @@ fn others<'a>(log: &Log, all: &'a [Log]) -> Others<'a> {
 }
 
 /// Recovers so many replicas, with all their records committed.
-async fn open(host: &SimHost, count: u32) -> Vec<Log> {
+pub(super) async fn open(host: &SimHost, count: u32) -> Vec<Log> {
     let recovered = recovery::recover(host, &config(0, 0), 1).await.expect("recovers");
     let shard = open_shards(host, recovered.incarnation, 1)
         .await
@@ -83,7 +83,7 @@ async fn open(host: &SimHost, count: u32) -> Vec<Log> {
     (0..count).map(open).collect()
 }
 
-fn entry(key: u64, value: Option<String>) -> Entry {
+pub(super) fn entry(key: u64, value: Option<String>) -> Entry {
     Entry {
         key: Some(format!("k{key}").into()),
         value: value.map(Bytes::from),
@@ -136,7 +136,7 @@ fn filled(seed: u64, count: u32, then: impl AsyncFnOnce(&[Log])) -> SimHost {
     host.after_kill()
 }
 
-fn files(host: &SimHost, replica: u32, extension: &str) -> Vec<PathBuf> {
+pub(super) fn files(host: &SimHost, replica: u32, extension: &str) -> Vec<PathBuf> {
     let dir = partition_dir(&config(0, 0).logs_dir(), &key(replica));
     let is_it = |path: &PathBuf| path.parent() == Some(&dir) && path.extension().is_some_and(|e| e == extension);
     host.files().into_iter().filter(is_it).collect()
@@ -176,7 +176,7 @@ async fn scrub(log: &Log) -> BTreeSet<i64> {
 }
 
 /// Tries each damaged segment once.
-async fn repair(log: &Log, from: &Others<'_>) -> Vec<ScrubError> {
+pub(super) async fn repair(log: &Log, from: &Others<'_>) -> Vec<ScrubError> {
     let mut errors = Vec::new();
     for damaged in log.partition.damage() {
         errors.extend(
@@ -204,7 +204,7 @@ async fn repair_all(logs: &[Log]) {
 }
 
 /// Offsets, epoch and payload of each batch that can be read.
-async fn batches(log: &Log) -> BTreeMap<i64, (Offset, LeaderEpoch, Bytes)> {
+pub(super) async fn batches(log: &Log) -> BTreeMap<i64, (Offset, LeaderEpoch, Bytes)> {
     let (mut all, end) = (BTreeMap::new(), log.partition.status().log_end);
     for offset in 0..end.0 {
         for batch in log
@@ -539,7 +539,7 @@ fn a_missing_segment_and_a_damaged_index_are_written_anew() {
 }
 
 /// The log as a replica has it after a restart: without a high watermark.
-async fn unsure(log: &Log) -> Log {
+pub(super) async fn unsure(log: &Log) -> Log {
     let mut state = log.partition.with_state(LogState::clone);
     log.shard.release(&state.key).await.expect("released");
     state.forget_high_watermark();
@@ -632,14 +632,42 @@ fn a_new_segment_does_not_inherit_the_mark_of_a_truncated_one() {
 }
 
 #[test]
-fn a_read_for_a_repair_does_not_count_as_a_failed_reader() {
+fn a_read_for_a_repair_or_the_console_does_not_count_as_a_failed_reader() {
     with_damage(async |_, log, _| {
         log.shard.set_replicated(&log.partition, true);
         log.shard.sound_batches(&log.partition, Offset(0)..Offset(1), 1).await;
+        (log.shard.inspect(key(0), Offset(0), 1, false).await).expect_err("damaged");
         assert!(log.partition.is_damaged() && log.partition.read_failed_at().is_none());
         (log.shard.read(key(0), Offset(0), 1, true).await).expect_err("damaged");
         assert!(log.partition.read_failed_at().is_some());
     });
+}
+
+#[test]
+fn a_compacted_replica_outside_the_isr_gives_untouched_batches() {
+    let host = filled(1, 2, async |logs| {
+        let leader = Log {
+            epoch: LeaderEpoch(3),
+            ..logs[0].clone()
+        };
+        leader.write(&[entry(100, None)], Writer::default()).await;
+        logs[0].replicate_to(&logs[1], logs[0].partition.status().log_end).await;
+    });
+    let path = files(&host, 0, "segment").pop().expect("some");
+    let last = host.contents(&path).windows(4).rposition(|bytes| bytes == b"MRB1");
+    host.flip_bit(&path, last.expect("a header") as u64 + 20);
+    let run = host.run(async {
+        let logs = open(&host, 2).await;
+        assert_eq!(scrub(&logs[0]).await.len(), 1);
+        let outside = Others {
+            are_in_sync: false,
+            forge: |copy| copy.is_compacted = true,
+            ..others(&logs[0], &logs)
+        };
+        assert!(repair(&logs[0], &outside).await.is_empty());
+        assert!(logs[0].consume().await == logs[1].consume().await);
+    });
+    run.expect("ends");
 }
 
 #[test]
