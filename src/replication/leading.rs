@@ -202,7 +202,7 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
 }
 
 /// Has another replica lead a partition, if this one does and another can. This one leaves the ISR,
-/// keeps its log, and joins again as a follower. Returns whether it has asked for that.
+/// keeps its log, and joins again as a follower. Returns whether the controller has agreed.
 pub async fn step_down<P: Platform>(replication: &Replication<P>, key: PartitionKey) -> bool {
     let can = |slot: &Rc<Slot>| slot.has_followers() && others_can_lead(&replication.context, slot);
     let Some(slot) = replication.slot(&key).filter(can) else {
@@ -212,6 +212,7 @@ pub async fn step_down<P: Platform>(replication: &Replication<P>, key: Partition
     let change = replication.controller().give_up(vec![(key.topic, key.partition)]);
     if let Err(error) = hand_over(replication, &[slot], change).await {
         tracing::warn!(partition = %key, %error, "the controller elected no other leader");
+        return false;
     }
     true
 }
