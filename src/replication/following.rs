@@ -11,6 +11,7 @@ use millrace_cluster::{
         Answer, Request,
         follower::{self, Decision},
         message::{self, FollowerStatus, Order},
+        repair_call::{self, RepairRequest},
     },
 };
 use millrace_engine::{
@@ -23,6 +24,8 @@ use millrace_net::quic::LinkError;
 
 use super::{
     Replication,
+    calls::CallKind,
+    node_calls::call_node,
     services::{Platform, ReceiveFrames, SendFrames},
     slot::Slot,
 };
@@ -265,7 +268,8 @@ async fn to_its_end<T: 'static>(
 
 /// Empties a replica whose log has failed, so that its leader sends it everything, once the
 /// controller has made sure that `leader` leads and that this replica is neither in sync nor
-/// eligible, and will not be before its leader has asked it again.
+/// eligible, and will not be before its leader has asked it again. It waits while the leader
+/// knows of damage, because this replica may have the only sound copy.
 fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leader: NodeId) {
     let key = slot.key;
     // If the whole shard has failed, so has the disk. After a failed core transfer two checkpoints
@@ -282,7 +286,9 @@ fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leade
     let host = replication.context.host.clone();
     let (replication, slot) = (Rc::clone(replication), Rc::clone(slot));
     host.spawn(async move {
-        if !replication.controller().is_spare(key, leader).await {
+        if is_needed_for_repair(&replication, &slot, leader).await
+            || !replication.controller().is_spare(key, leader).await
+        {
             replication.rebuilds.borrow_mut().cancel(&key);
             return;
         }
@@ -298,6 +304,24 @@ fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leade
         );
         replication.context.begin_anew(key, &replication);
     });
+}
+
+/// Whether `leader` says that records which this replica has are damaged there.
+async fn is_needed_for_repair<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, leader: NodeId) -> bool {
+    let request = record::encode(&RepairRequest::Damage {
+        key: slot.key.into(),
+        until: slot.partition.status().log_end,
+    });
+    let response = call_node(replication, CallKind::Scrub, leader, request.into()).await;
+    let is_needed = response.is_ok_and(|response| response == repair_call::DAMAGED);
+    if is_needed && !slot.is_kept_for_repair.replace(true) {
+        tracing::error!(
+            partition = %slot.key, %leader,
+            "the log of a follower has failed, and is kept until its leader's damaged records are repaired. If that \
+             lasts, the leader's log says why; `millrace topic trim` past the damage ends the wait"
+        );
+    }
+    is_needed
 }
 
 /// Deletes the records that the leader has deleted, once the high watermark is there. `outbox`: the

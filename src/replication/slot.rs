@@ -38,6 +38,8 @@ pub struct Slot {
     pub(super) transfer: RefCell<Option<Permit>>,
     /// The last request of the leader could not be carried out, which was logged.
     pub(super) failed: Cell<bool>,
+    /// Its log has failed and is kept for the repair of its leader's, which was logged.
+    pub(super) is_kept_for_repair: Cell<bool>,
     /// Node → the shard that has the follower there, as far as followers have answered it; the
     /// first shard otherwise.
     pub(super) shards: RefCell<HashMap<NodeId, ShardId>>,
@@ -61,6 +63,7 @@ impl Slot {
             turn: Budget::new(1),
             transfer: RefCell::default(),
             failed: Cell::new(false),
+            is_kept_for_repair: Cell::new(false),
             shards: RefCell::default(),
             is_unsettled: Cell::new(false),
             is_handing_over: Cell::new(false),

@@ -30,20 +30,26 @@ pub(super) fn serve(node: &Rc<Node>) {
     node.replication.calls.serve_node(CallKind::Scrub, handler);
 }
 
-/// `None` if this node has no such replica.
+/// `None` if this node has no such replica, or nothing to report.
 async fn respond(node: &Rc<Node>, request: &[u8]) -> Option<Vec<u8>> {
-    let RepairRequest::Batches { key, from, until, skip } = record::decode(request)
+    let request: RepairRequest = record::decode(request)
         .inspect_err(|error| tracing::warn!(%error, "another node's request for sound batches is invalid"))
         .ok()?;
+    let (RepairRequest::Batches { key, .. } | RepairRequest::Damage { key, .. }) = request;
     let key = PartitionKey::from(key);
     let shard = node.context.view().placement.get(&key)?.index();
     let read = node.router.call(node, shard, move |node| async move {
         let engine = &node.context.engine;
         let partition = engine.partition(&key)?;
-        let sound = engine
-            .sound_batches(&partition, from..until, repair_call::BATCH_BYTES)
-            .await;
-        Some(repair_call::encode_response(&sound, skip))
+        match request {
+            RepairRequest::Batches { from, until, skip, .. } => {
+                let sound = engine.sound_batches(&partition, from..until, repair_call::BATCH_BYTES);
+                Some(repair_call::encode_response(&sound.await, skip))
+            }
+            RepairRequest::Damage { until, .. } => {
+                partition.is_damaged_below(until).then(|| repair_call::DAMAGED.to_vec())
+            }
+        }
     });
     read.await.ok()?
 }

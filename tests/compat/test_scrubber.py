@@ -22,6 +22,7 @@ HEADER, PAYLOAD = "header", "payload"
 TOPICS = {
     "read": ([1, 2], [(1, 5, PAYLOAD), (2, 3, HEADER), (2, 7, PAYLOAD), (1, 58, HEADER)]),
     "unwritable": ([1, 2, 3], [(1, 5, PAYLOAD)]),
+    "failing": ([1, 2, 3], [(node, 33, PAYLOAD) for node in (1, 2, 3)]),
     "follower": ([1, 2, 3], [(3, 20, PAYLOAD)]),
     "leader": ([1, 2, 3], [(1, 0, HEADER)]),
     "two": ([1, 2, 3], [(1, 10, PAYLOAD), (2, 40, HEADER)]),
@@ -30,7 +31,7 @@ TOPICS = {
     "compacted": ([1, 2, 3], [(1, 45, PAYLOAD), (3, 47, HEADER)]),
     "everywhere": ([1, 2, 3], [(node, 30, PAYLOAD) for node in (1, 2, 3)]),
 }
-UNREPAIRED = ("everywhere", "unwritable")
+UNREPAIRED = ("everywhere", "unwritable", "failing")
 REPAIRED = "millrace_log_scrubber_repaired_segments_total"
 
 
@@ -192,7 +193,8 @@ def scrubbed(cluster):
     """The same after the scrubbers were turned on, and have repaired what they can."""
     assert total(cluster, "millrace_log_scrubber_verified_bytes_total") == 0
     admin = cluster.admin()
-    admin.delete_topics(["unwritable"])["unwritable"].result(30)
+    for deleted in admin.delete_topics(["unwritable", "failing"]).values():
+        deleted.result(30)
     for node in cluster.nodes:
         done = millrace("config", "set", "broker", node.number, f"{RATE}=100000000", "--bootstrap", cluster.bootstrap)
         assert done.returncode == 0, done
@@ -217,6 +219,33 @@ def test_a_leader_that_cannot_write_its_repair_lets_another_lead_and_keeps_its_l
     assert cluster.partitions("unwritable")[0].leader != 1
     cluster.wait_in_sync("unwritable")
     assert segments_with(cluster.node(1).folder, "unwritable", 5) and "it is emptied" not in cluster.node(1).log_text()
+
+
+def test_a_failed_follower_is_not_emptied_while_its_leader_is_damaged(cluster):
+    lead(cluster, {"failing": 1})
+    leader, follower = cluster.node(1), cluster.node(2)
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "g"})
+    consumer.assign([TopicPartition("failing", 0, 33)])
+    wait("the leader finds it", lambda: "has a sound copy of offset 33" in leader.log_text())
+    consumer.close()
+    # A folder has the name of the follower's next segment, to which a large batch is written at once.
+    (segment,) = segments_with(follower.folder, "failing", 33)
+    obstacle = segment.with_stem(str(COUNT).zfill(len(segment.stem)))
+    obstacle.mkdir()
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "message.max.bytes": 3_000_000})
+    producer.produce("failing", value("large", 1))
+    assert producer.flush(60) == 0
+    wait("the follower waits", lambda: "is kept until its leader's damaged records" in follower.log_text())
+    assert segment.exists() and "it is emptied" not in follower.log_text()
+
+    obstacle.rmdir()
+    trimmed = millrace("topic", "trim", "failing", "--partition", 0, "--before", 34, "--bootstrap", cluster.bootstrap)
+    assert trimmed.returncode == 0, trimmed
+    wait("it is rebuilt", lambda: "it is emptied" in follower.log_text() and segments_with(follower.folder, "failing", 59))
+    assert follower.log_text().count("is kept until") == 1
+    # The leader and the third node have both read the damage, and write their segments anew.
+    wait("two repairs", lambda: all(d["topic"] != "failing" for d in status(cluster.bootstrap)[1]["damaged"]))
+    cluster.repairable += 2
 
 
 def test_each_replica_has_every_record_after_the_scrubber_has_repaired_it(scrubbed):

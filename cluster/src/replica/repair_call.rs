@@ -1,9 +1,9 @@
 //! Payloads of [`CallKind::Scrub`](super::call::CallKind::Scrub): a replica asks another for the batches
-//! that a damaged segment lacks.
+//! that a damaged segment lacks, or whether it is damaged itself.
 //!
-//! The request is an archive of [`RepairRequest`]. The response is one byte, which is 1 if the log is
-//! compacted and else 0, and then the batches as segments store them. One that is too large for a
-//! response comes in several.
+//! The request is an archive of [`RepairRequest`]. A response with batches is one byte, which is 1 if
+//! the log is compacted and else 0, and then the batches as segments store them. One that is too large
+//! for a response comes in several.
 
 #![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
 
@@ -37,7 +37,18 @@ pub enum RepairRequest {
         /// Bytes of the first batch that earlier responses have brought.
         skip: u64,
     },
+    /// Whether the replica knows of damaged records. The response is [`DAMAGED`] if so; any other
+    /// means that it does not.
+    Damage {
+        /// The partition.
+        key: Key,
+        /// Damage from this offset on does not count.
+        until: Offset,
+    },
 }
+
+/// The response to [`RepairRequest::Damage`] of a damaged replica.
+pub const DAMAGED: &[u8] = &[1];
 
 /// The response that has these batches, without their first `skip` bytes.
 #[must_use]

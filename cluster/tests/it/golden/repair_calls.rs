@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use millrace_cluster::{
     metadata::record::{decode, encode},
-    replica::repair_call::{Assembly, RepairRequest, encode_response},
+    replica::repair_call::{Assembly, DAMAGED, RepairRequest, encode_response},
 };
 use millrace_engine::{
     Offset, PartitionKey,
@@ -62,6 +62,18 @@ fn repair_calls_8() {
         |content| response(content, 0),
         |bytes| Ok(content(Assembly::default().add(bytes)?.expect("whole"))),
     );
+}
+
+#[test]
+fn damage_calls_8() {
+    let request = RepairRequest::Damage {
+        key: KEY.into(),
+        until: Offset(9),
+    };
+    check("damage-request-8", &[("Damage", request)], encode, decode);
+    assert_eq!(DAMAGED, [1]);
+    // That is how a node responds that has no such replica, or does not know the request.
+    assert_ne!(encode_response(&SoundBatches::default(), 0), DAMAGED);
 }
 
 #[test]
