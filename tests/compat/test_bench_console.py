@@ -10,7 +10,8 @@ from test_bench_groups import BENCH
 
 @pytest.mark.skipif(not BENCH.exists(), reason="the workspace's binaries are not built")
 def test_pages_search_and_scrubber_give_their_figures(tmp_path):
-    small = ["--rounds=1", "--seconds=1", "--memory=256m", "--topics=5", "--stored-mb=10", "--rate=100", "--refresh-ms=60"]
+    small = ["--rounds=1", "--page-rounds=1", "--seconds=1", "--memory=256m",
+             "--topics=5", "--stored-mb=10", "--rate=100", "--refresh-ms=60"]
     command = [BENCH, "console", "--millrace", BINARY, "--dir", tmp_path, *small]
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=240)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -18,4 +19,4 @@ def test_pages_search_and_scrubber_give_their_figures(tmp_path):
     found = {figure: value for figure, [value] in rows}
     assert found["page of groups, ms"] > 0
     for work in ["an open console", "a search", "the scrubber"]:
-        assert found[f"{work}: MB/s"] > 0 and found[f"{work}: producers' p99 with / without"] > 0
+        assert found[f"beside {work}: its MB/s"] > 0 and found[f"producers' p99 beside {work} / alone"] > 0

@@ -20,7 +20,7 @@ use super::{
     groups::coordinators::Coordinators,
     ms,
 };
-use crate::{Outcome, entrants, process, workload::Workload};
+use crate::{Outcome, entrants, load, workload::Workload};
 
 /// The setting of the scrubber's rate.
 const SCRUB_RATE: &str = "log.scrubber.io.max.bytes.per.second";
@@ -54,6 +54,9 @@ pub(crate) struct Options {
     /// Megabytes that are searched and scrubbed.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
     stored_mb: u32,
+    /// Times that each page is loaded. `--rounds` are those of the producers.
+    #[arg(long, default_value_t = 3)]
+    page_rounds: u32,
     /// Records per second of the producers.
     #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
@@ -78,45 +81,59 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         populate(subject, options.topics)?;
         console.wait_for_all(options.topics)?;
         Command::new("sync").status()?;
-        for _ in 0..options.common.rounds {
+        for _ in 0..options.page_rounds {
             for (name, routes) in PAGES {
                 thread::sleep(refresh);
                 subject.note(&format!("page of {name}, ms"), ms(console.load(routes)?));
             }
-            compare(subject, &workload, "an open console", |stop| {
-                console.view(refresh, stop)
-            })?;
-            compare(subject, &workload, "a search", |stop| console.search(&stored, stop))?;
-            compare(subject, &workload, "the scrubber", |stop| console.scrub(&address, stop))?;
         }
-        Ok(())
+        let topic = subject.create_topic(workload.partitions)?;
+        let works: [Work; 4] = [
+            // The control, which shows how far equal conditions differ.
+            ("nothing", &|_| Ok(0)),
+            ("an open console", &|stop| console.view(refresh, stop)),
+            ("a search", &|stop| console.search(&stored, stop)),
+            ("the scrubber", &|stop| console.scrub(&address, stop)),
+        ];
+        compare(subject, (&topic, &workload), options.common.rounds, &works)
     })
 }
 
-/// Measures producers alone, and then beside `work`, which runs until its flag is set and returns
-/// the bytes that it has gone through.
-fn compare(
-    subject: &mut Subject,
-    workload: &Workload,
-    name: &str,
-    work: impl FnOnce(&AtomicBool) -> Outcome<u64> + Send,
-) -> Outcome<()> {
-    let alone = subject.produce_p99(workload, || Ok(()))?;
-    let resident = || process::usage_of_all(&subject.broker.pids).resident as f64 / f64::from(1 << 20);
-    let (stop, before, began) = (AtomicBool::new(false), resident(), Instant::now());
-    let (beside, grown, bytes) = thread::scope(|scope| {
-        let working = scope.spawn(|| work(&stop));
-        let beside = subject.produce_p99(workload, || Ok(()));
-        let grown = resident() - before;
-        stop.store(true, Ordering::Relaxed);
-        (beside, grown, working.join().expect("the work does not panic"))
-    });
-    let (beside, rate) = (beside?, bytes? as f64 / 1e6 / began.elapsed().as_secs_f64());
-    subject.note(&format!("{name}: MB/s"), rate);
-    subject.note(&format!("{name}: growth of resident memory, MiB"), grown);
-    subject.note(&format!("{name}: producers' p99 without, ms"), alone);
-    subject.note(&format!("{name}: producers' p99 with, ms"), beside);
-    subject.note(&format!("{name}: producers' p99 with / without"), beside / alone);
+/// A name, and what runs until its flag is set and returns the bytes that it has gone through.
+type Work<'a> = (&'a str, &'a (dyn Fn(&AtomicBool) -> Outcome<u64> + Sync));
+
+/// Measures producers alone and beside each work in turn. The p99 of a single round is mostly the
+/// disk's noise, so the percentiles are those of all rounds together.
+fn compare(subject: &mut Subject, (topic, workload): (&str, &Workload), rounds: u32, works: &[Work]) -> Outcome<()> {
+    let mut alone = load::histogram()?;
+    let mut beside = vec![alone.clone(); works.len()];
+    for _ in 0..rounds {
+        alone.add(load::run(&subject.broker, topic, workload, || ())?.produce)?;
+        for ((name, work), latencies) in works.iter().zip(&mut beside) {
+            let (stop, began) = (AtomicBool::new(false), Instant::now());
+            let (measured, bytes) = thread::scope(|scope| {
+                let working = scope.spawn(|| work(&stop));
+                let measured = load::run(&subject.broker, topic, workload, || ());
+                stop.store(true, Ordering::Relaxed);
+                (measured, working.join().expect("the work does not panic"))
+            });
+            let (measured, rate) = (measured?.produce, bytes? as f64 / 1e6 / began.elapsed().as_secs_f64());
+            subject.note(&format!("beside {name}: its MB/s"), rate);
+            subject.note(
+                &format!("beside {name}: p99 of a round, ms"),
+                measured.value_at_quantile(0.99) as f64 / 1e6,
+            );
+            latencies.add(measured)?;
+        }
+    }
+    for (percentile, quantile) in [("p50", 0.5), ("p99", 0.99)] {
+        let without = alone.value_at_quantile(quantile) as f64;
+        subject.note(&format!("producers' {percentile} alone, ms"), without / 1e6);
+        for ((name, _), latencies) in works.iter().zip(&beside) {
+            let ratio = latencies.value_at_quantile(quantile) as f64 / without;
+            subject.note(&format!("producers' {percentile} beside {name} / alone"), ratio);
+        }
+    }
     Ok(())
 }
 
@@ -157,6 +174,12 @@ fn populate(subject: &Subject, count: u32) -> Outcome<()> {
     let mut coordinators = Coordinators::new(&subject.broker.address)?;
     (names.iter().enumerate())
         .try_for_each(|(n, topic)| coordinators.commit(&format!("group-{n}").into(), ("", -1), topic, 0))
+}
+
+fn wait_while(holds: impl Fn() -> bool) {
+    while holds() {
+        thread::sleep(Duration::from_millis(50));
+    }
 }
 
 /// The first node's HTTP port.
@@ -212,14 +235,15 @@ impl Console {
         Ok(began.elapsed())
     }
 
-    /// Refreshes all pages, as if each were open in a window of its own.
+    /// Refreshes the overview, the page that costs most.
     fn view(&self, refresh: Duration, stop: &AtomicBool) -> Outcome<u64> {
         let mut bytes = 0;
-        for (_, routes) in PAGES.iter().cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
-            for route in *routes {
+        while !stop.load(Ordering::Relaxed) {
+            for route in PAGES[0].1 {
                 bytes += self.whole(route)?.1;
             }
-            thread::sleep(refresh / PAGES.len() as u32);
+            let until = Instant::now() + refresh;
+            wait_while(|| !stop.load(Ordering::Relaxed) && Instant::now() < until);
         }
         Ok(bytes)
     }
@@ -245,9 +269,7 @@ impl Console {
     fn scrub(&self, address: &str, stop: &AtomicBool) -> Outcome<u64> {
         let before = self.scrubbed()?;
         unset(address, BROKER, "", SCRUB_RATE)?;
-        while !stop.load(Ordering::Relaxed) {
-            thread::sleep(Duration::from_millis(50));
-        }
+        wait_while(|| !stop.load(Ordering::Relaxed));
         set(address, BROKER, "", SCRUB_RATE, "0")?;
         Ok(self.scrubbed()? - before)
     }

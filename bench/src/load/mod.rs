@@ -64,7 +64,8 @@ struct Times {
     end: u64,
 }
 
-fn histogram() -> Outcome<Histogram<u64>> {
+/// An empty histogram of latencies in nanoseconds.
+pub(crate) fn histogram() -> Outcome<Histogram<u64>> {
     Ok(Histogram::new_with_bounds(1_000, 600_000_000_000, 3)?)
 }
 
