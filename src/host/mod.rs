@@ -1,6 +1,6 @@
 //! The host that a broker runs on: its cores ([`cpus`], [`placement`]), its [`memory`], the limits
 //! of a [`container`], and what a killed process still holds ([`leftovers`]). [`doctor`] checks
-//! whether it has what a broker needs.
+//! whether it has what a broker needs, and [`priority`] keeps side work from delaying requests.
 
 pub mod container;
 pub mod cpus;
@@ -8,3 +8,4 @@ pub mod doctor;
 pub(crate) mod leftovers;
 pub mod memory;
 pub mod placement;
+pub(crate) mod priority;

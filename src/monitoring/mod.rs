@@ -59,6 +59,7 @@ use self::{
 use crate::{
     address,
     config::{BrokerSettings, StaticSettings},
+    host::priority,
     kafka::{
         auth::security::SecurityError,
         limits::connection_counts::{ConnectionCounts, LimitsByAddress, RefusalReason},
@@ -68,6 +69,9 @@ use crate::{
     log_rate_limiter::LogRateLimiter,
 };
 
+/// The thread shares a core with those that wait for the disk, and a page takes it tens of
+/// milliseconds. At this nice value it still has a third of a busy core for health checks.
+const NICE: i32 = 3;
 /// Time for a connection from its start to its end.
 const CONNECTION: Duration = Duration::from_secs(30);
 /// Age of a connection from which a response is its last. So a request starts at most [`HEADERS`]
@@ -155,6 +159,9 @@ pub fn start(bound: Option<Bound>, monitor: Monitor, cores: &[usize]) -> io::Res
     thread::Builder::new().name("monitoring".into()).spawn(move || {
         // Without it the thread is where the scheduler puts it, maybe on a shard's core.
         let _ = sched_setaffinity(None, &allowed);
+        if let Err(error) = priority::give_way(NICE) {
+            tracing::debug!(%error, "the monitoring thread keeps its priority");
+        }
         tokio::task::LocalSet::new().block_on(&runtime, async {
             let console = console::start(monitor.clone());
             if let Some(Bound { listener, protection }) = bound {

@@ -10,9 +10,9 @@ use std::{
 
 use millrace_engine::sync::Budget;
 
-/// The worker's nice value: it gets a tenth of a core that a shard or another program wants, too.
-/// At the lowest priority it would get so little that pages time out on a busy host.
-const NICE: i32 = 10;
+/// Added to the nice value of the monitoring thread, so that the worker gets a tenth of a core that
+/// another thread wants, too. With less, pages would time out on a busy host.
+const NICE: i32 = 7;
 /// Bytes per second, after decompression, that all searches on a node read together.
 const SEARCH_RATE: u32 = 64 << 20;
 /// The same for pages, which are short and have somebody waiting.
