@@ -43,7 +43,10 @@ mod tests {
         let before = nice();
         let lowered = thread::spawn(move || {
             give_way(3).expect("allowed");
-            (nice(), fs::read_to_string("/proc/thread-self/sched").unwrap_or_default())
+            (
+                nice(),
+                fs::read_to_string("/proc/thread-self/sched").unwrap_or_default(),
+            )
         });
         let (lowered, report) = lowered.join().expect("no panic");
         assert_eq!((lowered, nice()), ((before + 3).min(19), before));
