@@ -60,6 +60,9 @@ pub(crate) struct Options {
     /// Records per second of the producers.
     #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
+    /// Durability of the producers' topic. With `memory`, the disk's noise does not hide small effects.
+    #[arg(long, default_value = "flushed")]
+    durability: String,
     /// Time between two refreshes of a page. With less than the default, a page may be timed with
     /// data that was collected for an earlier one.
     #[arg(long, default_value_t = 2_100)]
@@ -88,6 +91,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
             }
         }
         let topic = subject.create_topic(workload.partitions)?;
+        set(&address, TOPIC, &topic, "durability", &options.durability)?;
         let works: [Work; 4] = [
             // The control, which shows how far equal conditions differ.
             ("nothing", &|_| Ok(0)),
