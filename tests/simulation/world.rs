@@ -1,6 +1,11 @@
 //! A history: time, faults, and the check of the end.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    rc::{Rc, Weak},
+    time::Duration,
+};
 
 use millrace_cluster::{
     controller::reassign,
@@ -10,6 +15,7 @@ use millrace_engine::{
     Offset, PartitionKey, ReadError,
     disk::sim::{Fault, Process, SimHost, SimRng},
     host::Host,
+    shard::Partition,
 };
 
 use super::{
@@ -69,6 +75,20 @@ struct Machine {
     paused_until: i64,
     /// Turns in 1 ms.
     turns: u64,
+    /// The first log of each partition that was seen failed in this process.
+    failed_logs: BTreeMap<PartitionKey, Weak<Partition>>,
+}
+
+impl Machine {
+    /// Whether a replica has failed again after it was rebuilt. The broker then leaves it alone for
+    /// longer than a history lasts. Call it at every step, because a rebuild is quick.
+    fn has_failed_again(&mut self, member: &Member) -> bool {
+        let logs = member.context.engine.partitions();
+        logs.iter().filter(|log| log.check_healthy().is_err()).any(|log| {
+            let first = self.failed_logs.entry(log.key).or_insert_with(|| Rc::downgrade(log));
+            first.as_ptr() != Rc::as_ptr(log)
+        })
+    }
 }
 
 pub(crate) struct World {
@@ -101,6 +121,7 @@ impl World {
                     has_lost_power: false,
                     paused_until: 0,
                     turns: 1,
+                    failed_logs: BTreeMap::new(),
                 })
                 .collect(),
             clients: Clients::new(&cluster, PARTITIONS),
@@ -316,9 +337,7 @@ impl World {
         self.now += 1;
         self.cluster.network.advance(self.now);
         self.cluster.observe();
-        if self.now % RESTART_MS == 0 {
-            self.restart_failed();
-        }
+        self.restart_failed();
         if self.has_clients {
             self.run_clients();
         }
@@ -379,6 +398,7 @@ impl World {
         let machine = &mut self.machines[node];
         let (cluster, has_lost_power) = (Rc::clone(&self.cluster), std::mem::take(&mut machine.has_lost_power));
         cluster.set_life(node, Life::NoProcess);
+        machine.failed_logs.clear();
         let process = Process::new(&machine.host);
         machine
             .host
@@ -470,14 +490,17 @@ impl World {
         }
     }
 
-    /// Restarts brokers whose disk has failed, as a service manager does.
+    /// Restarts brokers whose disk has failed, as a service manager or an operator does.
     fn restart_failed(&mut self) {
         for node in 0..NODES {
             let has_failed = |member: Member| {
-                member.context.engine.offline_cause().is_some()
+                self.machines[node].has_failed_again(&member)
+                    || member.context.engine.offline_cause().is_some()
                     || member.coordinator().controller.quorum.failed().is_some()
             };
-            if matches!(self.cluster.life(node), Life::GivenUp) || self.cluster.member(node).is_some_and(has_failed) {
+            let is_broken =
+                matches!(self.cluster.life(node), Life::GivenUp) || self.cluster.member(node).is_some_and(has_failed);
+            if is_broken && self.now % RESTART_MS == 0 {
                 self.crash(node);
                 self.start(node);
             }
