@@ -1,5 +1,5 @@
 //! Calls to a node as a whole, which its first shard handles. They travel as those of
-//! [`calls`](super::calls) do, with the same limits, and name no partition.
+//! [`calls`] do, with the same limits, and name no partition.
 
 use std::rc::Rc;
 
