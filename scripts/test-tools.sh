@@ -104,7 +104,7 @@ previous_release() {
   git archive "$commit" | tar -x -C "$sources"
   # Not optimised: it runs for some seconds only.
   (cd "$sources" && CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=none CARGO_INCREMENTAL=0 \
-    cargo build --quiet --locked --target-dir target --bin millrace)
+    HOST_CFLAGS="-O0 -g0" cargo build --quiet --locked --target-dir target --bin millrace)
   mv "$sources/target/debug/millrace" "$WORK/millrace-$commit"
   rm -rf "$sources"
 }

@@ -161,8 +161,6 @@ run_pytest() { # ARGUMENTS…
 
 clients() { # PYTEST ARGUMENTS…
   local previous memory_gib
-  previous="$WORK/millrace-$(cat tests/compat/upgrade-from)"
-  [ ! -e "$previous" ] || export MILLRACE_TEST_PREVIOUS="$previous"
   [ ! -d "$WORK/java" ] || export MILLRACE_TEST_JAVA_LIB="$WORK/java"
   [ ! -d "$WORK/go" ] || export MILLRACE_TEST_GO="$WORK/go"
   [ ! -d "$WORK/js/node_modules" ] || export MILLRACE_TEST_JS="$WORK/js"
@@ -175,9 +173,14 @@ clients() { # PYTEST ARGUMENTS…
     chmod 755 "$in_memory"
     export MILLRACE_TEST_DISK="${TMPDIR:-/tmp}" TMPDIR="$in_memory"
   fi
+  # These mostly wait and do not use the last release, so its build can go on beside them.
+  count "client tests of times" run_pytest "$@" --part=alone -n 0
+  finish_spare
+  previous="$WORK/millrace-$(cat tests/compat/upgrade-from)"
+  [ ! -e "$previous" ] || export MILLRACE_TEST_PREVIOUS="$previous"
+  [ "$what" != all ] || documentation
   count "client tests" run_pytest "$@" --part=together -n "$WORKERS" --dist worksteal
   finish_spare
-  count "client tests of times" run_pytest "$@" --part=alone -n 0
 }
 
 trap report EXIT
@@ -186,7 +189,7 @@ trap 'exit 143' TERM
 case "$what" in
   all)
     in_spare_time "building the last release" scripts/test-tools.sh "$WORK" release
-    build lint clients; lint; rust; finish_spare; documentation; clients "$@"
+    build lint clients; lint; rust; clients "$@"
     ;;
   lint) scripts/test-tools.sh "$WORK" lint; lint ;;
   rust) build; rust; documentation; finish_spare ;;
