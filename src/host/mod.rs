@@ -2,6 +2,7 @@
 //! of a [`container`], and what a killed process still holds ([`leftovers`]). [`doctor`] checks
 //! whether it has what a broker needs, and [`priority`] keeps side work from delaying requests.
 
+pub(crate) mod clock;
 pub mod container;
 pub mod cpus;
 pub mod doctor;

@@ -1,12 +1,11 @@
 //! Places in partitions as options name them: words, offsets, times, and durations before now.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use thiserror::Error;
 
 use crate::{
     client::offsets::Place,
     config::units::{UnitError, parse_duration},
+    host::clock::now_ms,
 };
 
 /// Why a text names no place.
@@ -25,12 +24,6 @@ pub(super) enum PlaceError {
     Negative,
     #[error(transparent)]
     Duration(UnitError),
-}
-
-/// The time of this machine, ms since 1970.
-pub(super) fn now_ms() -> i64 {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    since_1970.as_millis() as i64
 }
 
 /// Reads what [`Place`] does, and also `now`, a date, which begins at midnight UTC, and a duration

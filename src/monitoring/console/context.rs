@@ -3,7 +3,7 @@
 use std::{
     rc::Rc,
     sync::{Arc, atomic::Ordering},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -75,12 +75,6 @@ pub(in crate::monitoring) struct Console {
     pub(super) cores: Recent<(Question, Option<NodeId>), Gathered<NodeCores>>,
     pub(super) topics: Recent<(), Gathered<Partial<TopicSums>>>,
     pub(super) topic: Recent<Question, Gathered<Partial<TopicReplicas>>>,
-}
-
-/// The wall clock, ms since 1970.
-pub(super) fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    since.as_millis() as i64
 }
 
 impl Console {

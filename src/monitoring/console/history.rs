@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     buckets::Latency,
-    context::{Console, now_ms},
+    context::Console,
     http::{
         query::Query,
         reply::{Reply, json},
@@ -25,6 +25,7 @@ use super::{
     questions::Question,
     viewer::Viewer,
 };
+use crate::host::clock::now_ms;
 use crate::replication::calls::CallKind;
 
 const STEP_MS: i64 = 5_000;

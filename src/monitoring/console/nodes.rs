@@ -9,11 +9,12 @@ use millrace_engine::sync::{Budget, Permit, concurrently};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    context::{Console, now_ms},
+    context::Console,
     http::reply::{Failure, json},
     parts::{PART_BYTES, Request, Response},
 };
 use crate::{
+    host::clock::now_ms,
     kafka::service::Service,
     replication::{
         calls::{CallKind, TIMEOUT},

@@ -21,8 +21,9 @@ use super::{
     writing::Writing,
 };
 use crate::{
-    cli::command_line::{lines::Block, meter::Meter, place::now_ms, record_json},
+    cli::command_line::{lines::Block, meter::Meter, record_json},
     client::{ClientError, Cluster, Target, terminal::escaped},
+    host::clock::now_ms,
 };
 
 /// Time between two looks whether a signal has come.

@@ -19,7 +19,6 @@ use crate::{
         command_line::{
             config::{self, Kind},
             partitions::select,
-            place::now_ms,
         },
         output::table,
         progress::Progress,
@@ -32,6 +31,7 @@ use crate::{
         offsets::{self, Place},
         tell,
     },
+    host::clock::now_ms,
 };
 
 /// Whether records are deleted.
