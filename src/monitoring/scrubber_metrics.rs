@@ -62,13 +62,13 @@ pub(super) fn add<'a>(page: &mut Page, all: impl Iterator<Item = &'a ScrubberRep
         ),
         (
             "millrace_log_scrubber_repaired_segments",
-            "Damaged segments that were written anew.",
+            "Damaged segments that were rewritten.",
             None,
             sum(|s| s.repaired_segments),
         ),
         (
             "millrace_log_scrubber_rebuilt_indexes",
-            "Damaged index files that were written anew.",
+            "Damaged index files that were rewritten.",
             None,
             sum(|s| s.rebuilt_indexes),
         ),

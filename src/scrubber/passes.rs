@@ -134,7 +134,7 @@ impl Passes<'_> {
                     if let Some(path) = verified.rebuilt_index {
                         count(context, |stats| stats.rebuilt_indexes += 1);
                         let file = path.display();
-                        tracing::warn!(partition = %partition.key, %file, "a damaged index was written anew");
+                        tracing::warn!(partition = %partition.key, %file, "a damaged index was rewritten");
                     }
                     verified.until
                 }

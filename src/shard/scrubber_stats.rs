@@ -11,8 +11,8 @@ pub struct ScrubberStats {
     /// When the last of them ended, also before this start, in ms since the epoch. Until then, when the
     /// scrubber first ran on this data folder.
     pub pass_ended_ms: Option<i64>,
-    /// Damaged segments that were written anew.
+    /// Damaged segments that were rewritten.
     pub repaired_segments: u64,
-    /// Damaged index files that were written anew.
+    /// Damaged index files that were rewritten.
     pub rebuilt_indexes: u64,
 }

@@ -243,7 +243,7 @@ def test_a_failed_follower_is_not_emptied_while_its_leader_is_damaged(cluster):
     assert trimmed.returncode == 0, trimmed
     wait("it is rebuilt", lambda: "it is emptied" in follower.log_text() and segments_with(follower.folder, "failing", 59))
     assert follower.log_text().count("is kept until") == 1
-    # The leader and the third node have both read the damage, and write their segments anew.
+    # The leader and the third node have both read the damage, and rewrite their segments.
     wait("two repairs", lambda: all(d["topic"] != "failing" for d in status(cluster.bootstrap)[1]["damaged"]))
     cluster.repairable += 2
 
@@ -300,7 +300,7 @@ def test_a_single_node_remembers_its_place_and_its_damage_until_that_is_trimmed(
     assert metric(port, "millrace_log_scrubber_last_pass_age_seconds") > 0
     trimmed = millrace("topic", "trim", "alone", "--partition", 0, "--before", 6, "--bootstrap", broker.bootstrap)
     assert trimmed.returncode == 0, trimmed
-    wait("the segment is written anew", lambda: status(broker.bootstrap)[0] == 0)
+    wait("the segment is rewritten", lambda: status(broker.bootstrap)[0] == 0)
     assert consume(broker.bootstrap, ["alone"], 6) == {"alone": records("alone", 6)}
 
 

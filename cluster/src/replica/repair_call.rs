@@ -26,9 +26,9 @@ const BATCH_MAX: u64 = 256 << 20;
 /// What a replica asks of another.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub enum RepairRequest {
-    /// Sound batches.
+    /// The batches of a range of offsets that the replica can read without damage.
     Batches {
-        /// The partition.
+        /// The partition whose replica is asked.
         key: Key,
         /// The first offset wanted.
         from: Offset,
@@ -40,7 +40,7 @@ pub enum RepairRequest {
     /// Whether the replica knows of damaged records. The response is [`DAMAGED`] if so; any other
     /// means that it does not.
     Damage {
-        /// The partition.
+        /// The partition whose replica is asked.
         key: Key,
         /// Damage from this offset on does not count.
         until: Offset,

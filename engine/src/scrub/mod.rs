@@ -1,8 +1,8 @@
 //! Finding and repairing damaged segments: the types and decisions, without I/O.
 //!
 //! [`Shard::verify`](crate::shard::Shard::verify) reads a segment from the disk and *marks* it if it is
-//! damaged, as a reader does that meets damage. [`Shard::repair`](crate::shard::Shard::repair) writes a
-//! marked segment anew: its sound batches from the old file, and those of each *hole* from another
+//! damaged, as a reader does that meets damage. [`Shard::repair`](crate::shard::Shard::repair) rewrites
+//! a marked segment: its sound batches from the old file, and those of each *hole* from another
 //! replica. `patch` decides which of these may be used. The new file takes the old one's place as a
 //! cleaned segment does, and only when it is whole, so a repair never removes a sound batch.
 
@@ -42,7 +42,7 @@ pub struct Verified {
     pub until: Offset,
     /// The segment is damaged, and has a mark now.
     pub is_damaged: bool,
-    /// Its index file, if that was damaged and has been written anew.
+    /// Its index file, if that was damaged and has been rewritten.
     pub rebuilt_index: Option<PathBuf>,
 }
 
@@ -86,7 +86,7 @@ pub enum ScrubError {
         /// The first offset that is lacking.
         offset: Offset,
     },
-    /// Only a segment that no truncation will change is written anew.
+    /// Only a segment that no truncation will change is rewritten.
     #[error("the segment has records that are not committed yet")]
     Uncommitted,
     /// There is no room for a new segment beside the old one.

@@ -38,7 +38,7 @@ impl Partition {
 impl<H: Host> Shard<H> {
     /// Reads the segment that holds `offset`, or the log's first, and checks its headers, checksums and
     /// offsets. Of the active segment it reads what write-back has written. A damaged segment is
-    /// [marked](Partition::damage), and a damaged index file is written anew. `None` if no file holds
+    /// [marked](Partition::damage), and a damaged index file is rewritten. `None` if no file holds
     /// records from `offset` on.
     ///
     /// `pace` is told the bytes of each read, of at most 64 KiB, and ends the work by returning false.

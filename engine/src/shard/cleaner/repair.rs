@@ -1,4 +1,4 @@
-//! Writes a damaged segment anew, with other replicas' batches in its holes, and [swaps](super::swap) it
+//! Rewrites a damaged segment with other replicas' batches in its holes, and [swaps](super::swap) it
 //! in as a cleaned one. Until then the old file stays as it is, and serves other replicas' repairs.
 
 use std::rc::Rc;
