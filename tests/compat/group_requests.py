@@ -1,10 +1,8 @@
 """Requests of consumer and share groups, encoded from the table of messages: kafka-python has no
 encoders for them. Fields have Kafka's names."""
 
-import types
-
 from kafka.protocol.metadata import MetadataRequest
-from kafka_messages import WIDTHS, Api, RandomMessage, framed, served_apis
+from kafka_messages import WIDTHS, Api, RandomMessage, decode_response, framed, served_apis
 from test_bad_input import answer
 from transaction_requests import ERRORS, GROUP, OK, Client, unique, wait
 
@@ -38,48 +36,6 @@ class Encoder(RandomMessage):
         return self.encode(field.fields, value)
 
 
-class Decoder:
-    """For flexible versions. Tagged fields are skipped."""
-
-    def __init__(self, version, received):
-        self.version, self.received, self.at = version, received, 4
-        self.skip_tags()
-
-    def take(self, count):
-        self.at += count
-        assert self.at <= len(self.received)
-        return self.received[self.at - count : self.at]
-
-    def varint(self):
-        byte = self.take(1)[0]
-        return byte if byte < 0x80 else byte & 0x7F | self.varint() << 7
-
-    def skip_tags(self):
-        for _ in range(self.varint()):
-            self.varint()
-            self.take(self.varint())
-
-    def decode(self, fields):
-        present = [field for field in fields if self.version in field.versions and field.tag is None]
-        found = types.SimpleNamespace(**{field.name: self.one(field, field.type) for field in present})
-        self.skip_tags()
-        return found
-
-    def one(self, field, kind):
-        if kind in WIDTHS:
-            return int.from_bytes(self.take(WIDTHS[kind]), signed=True)
-        if kind == "uuid":
-            return self.take(16)
-        if kind[0].isupper():
-            is_null = kind == field.type and self.version in field.nullable and self.take(1) == b"\xff"
-            return None if is_null else self.decode(field.fields)
-        if (length := self.varint() - 1) < 0:
-            return None
-        if kind.startswith("[]"):
-            return [self.one(field, kind[2:]) for _ in range(length)]
-        return self.take(length).decode() if kind == "string" else self.take(length)
-
-
 class GroupClient(Client):
     """A `Client` that also sends the requests of `APIS`."""
 
@@ -92,7 +48,7 @@ class GroupClient(Client):
             super().ask(port, MetadataRequest, 9, topics=[], allow_auto_topic_creation=False)
         try:
             self.connections[port].sendall(framed(kind, version, Encoder(version).encode(kind.request, fields)))
-            self.response = Decoder(version, answer(self.connections[port])).decode(kind.response)
+            self.response = decode_response(kind, version, answer(self.connections[port]))
         except ConnectionError:
             self.connections.pop(port).close()
             raise

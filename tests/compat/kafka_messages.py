@@ -1,9 +1,11 @@
-"""Reads the table of Kafka's messages (`net/protocol/messages.txt`, its notation is described there), and writes random ones."""
+"""Reads the table of Kafka's messages (`net/protocol/messages.txt`, its notation is described there), writes random
+requests and decodes responses."""
 
 import dataclasses
 import pathlib
 import re
 import struct
+import types
 
 TABLE = pathlib.Path(__file__).resolve().parents[2] / "net/protocol/messages.txt"
 WIDTHS = {"bool": 1, "int8": 1, "int16": 2, "uint16": 2, "int32": 4, "int64": 8, "float64": 8}
@@ -208,3 +210,69 @@ def random_request(rng, api, version):
 def long_request(api, version, lengths):
     """A frame whose arrays have `lengths` elements, the outer ones first; the correlation id is 7."""
     return framed(api, version, LongMessage(lengths, version, version in api.flexible).structure(api.request))
+
+
+class Decoder:
+    """Tagged fields are skipped."""
+
+    def __init__(self, version, flexible, received):
+        self.version, self.flexible, self.received, self.at = version, flexible, received, 0
+
+    def take(self, count):
+        self.at += count
+        assert self.at <= len(self.received)
+        return self.received[self.at - count : self.at]
+
+    def varint(self):
+        byte = self.take(1)[0]
+        return byte if byte < 0x80 else byte & 0x7F | self.varint() << 7
+
+    def length(self, kind):
+        if self.flexible:
+            return self.varint() - 1
+        return int.from_bytes(self.take(2 if kind == "string" else 4), signed=True)
+
+    def skip_tags(self):
+        for _ in range(self.varint() if self.flexible else 0):
+            self.varint()
+            self.take(self.varint())
+
+    def decode(self, fields):
+        present = [field for field in fields if self.version in field.versions and field.tag is None]
+        found = types.SimpleNamespace(**{field.name: self.one(field, field.type) for field in present})
+        self.skip_tags()
+        return found
+
+    def one(self, field, kind):
+        if kind in WIDTHS:
+            return int.from_bytes(self.take(WIDTHS[kind]), signed=True)
+        if kind == "uuid":
+            return self.take(16)
+        if kind[0].isupper():
+            is_null = kind == field.type and self.version in field.nullable and self.take(1) == b"\xff"
+            return None if is_null else self.decode(field.fields)
+        if (length := self.length(kind)) < 0:
+            return None
+        if kind.startswith("[]"):
+            return [self.one(field, kind[2:]) for _ in range(length)]
+        return self.take(length).decode() if kind == "string" else self.take(length)
+
+
+def decode_response(api, version, received):
+    """The fields of a response, which begins with its correlation id, by Kafka's names."""
+    decoder = Decoder(version, version in api.flexible, received)
+    decoder.take(4)
+    if api.name != "ApiVersions":
+        decoder.skip_tags()
+    return decoder.decode(api.response)
+
+
+def error_codes(decoded):
+    """The error codes of a decoded response, at any depth."""
+    if isinstance(decoded, list):
+        return set().union(*map(error_codes, decoded))
+    if not isinstance(decoded, types.SimpleNamespace):
+        return set()
+    fields = vars(decoded)
+    own = {value for name, value in fields.items() if name.endswith("ErrorCode")}
+    return own | error_codes(list(fields.values()))

@@ -8,7 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+from kafka_messages import decode_response, error_codes, served_apis
 from test_bad_input import answer, connect, request
+
+FETCH = served_apis()[1]
 
 
 def fetch(connection, topic, offsets, wait_ms=500, min_bytes=1, expected_error=0, partition_bytes=1 << 20):
@@ -110,7 +113,8 @@ def test_a_topic_that_is_gone_does_not_end_the_wait_for_others(broker):
     def seconds(connection):
         begun = time.monotonic()
         connection.sendall(request(1, 4, body))
-        assert struct.pack(">ih", 0, 3) in answer(connection), "the missing one is told"
+        gone, idle = decode_response(FETCH, 4, answer(connection)).Responses
+        assert (error_codes(gone), error_codes(idle)) == ({3}, {0}), "the missing one is told"
         return time.monotonic() - begun
 
     with connect(broker) as connection, ThreadPoolExecutor() as pool:

@@ -26,7 +26,7 @@ import kafka_tools as java
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BINARY, clean_environment, free_port
-from kafka_messages import long_request, served_apis
+from kafka_messages import decode_response, error_codes, long_request, served_apis
 from test_bad_input import answer, connect, is_closed, request
 from test_command_line import run, shown, wait
 from test_command_line import start as start_process
@@ -481,6 +481,8 @@ def test_tokens_without_headers_as_old_clients_send_them(make_broker):
 # DescribeCluster shows the brokers, and the two lists what the user may see.
 OPEN_TO_ALL = {"DescribeCluster", "ListGroups", "ListTransactions"}
 BEFORE_LOG_IN = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
+# The authorization of a topic, a group, the cluster or a transactional id failed.
+REFUSALS = {29, 30, 31, 53}
 
 
 def test_every_api_asks_for_a_right(make_broker, tmp_path):
@@ -493,7 +495,6 @@ def test_every_api_asks_for_a_right(make_broker, tmp_path):
         run(broker, "user", "add", user, *by_admin, input=f"{user[0]}\n")
     for resource in [("--topic", "*"), ("--group", "*"), ("--transactional-id", "*"), ("--cluster",)]:
         run(broker, "acl", "add", "--user", "alice", *resource, "--operation", "all", *by_admin)
-    codes = [struct.pack(">h", code) for code in (29, 30, 31, 53)]
     for api in served_apis().values():
         if api.name in BEFORE_LOG_IN:
             continue
@@ -508,10 +509,10 @@ def test_every_api_asks_for_a_right(make_broker, tmp_path):
                 # The elements of the first array have the numbers 0 to 4: types of resources are among them.
                 connection.sendall(long_request(api, version, (5, 1, 1)))
                 try:
-                    told = answer(connection)
+                    told = decode_response(api, version, answer(connection))
                 except ConnectionError:
                     pytest.fail(f"{api.name} closes the connection of {user}:\n{broker.log_text()}")
-            is_refused = any(code in told for code in codes)
+            is_refused = bool(error_codes(told) & REFUSALS)
             if api.name not in OPEN_TO_ALL:
                 assert is_refused != is_allowed, (api.name, user, told)
 
