@@ -25,8 +25,19 @@ python_packages() { # FOLDER, REQUIREMENTS
   "$1/bin/pip" install -q --disable-pip-version-check -r "$2"
 }
 
+npm_packages() { # FOLDER WITH A package.json, FOLDER TO MAKE
+  if ! cmp -s "$1/package.json" "$2/package.json"; then
+    # Under its name only when it is complete.
+    rm -rf "$2" "$2-new"
+    cp -r "$1" "$2-new"
+    npm install --prefix "$2-new" --silent --no-audit --no-fund
+    mv "$2-new" "$2"
+  fi
+}
+
 lint() {
   need_package shellcheck shellcheck
+  if command -v npm >/dev/null; then npm_packages scripts/javascript "$WORK/js-lint"; fi
   if ! cmp -s scripts/lint-requirements.txt "$WORK/lint-requirements.txt"; then
     python_packages "$WORK/lint" scripts/lint-requirements.txt
     cp scripts/lint-requirements.txt "$WORK/"
@@ -78,16 +89,6 @@ go_clients() {
   go build -C tests/compat/go-old-sarama -o "$WORK/go/old-sarama" .
 }
 
-js_clients() {
-  if ! cmp -s tests/compat/js/package.json "$WORK/js/package.json"; then
-    # Under its name only when it is complete.
-    rm -rf "$WORK/js" "$WORK/js-new"
-    cp -r tests/compat/js "$WORK/js-new"
-    npm install --prefix "$WORK/js-new" --silent --no-audit --no-fund
-    mv "$WORK/js-new" "$WORK/js"
-  fi
-}
-
 # Builds the release from which the tests of upgrades start, if the history has it.
 previous_release() {
   local commit sources="$WORK/previous"
@@ -121,7 +122,7 @@ clients() {
   # Without one of these the tests of its clients are skipped.
   if command -v mvn >/dev/null; then java_clients; fi
   if command -v go >/dev/null; then go_clients; fi
-  if command -v npm >/dev/null; then js_clients; fi
+  if command -v npm >/dev/null; then npm_packages tests/compat/js "$WORK/js"; fi
 }
 
 for part in "$@"; do

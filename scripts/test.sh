@@ -6,7 +6,7 @@ usage() {
 usage: scripts/test.sh [all | lint | rust | clients [PYTEST ARGUMENTS…]]
 
   all       everything, as CI does (default)
-  lint      formatting, licences and banned crates; ruff, mypy and shellcheck
+  lint      formatting, licences and banned crates; ruff, mypy, shellcheck, ESLint and tsc
   rust      clippy, docs; unit, property, crash and simulation tests
   clients   real clients and tools against brokers of this checkout
 
@@ -134,6 +134,12 @@ lint() {
   check "formatting of the examples" cargo fmt --manifest-path examples/Cargo.toml --check
   check "licences and banned crates" "$WORK/deny/bin/cargo-deny" --locked check licenses bans sources
   check "ruff, mypy and shellcheck" env PATH="$WORK/lint/bin:$PATH" scripts/lint-scripts.sh
+  if [ -d "$WORK/js-lint" ]; then
+    check "ESLint and tsc" scripts/lint-javascript.sh "$WORK/js-lint"
+  else
+    skipped=$((skipped + 1))
+    remarks+=("SKIPPED ESLint and tsc: they need npm")
+  fi
 }
 
 rust() {
