@@ -238,10 +238,9 @@ class Client:
 
     def list(self, **filters):
         """The first node's states by transactional id, or an error."""
-        told = self.ask_any(ListTransactionsRequest, 2, **filters)
-        if told.error_code:
-            return ERRORS[told.error_code]
-        return {found.transactional_id: found.transaction_state for found in told.transaction_states}
+        first = types.SimpleNamespace(port=self.ports[0])
+        error = self.route(lambda: (OK, first), lambda told: told.error_code, ListTransactionsRequest, 2, **filters)
+        return {t.transactional_id: t.transaction_state for t in self.response.transaction_states} if error == OK else error
 
     def producers(self, topic, partition=0):
         """Producers by their ids, or an error."""
