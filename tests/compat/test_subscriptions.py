@@ -152,11 +152,16 @@ def test_old_and_new_records_are_pushed_in_order_and_a_new_subscription_replaces
         assert reader.subscribe(topic_id, {0: 0, 1: 0, 2: 0, 3: 0, 9: 0}) == OK
         assert reader.errors == {9: "UNKNOWN_TOPIC_OR_PARTITION"}
         expected = {0: ["old", "older"], 1: [], 2: [], 3: []}
+
+        def has_all():
+            return all(reader.values[p] == values for p, values in expected.items())
+
         for n in range(40):
             server.produce(topic, n % 4, str(n))
             expected[n % 4].append(str(n))
             if n % 3:
-                reader.until(lambda: all(reader.values[p] == values for p, values in expected.items()))
+                reader.until(has_all)
+        reader.until(has_all)
         reader.settle()
         assert reader.values == expected
         assert reader.grant(0) == (OK, (1 << 20) - reader.record_bytes())
