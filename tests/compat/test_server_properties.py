@@ -85,12 +85,12 @@ def test_a_file_of_kafka_starts_a_broker(tmp_path, text):
     folder, file = tmp_path / "logs", tmp_path / "server.properties"
     file.write_text(text.format(port=port, folder=folder))
     command = [BINARY, "serve", "--config", file, "--cores", "1"]
-    with open(tmp_path / "log", "w+") as log:
+    with open(tmp_path / "log", "w") as log:
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, env=clean_environment())
         try:
             line = process.stdout.readline()
-            log.seek(0)
-            said = log.read()
+            # By its path: a seek in `log` would also move the position at which the broker writes.
+            said = (tmp_path / "log").read_text()
             assert f"ready, Kafka clients connect to localhost:{port}" in line, said
             admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{port}"})
             listed = admin.list_topics("made-by-asking", timeout=10)
