@@ -220,9 +220,11 @@ def test_new_partitions_go_to_cores_whose_disk_works(monitored):
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
     admin.create_topics([NewTopic("old", 2)])["old"].result(20)
     fail_writes_beyond(broker.process, 0)
-    producer = Producer({"bootstrap.servers": broker.bootstrap, "message.timeout.ms": 1000})
+    producer = Producer({"bootstrap.servers": broker.bootstrap})
     producer.produce("old", b"cannot be written", partition=1)
-    producer.flush(10)
+    # The metrics also show a shard as down that is slow to report.
+    wait("the write fails", lambda: " is offline: " in get(port, "/livez")[1])
+    producer.purge()
     resource.prlimit(broker.process.pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
     up = {key[1]: value for key, value in samples(port).items() if key[0] == "millrace_shard_up"}
     assert sorted(up.values()) == [0, 1], up
