@@ -289,8 +289,9 @@ def test_pauses_of_the_broker_are_listed(monitored):
     broker.process.send_signal(signal.SIGSTOP)
     time.sleep(0.4)
     broker.process.send_signal(signal.SIGCONT)
-    deadline = time.monotonic() + limit(5)
-    while not (pauses := re.findall(r"^[\d.]+ s ago  shard 0  pause of (\d+) ms$", get(port, "/delays")[1], re.M)):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-    assert max(map(int, pauses)) >= 250, pauses
+
+    def pauses_ms():
+        return map(int, re.findall(r"^[\d.]+ s ago  shard 0  pause of (\d+) ms$", get(port, "/delays")[1], re.M))
+
+    # A busy machine causes shorter ones, which may be listed before this one is.
+    wait("the pause is listed", lambda: any(ms >= 250 for ms in pauses_ms()), limit(5))
