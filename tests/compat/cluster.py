@@ -3,12 +3,10 @@ saw."""
 
 import collections
 import pathlib
-import random
 import re
 import selectors
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import threading
@@ -16,7 +14,7 @@ import time
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from conftest import BINARY, clean_environment
+from conftest import BINARY, clean_environment, free_port
 from kafka import KafkaAdminClient
 from kafka import TopicPartition as KafkaPythonPartition
 from kafka_tools import TOOLS, run
@@ -26,31 +24,10 @@ PARTITIONS = 6
 # before it.
 RESETS = (KafkaError._LOG_TRUNCATION, KafkaError._AUTO_OFFSET_RESET, KafkaError.OFFSET_OUT_OF_RANGE)
 KEYS = 24
-PORTS_OF_NODE = 4
-# The last ports that `free_ports` has returned. They look free while their nodes are down.
-given_ports = collections.deque(maxlen=500)
 
 
 def free_ports(count):
-    """Free ports, each followed by free ones for the node's other shards. They lie outside the
-    range of ephemeral ports, so that no connection takes them while a node is down."""
-    ports = []
-    while len(ports) < count:
-        port = random.randrange(20_000, 30_000, PORTS_OF_NODE)
-        if port not in given_ports and all(map(is_free, range(port, port + PORTS_OF_NODE))):
-            ports.append(port)
-            given_ports.append(port)
-    return ports
-
-
-def is_free(port):
-    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as tcp, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
-        try:
-            tcp.bind(("127.0.0.1", port))
-            udp.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-    return True
+    return [free_port() for _ in range(count)]
 
 
 class Node:

@@ -1,6 +1,7 @@
 """Fixtures: brokers of this checkout, each with a data folder and a free port of its own."""
 
 import ctypes
+import itertools
 import os
 import pathlib
 import random
@@ -37,6 +38,7 @@ NEED_DISK = {"test_bench", "test_cluster_surroundings", "test_containers", "test
 SOAK = int(os.environ.get("MILLRACE_TEST_SOAK", "0"))
 
 CLONE_NEWNET = 0x40000000
+PORTS_OF_NODE = 4
 
 
 def pytest_addoption(parser):
@@ -67,17 +69,34 @@ def enter_own_network():
         subprocess.run(["ip", "address", "add", "192.0.2.1/32", "dev", "lo"], check=True)
 
 
+def own_ports():
+    """This process's share of the ports, for ever. They lie below the range of ephemeral ports:
+    otherwise a client that reconnects could take one while its broker is down."""
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+    ports = list(range(10_000, 30_000, PORTS_OF_NODE)[worker % workers :: workers])
+    # Two runs in one network would otherwise try the same ports at the same time.
+    random.shuffle(ports)
+    return itertools.cycle(ports)
+
+
+OWN_PORTS = own_ports()
+
+
 def free_port():
-    """A free port below the range of ephemeral ports: otherwise a client that reconnects could take
-    it while the broker is down."""
-    while True:
-        port = random.randrange(10_000, 20_000)
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-                return port
-            except OSError:
-                continue
+    """A free port, followed by free ones for a node's other shards. It is given again only after all
+    others: it looks free while its broker is down, and clients go on connecting to it afterwards."""
+    return next(port for port in OWN_PORTS if all(map(is_free, range(port, port + PORTS_OF_NODE))))
+
+
+def is_free(port):
+    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as tcp, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
+        try:
+            tcp.bind(("127.0.0.1", port))
+            udp.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+    return True
 
 
 def pytest_runtest_setup(item):

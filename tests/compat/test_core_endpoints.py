@@ -1,7 +1,6 @@
 """`core.endpoints`: clients see each core as a broker, and everything still works."""
 
 import collections
-import random
 import socket
 import struct
 import subprocess
@@ -11,7 +10,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, ResourceType
 
-from conftest import Broker
+from conftest import Broker, free_port
 from test_bad_input import answer, connect, request
 from kafka_tools import TOOLS, needs_java, run
 
@@ -131,22 +130,10 @@ def test_kafkas_tools_see_each_partition_once(cores, topic):
     assert groups.split().count(topic) == 1, groups
 
 
-def free_ports(count):
-    """The first of `count` consecutive free ports below the range of ephemeral ports."""
-    while True:
-        base = random.randrange(20_000, 30_000)
-        try:
-            for port in range(base, base + count):
-                socket.create_server(("127.0.0.1", port)).close()
-            return base
-        except OSError:
-            continue
-
-
 def test_the_ports_follow_the_first_and_one_in_use_is_named(make_broker):
     broker = make_broker(settings={"core.endpoints": "true"}, args=["--cores", str(CORES)])
     assert broker.stop() == 0
-    broker.port = base = free_ports(CORES + 1)
+    broker.port = base = free_port()
     with socket.create_server(("127.0.0.1", base + 2)):
         # Several times, since each start is interrupted at another point of the shards' background
         # work.

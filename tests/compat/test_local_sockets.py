@@ -200,7 +200,7 @@ def guarded(folder):
         "authorizer.class.name": AUTHORIZER, "super.users": "User:admin", "audit.log.path": folder / "audit.jsonl",
         "max.connections.per.ip.overrides": "127.0.0.4:1",
     }, env={**clean_environment(), "MILLRACE_BOOTSTRAP_USER": "admin:admin:secret"})
-    broker.tls_port = next(port for port in iter(free_port, None) if port != broker.port)
+    broker.tls_port = free_port()
     broker.settings["listeners"] = f"SASL_PLAINTEXT://127.0.0.1:{broker.port},SSL://127.0.0.1:{broker.tls_port}"
     yield broker.start()
     broker.cleanup()
