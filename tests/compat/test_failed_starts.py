@@ -114,14 +114,15 @@ def test_a_node_that_found_no_cluster_can_be_another(tmp_path):
             stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, env=clean_environment(),
         )
         try:
-            time.sleep(2)
+            while "waiting for a cluster" not in (line := process.stderr.readline()):
+                assert line, "it has ended"
             assert process.poll() is None, process.stderr.read()
             process.send_signal(signal.SIGTERM)
             _, log = process.communicate(timeout=15)
         finally:
             process.kill()
             process.wait()
-        assert process.returncode == 0 and "waiting for a cluster" in log, log
+        assert process.returncode == 0, log
         assert not (tmp_path / "data").exists()
 
 
