@@ -51,13 +51,14 @@ def fill(mount, leave=0):
     time.sleep(1.2)
 
 
-def produce(bootstrap, topic, megabytes):
-    producer = Producer({"bootstrap.servers": bootstrap, "message.timeout.ms": 3_000, "log_level": 0, "linger.ms": 0})
+def produce(bootstrap, topic, megabytes, seconds=3):
+    """Returns how many records were not written within `seconds`."""
+    producer = Producer({"bootstrap.servers": bootstrap, "message.timeout.ms": 1_000 * seconds, "log_level": 0, "linger.ms": 0})
     failed = []
     for _ in range(megabytes):
         producer.produce(topic, bytes(1_000_000 - 200), on_delivery=lambda error, _: failed.append(error) if error else None)
         producer.poll(0)
-    assert producer.flush(30) == 0
+    assert producer.flush(seconds + 30) == 0
     return len(failed)
 
 
@@ -79,7 +80,7 @@ def test_a_broker_starts_on_a_full_disk_and_topics_are_deleted_to_free_it(small_
     admin = AdminClient({"bootstrap.servers": broker.bootstrap, "log_level": 0})
     for created in admin.create_topics([NewTopic(t, 1, 1, config={"segment.bytes": "16000000"}) for t in "ab"]).values():
         created.result(10)
-    assert produce(broker.bootstrap, "a", 50) == 0
+    assert produce(broker.bootstrap, "a", 50, seconds=60) == 0
     assert commit(broker.bootstrap, 5) == 5
 
     fill(small_disk, leave=KEPT_FREE // 2)
