@@ -5,7 +5,7 @@ import json
 import random
 import time
 
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from kafka import KafkaAdminClient
 from kafka.structs import TopicPartitionReplica
 
@@ -161,8 +161,8 @@ def test_what_cannot_be_moved_is_refused(make_cluster):
     cluster.create("t", 1, 1)
     cores = Cores(cluster, cluster.node(1))
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "g"})
-    consumer.subscribe(["t"])
-    consumer.consume(1, 1)
+    # This creates the offsets topic.
+    consumer.commit(offsets=[TopicPartition("t", 0, 0)], asynchronous=False)
     consumer.close()
     assert cores.move("t", {1: 0}) == {1: 3}, "no such partition"
     assert cores.move("__consumer_offsets", {0: 1}) == {0: 44}, "the coordinator's stays on its core"
