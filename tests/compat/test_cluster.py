@@ -217,7 +217,8 @@ def test_a_group_goes_on_with_its_offsets_when_its_coordinator_is_killed(make_cl
                 assert error.args[0].code() not in given_up, "Java consumers commit again on other errors"
 
     work(4)
-    assert committed
+    # The offsets topic has to be created first, and the member has to join.
+    cluster.wait("a commit", lambda: committed or work(0.2), 60)
     found = subprocess.run(
         ["kcat", "-b", cluster.bootstrap, "-L", "-t", "__consumer_offsets"], capture_output=True, text=True, check=True
     )
