@@ -93,6 +93,7 @@ def test_fetches_of_those_who_have_gone(small):
         gone = [connect(small) for _ in range(PLACES)]
         for connection in gone:
             connection.sendall(fetch() + more)
+        wait("they are accepted", lambda: sockets(small) == PLACES)
         time.sleep(0.3)
         assert sockets(small) == PLACES, "they wait"
         for connection in gone:
@@ -118,6 +119,7 @@ def test_joins_of_those_who_have_gone(small):
         gone = [connect(small) for _ in range(PLACES - 1)]
         for connection in gone:
             connection.sendall(join())
+        wait("they are accepted", lambda: sockets(small) == PLACES)
         wait("they join", lambda: heartbeat(stays, generation, member) == REBALANCE_IN_PROGRESS)
         time.sleep(0.3)
         assert sockets(small) == PLACES, "they wait for the first"
