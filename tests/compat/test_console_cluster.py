@@ -33,10 +33,11 @@ def filled(cluster):
         producer.produce("Order-notes", b"x", partition=partition)
     producer.produce("secret", b"x" * 900_000)
     assert producer.flush(60) == 0
-    cluster.limit("TOPIC", "secret")
     # It exists only after a test has used a group.
     cluster.limit("TOPIC", "__consumer_offsets")
     cluster.limit("TOPIC", "Order-notes", "DESCRIBE")
+    # Last, so that a node that hides it has the other ACLs too.
+    cluster.limit("TOPIC", "secret")
     for at in (1, 2):
         cluster.until("topics", lambda found: found["total"] == 3, at)
     return cluster
