@@ -179,7 +179,8 @@ def test_transactions_of_all_nodes_open_ones_first(site):
     coordinators = {writer.name: site.raw.coordinator(writer.name)[1].node_id for writer in writers}
     assert set(coordinators.values()) == {1, 2, 3}
     for node in site.admin_ports:
-        shown = site.whole("transactions", at=node)
+        # Rows are sorted by age, which each coordinator measures at a moment of its own.
+        shown = site.whole("transactions", lambda shown: shown["rows"][0]["id"] == "tx-5", at=node)
         assert columns(shown["rows"], "id", "state", "is_open", "partitions") == [
             ("tx-5", "Ongoing", True, 2), ("stock", "Ongoing", True, 1), ("tx-0", "CompleteCommit", False, 0),
             *((f"tx-{number}", "Empty", False, 0) for number in range(1, 5)),
