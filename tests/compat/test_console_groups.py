@@ -292,14 +292,16 @@ def test_nodes_that_do_not_answer_are_named(site):
     shown = site.until("groups", lambda shown: shown["matching"] == 12, missing=[3], filter="idle")
     assert columns(shown["rows"], "lag", "partitions_without_lag") == [(300 - 2 * n, 1) for n in range(12)]
     assert shown["is_lag_partial"] and "the lag of 12 offsets is unknown" in shown["warnings"][-1]
-    of_node_2 = next(row["id"] for row in shown["rows"] if row["coordinator"] == 2)
+    # Not "idle-01": what node 2 says about it next is still shared for a second after its death.
+    of_node_2 = next(row["id"] for row in shown["rows"] if row["coordinator"] == 2 and row["id"] != "idle-01")
     shown = site.until("group", missing=[3], id="idle-01")
     assert columns(shown["rows"], "committed", "end", "lag") == [(1, 100, 99), (1, 200, 199), (1, None, None)]
 
     # Without a quorum nobody takes over.
     site.node(2).kill()
     for route in ["groups", "transactions"]:
-        shown = site.until(route, missing=[2, 3])
-        assert any(w.startswith(f"{route} may be missing: node 2 leads partition") for w in shown["warnings"]), shown
+        # Node 2 may first be missing only from the ends of partitions, which are collected apart.
+        warning = f"{route} may be missing: node 2 leads partition"
+        site.until(route, lambda shown, warning=warning: any(w.startswith(warning) for w in shown["warnings"]), missing=[2, 3])
     status, text = site.request("group", id=of_node_2)
     assert status == 503 and "coordinator is not available: node 2" in text, text
