@@ -1,9 +1,10 @@
 """The console's JSON for groups, transactions, users and ACLs, on three nodes. The tests share one
-cluster, and the last one stops its nodes."""
+cluster, until one of them stops its nodes."""
 
 import contextlib
 import json
 import signal
+import types
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -60,8 +61,8 @@ def consume(cluster, group, protocol):
     return consumer
 
 
-@pytest.fixture(scope="module")
-def site():
+@contextlib.contextmanager
+def running_site():
     cluster = Site(SETTINGS)
     try:
         cluster.start_all()
@@ -80,6 +81,22 @@ def site():
         yield cluster
     finally:
         cluster.cleanup()
+
+
+@pytest.fixture(scope="module")
+def sites():
+    """The cluster that is in use, and what ends it."""
+    with contextlib.ExitStack() as stack:
+        yield types.SimpleNamespace(current=None, stack=stack)
+
+
+@pytest.fixture
+def site(sites):
+    """A worker that takes tests over from another may run them after the one that stops nodes."""
+    if not sites.current or any(node.is_paused or node.process.poll() is not None for node in sites.current.nodes):
+        sites.stack.close()
+        sites.current = sites.stack.enter_context(running_site())
+    return sites.current
 
 
 @contextlib.contextmanager
