@@ -20,3 +20,5 @@ def test_pages_search_and_scrubber_give_their_figures(tmp_path):
     assert found["page of groups, ms"] > 0
     for work in ["an open console", "a search", "the scrubber"]:
         assert found[f"beside {work}: its MB/s"] > 0 and found[f"producers' p99 beside {work} / alone"] > 0
+        ratio = found[f"beside {work}: p99 of a round, ms"] / found["alone: p99 of a round, ms"]
+        assert found[f"beside {work}: p99 of a round / alone"] == pytest.approx(ratio)

@@ -20,7 +20,10 @@ use super::{
     groups::coordinators::Coordinators,
     ms,
 };
-use crate::{Outcome, entrants, load, workload::Workload};
+use crate::{
+    Outcome, entrants, load,
+    workload::{self, Client, Workload},
+};
 
 /// The setting of the scrubber's rate.
 const SCRUB_RATE: &str = "log.scrubber.io.max.bytes.per.second";
@@ -60,6 +63,9 @@ pub(crate) struct Options {
     /// Records per second of the producers.
     #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
+    /// The producers' client.
+    #[arg(long, value_enum, default_value_t)]
+    client: Client,
     /// Durability of the producers' topic. With `memory`, the disk's noise does not hide small effects.
     #[arg(long, default_value = "flushed")]
     durability: String,
@@ -73,8 +79,10 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
     let entrant = entrants::millrace(&options.common.choice, &SETTINGS)?;
     let workload = Workload {
         rate: options.rate,
+        client: options.client,
         ..options.common.workload()
     };
+    workload::check(&workload)?;
     let refresh = Duration::from_millis(options.refresh_ms);
     super::run_each(vec![entrant], &options.common, "console", |subject| {
         let console = Console::of(subject)?;
@@ -92,12 +100,13 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         }
         let topic = subject.create_topic(workload.partitions)?;
         set(&address, TOPIC, &topic, "durability", &options.durability)?;
-        let works: [Work; 4] = [
+        let works: [Work; 5] = [
+            ("alone", &|_| Ok(0)),
             // The control, which shows how far equal conditions differ.
-            ("nothing", &|_| Ok(0)),
-            ("an open console", &|stop| console.view(refresh, stop)),
-            ("a search", &|stop| console.search(&stored, stop)),
-            ("the scrubber", &|stop| console.scrub(&address, stop)),
+            ("beside nothing", &|_| Ok(0)),
+            ("beside an open console", &|stop| console.view(refresh, stop)),
+            ("beside a search", &|stop| console.search(&stored, stop)),
+            ("beside the scrubber", &|stop| console.scrub(&address, stop)),
         ];
         compare(subject, (&topic, &workload), options.common.rounds, &works)
     })
@@ -106,14 +115,17 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
 /// A name, and what runs until its flag is set and returns the bytes that it has gone through.
 type Work<'a> = (&'a str, &'a (dyn Fn(&AtomicBool) -> Outcome<u64> + Sync));
 
-/// Measures producers alone and beside each work in turn. The p99 of a single round is mostly the
-/// disk's noise, so the percentiles are those of all rounds together.
+/// Measures producers beside each work in turn, and compares them with the first. Each round begins
+/// with another work, so that none always comes at the same point of a round.
+///
+/// A few stalls of the disk or the host decide the p99 of all rounds together. The median of the
+/// rounds' ratios leaves those out, but also what a work does in only a few rounds. So both are noted.
 fn compare(subject: &mut Subject, (topic, workload): (&str, &Workload), rounds: u32, works: &[Work]) -> Outcome<()> {
-    let mut alone = load::histogram()?;
-    let mut beside = vec![alone.clone(); works.len()];
-    for _ in 0..rounds {
-        alone.add(load::run(&subject.broker, topic, workload, || ())?.produce)?;
-        for ((name, work), latencies) in works.iter().zip(&mut beside) {
+    let mut pooled = vec![load::histogram()?; works.len()];
+    for round in 0..rounds as usize {
+        let mut p99s = vec![0.0; works.len()];
+        for index in (0..works.len()).map(|turn| (round + turn) % works.len()) {
+            let (name, work) = works[index];
             let (stop, began) = (AtomicBool::new(false), Instant::now());
             let (measured, bytes) = thread::scope(|scope| {
                 let working = scope.spawn(|| work(&stop));
@@ -121,21 +133,24 @@ fn compare(subject: &mut Subject, (topic, workload): (&str, &Workload), rounds: 
                 stop.store(true, Ordering::Relaxed);
                 (measured, working.join().expect("the work does not panic"))
             });
-            let (measured, rate) = (measured?.produce, bytes? as f64 / 1e6 / began.elapsed().as_secs_f64());
-            subject.note(&format!("beside {name}: its MB/s"), rate);
-            subject.note(
-                &format!("beside {name}: p99 of a round, ms"),
-                measured.value_at_quantile(0.99) as f64 / 1e6,
-            );
-            latencies.add(measured)?;
+            let (measured, rate) = (measured?, bytes? as f64 / 1e6 / began.elapsed().as_secs_f64());
+            p99s[index] = measured.produce.value_at_quantile(0.99) as f64 / 1e6;
+            subject.note(&format!("{name}: its MB/s"), rate);
+            subject.note(&format!("{name}: p99 of a round, ms"), p99s[index]);
+            let lateness = measured.lag_p99 as f64 / 1e6;
+            subject.note(&format!("{name}: p99 of the generator's lateness, ms"), lateness);
+            pooled[index].add(measured.produce)?;
+        }
+        for ((name, _), p99) in works.iter().zip(&p99s).skip(1) {
+            subject.note(&format!("{name}: p99 of a round / alone"), p99 / p99s[0]);
         }
     }
     for (percentile, quantile) in [("p50", 0.5), ("p99", 0.99)] {
-        let without = alone.value_at_quantile(quantile) as f64;
+        let without = pooled[0].value_at_quantile(quantile) as f64;
         subject.note(&format!("producers' {percentile} alone, ms"), without / 1e6);
-        for ((name, _), latencies) in works.iter().zip(&beside) {
+        for ((name, _), latencies) in works.iter().zip(&pooled).skip(1) {
             let ratio = latencies.value_at_quantile(quantile) as f64 / without;
-            subject.note(&format!("producers' {percentile} beside {name} / alone"), ratio);
+            subject.note(&format!("producers' {percentile} {name} / alone"), ratio);
         }
     }
     Ok(())
