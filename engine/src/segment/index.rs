@@ -108,6 +108,11 @@ impl SegmentIndex {
         &self.aborted[self.aborted.partition_point(|a| a.marker < offset)..]
     }
 
+    /// The first entry, which is that of the first batch noted.
+    pub(crate) fn first(&self) -> Option<&IndexEntry> {
+        self.entries.first()
+    }
+
     /// The last entry.
     #[must_use]
     pub fn last(&self) -> Option<&IndexEntry> {

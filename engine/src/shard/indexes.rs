@@ -44,10 +44,12 @@ impl<H: Host> Shard<H> {
     ) -> Result<T, ReadError> {
         // An index begun after a restart lacks the front of its segment. Only that is read from the
         // segment: the batches after it may not be there yet.
-        let complete_from = (partition.indexes.borrow_mut().get_mut(segment.meta.base)).map(|i| i.complete_from);
-        if let Some(from) = complete_from {
+        let start_of = |index: &mut SegmentIndex| (index.complete_from, index.first().map(|entry| entry.offset));
+        let start = partition.indexes.borrow_mut().get_mut(segment.meta.base).map(start_of);
+        let end = partition.offset_after(&segment.meta);
+        if let Some((from, first_offset)) = start {
             let front = match from > BLOCK {
-                true => Some(self.index_below(partition, segment, from).await?),
+                true => Some(self.index_below(partition, segment, from, first_offset).await?),
                 false => None,
             };
             // It may have been stored meanwhile.
@@ -64,7 +66,7 @@ impl<H: Host> Shard<H> {
         {
             return Ok(ask(&index));
         }
-        let mut index = self.index_below(partition, segment, segment.meta.end).await?;
+        let mut index = self.index_below(partition, segment, segment.meta.end, end).await?;
         index.made_until = segment.meta.end;
         let index = Rc::new(index);
         // After a truncation it may name batches that are gone.
@@ -76,11 +78,15 @@ impl<H: Host> Shard<H> {
 
     /// The index of a segment's batches below position `until`: from its file, from the segment
     /// behind that, and from batches in memory that may not be in the segment yet.
+    ///
+    /// `end` is the offset after those batches. Without it zeroed ones at the end would pass for unused
+    /// blocks, and an index that lacks an abort marker has aborted records served as committed.
     async fn index_below(
         &self,
         partition: &Rc<Partition>,
         segment: &SegmentSnapshot,
         until: u64,
+        end: Option<Offset>,
     ) -> Result<SegmentIndex, ReadError> {
         let (mut index, mut start) = (SegmentIndex::new(BLOCK), (BLOCK, segment.meta.base));
         let name = partition.name_of(segment.meta.base);
@@ -102,10 +108,7 @@ impl<H: Host> Shard<H> {
                 }
             }
         }
-        // An index that lacks an abort marker would have aborted records served as committed.
-        let is_closed = partition.closed_end(segment.meta.base) == Some(until);
-        let next = partition.segment_after(segment.meta.base).filter(|_| is_closed);
-        let (end, note) = (next.map(|next| next.base), |header: &BatchHeader| index.note(header));
+        let note = |header: &BatchHeader| index.note(header);
         (self.visit_contiguous(partition, &segment.until(until), start, end, note)).await?;
         Ok(index)
     }

@@ -524,6 +524,13 @@ impl Partition {
         state.segments().get(next).copied()
     }
 
+    /// The offset after a segment's last batch; `None` if it has changed since `meta` was copied.
+    pub(super) fn offset_after(&self, meta: &SegmentMeta) -> Option<Offset> {
+        self.segment(meta.base).filter(|now| now.end == meta.end)?;
+        let next = self.segment_after(meta.base);
+        Some(next.map_or_else(|| self.state.borrow().log_end(), |next| next.base))
+    }
+
     /// Where a closed segment ends; `None` for the one that takes appends.
     pub(super) fn closed_end(&self, base: Offset) -> Option<u64> {
         let state = self.state.borrow();

@@ -71,6 +71,24 @@ fn aborted_records_are_not_served_as_committed_when_their_marker_is_cut_off() {
 }
 
 #[test]
+fn aborted_records_are_not_served_as_committed_when_the_end_of_the_active_segment_is_zeroed() {
+    // An append begins an index that lacks the front of the segment.
+    for appends in [false, true] {
+        with_diverged(async |host, logs, path, headers| {
+            let log = &logs[0];
+            host.zero_bytes(path, headers[3] as usize..headers[4] as usize + HEADER_LEN);
+            if appends {
+                log.write(&[entry(5, None)], Writer::default()).await;
+            }
+            log.shard.advance_high_watermark(&log.partition, Offset::MAX);
+            let read = log.shard.read_committed(log.partition.key, Offset(0), 10_000, true);
+            read.await.expect_err("the abort is unknown");
+            assert!(log.partition.is_damaged(), "{appends}");
+        });
+    }
+}
+
+#[test]
 fn a_segment_that_loses_its_newest_batch_keeps_its_largest_timestamp() {
     with_diverged(async |host, logs, path, headers| {
         let first = || logs[0].partition.with_state(|state| state.segments()[0]);
