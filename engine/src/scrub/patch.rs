@@ -12,6 +12,8 @@
 //!   abort any more.
 //! - A cleaned abort marker no longer says where its transaction began. It is taken if this log is
 //!   cleaned there, too, has no aborted records for it, or knows that offset.
+//! - Another replica may never have had an aborted transaction's first batches, so the earlier start
+//!   counts.
 
 use std::ops::Range;
 
@@ -108,18 +110,21 @@ impl Patch {
             outcome: Outcome::Abort,
             first_offset,
         } = &mut header.format
-            && *first_offset == offset
-            && is_compacted
-            && offset >= log.cleaning.progress.cleaned_to
-            && log.transactions.next_abort(offset, Offset::MAX) == Some(offset)
         {
-            let is_it = |aborted: &Aborted| (aborted.marker, aborted.producer_id) == (offset, header.producer_id);
-            let listed = self.aborted.iter().copied().find(is_it);
-            *first_offset = match hole.header.map(|own| own.format) {
-                Some(PayloadFormat::Marker { first_offset, .. }) => first_offset,
-                _ if self.lists_all && listed.is_none() => offset,
-                _ => listed?.first_offset,
+            let is_it = |aborted: &&Aborted| (aborted.marker, aborted.producer_id) == (offset, header.producer_id);
+            let known = match hole.header.map(|own| own.format) {
+                Some(PayloadFormat::Marker { first_offset, .. }) => Some(first_offset),
+                _ => self.aborted.iter().find(is_it).map(|listed| listed.first_offset),
             };
+            let may_be_cleaned = *first_offset == offset
+                && is_compacted
+                && offset >= log.cleaning.progress.cleaned_to
+                && log.transactions.next_abort(offset, Offset::MAX) == Some(offset);
+            match known {
+                Some(known) => *first_offset = known.min(*first_offset),
+                None if may_be_cleaned && !self.lists_all => return None,
+                None => {}
+            }
         }
         let replaced_below = header.replaced_below().unwrap_or_default();
         if replaced_below > self.committed {

@@ -16,9 +16,10 @@ use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
     compaction::{CompactionConfig, Pass},
     disk::sim::{Fault, SimHost, SimRng},
+    format::batch::{BatchHeader, PayloadFormat},
     host::Host,
     kafka_batch::Outcome,
-    log::{LogConfig, LogState},
+    log::{Aborted, LogConfig, LogState},
     recovery,
     scrub::{Replicas, ScrubError, SoundBatches},
     segment::{index_path, partition_dir},
@@ -376,6 +377,36 @@ fn replicas_that_are_cleaned_differently_repair_each_other_and_keep_their_values
         run.expect("ends");
     }
     assert!(seeds(150).len() == 1 || at_once > 75, "{at_once}");
+}
+
+/// A replica that copied its leader during a pass of the cleaner may never have had the first batches
+/// of an aborted transaction.
+#[test]
+fn a_repaired_abort_marker_covers_all_that_the_index_lists_for_it() {
+    let mut expected = BTreeMap::new();
+    let host = filled(1, 2, async |logs| expected = table(&logs[0]).await);
+    let first_abort = |path: PathBuf| {
+        let bytes = host.contents(&path);
+        let mut headers = (0..bytes.len()).filter_map(|at| BatchHeader::decode(bytes[at..].first_chunk()?).ok());
+        Some((headers.find(|header| Aborted::by(header).is_some())?, path))
+    };
+    let (marker, path) = (files(&host, 0, "segment").into_iter().find_map(first_abort)).expect("an abort");
+    host.flip_bit(&path, marker.segment_position + 20);
+    let run = host.run(async {
+        let logs = open(&host, 2).await;
+        assert_eq!(scrub(&logs[0]).await, BTreeSet::from([marker.base_offset.0]));
+        let begun_later = Others {
+            forge: |copy| {
+                if let PayloadFormat::Marker { first_offset, .. } = &mut copy.batches[0].header.format {
+                    *first_offset += 1;
+                }
+            },
+            ..others(&logs[0], &logs)
+        };
+        assert!(repair(&logs[0], &begun_later).await.is_empty());
+        assert!(table(&logs[0]).await == expected);
+    });
+    run.expect("ends");
 }
 
 #[test]
