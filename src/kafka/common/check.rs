@@ -22,6 +22,7 @@ use millrace_net::kafka::{
 use crate::{
     config::{CleanupPolicy, CompressionType, TimestampType, TopicSettings},
     kafka::{errors::Failure, service::Service},
+    peers::FRAME_MAX,
     shard::context::Context,
 };
 
@@ -34,6 +35,9 @@ const REPACKED_HERE: usize = 64 << 10;
 const REPACKED_HERE_SLOWLY: usize = 4 << 10;
 /// Most records that one error response names.
 const NAMED_MAX: usize = 100;
+/// Largest batch for a partition with followers, bytes. It must fit one frame between nodes, also
+/// after the cleaner has compressed it less well.
+const REPLICATED_MAX: usize = FRAME_MAX - (16 << 20);
 
 /// Why a batch is refused, and for which of its records.
 #[derive(Debug)]
@@ -185,6 +189,23 @@ fn check_size(len: usize, topic: &TopicSettings) -> Result<(), Failure> {
     ))
 }
 
+/// Refuses a batch of `len` bytes that a partition with so many replicas could not replicate.
+///
+/// # Errors
+/// MESSAGE_TOO_LARGE.
+pub(crate) fn fits_followers(len: usize, replicas: usize) -> Result<(), Failure> {
+    if replicas <= 1 || len <= REPLICATED_MAX {
+        return Ok(());
+    }
+    Err(Failure::new(
+        ResponseError::MessageTooLarge,
+        format!(
+            "a batch of {len} bytes is over the {REPLICATED_MAX} that can be replicated, whatever \
+             max.message.bytes says: send smaller ones"
+        ),
+    ))
+}
+
 /// Records with timestamps that the topic does not allow.
 struct OutOfRange {
     now: i64,
@@ -320,4 +341,17 @@ async fn repack(
     let packed = packed.map_err(unpack_failure)?;
     check_size(BATCH_HEADER_LEN + packed.len(), topic)?;
     Ok(kafka_batch::with_records(&batch, to, &packed)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_that_fits_no_frame_is_refused_only_where_it_must_be_replicated() {
+        assert!(fits_followers(240 << 20, 3).is_ok());
+        assert!(fits_followers(FRAME_MAX, 1).is_ok());
+        let refused = fits_followers((240 << 20) + 1, 2).expect_err("too large");
+        assert_eq!(refused.code(), ResponseError::MessageTooLarge.code());
+    }
 }
