@@ -25,7 +25,7 @@ use millrace_net::quic::LinkError;
 use super::{
     Replication,
     calls::CallKind,
-    node_calls::call_node,
+    node_calls::{NodeCallError, call_node},
     services::{Platform, ReceiveFrames, SendFrames},
     slot::Slot,
 };
@@ -268,8 +268,8 @@ async fn to_its_end<T: 'static>(
 
 /// Empties a replica whose log has failed, so that its leader sends it everything, once the
 /// controller has made sure that `leader` leads and that this replica is neither in sync nor
-/// eligible, and will not be before its leader has asked it again. It waits while the leader
-/// knows of damage, because this replica may have the only sound copy.
+/// eligible, and will not be before its leader has asked it again. It waits until the leader
+/// says that it knows of no damage, because this replica may have the only sound copy.
 fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leader: NodeId) {
     let key = slot.key;
     // If the whole shard has failed, so has the disk. After a failed core transfer two checkpoints
@@ -306,22 +306,25 @@ fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leade
     });
 }
 
-/// Whether `leader` says that records which this replica has are damaged there.
+/// Whether records which this replica has may be damaged on `leader`.
 async fn is_needed_for_repair<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, leader: NodeId) -> bool {
     let request = record::encode(&RepairRequest::Damage {
         key: slot.key.into(),
         until: slot.partition.status().log_end,
     });
     let response = call_node(replication, CallKind::Scrub, leader, request.into()).await;
-    let is_needed = response.is_ok_and(|response| response == repair_call::DAMAGED);
-    if is_needed && !slot.is_kept_for_repair.replace(true) {
+    if response.as_deref() == Ok(repair_call::DAMAGED) && !slot.is_kept_for_repair.replace(true) {
         tracing::error!(
             partition = %slot.key, %leader,
             "the log of a follower has failed, and is kept until its leader's damaged records are repaired. If that \
              lasts, the leader's log says why; `millrace topic trim` past the damage ends the wait"
         );
     }
-    is_needed
+    // A leader of an older version repairs nothing.
+    !matches!(
+        response.as_deref(),
+        Ok(repair_call::SOUND) | Err(NodeCallError::OlderVersion)
+    )
 }
 
 /// Deletes the records that the leader has deleted, once the high watermark is there. `outbox`: the

@@ -30,7 +30,7 @@ pub(super) fn serve(node: &Rc<Node>) {
     node.replication.calls.serve_node(CallKind::Scrub, handler);
 }
 
-/// `None` if this node has no such replica, or nothing to report.
+/// `None` if this node has no such replica, or cannot tell yet.
 async fn respond(node: &Rc<Node>, request: &[u8]) -> Option<Vec<u8>> {
     let request: RepairRequest = record::decode(request)
         .inspect_err(|error| tracing::warn!(%error, "another node's request for sound batches is invalid"))
@@ -46,9 +46,10 @@ async fn respond(node: &Rc<Node>, request: &[u8]) -> Option<Vec<u8>> {
                 let sound = engine.sound_batches(&partition, from..until, repair_call::BATCH_BYTES);
                 Some(repair_call::encode_response(&sound.await, skip))
             }
-            RepairRequest::Damage { until, .. } => {
-                partition.is_damaged_below(until).then(|| repair_call::DAMAGED.to_vec())
-            }
+            RepairRequest::Damage { until, .. } => match partition.is_damaged_below(until) {
+                true => Some(repair_call::DAMAGED.to_vec()),
+                false => (node.context.scrubber_stats.get().has_recalled_damage).then(|| repair_call::SOUND.to_vec()),
+            },
         }
     });
     read.await.ok()?

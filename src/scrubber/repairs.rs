@@ -48,6 +48,7 @@ pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
             locate(node, &partition, place.offset()).await;
         }
     }
+    count(context, |stats| stats.has_recalled_damage = true);
     let mut all: BTreeMap<Place, Attempts> = BTreeMap::new();
     let mut handovers: BTreeMap<PartitionKey, Duration> = BTreeMap::new();
     while !context.is_stopping() {

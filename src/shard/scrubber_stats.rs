@@ -1,4 +1,4 @@
-//! What a shard's scrubber has done, for metrics.
+//! What a shard's scrubber has done, for metrics and for other nodes.
 
 /// Totals since the start.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -15,4 +15,6 @@ pub struct ScrubberStats {
     pub repaired_segments: u64,
     /// Damaged index files that were rewritten.
     pub rebuilt_indexes: u64,
+    /// The segments that were damaged before this start have been verified again.
+    pub has_recalled_damage: bool,
 }

@@ -2,6 +2,7 @@
 repair that. The tests of the cluster share it, and build on each other."""
 
 import json
+import os
 import pathlib
 import signal
 import time
@@ -90,6 +91,11 @@ def damage(folder, topic, n, part):
     at = content.index(f"<{topic} {n}>".encode())
     flip(segment, at + 500 if part == PAYLOAD else content.rindex(b"MRB1", 0, at) + 40)
     return segment
+
+
+def place_of(segment):
+    """As the scrubber's file names a segment."""
+    return {"topic": list(bytes.fromhex(segment.parent.parent.name)), "partition": 0, "offset": int(segment.stem)}
 
 
 def metric(port, name):
@@ -277,6 +283,40 @@ def test_without_a_sound_copy_nothing_is_deleted_and_the_damage_is_reported(scru
     assert consume(scrubbed.bootstrap, ["everywhere"])["everywhere"].items() >= records("everywhere").items()
 
 
+def test_a_failed_follower_keeps_the_only_sound_copy_while_its_leader_recalls_its_damage(make_cluster):
+    cluster = make_cluster(settings={RATE: 0, "min.insync.replicas": 1})
+    leader, follower = cluster.node(1), cluster.node(2)
+    config = {"segment.bytes": 16_384, "max.message.bytes": 3_000_000}
+    admin = cluster.admin()
+    admin.create_topics([NewTopic("read", 1, replica_assignment=[TOPICS["read"][0]], config=config)])["read"].result(30)
+    produce(cluster.bootstrap, ["read"])
+    cluster.wait_in_sync("read", 2)
+    stop(cluster)
+    damaged = damage(leader.folder, "read", 5, PAYLOAD)
+    # The leader waits at this pipe for the list of its damaged segments.
+    bookmark = leader.folder / "scrubber-0.json"
+    bookmark.unlink(missing_ok=True)
+    os.mkfifo(bookmark)
+    cluster.start_all()
+    lead(cluster, {"read": 1})
+    cluster.wait_in_sync("read", 2)
+    (segment,) = segments_with(follower.folder, "read", 5)
+    obstacle = segment.with_stem(str(COUNT).zfill(len(segment.stem)))
+    obstacle.mkdir()
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "message.max.bytes": 3_000_000})
+    producer.produce("read", value("large", 1))
+    assert producer.flush(60) == 0
+    cluster.wait_in_sync("read", 1)
+    # The leader asks a failed follower every second.
+    time.sleep(2.5)
+    assert segment.exists() and "it is emptied" not in follower.log_text()
+
+    obstacle.rmdir()
+    bookmark.write_text(json.dumps({"damaged": [place_of(damaged)]}))
+    wait("it is rebuilt", lambda: "it is emptied" in follower.log_text())
+    assert consume(cluster.bootstrap, ["read"])["read"].items() >= records("read").items()
+
+
 def test_a_single_node_remembers_its_place_and_its_damage_until_that_is_trimmed(make_broker):
     (port,) = free_ports(1)
     settings = {"num.partitions": 1, "log.segment.bytes": 16_384, "admin.listen": f"127.0.0.1:{port}"}
@@ -311,7 +351,7 @@ def test_a_pass_keeps_to_its_rate_and_goes_on_after_a_restart(make_broker):
     produce(broker.bootstrap, ["t"])
     assert broker.stop() == 0
     (last,) = segments_with(broker.data_dir, "t", COUNT - 1)
-    place = {"topic": list(bytes.fromhex(last.parent.parent.name)), "partition": 0, "offset": int(last.stem)}
+    place = place_of(last)
     # Later builds must read these fields.
     bookmark = {"pass_began_ms": 1, "pass_ended_ms": 1, "next": place, "damaged": [place]}
     (pathlib.Path(broker.data_dir) / "scrubber-0.json").write_text(json.dumps(bookmark))

@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use millrace::{
     compaction,
     config::{Sources, StaticSettings},
@@ -23,7 +24,7 @@ use millrace::{
         quorum,
     },
     data_dir::power_loss::PowerLoss,
-    replication::{self, Replication, high_watermark_checkpoints},
+    replication::{self, Replication, calls::CallKind, high_watermark_checkpoints},
     router::Router,
     shard::{
         context::{Context, Shared},
@@ -34,6 +35,7 @@ use millrace_cluster::{
     group::GroupMemory,
     metadata::{ConfigResource, Delta, FEATURE_LEVELS, Member, MetadataRecord, NodeId, PartitionImage, Registration},
     raft,
+    replica::repair_call,
 };
 use millrace_engine::{
     PartitionKey, ShardId,
@@ -276,6 +278,8 @@ async fn start(
         .await;
     member::coordinate(&node, registration, &view);
     compaction::start(&broker);
+    // Simulated nodes have no scrubber, and a failed follower waits for its leader's word.
+    (broker.calls).serve_node(CallKind::Scrub, async |_| Bytes::from_static(repair_call::SOUND));
     cluster.set_life(number, Life::Serving(node));
     Ok(())
 }

@@ -37,8 +37,8 @@ pub enum RepairRequest {
         /// Bytes of the first batch that earlier responses have brought.
         skip: u64,
     },
-    /// Whether the replica knows of damaged records. The response is [`DAMAGED`] if so; any other
-    /// means that it does not.
+    /// Whether the replica knows of damaged records. The response is [`DAMAGED`] or [`SOUND`]; any
+    /// other means that it cannot tell yet.
     Damage {
         /// The partition whose replica is asked.
         key: Key,
@@ -49,6 +49,8 @@ pub enum RepairRequest {
 
 /// The response to [`RepairRequest::Damage`] of a damaged replica.
 pub const DAMAGED: &[u8] = &[1];
+/// That of a replica which knows of no damage.
+pub const SOUND: &[u8] = &[2];
 
 /// The response that has these batches, without their first `skip` bytes.
 #[must_use]

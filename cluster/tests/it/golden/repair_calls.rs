@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use millrace_cluster::{
     metadata::record::{decode, encode},
-    replica::repair_call::{Assembly, DAMAGED, RepairRequest, encode_response},
+    replica::repair_call::{Assembly, DAMAGED, RepairRequest, SOUND, encode_response},
 };
 use millrace_engine::{
     Offset, PartitionKey,
@@ -71,9 +71,9 @@ fn damage_calls_8() {
         until: Offset(9),
     };
     check("damage-request-8", &[("Damage", request)], encode, decode);
-    assert_eq!(DAMAGED, [1]);
+    assert_eq!((DAMAGED, SOUND), (&[1][..], &[2][..]));
     // That is how a node responds that has no such replica, or does not know the request.
-    assert_ne!(encode_response(&SoundBatches::default(), 0), DAMAGED);
+    assert!(![DAMAGED, SOUND].contains(&&*encode_response(&SoundBatches::default(), 0)));
 }
 
 #[test]
