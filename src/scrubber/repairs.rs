@@ -28,6 +28,11 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const FAILING: Duration = Duration::from_secs(15);
 /// Least time between two handovers of a partition: the next leader may be damaged, too.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(600);
+/// A segment without a sound copy is read again after this time, and then at growing intervals: a
+/// read error may pass.
+const FIRST_REREAD: Duration = Duration::from_secs(1);
+/// By how much such a segment's time as damaged must grow before the next read.
+const REREAD_FACTOR: u32 = 4;
 /// Time until the same failure is logged again.
 const REMINDER: Duration = Duration::from_secs(3_600);
 
@@ -36,6 +41,7 @@ struct Attempts {
     first: Duration,
     next: Duration,
     pause: Duration,
+    next_reread: Duration,
     /// The last failure that was logged, and when.
     logged: Option<(String, Duration)>,
 }
@@ -126,11 +132,12 @@ async fn announce(node: &Node, partition: &Partition, damaged: &DamagedSegment) 
         first: now,
         next: now,
         pause: RETRY.0,
+        next_reread: now + FIRST_REREAD,
         logged: None,
     }
 }
 
-/// Tries to repair a segment. Returns whether it is repaired.
+/// Tries to repair a segment. Returns whether its damage is gone.
 async fn attempt(
     node: &Node,
     partition: &Rc<Partition>,
@@ -160,6 +167,14 @@ async fn attempt(
         false => None,
     };
     let now = context.host.uptime();
+    if matches!(error, Some(ScrubError::NoSoundCopy { .. })) && now >= attempts.next_reread {
+        attempts.next_reread = attempts.first + (now - attempts.first) * REREAD_FACTOR;
+        locate(node, partition, base).await;
+        if partition.damaged_segment(base).is_none() {
+            tracing::info!(partition = %key, segment = %base, offsets, "a segment is no longer damaged");
+            return true;
+        }
+    }
     let has_written = matches!(error, Some(ScrubError::Storage(_))) && partition.check_healthy().is_ok();
     attempts.next = now + if has_written { RETRY_WRITE } else { attempts.pause };
     attempts.pause = (attempts.pause * 2).min(RETRY.1);

@@ -317,6 +317,22 @@ def test_a_failed_follower_keeps_the_only_sound_copy_while_its_leader_recalls_it
     assert consume(cluster.bootstrap, ["read"])["read"].items() >= records("read").items()
 
 
+def test_damage_that_passes_is_no_longer_reported(make_broker):
+    broker = make_broker(settings={"num.partitions": 1, "log.segment.bytes": 16_384, "cores": 1, RATE: 0})
+    produce(broker.bootstrap, ["t"])
+    assert broker.stop() == 0
+    (segment,) = segments_with(broker.data_dir, "t", 5)
+    sound = segment.read_bytes()
+    damage(broker.data_dir, "t", 5, PAYLOAD)
+    (pathlib.Path(broker.data_dir) / "scrubber-0.json").write_text(json.dumps({"damaged": [place_of(segment)]}))
+    broker.start()
+    wait("a report", lambda: "has a sound copy of offset 5" in broker.log_text())
+    with segment.open("r+b") as file:
+        file.write(sound)
+    wait("its end", lambda: status(broker.bootstrap)[0] == 0)
+    assert consume(broker.bootstrap, ["t"]) == {"t": records("t")}
+
+
 def test_a_single_node_remembers_its_place_and_its_damage_until_that_is_trimmed(make_broker):
     (port,) = free_ports(1)
     settings = {"num.partitions": 1, "log.segment.bytes": 16_384, "admin.listen": f"127.0.0.1:{port}"}
