@@ -103,6 +103,10 @@ def test_dead_letters_need_the_rights_of_what_they_do(make_broker):
     run(broker, "config", "set", "group", "g", f"{TOPIC}=dlq.g")
     assert "Read on all topics" in refusal(f"{COPY}= True")
     grant("read", "--topic", "*")
+    later = ["--user", "ANONYMOUS", "--operation", "read", "--topic", "later.*"]
+    run(broker, "acl", "add", *later, "--deny")
+    assert "Read on all topics" in refusal(f"{COPY}=true")
+    run(broker, "acl", "delete", *later)
     run(broker, "config", "set", "group", "g", f"{COPY}=true")
     grant("read", "--topic", "secret", "--deny")
     assert "Read on all topics" in refusal(f"{TOPIC}=secret")

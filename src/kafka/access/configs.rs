@@ -57,7 +57,7 @@ fn take_failing<T>(resources: &mut Vec<T>, check: impl Fn(&T) -> Result<(), Deni
 /// Judges the changes of one request.
 struct Changes<'a> {
     ask: &'a Ask,
-    /// Finding out takes a look at every topic.
+    /// Finding out takes a look at every topic and ACL.
     reads_all_topics: OnceCell<bool>,
 }
 
@@ -100,7 +100,14 @@ impl<'a> Changes<'a> {
     fn reads_all_topics(&self) -> bool {
         let reads = |name: &str| self.ask.would(Operation::Read, ResourceType::Topic, name);
         let view = self.ask.service.context.view();
-        *(self.reads_all_topics).get_or_init(|| reads("*") && view.image.topics().all(|topic| reads(&topic.name)))
+        // An ACL may name topics that do not exist yet.
+        let of_acls = view
+            .image
+            .acls()
+            .iter()
+            .filter(|acl| acl.resource == ResourceType::Topic);
+        let mut names = (view.image.topics().map(|topic| &topic.name)).chain(of_acls.map(|acl| &acl.name));
+        *(self.reads_all_topics).get_or_init(|| reads("*") && names.all(|name| reads(name)))
     }
 
     /// Makes a change of one dead-letter setting also state the other, as it was judged. Another
