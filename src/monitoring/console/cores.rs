@@ -199,6 +199,7 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, mut query
     }
     let question = Question::Cores {
         visitor: viewer.visitor(),
+        node: console.me.0,
         replicas: if chosen.is_some() {
             REPLICAS_MAX
         } else {

@@ -15,7 +15,12 @@ pub(super) enum Question {
     /// Its load in the last minutes.
     History,
     /// Its cores, with so many of the busiest replicas that the visitor may see.
-    Cores { visitor: Visitor, replicas: usize },
+    /// `node` serves the visitor.
+    Cores {
+        visitor: Visitor,
+        node: i32,
+        replicas: usize,
+    },
     /// For each topic, the sums of the partitions that it leads.
     Topics,
     /// Those sums for one topic, and its replicas of these partitions in ascending order, or of all.

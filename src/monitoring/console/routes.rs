@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_cluster::metadata::NodeId;
 
 use super::{
     context::Console,
@@ -14,7 +15,7 @@ use super::{
     nodes, overview,
     questions::Question,
     records, replicas, security, state, topic, topics, transactions,
-    viewer::{Viewer, Visitor},
+    viewer::{Viewer, Visitor, serves_stranger},
 };
 use crate::{monitoring::monitor::Monitor, replication::calls::CallKind};
 
@@ -85,7 +86,13 @@ async fn respond_with_state(console: &Rc<Console>, question: Question) -> Reply 
         Question::HighWatermarks => replicas::own_high_watermarks(console, &view).await,
         Question::Summary { visitor } => overview::own_summary(console, &Viewer::new(console, visitor, view)).await,
         Question::History => console.history.answer(),
-        Question::Cores { visitor, replicas } => {
+        Question::Cores {
+            mut visitor,
+            node,
+            replicas,
+        } => {
+            visitor.is_locked_out |=
+                visitor.user.is_none() && !serves_stranger(console, &view, NodeId(node), visitor.host);
             cores::own(console, &Viewer::new(console, visitor, view), replicas).await
         }
         Question::Topics => topics::own_sums(console, &view).await,

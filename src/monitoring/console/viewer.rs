@@ -4,7 +4,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use millrace_cluster::{
     access::acl::{CLUSTER, Operation, ResourceType},
-    metadata::TopicImage,
+    metadata::{NodeId, TopicImage},
 };
 use millrace_engine::PartitionKey;
 use serde::{Deserialize, Serialize};
@@ -126,4 +126,19 @@ impl Viewer {
         let may_describe = |topic: &Arc<TopicImage>| self.may(Operation::Describe, ResourceType::Topic, &topic.name);
         !self.is_restricted() || self.view.image.topic_by_id(&key.topic).is_some_and(may_describe)
     }
+}
+
+/// Whether this node would serve a client without a password that is at `host` for the console of `node`.
+/// Listeners are settings of each node.
+pub(super) fn serves_stranger(console: &Console, view: &View, node: NodeId, host: IpAddr) -> bool {
+    let is_on_this_host = host.to_canonical().is_loopback() && shares_host(view, node);
+    let is_reachable = |listener: &IpAddr| is_on_this_host || !listener.is_loopback();
+    node == view.me || console.monitor.clients.open_at.iter().any(is_reachable)
+}
+
+/// Whether another node runs on this host, as far as their addresses tell.
+fn shares_host(view: &View, node: NodeId) -> bool {
+    let host = |node| Some(&view.image.broker(node)?.registration.peers.first()?.host);
+    let is_loopback = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    host(node).is_some_and(|other| host(view.me) == Some(other) || is_loopback(other))
 }

@@ -2,7 +2,6 @@
 
 use std::{
     cmp::Reverse,
-    net::IpAddr,
     ops::Range,
     rc::Rc,
     time::{Duration, Instant},
@@ -34,6 +33,7 @@ use crate::{
         context::Console,
         http::reply::{Failure, Reply, json},
         nodes,
+        viewer::serves_stranger,
     },
     router::by_shard,
     shard::view::View,
@@ -91,9 +91,7 @@ async fn admit(console: &Rc<Console>, view: &View, reader: &Reader, topic: &str)
     if NodeId(reader.node) == view.me {
         return Ok(());
     }
-    let is_on_this_host = reader.host.to_canonical().is_loopback() && shares_host(view, NodeId(reader.node));
-    let is_reachable = |listener: &IpAddr| is_on_this_host || !listener.is_loopback();
-    if reader.user.is_none() && !console.monitor.clients.open_at.iter().any(is_reachable) {
+    if reader.user.is_none() && !serves_stranger(console, view, NodeId(reader.node), reader.host) {
         return Err(Failure::forbidden("its clients must log in, and so must you"));
     }
     let (reader, topic) = (reader.clone(), topic.to_owned());
@@ -105,13 +103,6 @@ async fn admit(console: &Rc<Console>, view: &View, reader: &Reader, topic: &str)
         true => Ok(()),
         false => Err(Failure::forbidden("an ACL must allow you to read this topic")),
     }
-}
-
-/// Whether another node runs on this host, as far as their addresses tell.
-fn shares_host(view: &View, node: NodeId) -> bool {
-    let host = |node| Some(&view.image.broker(node)?.registration.peers.first()?.host);
-    let is_loopback = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    host(node).is_some_and(|other| host(view.me) == Some(other) || is_loopback(other))
 }
 
 /// Asks each shard once for the offsets of its partitions. Those without any go into the answer.
