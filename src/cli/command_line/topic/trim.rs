@@ -111,15 +111,9 @@ pub(super) fn trim(
     }
     let dry_run = mode == Mode::DryRun;
     if !dry_run {
-        let mut done = BTreeMap::new();
-        delete_records(cluster, topic, &starts, &mut done).map_err(|error| match done.is_empty() {
-            true => error,
-            false => {
-                let done = ids(&done.keys().copied().collect::<Vec<_>>());
-                ClientError::Refused(format!("{error}. These partitions are trimmed: {done}"))
-            }
-        })?;
-        starts = done;
+        let mut deletions = Deletions::default();
+        delete_records(cluster, topic, &starts, &mut deletions).map_err(|error| deletions.add_to(error))?;
+        starts = deletions.done;
     }
     let partitions = old.into_iter().map(|(partition, old_start_offset)| Partition {
         partition,
@@ -182,12 +176,38 @@ fn confirm(
     }
 }
 
-/// Notes the new start offsets in `done`, which has all `wanted` partitions after success.
+/// What the leaders have done so far.
+#[derive(Default)]
+struct Deletions {
+    /// The new start offsets.
+    done: BTreeMap<i32, i64>,
+    /// Partitions with a request that may have been carried out.
+    unconfirmed: BTreeSet<i32>,
+}
+
+impl Deletions {
+    /// Makes an error say which partitions have lost records, or may have.
+    fn add_to(&self, error: ClientError) -> ClientError {
+        let done: Vec<i32> = self.done.keys().copied().collect();
+        let unsure: Vec<i32> = (self.unconfirmed.iter().copied().filter(|p| !self.done.contains_key(p))).collect();
+        let lists = [("are", done), ("may be", unsure)]
+            .into_iter()
+            .filter(|(_, some)| !some.is_empty());
+        let sentences: Vec<String> =
+            (lists.map(|(verb, some)| format!("These partitions {verb} trimmed: {}", ids(&some)))).collect();
+        match sentences.is_empty() {
+            true => error,
+            false => ClientError::Refused(format!("{error}. {}", sentences.join(". "))),
+        }
+    }
+}
+
+/// After success all `wanted` partitions are done.
 fn delete_records(
     cluster: &mut Cluster,
     topic: &ByteString,
     wanted: &BTreeMap<i32, i64>,
-    done: &mut BTreeMap<i32, i64>,
+    Deletions { done, unconfirmed }: &mut Deletions,
 ) -> Result<(), ClientError> {
     let progress = Progress::counting(wanted.len(), "partitions trimmed");
     let mut attempts = Attempts::new(PATIENCE);
@@ -202,7 +222,9 @@ fn delete_records(
         }
         for (leader, partitions) in by_leader {
             let request = request(topic, partitions.iter().map(|p| (*p, wanted[p])));
-            let response = match cluster.broker(leader).and_then(|c| c.call(2, &request)) {
+            let called = (cluster.broker(leader))
+                .and_then(|c| c.call(2, &request).inspect_err(|_| unconfirmed.extend(&partitions)));
+            let response = match called {
                 Err(error) if error.passes() => {
                     cluster.disconnect(leader);
                     failure = Some(error);
@@ -213,6 +235,9 @@ fn delete_records(
             let results = || response.topics.iter().flat_map(|t| &t.partitions);
             let trimmed = results().filter(|p| p.error_code == 0);
             done.extend(trimmed.map(|p| (p.partition_index, p.low_watermark)));
+            // A leader deletes first, and then waits for its followers.
+            let interrupted = results().filter(|p| is_passing(p.error_code));
+            unconfirmed.extend(interrupted.map(|p| p.partition_index));
             progress.reach(done.len());
             for result in results() {
                 let about = format!("partition {} of topic {topic}", result.partition_index);
@@ -244,5 +269,24 @@ fn request(topic: &ByteString, offsets: impl Iterator<Item = (i32, i64)>) -> Del
             partitions: partitions.collect(),
         }],
         timeout_ms: TIMEOUT_MS,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_names_the_partitions_that_are_or_may_be_trimmed() {
+        let said = |deletions: Deletions| deletions.add_to(ClientError::Refused("no".into())).to_string();
+        assert_eq!(said(Deletions::default()), "no");
+        let some = Deletions {
+            done: BTreeMap::from([(0, 7)]),
+            unconfirmed: BTreeSet::from([0, 2]),
+        };
+        assert_eq!(
+            said(some),
+            "no. These partitions are trimmed: 0. These partitions may be trimmed: 2"
+        );
     }
 }
