@@ -178,6 +178,8 @@ struct Position {
     offset: Option<i64>,
     /// Only share groups report it: records behind their start offset may be done.
     lag: Option<i64>,
+    /// Why a share group's offset could not be read, or 0.
+    error_code: i16,
 }
 
 impl Group {
@@ -307,7 +309,13 @@ fn assign<'a>(
 fn committed_positions(cluster: &mut Cluster, group: &ByteString) -> Result<ByPartition<Position>, ClientError> {
     let position = |(partition, offset)| {
         let offset = Some(offset);
-        (partition, Position { offset, lag: None })
+        (
+            partition,
+            Position {
+                offset,
+                ..Position::default()
+            },
+        )
     };
     let committed = committed::fetch(cluster, group)?.into_iter();
     let positions = committed.map(|(topic, offsets)| (topic, offsets.into_iter().map(position).collect()));
@@ -340,7 +348,7 @@ fn partitions(
         };
         for (partition, members) in members {
             let position = positions.get(&topic).and_then(|t| t.get(&partition));
-            let Position { offset, lag } = position.copied().unwrap_or_default();
+            let Position { offset, lag, .. } = position.copied().unwrap_or_default();
             let log_end_offset = ends.get(&partition).copied();
             let behind = log_end_offset
                 .zip(offset)

@@ -133,11 +133,18 @@ pub(super) fn start_positions(cluster: &mut Cluster, group: &ByteString) -> Resu
     let mut positions = ByPartition::new();
     for topic in response.into_iter().flat_map(|r| r.groups).flat_map(|g| g.topics) {
         let of_topic: &mut BTreeMap<_, _> = positions.entry(topic.topic_name).or_default();
-        // As with committed offsets, a partition that cannot be asked does not hide the others.
+        // A partition that cannot be asked does not hide the others.
         let known = |number: i64, code: i16| (code == 0 && number >= 0).then_some(number);
         of_topic.extend(topic.partitions.iter().map(|p| {
             let (offset, lag) = (known(p.start_offset, p.error_code), known(p.lag, p.error_code));
-            (p.partition_index, Position { offset, lag })
+            (
+                p.partition_index,
+                Position {
+                    offset,
+                    lag,
+                    error_code: p.error_code,
+                },
+            )
         }));
     }
     Ok(positions)

@@ -20,6 +20,7 @@ use crate::{
     client::{
         ClientError, Cluster, Target,
         committed::{self, code},
+        error::explain,
         offsets::{self, Place},
         tell,
         terminal::escaped,
@@ -184,10 +185,16 @@ fn offsets_of(
     let found = find(cluster, group)?.ok_or_else(|| super::unknown_group(group))?;
     let mut offsets = ByPartition::<i64>::new();
     for (topic, positions) in (found.positions.iter()).filter(|(topic, _)| only.is_none_or(|only| only == *topic)) {
-        for (partition, position) in positions {
-            if let Some(offset) = position.offset
-                && wanted.as_ref().is_none_or(|wanted| wanted.contains(partition))
-            {
+        let is_wanted = |partition: &i32| wanted.as_ref().is_none_or(|wanted| wanted.contains(partition));
+        for (partition, position) in positions.iter().filter(|(partition, _)| is_wanted(partition)) {
+            if position.error_code != 0 {
+                return Err(ClientError::Refused(format!(
+                    "the offset of {about} in partition {partition} of topic {topic} cannot be read, so nothing is \
+                     copied: {}",
+                    explain(position.error_code, None)
+                )));
+            }
+            if let Some(offset) = position.offset {
                 offsets.entry(topic.clone()).or_default().insert(*partition, offset);
             }
         }
