@@ -359,7 +359,8 @@ impl Session {
                 }
             }
         }
-        let is_empty = context.ledger.stats.acquired == acquired_before;
+        // A broker does not look for records while a quota is exceeded.
+        let is_empty = context.ledger.stats.acquired == acquired_before && fetched.throttle_time_ms <= 0;
         self.partitions
             .keys()
             .for_each(|key| context.sources.note_answer(now, key, is_empty));
