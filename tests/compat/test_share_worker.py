@@ -2,9 +2,11 @@
 
 import os
 import signal
+import time
 
 import pytest
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from faults import start_cluster
 from test_command_line import run, start, wait
 from test_examples import example
@@ -76,6 +78,34 @@ def test_a_worker_that_ends_says_if_others_have_partitions(jobs):
         killed.kill()
     worker = start(jobs, "consume", "wide", "--share", "g")
     assert "read 2 of 4 partitions" in worker.communicate(timeout=60)[1] and worker.returncode == 0
+
+
+def test_partitions_whose_state_is_unavailable_do_not_count_as_empty(make_cluster):
+    of_state = {"num.partitions": 3, "replication.factor": 1, "min.isr": 1}
+    cluster = make_cluster(settings=QUICK | {f"share.coordinator.state.topic.{k}": v for k, v in of_state.items()})
+    # So many that each node has the state of some.
+    admin = cluster.admin()
+    admin.create_topics([NewTopic("jobs", 40, replica_assignment=[[1]] * 40)])["jobs"].result(30)
+    assert run(cluster, "consume", "jobs", "--share", "g") == ""
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "acks": 1})
+    for partition in range(40):
+        producer.produce("jobs", str(partition), partition=partition)
+    assert producer.flush(60) == 0
+    # The leader then has to load the state again.
+    run(cluster, "group", "seek", "g", "--topic", "jobs", "--to", "beginning")
+    cluster.node(3).kill()
+    worker = start(cluster, "consume", "jobs", "--share", "g")
+    try:
+        first = os.read(worker.stdout.fileno(), 1).decode()
+        assert "nothing is copied" in run(cluster, "group", "seek", "copy", "--to-group", "g", code=1)
+        # A worker that finds nothing ends after 1.5 s.
+        time.sleep(2)
+        assert worker.poll() is None
+        cluster.node(3).launch().wait_ready()
+        rest = worker.communicate(timeout=60)[0]
+    finally:
+        worker.kill()
+    assert worker.returncode == 0 and sorted(map(int, (first + rest).split())) == list(range(40))
 
 
 def test_the_example_retries_and_makes_dead_letters(make_cluster):

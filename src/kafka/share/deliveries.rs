@@ -87,7 +87,10 @@ fn is_lasting(error: &ShareError) -> bool {
     use BrokerError::{UnknownPartition, UnknownTopicId};
     matches!(
         error,
-        ShareError::NotInitialized | ShareError::NoRoom | ShareError::Partition(UnknownPartition | UnknownTopicId)
+        ShareError::NotInitialized
+            | ShareError::NotReady
+            | ShareError::NoRoom
+            | ShareError::Partition(UnknownPartition | UnknownTopicId)
     )
 }
 

@@ -111,7 +111,7 @@ impl From<ShareError> for Failure {
             ShareError::Unconfirmed => ResponseError::CoordinatorNotAvailable,
             // Java's consumer retries a fetch after these two, and fails at most other codes.
             ShareError::NotInitialized => ResponseError::UnknownTopicOrPartition,
-            ShareError::NoRoom => ResponseError::KafkaStorageError,
+            ShareError::NotReady | ShareError::NoRoom => ResponseError::KafkaStorageError,
         };
         Self::new(code, error.to_string())
     }
@@ -134,6 +134,7 @@ mod tests {
             (AcknowledgeError::NotDelivered { offset }.into(), 42),
             (ShareError::Unconfirmed, 15),
             (ShareError::NotInitialized, 3),
+            (ShareError::NotReady, 56),
             (ShareError::NoRoom, 56),
         ] {
             assert_eq!(Failure::from(error).code(), code);

@@ -167,6 +167,11 @@ impl<P: Platform> SharePartitions<P> {
             }
             context.host.yield_now().await;
         }
+        // An empty response would tell the worker that the queue is empty.
+        if fetching.deliveries.is_empty() && !fetch.wait.is_zero() {
+            let unready = fetching.instances.iter().filter(|one| !one.is_ready());
+            (fetching.deliveries).extend(unready.map(|one| (one.slot.key, Err(ShareError::NotReady))));
+        }
         std::mem::take(&mut fetching.deliveries)
     }
 }

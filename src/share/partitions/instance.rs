@@ -203,6 +203,11 @@ impl<P: Platform> Instance<P> {
         self.look(SharePartition::acquirable)?.filter(|(next, _)| *next < limit)
     }
 
+    /// Whether its state is loaded, and can be stored.
+    pub(super) fn is_ready(&self) -> bool {
+        self.look(SharePartition::is_stalled) == Some(false)
+    }
+
     pub(super) fn line_len(&self) -> usize {
         self.line.borrow().len()
     }

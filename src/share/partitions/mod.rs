@@ -58,6 +58,9 @@ pub enum ShareError {
     /// The acknowledgements were not committed in time. They may still take effect.
     #[error("the share coordinator has not stored the acknowledgements in share.coordinator.write.timeout.ms")]
     Unconfirmed,
+    /// The state is not loaded, or cannot be stored. The partition may have records.
+    #[error("the share partition is waiting for its followers, or for the leader of its state in __share_group_state")]
+    NotReady,
     /// The shard has no memory for another share partition.
     #[error("this core has no memory left for another share partition: raise the broker's `memory`")]
     NoRoom,

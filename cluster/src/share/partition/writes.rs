@@ -46,6 +46,12 @@ impl Writes {
 }
 
 impl SharePartition {
+    /// Whether failing writes keep it from offering new records.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.writes.is_stalled()
+    }
+
     /// The version that has all changes so far.
     #[must_use]
     pub fn version(&self) -> Version {
