@@ -19,7 +19,7 @@ use crate::{
     format::{
         batch::{self, Batch, BatchHeader, RecordKind},
         damage::{self, Damage},
-        layout::{BLOCK, FileHeader, FileKind},
+        layout::{BLOCK, FileHeader, FileKind, MAGIC},
     },
     host::{Host, HostFile, OpenMode},
     journal::{
@@ -46,7 +46,7 @@ pub struct Replay {
 struct Slot {
     path: std::path::PathBuf,
     bytes: Bytes,
-    /// Id of the file; `None` if its header is damaged.
+    /// Id of the file; `None` if its header is damaged or was never written.
     id: Option<Uuid>,
 }
 
@@ -63,6 +63,25 @@ impl Slot {
         let blocks = (BLOCK..self.bytes.len() as u64).step_by(BLOCK as usize);
         blocks.filter_map(|at| self.header_at(at))
     }
+
+    /// Fails if the file's header is damaged. A crash while a file is made may leave zeros there, but
+    /// then it has no group of `incarnation`: the header is flushed before the first is written.
+    fn check_header(&self, incarnation: u64) -> Result<(), StorageError> {
+        if !self.bytes.starts_with(&[0; MAGIC.len()]) {
+            return FileHeader::decode(&self.bytes, FileKind::Journal, &self.path).map(drop);
+        }
+        if self.headers().all(|h| h.incarnation != incarnation) {
+            return Ok(());
+        }
+        Err(StorageError::Corrupt {
+            path: self.path.clone(),
+            position: 0,
+            reason: "the journal file's header is zeroed, and acknowledged records may be in this file alone: restore \
+                     the folder from a backup, or save them with `millrace log export` and then empty the file to \
+                     start with what the segments hold"
+                .into(),
+        })
+    }
 }
 
 /// Reads the groups that `shard` wrote in `incarnation` at or after `from`.
@@ -78,7 +97,7 @@ pub async fn replay<H: Host>(
 ) -> Result<Replay, StorageError> {
     let slots = read_slots(host, dir, &format!("{shard:04}-"), Purpose::Recovery).await?;
     for slot in &slots {
-        FileHeader::decode(&slot.bytes, FileKind::Journal, &slot.path)?;
+        slot.check_header(incarnation)?;
     }
     let mut by_seq: BTreeMap<u64, &Slot> = BTreeMap::new();
     // Position of each group, and up to where it states that the journal was flushed.
@@ -315,8 +334,8 @@ async fn read_slots<H: Host>(host: &H, dir: &Path, prefix: &str, purpose: Purpos
             Purpose::Salvage => damage::read_around(&file, 0, align_up(len, BLOCK) as usize).await,
         };
         let bytes = bytes.map_err(StorageError::io("read", &path))?;
-        // A file whose blocks were not all written once never held a group.
-        if bytes.len() as u64 >= BLOCK && bytes[..8] != [0; 8] {
+        // A shorter file was emptied, or has not been written yet.
+        if bytes.len() as u64 >= BLOCK {
             let header = FileHeader::decode(&bytes, FileKind::Journal, &path);
             slots.push(Slot {
                 path,

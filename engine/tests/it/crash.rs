@@ -232,6 +232,67 @@ fn damage_of_flushed_groups_is_reported_and_never_dropped() {
 }
 
 #[test]
+fn a_zeroed_header_of_a_journal_file_with_records_is_reported() {
+    let host = SimHost::new();
+    host.run(append_some(&host, 10)).expect("ends");
+    let journal = PathBuf::from("/data/journal/0000-0000.journal");
+    // The last range leaves one group of the ten.
+    for zeroed in [8, 512, 4096, 4096 * 10] {
+        let disk = host.after_kill();
+        disk.zero_bytes(&journal, 0..zeroed);
+        match disk.run(recovery::recover(&disk, &config(0, 0), 1)).expect("ends") {
+            Err(StorageError::Corrupt { path, position, .. }) => assert_eq!((&path, position), (&journal, 0)),
+            other => panic!("{zeroed} bytes: {other:?}"),
+        }
+    }
+
+    // A file that was never used holds nothing, and neither does one of an earlier start.
+    let disk = host.after_kill();
+    disk.zero_bytes(&PathBuf::from("/data/journal/0000-0001.journal"), 0..4096);
+    assert_eq!(recover(&disk, 1, "an unused file").partitions[0].log_end(), Offset(10));
+    disk.zero_bytes(&journal, 0..4096);
+    assert_eq!(recover(&disk, 1, "a void file").partitions[0].log_end(), Offset(10));
+}
+
+#[test]
+fn a_cut_while_used_journal_files_are_made_again_is_no_damage() {
+    let used = SimHost::new();
+    used.run(append_some(&used, 40)).expect("ends");
+    for cut in 0.. {
+        let host = used.after_kill();
+        let recovered = recover(&host, 1, "a kill");
+        let resized = ShardConfig {
+            journal_slot_bytes: 32 << 10,
+            journal_slots: 4,
+            ..config(0, recovered.incarnation)
+        };
+        host.inject(Fault::CutAfter(cut));
+        host.run(async {
+            let shard = Shard::open(host.clone(), resized).await.ok()?;
+            shard.add_partition(recovered.partitions.into_iter().next()?, LOG);
+            // Checkpoints count the files while more are added.
+            for _ in 0..4 {
+                shard.flush_all().await.ok()?;
+            }
+            host.sleep(Duration::from_millis(50)).await;
+            Some(())
+        });
+        let after_cuts = (0..8).map(|seed| host.after_power_cut(&mut SimRng::new(seed ^ (cut << 20))));
+        for disk in after_cuts.chain([host.after_kill()]) {
+            let recovered = recover(&disk, 1, format!("cut {cut}"));
+            assert_eq!(recovered.partitions[0].log_end(), Offset(40), "cut {cut}");
+        }
+        if !host.is_cut() {
+            assert_eq!(
+                host.contents(&PathBuf::from("/data/journal/0000-0003.journal")).len(),
+                32 << 10
+            );
+            break;
+        }
+    }
+}
+
+#[test]
 fn damage_of_the_last_group_is_an_unfinished_write() {
     let host = SimHost::new();
     host.run(append_some(&host, 10)).expect("ends");

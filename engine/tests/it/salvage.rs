@@ -1,6 +1,6 @@
 //! What salvage finds in sound and in damaged data folders.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use crate::common::{LOG, append, config, key};
 use millrace_engine::{
@@ -159,6 +159,29 @@ fn a_journal_that_recovery_refuses_still_gives_its_other_groups() {
             from: Offset(25),
             until: Offset(26)
         }]
+    );
+}
+
+/// The journal file that has the last batch of [`folder`].
+fn newest_journal(disk: &SimHost) -> PathBuf {
+    let has_last_batch = |path: &PathBuf| disk.contents(path).windows(64).any(|bytes| bytes == [29; 64]);
+    let mut journals = disk
+        .files()
+        .into_iter()
+        .filter(|path| path.starts_with("/data/journal"));
+    journals.find(has_last_batch).expect("the batch is in no segment yet")
+}
+
+#[test]
+fn a_journal_file_with_a_zeroed_header_is_reported_and_gives_its_groups() {
+    let disk = folder();
+    let journal = newest_journal(&disk);
+    disk.zero_bytes(&journal, 0..4096);
+    let (offsets, damage) = salvage(&disk, 0);
+    assert_eq!(offsets, (0..30).map(Offset).collect::<Vec<_>>());
+    assert!(
+        matches!(&damage[..], [Damage::Bytes { path, position: 0, .. }] if *path == journal),
+        "{damage:?}"
     );
 }
 
