@@ -202,14 +202,17 @@ fn corrupt(slot: &Slot, at: Position, witness: Position) -> StorageError {
 /// # Errors
 /// [`StorageError::Missing`]; any failure of the disk.
 pub fn check_files<H: Host>(host: &H, dir: &Path, shard: ShardId, must_exist: bool) -> Result<(), StorageError> {
+    check_file_count(host, dir, shard, u32::from(must_exist))
+}
+
+/// As [`check_files`], for a journal that is known to have had at least `files`. No file is ever
+/// removed.
+pub(crate) fn check_file_count<H: Host>(host: &H, dir: &Path, shard: ShardId, files: u32) -> Result<(), StorageError> {
     let names = host.list(dir).map_err(StorageError::io("list", dir))?;
-    let last = (names.iter().filter_map(|name| parse_slot_name(name)))
-        .filter_map(|(of, slot)| (of == shard).then_some(slot))
-        .max();
-    let last = match last {
-        Some(last) => last,
-        None if must_exist => 0,
-        None => return Ok(()),
+    let listed =
+        (names.iter().filter_map(|name| parse_slot_name(name))).filter_map(|(of, slot)| (of == shard).then_some(slot));
+    let Some(last) = listed.chain(files.checked_sub(1)).max() else {
+        return Ok(());
     };
     for slot in 0..=last {
         let path = slot_path(dir, shard, slot);

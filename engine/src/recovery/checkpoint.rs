@@ -245,7 +245,8 @@ impl PartitionCheckpoint {
 pub struct Checkpoint {
     replay_seq: u64,
     replay_offset: u64,
-    /// Number of shards of the incarnation; only in a base checkpoint.
+    /// In a base checkpoint, the number of shards of the incarnation. In a shard's, the number of files
+    /// that its journal had; release 0.1 writes 0 there, and ignores what it reads.
     pub shards: u32,
     /// Partitions of all shards (base checkpoint) or of one.
     pub partitions: Vec<PartitionCheckpoint>,
@@ -339,8 +340,8 @@ impl Name {
     }
 }
 
-/// Writes a checkpoint in place of the one of the same name. `replay_from` is for one of a shard,
-/// `shards` for a base checkpoint.
+/// Writes a checkpoint in place of the one of the same name. `replay_from` is for one of a shard.
+/// For `shards` see [`Checkpoint::shards`].
 ///
 /// # Errors
 /// Any failure of the disk; the earlier one is still in place then.
@@ -395,6 +396,14 @@ pub struct Found {
     pub base: Checkpoint,
     /// Later checkpoints, with the number of their shard.
     pub shards: Vec<(ShardId, Checkpoint)>,
+}
+
+impl Found {
+    /// How many files a shard's journal has at least; 0 if the shard has no checkpoint.
+    pub(crate) fn journal_files(&self, shard: ShardId) -> u32 {
+        let of_shard = self.shards.iter().find(|(of, _)| *of == shard);
+        of_shard.map_or(0, |(_, checkpoint)| checkpoint.shards.max(1))
+    }
 }
 
 /// Whether a folder has a base checkpoint.

@@ -148,8 +148,7 @@ async fn recover_once<H: Host>(host: &H, config: &ShardConfig, shards: u32) -> R
         return Err(without_checkpoint(config));
     }
     for shard in replay_from.keys() {
-        let has_checkpointed = found.shards.iter().any(|(s, _)| s == shard);
-        replay::check_files(host, &config.journal_dir(), *shard, has_checkpointed)?;
+        replay::check_file_count(host, &config.journal_dir(), *shard, found.journal_files(*shard))?;
     }
     let mut logs: BTreeMap<PartitionKey, LogState> = BTreeMap::new();
     for partition in found.base.partitions {

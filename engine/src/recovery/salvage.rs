@@ -210,10 +210,10 @@ impl<H: Host> Salvage<H> {
         self.damage.extend(damage);
         let mut covered = Vec::new();
         for (shard, from) in recovery::replay_from(checkpoints) {
-            let has_checkpointed = checkpoints.shards.iter().any(|(s, _)| *s == shard);
             // The first shard has a journal before there is any partition.
-            let must_exist = has_checkpointed || (has_logs && shard == ShardId::FIRST);
-            let replayed = match replay::check_files(&self.host, dir, shard, must_exist) {
+            let files_min = u32::from(has_logs && shard == ShardId::FIRST);
+            let files = checkpoints.journal_files(shard).max(files_min);
+            let replayed = match replay::check_file_count(&self.host, dir, shard, files) {
                 Ok(()) => replay::replay(&self.host, dir, shard, checkpoints.incarnation, from).await,
                 Err(error) => Err(error),
             };

@@ -340,6 +340,15 @@ fn a_folder_with_a_missing_file_is_refused_with_its_name() {
         missing(&|p| p.ends_with("0000-0001.journal")),
         "/data/journal/0000-0001.journal"
     );
+    // No later name shows that these were there.
+    assert_eq!(
+        missing(&|p| p.ends_with("0000-0002.journal")),
+        "/data/journal/0000-0002.journal"
+    );
+    assert_eq!(
+        missing(&|p| p.ends_with(".journal") && !p.ends_with("0000-0000.journal")),
+        "/data/journal/0000-0001.journal"
+    );
     assert_eq!(missing(&|p| p.contains("/checkpoint/")), "/data/checkpoint");
     assert_eq!(missing(&|p| p.ends_with("base.checkpoint")), "/data/checkpoint");
 

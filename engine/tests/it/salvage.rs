@@ -225,6 +225,18 @@ fn journals_and_checkpoints_that_are_gone_are_reported() {
 }
 
 #[test]
+fn the_last_journal_file_is_reported_if_it_is_gone() {
+    let disk = folder();
+    let last = PathBuf::from("/data/journal/0000-0002.journal");
+    disk.run(disk.remove_file(&last)).expect("ends").expect("removed");
+    let (_, damage) = salvage(&disk, 0);
+    assert!(
+        matches!(damage.first(), Some(Damage::Missing { path, .. }) if *path == last),
+        "{damage:?}"
+    );
+}
+
+#[test]
 fn records_missing_at_the_end_of_a_log_are_reported() {
     let lost = |partition: u32, from: i64, until: i64| Damage::Offsets {
         key: key(partition),

@@ -265,7 +265,9 @@ impl<H: Host> Shard<H> {
             shard: inner.config.shard,
         };
         let dir = inner.config.checkpoint_dir();
-        checkpoint::store(&inner.host, &dir, name, replay_from, 0, partitions).await?;
+        // The names of these files are durable, so recovery may insist on them.
+        let journal_files = inner.journal.files() as u32;
+        checkpoint::store(&inner.host, &dir, name, replay_from, journal_files, partitions).await?;
         inner.write_back.set_replay_from(replay_from);
         Ok(())
     }
