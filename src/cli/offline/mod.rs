@@ -1,6 +1,7 @@
 //! `millrace log`: reads the data folder of a stopped broker, and changes nothing in it. Damaged
 //! batches are reported and left out.
 
+mod dump;
 mod export;
 
 use std::{
@@ -15,14 +16,13 @@ use millrace_engine::{
     PartitionKey, StorageError,
     disk::linux::LinuxHost,
     format::batch::{Batch, PayloadFormat},
-    kafka_batch::{self, Outcome, rewrite},
     recovery::salvage::{Damage, Salvage},
     segment::partition_dir,
 };
 use serde::Serialize;
 use thiserror::Error;
 
-use self::export::Files;
+use self::{dump::Dumped, export::Files};
 use crate::{
     cli::{
         output::{Output, show, table},
@@ -185,71 +185,6 @@ impl Found {
         }
         self.compacted += (self.until.abs_diff(batch.header.base_offset.0)).saturating_sub(records);
         self.bytes += u64::from(batch.header.payload_len);
-    }
-}
-
-/// A batch, as `dump` prints it.
-#[derive(Serialize)]
-struct Dumped {
-    base_offset: i64,
-    last_offset: i64,
-    records: i32,
-    leader_epoch: i32,
-    /// ms since 1970.
-    max_timestamp: i64,
-    /// Kafka's attributes: codec in the lowest three bits.
-    attributes: i16,
-    producer_id: i64,
-    producer_epoch: i16,
-    base_sequence: i32,
-    bytes: u32,
-    /// Where it is stored: first offset of the segment, and byte in its file.
-    segment: i64,
-    position: u64,
-    /// 0 unless compaction has rewritten the segment.
-    generation: u32,
-    /// `records`, `commit`, `abort`, or `gap` for batches that compaction has removed.
-    kind: &'static str,
-    transactional: bool,
-    /// Of a marker.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    coordinator_epoch: Option<i32>,
-    /// When its tombstones, or the marker, may be removed; ms since 1970.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    delete_horizon: Option<i64>,
-}
-
-impl Dumped {
-    fn of(batch: &Batch, generation: u32) -> Self {
-        let header = &batch.header;
-        let info = kafka_batch::header(&batch.payload).ok().filter(|_| header.is_kafka());
-        Self {
-            base_offset: header.base_offset.0,
-            last_offset: header.last_offset.0,
-            records: header.record_count,
-            leader_epoch: header.leader_epoch.0,
-            max_timestamp: header.max_timestamp,
-            attributes: header.attributes,
-            producer_id: header.producer_id,
-            producer_epoch: header.producer_epoch,
-            // A marker's stored header has the coordinator's epoch there.
-            base_sequence: info.map_or(header.base_sequence, |info| info.base_sequence),
-            bytes: header.payload_len,
-            segment: header.segment_base.0,
-            position: header.segment_position,
-            generation,
-            kind: match header.format {
-                PayloadFormat::KafkaV2 | PayloadFormat::Metadata => "records",
-                PayloadFormat::Marker { outcome, .. } => match outcome {
-                    Outcome::Commit => "commit",
-                    Outcome::Abort => "abort",
-                },
-                PayloadFormat::Gap => "gap",
-            },
-            transactional: header.is_transactional(),
-            coordinator_epoch: header.coordinator_epoch(),
-            delete_horizon: info.as_ref().and_then(rewrite::delete_horizon),
-        }
     }
 }
 
