@@ -9,6 +9,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from conftest import BINARY
+from transaction_requests import ABORT, COMMIT, OK, Client, Writer
 
 
 def log(command, broker, *arguments):
@@ -77,3 +78,41 @@ def test_a_deleted_topic_is_left_out_beside_the_next_of_its_name(make_broker, tm
     saved, = (tmp_path / "export").glob("*/*")
     assert saved.parent.name == "again-0"
     assert b"of the new topic" in saved.read_bytes() and b"of the deleted topic" not in saved.read_bytes()
+
+
+def test_a_transaction_whose_marker_is_lost_is_named(make_broker, tmp_path):
+    broker = make_broker()
+    client = Client(broker.bootstrap)
+    client.create(2, name="t")
+    aborting, spanning = Writer(client, 2).started(), Writer(client, 2).started()
+    assert [aborting.write("t", 0, "before"), aborting.end(COMMIT), aborting.write("t", 0, "aborted")] == [OK] * 3
+    # The marker of this one survives, and says that the transaction began before the loss.
+    assert spanning.write("t", 0, "spanning") == OK
+    # The abort marker is the last batch of partition 1.
+    assert [aborting.write("t", 1, "aborted"), aborting.end(ABORT), aborting.write("t", 0, "after")] == [OK] * 3
+    assert [aborting.end(COMMIT), spanning.end(COMMIT)] == [OK] * 2
+    assert (client.settled("t", 0), client.settled("t", 1)) == (["before", "spanning", "after"], [])
+    # After another start the journal has no copies of the markers.
+    assert broker.stop() == 0
+    broker.start()
+    assert broker.stop() == 0
+
+    def unknown(done):
+        return [p["unknown_outcomes"] for p in json.loads(done.stdout)]
+
+    assert unknown(log("verify", broker, "--topic", "t", "--output", "json")) == [[], []]
+    for partition in (0, 1):
+        batches = map(json.loads, log("dump", broker, f"t-{partition}").stdout.splitlines())
+        marker, = (batch for batch in batches if batch["kind"] == "abort")
+        segments = pathlib.Path(broker.data_dir).glob(f"logs/*/{partition}/*.segment")
+        segment, = (path for path in segments if b"aborted" in path.read_bytes())
+        stored = bytearray(segment.read_bytes())
+        stored[marker["position"] + 20] ^= 1
+        segment.write_bytes(stored)
+
+    exported = log("export", broker, "--topic", "t", "--to", tmp_path / "export", "--output", "json")
+    assert exported.returncode == 3, exported
+    assert unknown(exported) == [[{"producer_id": aborting.id, "first_offset": offset}] for offset in (2, 0)]
+    verified = log("verify", broker, "--topic", "t")
+    for told in (exported.stderr, verified.stderr):
+        assert "may be aborted" in told and f"producer {aborting.id} from offset 2" in told, told

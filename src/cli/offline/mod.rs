@@ -3,6 +3,7 @@
 
 mod dump;
 mod export;
+mod unknown_outcomes;
 
 use std::{
     io::{self, Write},
@@ -22,7 +23,11 @@ use millrace_engine::{
 use serde::Serialize;
 use thiserror::Error;
 
-use self::{dump::Dumped, export::Files};
+use self::{
+    dump::Dumped,
+    export::Files,
+    unknown_outcomes::{Tracker, UnknownOutcome},
+};
 use crate::{
     cli::{
         output::{Output, show, table},
@@ -131,7 +136,7 @@ pub struct Read {
     pub text: String,
     /// What could not be read and was left out.
     pub damage: Vec<Damage>,
-    /// What else was left out, or may be there without belonging to the node.
+    /// What else was left out, or may be there without belonging to the node or being committed.
     pub note: Option<String>,
     /// Names of the partitions, such as `orders-3`, as far as the metadata has them.
     pub names: Vec<(String, PartitionKey)>,
@@ -172,6 +177,8 @@ struct Found {
     markers: u64,
     /// Offsets whose records compaction has removed.
     compacted: u64,
+    /// Transactions whose marker may be among lost offsets.
+    unknown_outcomes: Vec<UnknownOutcome>,
 }
 
 impl Found {
@@ -258,7 +265,7 @@ where
             text,
             names: reader.partitions(),
             damage: reader.damage,
-            note: reader.note,
+            note: (!reader.notes.is_empty()).then(|| reader.notes.join("; ")),
         })
     };
     millrace_runtime::block_on(reading).map_err(|e| OfflineError::Executor(e.to_string()))?
@@ -272,7 +279,7 @@ struct Reader {
     /// Partitions of which the node has a replica; all that were found if that is not certain.
     partitions: Vec<PartitionKey>,
     damage: Vec<Damage>,
-    note: Option<String>,
+    notes: Vec<String>,
 }
 
 impl Reader {
@@ -329,13 +336,13 @@ impl Reader {
         };
         let losses = (salvage.memory_losses().iter())
             .map(|reason| format!("topics with durability=memory may lack their last records: {reason}"));
-        let note = note.into_iter().chain(losses).reduce(|a, b| format!("{a}; {b}"));
+        let notes = note.into_iter().chain(losses).collect();
         Ok(Self {
             salvage,
             images,
             partitions,
             damage,
-            note,
+            notes,
         })
     }
 
@@ -377,9 +384,12 @@ impl Reader {
                 bytes: 0,
                 markers: 0,
                 compacted: 0,
+                unknown_outcomes: Vec::new(),
             };
+            let mut transactions = Tracker::default();
             let damage = self.salvage.visit(key, |batch| {
                 found.note(batch);
+                transactions.note(&batch.header);
                 bytes += u64::from(batch.header.payload_len);
                 if bytes - shown >= PROGRESS_BYTES {
                     shown = bytes;
@@ -387,7 +397,11 @@ impl Reader {
                 }
                 files.as_mut().map_or(Ok(()), |files| files.write(batch))
             });
-            self.damage.extend(damage.await?);
+            let damage = damage.await?;
+            found.unknown_outcomes = transactions.finish(&damage);
+            let warning = unknown_outcomes::describe(&found.partition, &found.unknown_outcomes);
+            self.notes.extend(warning);
+            self.damage.extend(damage);
             if let Some(mut files) = files {
                 files.close()?;
             }
