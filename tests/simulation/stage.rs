@@ -72,6 +72,13 @@ impl Stage {
         self.step_until("all replicas are in sync", World::is_restored)
     }
 
+    /// Has a node commit these records of the metadata.
+    pub(crate) fn apply(&mut self, node: usize, records: Vec<MetadataRecord>) -> Result<(), String> {
+        let member = self.world.cluster.serving(node).ok_or("the node is down")?;
+        self.world.admin.apply(&member, records);
+        self.step_until("the metadata changes", |world| world.admin.is_idle())
+    }
+
     /// Tells the clients to begin nothing new, and waits until they have ended.
     pub(crate) fn close(&mut self) -> Result<(), String> {
         let wire = Rc::clone(&self.wire);

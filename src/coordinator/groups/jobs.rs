@@ -1,7 +1,7 @@
 //! Runs what the state machine asks for and cannot do itself: large assignments and patterns on a
 //! helper thread, and the calls that create and delete the state of share partitions.
 
-use std::{cell::OnceCell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::{cell::OnceCell, collections::BTreeMap, rc::Rc, task::Poll, time::Duration};
 
 use futures_lite::future;
 use millrace_cluster::{
@@ -22,7 +22,7 @@ use crate::{
     share::store::Store,
 };
 
-/// Time between two checks, during calls, that this node is still the coordinator.
+/// Longest time between two checks, during calls, that this node is still the coordinator.
 const LEADERSHIP_CHECK: Duration = Duration::from_millis(50);
 
 /// The partitions whose calls have failed.
@@ -96,18 +96,13 @@ impl<P: Platform> Jobs<P> {
             let results = (work.delete.iter().zip(deleted))
                 .chain(work.initialize.iter().map(|(key, _)| key).zip(initialized))
                 .chain(resets.iter().map(|(key, _)| key).zip(reset));
-            Ok(results
+            results
                 .filter_map(|(key, result)| Some((*key, result.err()?)))
-                .collect())
+                .collect()
         };
-        // The store repeats calls for seconds. By then the next coordinator may have made new state.
-        let deposed = async {
-            while groups.check_active().is_ok() {
-                host.sleep(LEADERSHIP_CHECK).await;
-            }
-            Err(GroupError::NotCoordinator)
-        };
-        let failures: Failures = future::or(deposed, calls).await?;
+        // The store repeats calls for seconds, and replaces the state of whichever epoch it then
+        // reads. That must not be one that the next coordinator has made.
+        let failures: Failures = while_coordinator(host, groups, calls).await?;
         if let Some((partition, error)) = failures.first_key_value()
             && let Some(before) = self.failed.note()
         {
@@ -115,6 +110,27 @@ impl<P: Platform> Jobs<P> {
         }
         Ok(failures)
     }
+}
+
+/// Runs `task` as long as no other node can have taken over. That is checked before each of its
+/// steps, because after a pause a response may be ready before any timer.
+async fn while_coordinator<P: Platform, T>(
+    host: &P::Host,
+    groups: &Groups<P>,
+    task: impl Future<Output = T>,
+) -> Result<T, GroupError> {
+    let deposed = future::poll_fn(
+        |_| match groups.check_active().and_then(|()| groups.check_not_deposed()) {
+            Ok(()) => Poll::Pending,
+            Err(_) => Poll::Ready(Err(GroupError::NotCoordinator)),
+        },
+    );
+    let wake_for_checks = async {
+        loop {
+            host.sleep(LEADERSHIP_CHECK).await;
+        }
+    };
+    future::or(deposed, future::or(async { Ok(task.await) }, wake_for_checks)).await
 }
 
 /// Runs `job` on a helper thread when it has the `turn`, and hands the state its result.

@@ -172,7 +172,10 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     }
 
     /// Fails if another node may have taken over without this one's knowledge.
-    pub(super) fn check_not_deposed(&self) -> Result<(), Unavailable> {
+    ///
+    /// # Errors
+    /// [`Unavailable::NotCoordinator`].
+    pub fn check_not_deposed(&self) -> Result<(), Unavailable> {
         let slot = self.replication.slot(&self.key).ok_or(Unavailable::NotCoordinator)?;
         (slot.check_not_deposed(&self.replication)).map_err(|_| Unavailable::NotCoordinator)
     }

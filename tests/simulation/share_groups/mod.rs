@@ -17,9 +17,12 @@
 //! brokers. Every record was accepted, rejected or delivered as often as allowed. The last two
 //! kinds have a dead letter, and no others do. After AlterShareGroupOffsets records come from the
 //! new offset.
+//!
+//! `scripted.rs` has faults that need an exact order of events.
 
 mod ledger;
 mod producers;
+mod scripted;
 mod worker;
 
 use std::{cell::RefCell, rc::Rc};

@@ -54,9 +54,7 @@ impl Bench {
     }
 
     fn apply(&mut self, records: Vec<MetadataRecord>) {
-        let world = &self.0.world;
-        world.admin.apply(&world.cluster.serving(0).expect("it is up"), records);
-        (self.0.step_until("the metadata changes", |world| world.admin.is_idle())).expect("the quorum is up");
+        self.0.apply(0, records).expect("the quorum is up");
     }
 
     fn records(&mut self, log: PartitionKey) -> Vec<NewRecord> {

@@ -1,0 +1,222 @@
+//! Single histories in which a node's metadata is out of date, or an operator's change fails halfway.
+
+use std::{rc::Rc, time::Duration};
+
+use millrace::share::partitions::Fetch;
+use millrace_cluster::{
+    group::modern::Heartbeat,
+    metadata::{ConfigResource, MetadataRecord, NodeId, PartitionImage},
+    share::partition::{Acknowledgement, Holder, Verdict},
+};
+use millrace_engine::{
+    Offset, PartitionKey,
+    host::Host,
+    kafka_batch::{self, NewRecord},
+};
+
+use super::{COORDINATOR, GROUPS, worker::fetch_request};
+use crate::{
+    cluster::{Member, NODES},
+    coordinator_faults::{OFFSETS, SHARE_STATE, internal_topics},
+    heartbeats, logs,
+    node::{self, TOPIC, TOPIC_NAME, key},
+    stage::Stage,
+    wire::To,
+    world::RECOVERY_MS,
+};
+
+const GROUP: &str = GROUPS[0];
+const HOLDER: Holder = Holder(1);
+const GROUP_LOG: PartitionKey = PartitionKey {
+    topic: OFFSETS,
+    partition: 0,
+};
+
+fn state_log(partition: u32) -> PartitionKey {
+    PartitionKey {
+        topic: SHARE_STATE,
+        partition,
+    }
+}
+
+fn begin_at_earliest() -> Vec<MetadataRecord> {
+    let group = ConfigResource::Group(GROUP.into());
+    vec![node::setting(group, "share.auto.offset.reset", "earliest")]
+}
+
+/// Three healthy brokers. A node that is cut off from the quorum's leader gets no metadata, and can
+/// still call the third.
+struct Script {
+    stage: Stage,
+    quorum_leader: usize,
+    stale: usize,
+    third: usize,
+}
+
+impl Script {
+    fn new(state_partitions: u32) -> Self {
+        let mut stage = Stage::new(1, internal_topics(1, state_partitions));
+        stage.heal().expect("the brokers start");
+        let member = stage.world.cluster.serving(0).expect("it is up");
+        let leader = member.coordinator().controller.quorum.with(|quorum| quorum.leader());
+        let quorum_leader = leader.expect("the brokers have registered").0 as usize;
+        Self {
+            stage,
+            quorum_leader,
+            stale: (quorum_leader + 1) % NODES,
+            third: (quorum_leader + 2) % NODES,
+        }
+    }
+
+    fn member(&self, node: usize) -> Member {
+        self.stage.world.cluster.serving(node).expect("it is up")
+    }
+
+    fn wait(&mut self, ms: i64) {
+        self.stage.step_for(ms).expect("no violation");
+    }
+
+    fn at<T: 'static>(&mut self, node: usize, task: impl AsyncFnOnce(Member) -> T + 'static) -> T {
+        let (member, (respond, response)) = (self.member(node), flume::bounded(1));
+        (member.context.host.clone()).spawn(async move { drop(respond.send(task(member).await)) });
+        (self.stage.step_until("a node responds", |_| !response.is_empty())).expect("it responds");
+        response.recv().expect("it has responded")
+    }
+
+    fn apply(&mut self, records: Vec<MetadataRecord>) {
+        self.stage.apply(self.quorum_leader, records).expect("the quorum is up");
+    }
+
+    fn partition(&self, key: PartitionKey) -> PartitionImage {
+        let image = self.stage.world.cluster.image();
+        image.partition(&key.topic, key.partition).expect("it exists").clone()
+    }
+
+    fn set_leader(&mut self, key: PartitionKey, leader: Option<usize>) {
+        let before = self.partition(key);
+        self.apply(vec![MetadataRecord::Partition {
+            topic: key.topic.into_bytes(),
+            partition: key.partition,
+            state: PartitionImage {
+                leader: leader.map(|node| NodeId(node as i32)),
+                leader_epoch: before.leader_epoch.next(),
+                partition_epoch: before.partition_epoch + 1,
+                ..before
+            },
+        }]);
+        self.wait(100);
+    }
+
+    /// Cuts the stale node off from another one, or ends that.
+    fn set_cut(&self, from: usize, is_cut: bool) {
+        let ms = if is_cut { RECOVERY_MS } else { 0 };
+        self.stage.world.cluster.network.cut_for(self.stale, from, ms);
+    }
+
+    /// A worker joins, waits for its assignment, and leaves.
+    fn join_and_leave(&mut self) {
+        let wire = Rc::clone(&self.stage.wire);
+        let worker = async move {
+            let mut heartbeat = Heartbeat {
+                is_share: true,
+                group: GROUP.into(),
+                member_id: "worker".into(),
+                topics: Some(vec![TOPIC_NAME.into()]),
+                ..Heartbeat::default()
+            };
+            while heartbeat.member_epoch >= 0 {
+                if let Some(Ok(response)) = heartbeats::send(&wire, COORDINATOR, heartbeat.clone()).await {
+                    let is_assigned = response.assignment.is_some_and(|assignment| !assignment.is_empty());
+                    heartbeat.member_epoch = if is_assigned { -1 } else { response.member_epoch };
+                }
+                wire.sleep(20).await;
+            }
+            let leader = wire.cluster.leader(GROUP_LOG).expect("it has responded");
+            let to = To::Node(leader.context.shared.node_id.0 as usize);
+            assert!(matches!(heartbeats::send(&wire, to, heartbeat).await, Some(Ok(_))));
+        };
+        self.stage.finish("a worker is assigned", worker).expect("it is");
+    }
+
+    fn produce(&mut self, node: usize) {
+        let record = NewRecord {
+            key: None,
+            value: Some("job".into()),
+            timestamp: 0,
+        };
+        let batch = kafka_batch::build(&[record], (-1, -1, -1));
+        (self.at(node, async |member| logs::append(member, key(0), batch).await)).expect("it leads");
+    }
+
+    /// The offset of the record that a fetch acquires within so many ms.
+    fn fetch(&mut self, node: usize, wait_ms: u64) -> Option<Offset> {
+        let fetch = Fetch {
+            wait: Duration::from_millis(wait_ms),
+            ..fetch_request(0, HOLDER, &[key(0)], 1)
+        };
+        let mut deliveries = self.at(node, async move |member| {
+            member.shares.fetch(&fetch, &Default::default()).await
+        });
+        Some(deliveries.pop()?.1.ok()?.acquired[0].offsets.start)
+    }
+
+    /// Whether the acknowledgement is confirmed.
+    fn accept(&mut self, node: usize, offset: Offset) -> bool {
+        let accepted = [Acknowledgement {
+            offsets: offset..offset + 1,
+            verdict: Verdict::Accept,
+        }];
+        self.at(node, async move |member| {
+            member
+                .shares
+                .acknowledge(GROUP, key(0), HOLDER, &accepted)
+                .await
+                .is_ok()
+        })
+    }
+
+    fn stored_start(&mut self, key: PartitionKey) -> Option<i64> {
+        let mut summaries = self.at(self.third, async move |member| {
+            member.share_store.summaries(GROUP, &[key]).await
+        });
+        summaries.remove(0).expect("its coordinator is up")?.start_offset
+    }
+}
+
+/// Whether the deletion succeeds.
+async fn delete_offsets(member: Member) -> bool {
+    let groups = &member.coordinator().groups;
+    groups
+        .delete_share_offsets(&member.replication, GROUP, vec![TOPIC])
+        .await
+        == Ok(vec![Ok(())])
+}
+
+#[test]
+fn a_deposed_coordinator_does_not_delete_the_state_that_its_successor_has_made() {
+    let mut script = Script::new(1);
+    let (stale, third) = (script.stale, script.third);
+    script.apply(begin_at_earliest());
+    script.set_leader(GROUP_LOG, Some(stale));
+    script.set_leader(state_log(0), Some(third));
+    script.set_leader(key(0), Some(third));
+    script.join_and_leave();
+    script.produce(third);
+
+    // It is cut off once the deletion is in its log, and before any state is deleted.
+    let coordinator = script.member(stale);
+    let log = coordinator.context.engine.partition(&GROUP_LOG).expect("it leads");
+    let before = log.status().log_end;
+    (coordinator.context.host.clone()).spawn(async move { _ = delete_offsets(coordinator).await });
+    let is_recorded = |_: &_| log.status().high_watermark > before;
+    (script.stage.step_until("the deletion is recorded", is_recorded)).expect("it is");
+    script.set_cut(script.quorum_leader, true);
+    script.set_cut(third, true);
+
+    script.join_and_leave();
+    assert_eq!(script.fetch(third, 1_000), Some(Offset(0)));
+    assert!(script.accept(third, Offset(0)));
+    script.set_cut(third, false);
+    script.wait(1_000);
+    assert_eq!(script.stored_start(key(0)), Some(1));
+}
