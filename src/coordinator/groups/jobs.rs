@@ -1,7 +1,13 @@
 //! Runs what the state machine asks for and cannot do itself: large assignments and patterns on a
 //! helper thread, and the calls that create and delete the state of share partitions.
 
-use std::{cell::OnceCell, collections::BTreeMap, rc::Rc, task::Poll, time::Duration};
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    task::Poll,
+    time::Duration,
+};
 
 use futures_lite::future;
 use millrace_cluster::{
@@ -27,6 +33,12 @@ const LEADERSHIP_CHECK: Duration = Duration::from_millis(50);
 
 /// The partitions whose calls have failed.
 pub(super) type Failures = BTreeMap<PartitionKey, StateError>;
+
+/// The error of the first partition of `topic` that has one.
+pub(super) fn first_failure(failures: &Failures, topic: Uuid) -> Option<&StateError> {
+    let (key, error) = failures.range(PartitionKey { topic, partition: 0 }..).next()?;
+    (key.topic == topic).then_some(error)
+}
 
 /// The jobs of all groups of a shard. A group has one of each kind at a time.
 pub(super) struct Jobs<P: Platform> {
@@ -102,11 +114,18 @@ impl<P: Platform> Jobs<P> {
         };
         // The store repeats calls for seconds, and replaces the state of whichever epoch it then
         // reads. That must not be one that the next coordinator has made.
-        let failures: Failures = while_coordinator(host, groups, calls).await?;
+        let mut failures: Failures = while_coordinator(host, groups, calls).await?;
         if let Some((partition, error)) = failures.first_key_value()
             && let Some(before) = self.failed.note()
         {
             tracing::warn!(group, %partition, %error, before, "cannot create or delete the state of a share partition");
+        }
+        // After any failure in a topic its deletion is repeated, which undoes all its resets.
+        let deleted: BTreeSet<Uuid> = work.delete.iter().map(|key| key.topic).collect();
+        for (key, _) in resets.iter().filter(|(key, _)| deleted.contains(&key.topic)) {
+            if let Some(error) = first_failure(&failures, key.topic).cloned() {
+                failures.entry(*key).or_insert(error);
+            }
         }
         Ok(failures)
     }

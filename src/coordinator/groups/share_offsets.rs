@@ -77,13 +77,10 @@ impl<P: Platform> GroupsDriver<P> {
         let with_state: HashSet<Uuid> = with_state.into_iter().map(|(id, _)| id).collect();
         let (user, change) = (NO_USER.into(), ShareChange::Delete(topics.clone()));
         let failures = (self.change_share_state(replication, &user, group, change, Vec::new())).await?;
-        let result = |topic: Uuid| {
-            let first = failures.range(PartitionKey { topic, partition: 0 }..).next();
-            match first.filter(|(key, _)| key.topic == topic) {
-                Some((_, error)) => Err(error.clone()),
-                None if with_state.contains(&topic) => Ok(()),
-                None => Err(StateError::NotInitialized),
-            }
+        let result = |topic: Uuid| match jobs::first_failure(&failures, topic) {
+            Some(error) => Err(error.clone()),
+            None if with_state.contains(&topic) => Ok(()),
+            None => Err(StateError::NotInitialized),
         };
         Ok(topics.into_iter().map(result).collect())
     }

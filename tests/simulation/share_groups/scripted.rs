@@ -6,7 +6,10 @@ use millrace::share::partitions::Fetch;
 use millrace_cluster::{
     group::modern::Heartbeat,
     metadata::{ConfigResource, MetadataRecord, NodeId, PartitionImage},
-    share::partition::{Acknowledgement, Holder, Verdict},
+    share::{
+        partition::{Acknowledgement, Holder, Verdict},
+        state::ShareKey,
+    },
 };
 use millrace_engine::{
     Offset, PartitionKey,
@@ -19,7 +22,7 @@ use crate::{
     cluster::{Member, NODES},
     coordinator_faults::{OFFSETS, SHARE_STATE, internal_topics},
     heartbeats, logs,
-    node::{self, TOPIC, TOPIC_NAME, key},
+    node::{self, PARTITIONS, TOPIC, TOPIC_NAME, key},
     stage::Stage,
     wire::To,
     world::RECOVERY_MS,
@@ -175,6 +178,16 @@ impl Script {
         })
     }
 
+    /// Whether each partition's seek succeeds.
+    fn seek(&mut self, node: usize, starts: &[(PartitionKey, i64)]) -> Vec<bool> {
+        let starts = starts.iter().map(|(key, start)| (*key, Offset(*start))).collect();
+        let results = self.at(node, async |member| {
+            let (groups, user) = (&member.coordinator().groups, "User:ANONYMOUS".into());
+            (groups.alter_share_offsets(&member.replication, &user, GROUP, starts)).await
+        });
+        results.expect("it coordinates").iter().map(Result::is_ok).collect()
+    }
+
     fn stored_start(&mut self, key: PartitionKey) -> Option<i64> {
         let mut summaries = self.at(self.third, async move |member| {
             member.share_store.summaries(GROUP, &[key]).await
@@ -219,4 +232,28 @@ fn a_deposed_coordinator_does_not_delete_the_state_that_its_successor_has_made()
     script.set_cut(third, false);
     script.wait(1_000);
     assert_eq!(script.stored_start(key(0)), Some(1));
+}
+
+#[test]
+fn a_seek_does_not_succeed_while_a_failed_deletion_would_undo_it() {
+    let mut script = Script::new(2);
+    let node = script.third;
+    script.set_leader(GROUP_LOG, Some(node));
+    script.join_and_leave();
+    let place = |index| ShareKey::new(GROUP, key(index)).place(2);
+    let other = (1..PARTITIONS).find(|index| place(*index) != place(0));
+    let other = other.expect("the states have two coordinators");
+
+    script.set_leader(state_log(place(other)), None);
+    assert!(!script.at(node, delete_offsets));
+    assert_eq!(script.seek(node, &[(key(0), 0)]), [false]);
+
+    // The deletion is also repeated if its own calls succeed, and another call for the topic fails.
+    script.set_leader(state_log(place(other)), Some(node));
+    assert_eq!(script.seek(node, &[(key(0), 0), (key(other), -1)]), [false, false]);
+
+    assert_eq!(script.seek(node, &[(key(0), 0)]), [true]);
+    script.join_and_leave();
+    assert_eq!(script.stored_start(key(0)), Some(0));
+    assert_eq!(script.seek(node, &[(key(0), 0), (key(other), -1)]), [true, false]);
 }
