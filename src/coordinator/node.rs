@@ -39,7 +39,7 @@ use crate::{
     share::{
         dead_letters::DeadLetters,
         partitions::SharePartitions,
-        store::{Store, TopicCreator},
+        store::{self, Store, TopicCreator},
     },
 };
 
@@ -233,6 +233,12 @@ impl<P: NodePlatform> Metadata for Handle<P> {
 impl<P: NodePlatform> TopicCreator for Handle<P> {
     fn create(&self, topic: NewTopic) -> BoxedLocal<Result<(), BrokerError>> {
         self.create_internal(topic)
+    }
+}
+
+impl<P: NodePlatform> store::Metadata for Handle<P> {
+    fn catch_up(&self) -> BoxedLocal<bool> {
+        Metadata::catch_up(self)
     }
 }
 

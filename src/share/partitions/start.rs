@@ -29,6 +29,9 @@ pub(super) async fn find<P: Platform>(shares: &SharePartitions<P>, of: &Instance
         looked.map(|looked| looked.offset)
     };
     let latest = look_up(Lookup::Latest).await?;
+    // Another node may have just confirmed a change of the setting. The end is looked up first, so
+    // that records which arrive during this wait are not skipped.
+    shares.store.catch_up().await?;
     match context.group_settings(&of.group).share.auto_offset_reset {
         OffsetReset::Latest => Ok(latest),
         OffsetReset::Earliest => look_up(Lookup::Earliest).await,

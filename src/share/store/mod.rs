@@ -29,7 +29,7 @@ use millrace_engine::{
 };
 
 use crate::{
-    error::BrokerError,
+    error::{BrokerError, MetadataError},
     replication::{
         Replication,
         calls::{self, CallError, CallKind},
@@ -51,10 +51,17 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// whose response was lost.
 const REPLACE_ATTEMPTS: usize = 3;
 
-/// What share groups need of the controller.
+/// Creates the topics that share groups need.
 pub trait TopicCreator {
     /// Creates a topic unless it exists, with fewer replicas if there are fewer brokers.
     fn create(&self, topic: NewTopic) -> BoxedLocal<Result<(), BrokerError>>;
+}
+
+/// What the store needs of the controller.
+pub trait Metadata: TopicCreator {
+    /// Waits until every shard has all metadata that was committed before the call. False if the
+    /// quorum does not answer in time.
+    fn catch_up(&self) -> BoxedLocal<bool>;
 }
 
 type Forget = Box<dyn Fn(&str, PartitionKey)>;
@@ -62,7 +69,7 @@ type Forget = Box<dyn Fn(&str, PartitionKey)>;
 /// A shard's way to the state of all share partitions.
 pub struct Store<P: Platform = LinuxQuic> {
     replication: Rc<Replication<P>>,
-    creator: Box<dyn TopicCreator>,
+    metadata: Box<dyn Metadata>,
     creating: Rc<Budget>,
     forget: OnceCell<Forget>,
 }
@@ -103,10 +110,10 @@ fn unexpected() -> StateError {
 impl<P: Platform> Store<P> {
     /// Serves the calls to this shard's partitions from now on.
     #[must_use]
-    pub fn new(replication: &Rc<Replication<P>>, creator: impl TopicCreator + 'static) -> Rc<Self> {
+    pub fn new(replication: &Rc<Replication<P>>, metadata: impl Metadata + 'static) -> Rc<Self> {
         let store = Rc::new(Self {
             replication: Rc::clone(replication),
-            creator: Box::new(creator),
+            metadata: Box::new(metadata),
             creating: Budget::new(1),
             forget: OnceCell::new(),
         });
@@ -125,6 +132,15 @@ impl<P: Platform> Store<P> {
     pub fn on_reset(&self, forget: impl Fn(&str, PartitionKey) + 'static) {
         let first = self.forget.set(Box::new(forget));
         assert!(first.is_ok(), "a shard has one cache of share state");
+    }
+
+    /// Waits until this shard has all metadata that was committed before the call.
+    ///
+    /// # Errors
+    /// [`MetadataError::NoQuorum`].
+    pub async fn catch_up(&self) -> Result<(), MetadataError> {
+        let has_all = self.metadata.catch_up().await;
+        has_all.then_some(()).ok_or(MetadataError::NoQuorum)
     }
 
     /// Reads a state for the partition's leader, and fences earlier leaders.
@@ -235,7 +251,7 @@ impl<P: Platform> Store<P> {
         check_enabled(&context.view().image)?;
         let _turn = self.creating.acquire(1).await;
         if context.view().image.topic(SHARE_STATE_TOPIC).is_none() {
-            let created = self.creator.create(SHARE_STATE.new_topic(&context.settings())).await;
+            let created = self.metadata.create(SHARE_STATE.new_topic(&context.settings())).await;
             created
                 .map_err(|error| StateError::unavailable(format_args!("cannot create {SHARE_STATE_TOPIC}: {error}")))?;
         }

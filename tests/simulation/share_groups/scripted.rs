@@ -257,3 +257,20 @@ fn a_seek_does_not_succeed_while_a_failed_deletion_would_undo_it() {
     assert_eq!(script.stored_start(key(0)), Some(0));
     assert_eq!(script.seek(node, &[(key(0), 0), (key(other), -1)]), [true, false]);
 }
+
+#[test]
+fn a_new_group_begins_by_its_latest_setting_although_the_leader_lags() {
+    let mut script = Script::new(1);
+    let stale = script.stale;
+    script.set_leader(state_log(0), Some(script.third));
+    script.set_leader(key(0), Some(stale));
+    script.join_and_leave();
+    script.produce(stale);
+
+    script.set_cut(script.quorum_leader, true);
+    script.apply(begin_at_earliest());
+    assert_eq!(script.fetch(stale, 80), None);
+    script.stage.heal().expect("the node catches up");
+    let leader = script.partition(key(0)).leader.expect("all are in sync");
+    assert_eq!(script.fetch(leader.0 as usize, 2_000), Some(Offset(0)));
+}
