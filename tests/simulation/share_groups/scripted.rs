@@ -4,6 +4,7 @@ use std::{rc::Rc, time::Duration};
 
 use millrace::share::partitions::Fetch;
 use millrace_cluster::{
+    controller::reassign::{self, Reassignment},
     group::modern::Heartbeat,
     metadata::{ConfigResource, MetadataRecord, NodeId, PartitionImage},
     share::{
@@ -22,7 +23,7 @@ use crate::{
     cluster::{Member, NODES},
     coordinator_faults::{OFFSETS, SHARE_STATE, internal_topics},
     heartbeats, logs,
-    node::{self, PARTITIONS, TOPIC, TOPIC_NAME, key},
+    node::{self, PARTITIONS, SESSION_MS, TOPIC, TOPIC_NAME, key},
     stage::Stage,
     wire::To,
     world::RECOVERY_MS,
@@ -273,4 +274,32 @@ fn a_new_group_begins_by_its_latest_setting_although_the_leader_lags() {
     script.stage.heal().expect("the node catches up");
     let leader = script.partition(key(0)).leader.expect("all are in sync");
     assert_eq!(script.fetch(leader.0 as usize, 2_000), Some(Offset(0)));
+}
+
+/// The limit in docs/groups.md: only its lease stops a leader that has not learnt of its removal.
+#[test]
+fn a_removed_leader_confirms_nothing_and_delivers_nothing_after_its_lease() {
+    let mut script = Script::new(1);
+    let (stale, third) = (script.stale, script.third);
+    script.set_leader(state_log(0), Some(third));
+    script.set_leader(key(0), Some(stale));
+    script.join_and_leave();
+    assert_eq!(script.fetch(stale, 200), None);
+    (0..2).for_each(|_| script.produce(stale));
+
+    script.set_cut(script.quorum_leader, true);
+    let removal = Reassignment {
+        topic: TOPIC,
+        partition: 0,
+        replicas: Some([third, script.quorum_leader].map(|node| NodeId(node as i32)).into()),
+    };
+    let record = reassign::alter(&script.stage.world.cluster.image(), &removal).expect("it is valid");
+    script.apply(record.into_iter().collect());
+    script.wait(20);
+    assert_eq!(script.fetch(third, 1_000), Some(Offset(0)));
+    assert!(script.accept(third, Offset(0)));
+    assert_eq!(script.fetch(stale, 0), Some(Offset(0)));
+    script.wait(SESSION_MS);
+    assert_eq!(script.fetch(stale, 0), None);
+    assert!(!script.accept(stale, Offset(0)));
 }
