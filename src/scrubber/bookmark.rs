@@ -3,7 +3,12 @@
 //! The file is only advice, so it is not flushed. Without it a new pass begins, and finds known damage
 //! again.
 
-use std::{cell::RefCell, fs, io, path::PathBuf, rc::Rc};
+use std::{
+    cell::RefCell,
+    fs, io,
+    path::{Path, PathBuf},
+    rc::Rc,
+};
 
 use millrace_engine::{Offset, PartitionKey, host::Host, sync::Budget};
 use serde::{Deserialize, Serialize};
@@ -58,6 +63,28 @@ pub(super) struct Bookmark {
     pub damaged: Vec<Place>,
 }
 
+impl Bookmark {
+    /// An empty one if there is no file. It blocks.
+    pub(super) fn read(path: &Path) -> io::Result<Self> {
+        let file = match fs::File::open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
+            file => file?,
+        };
+        let text = io::read_to_string(io::Read::take(file, FILE_BYTES_MAX))?;
+        Ok(serde_json::from_str(&text)?)
+    }
+}
+
+pub(super) fn path_of(data_dir: &Path, shard: usize) -> PathBuf {
+    data_dir.join(format!("scrubber-{shard}.json"))
+}
+
+/// The shard whose file this is.
+pub(super) fn shard_of(path: &Path) -> Option<usize> {
+    let name = path.file_name()?.to_str()?;
+    name.strip_prefix("scrubber-")?.strip_suffix(".json")?.parse().ok()
+}
+
 /// A shard's bookmark, and its file.
 pub(super) struct Keeper {
     context: Rc<Context>,
@@ -69,16 +96,11 @@ pub(super) struct Keeper {
 
 impl Keeper {
     pub(super) async fn load(context: Rc<Context>) -> Self {
-        let path = (context.shared.data_dir).join(format!("scrubber-{}.json", context.shard));
+        let path = path_of(&context.shared.data_dir, context.shard);
         let file = path.clone();
-        let read = move || -> io::Result<Bookmark> {
-            let text = io::read_to_string(io::Read::take(fs::File::open(file)?, FILE_BYTES_MAX))?;
-            Ok(serde_json::from_str(&text)?)
-        };
+        let read = move || Bookmark::read(&file);
         let mut bookmark = context.host.spawn_blocking(read).await.unwrap_or_else(|error| {
-            if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(file = %path.display(), %error, "the scrubber's place is lost: it begins a new pass");
-            }
+            tracing::warn!(file = %path.display(), %error, "the scrubber's place is lost: it begins a new pass");
             Bookmark::default()
         });
         bookmark.pass_ended_ms.get_or_insert(context.wall_ms());

@@ -3,11 +3,13 @@
 //!
 //! `passes.rs` verifies all replicas at the set rate. `repairs.rs` repairs what passes and readers have
 //! found, with batches that `copies.rs` gets from other nodes. `bookmark.rs` keeps the place of both
-//! over a restart. Nothing is repaired below the scrubber's feature level.
+//! over a restart, after which `recall.rs` marks the damaged segments again. Nothing is repaired below
+//! the scrubber's feature level.
 
 mod bookmark;
 mod copies;
 mod passes;
+mod recall;
 mod repairs;
 
 use std::rc::Rc;
@@ -37,6 +39,7 @@ pub fn start(node: &Rc<Node>) {
     let node = Rc::clone(node);
     context.host.spawn_background(async move {
         let keeper = Keeper::load(Rc::clone(&node.context)).await;
+        recall::run(&node, &keeper).await;
         // Side by side, because a pass can take days.
         futures_lite::future::zip(
             passes::run(&node.context, &keeper, &views),

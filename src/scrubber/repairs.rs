@@ -4,12 +4,7 @@ use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 use futures_lite::future;
 use millrace_cluster::metadata::CLUSTER_WIDE_LEVEL;
-use millrace_engine::{
-    Offset, PartitionKey,
-    host::Host,
-    scrub::{DamagedSegment, ScrubError},
-    shard::Partition,
-};
+use millrace_engine::{Offset, PartitionKey, host::Host, scrub::ScrubError, shard::Partition};
 
 use super::{
     bookmark::{DAMAGED_MAX, Keeper, Place},
@@ -42,19 +37,41 @@ struct Attempts {
     next: Duration,
     pause: Duration,
     next_reread: Duration,
+    /// The damage was logged.
+    is_announced: bool,
     /// The last failure that was logged, and when.
     logged: Option<(String, Duration)>,
 }
 
-pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
-    let (context, engine) = (&node.context, &node.context.engine);
-    let known = keeper.bookmark.borrow().damaged.clone();
-    for place in known {
-        if let Some(partition) = engine.partition(&place.key()) {
-            locate(node, &partition, place.offset()).await;
+impl Attempts {
+    fn new(now: Duration) -> Self {
+        Self {
+            first: now,
+            next: now,
+            pause: RETRY.0,
+            next_reread: now + FIRST_REREAD,
+            is_announced: false,
+            logged: None,
         }
     }
-    count(context, |stats| stats.has_recalled_damage = true);
+
+    fn back_off(&mut self, now: Duration) {
+        self.next = now + self.pause;
+        self.pause = (self.pause * 2).min(RETRY.1);
+    }
+
+    /// Whether a failure is to be logged now.
+    fn is_news(&mut self, failure: &str, now: Duration) -> bool {
+        let is_news = (self.logged.as_ref()).is_none_or(|(logged, at)| logged != failure || now - *at >= REMINDER);
+        if is_news {
+            self.logged = Some((failure.to_owned(), now));
+        }
+        is_news
+    }
+}
+
+pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
+    let (context, engine) = (&node.context, &node.context.engine);
     let mut all: BTreeMap<Place, Attempts> = BTreeMap::new();
     let mut handovers: BTreeMap<PartitionKey, Duration> = BTreeMap::new();
     while !context.is_stopping() {
@@ -68,10 +85,7 @@ pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
             for damaged in partition.damage() {
                 context.host.yield_now().await;
                 let place = Place::new(partition.key, damaged.base);
-                let mut attempts = match all.remove(&place) {
-                    Some(attempts) => attempts,
-                    None => announce(node, &partition, &damaged).await,
-                };
+                let mut attempts = (all.remove(&place)).unwrap_or_else(|| Attempts::new(context.host.uptime()));
                 if context.host.uptime() < attempts.next
                     || !attempt(node, &partition, damaged.base, &mut attempts, &mut handovers).await
                 {
@@ -95,14 +109,27 @@ pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
     }
 }
 
-/// Has the damaged offsets of a segment found, at full speed: readers may be waiting.
-async fn locate(node: &Node, partition: &Partition, base: Offset) {
+/// Has the damaged offsets of a segment found, at full speed: readers may be waiting. A sound
+/// segment loses its mark. After an error the mark is as it was.
+async fn locate(node: &Node, partition: &Partition, base: Offset) -> Result<(), ScrubError> {
     let context = &node.context;
-    // After an interruption the repair finds them.
-    _ = context
-        .engine
-        .verify(partition, base, async |_| !context.is_stopping())
-        .await;
+    let verify = context.engine.verify(partition, base, async |_| !context.is_stopping());
+    verify.await.map(drop)
+}
+
+/// Puts off a segment that was damaged before this start, and could not be verified.
+fn put_off(partition: &Partition, base: Offset, error: Option<ScrubError>, attempts: &mut Attempts, now: Duration) {
+    attempts.back_off(now);
+    let failure = error.map_or_else(
+        || "it has changes that are not written yet".to_owned(),
+        |e| e.to_string(),
+    );
+    if now - attempts.first >= PATIENCE && attempts.is_news(&failure, now) {
+        tracing::warn!(
+            partition = %partition.key, segment = %base,
+            "a segment was damaged before this start, and counts as damaged until it can be verified: {failure}"
+        );
+    }
 }
 
 /// The damaged offsets of a segment, such as "10-19, 40-40".
@@ -118,25 +145,6 @@ fn offsets_of(partition: &Partition, base: Offset) -> String {
     }
 }
 
-async fn announce(node: &Node, partition: &Partition, damaged: &DamagedSegment) -> Attempts {
-    if damaged.offsets.is_none() {
-        locate(node, partition, damaged.base).await;
-    }
-    tracing::error!(
-        partition = %partition.key, node = %node.context.shared.node_id,
-        offsets = offsets_of(partition, damaged.base), error = damaged.reason,
-        "stored records are damaged; check the disk"
-    );
-    let now = node.context.host.uptime();
-    Attempts {
-        first: now,
-        next: now,
-        pause: RETRY.0,
-        next_reread: now + FIRST_REREAD,
-        logged: None,
-    }
-}
-
 /// Tries to repair a segment. Returns whether its damage is gone.
 async fn attempt(
     node: &Node,
@@ -146,14 +154,27 @@ async fn attempt(
     handovers: &mut BTreeMap<PartitionKey, Duration>,
 ) -> bool {
     let (context, key) = (&node.context, partition.key);
-    // A truncation makes them unknown again.
-    if partition
-        .damaged_segment(base)
-        .is_some_and(|damaged| damaged.offsets.is_none())
-    {
-        locate(node, partition, base).await;
+    // They are unknown after a start, a reader's failure or a truncation.
+    let located = match partition.damaged_segment(base) {
+        Some(damaged) if damaged.offsets.is_none() => locate(node, partition, base).await,
+        _ => Ok(()),
+    };
+    let Some(damaged) = partition.damaged_segment(base) else {
+        return true;
+    };
+    if damaged.is_suspected {
+        put_off(partition, base, located.err(), attempts, context.host.uptime());
+        return false;
     }
     let offsets = offsets_of(partition, base);
+    if !attempts.is_announced {
+        tracing::error!(
+            partition = %key, node = %context.shared.node_id, offsets, error = damaged.reason,
+            "stored records are damaged; check the disk"
+        );
+        *attempts = Attempts::new(context.host.uptime());
+        attempts.is_announced = true;
+    }
     let (others, is_wanted) = (OtherNodes::of(&node.replication, key), || !context.is_stopping());
     let error = match may_repair(&context.view()) {
         true => match context.engine.repair(partition, base, &others, &is_wanted).await {
@@ -169,26 +190,27 @@ async fn attempt(
     let now = context.host.uptime();
     if matches!(error, Some(ScrubError::NoSoundCopy { .. })) && now >= attempts.next_reread {
         attempts.next_reread = attempts.first + (now - attempts.first) * REREAD_FACTOR;
-        locate(node, partition, base).await;
+        _ = locate(node, partition, base).await;
         if partition.damaged_segment(base).is_none() {
             tracing::info!(partition = %key, segment = %base, offsets, "a segment is no longer damaged");
             return true;
         }
     }
     let has_written = matches!(error, Some(ScrubError::Storage(_))) && partition.check_healthy().is_ok();
-    attempts.next = now + if has_written { RETRY_WRITE } else { attempts.pause };
-    attempts.pause = (attempts.pause * 2).min(RETRY.1);
+    attempts.back_off(now);
+    if has_written {
+        attempts.next = now + RETRY_WRITE;
+    }
     let is_lasting = has_written || now - attempts.first >= PATIENCE;
     if matches!(error, Some(ScrubError::Interrupted)) || matches!(error, Some(ScrubError::Uncommitted)) && !is_lasting {
         return false;
     }
     let failure = describe(error.as_ref());
-    if (attempts.logged.as_ref()).is_none_or(|(logged, at)| *logged != failure || now - *at >= REMINDER) {
+    if attempts.is_news(&failure, now) {
         tracing::error!(
             partition = %key, node = %context.shared.node_id, offsets,
             "a damaged segment is not repaired yet, and nothing of it is deleted: {failure}"
         );
-        attempts.logged = Some((failure, now));
     }
     let others_have_it = !matches!(error, None | Some(ScrubError::NoSoundCopy { .. }));
     let is_in_the_way = partition

@@ -15,6 +15,6 @@ pub struct ScrubberStats {
     pub repaired_segments: u64,
     /// Damaged index files that were rewritten.
     pub rebuilt_indexes: u64,
-    /// The segments that were damaged before this start have been verified again.
+    /// The segments that were damaged before this start are marked again, and in this shard's file.
     pub has_recalled_damage: bool,
 }

@@ -1,6 +1,7 @@
 """The scrubber: bits are flipped in the segment files of stopped nodes, and the running ones find and
 repair that. The tests of the cluster share it, and build on each other."""
 
+import contextlib
 import json
 import os
 import pathlib
@@ -96,6 +97,15 @@ def damage(folder, topic, n, part):
 def place_of(segment):
     """As the scrubber's file names a segment."""
     return {"topic": list(bytes.fromhex(segment.parent.parent.name)), "partition": 0, "offset": int(segment.stem)}
+
+
+def remembered(folder):
+    """The damaged segments in each of the scrubber's files."""
+    found = {}
+    for path in pathlib.Path(folder).glob("scrubber-*.json"):
+        with contextlib.suppress(FileNotFoundError):
+            found[path.name] = json.loads(path.read_text())["damaged"]
+    return found
 
 
 def metric(port, name):
@@ -333,6 +343,29 @@ def test_damage_that_passes_is_no_longer_reported(make_broker):
     assert consume(broker.bootstrap, ["t"]) == {"t": records("t")}
 
 
+def test_damage_is_remembered_when_the_number_of_cores_changes(make_broker):
+    topics = ["a", "b", "c", "d"]
+    broker = make_broker(settings={"num.partitions": 1, "log.segment.bytes": 16_384, "cores": 2, RATE: 0})
+    produce(broker.bootstrap, topics)
+    assert broker.stop() == 0
+    folder = pathlib.Path(broker.data_dir)
+    places = [place_of(damage(folder, topic, 5, PAYLOAD)) for topic in topics]
+    (sound,) = segments_with(folder, "a", 30)
+    # Three cores have left these.
+    for core, listed in enumerate([places[:1], places[1:2], [*places[2:], place_of(sound)]]):
+        (folder / f"scrubber-{core}.json").write_text(json.dumps({"damaged": listed}))
+    for start, cores in enumerate([2, 1], 1):
+        broker.settings["cores"] = cores
+        broker.start()
+        wait("all are known", lambda: len(status(broker.bootstrap)[1]["damaged_offsets"]) == len(topics))
+        wait("each is in one file", lambda: sorted(places, key=str) == sorted(
+            (place for listed in remembered(folder).values() for place in listed), key=str))
+        assert broker.stop() == 0
+        assert set(remembered(folder)) <= {f"scrubber-{core}.json" for core in range(cores)}
+        assert broker.log_text().count("stored records are damaged") == start * len(topics)
+    assert sound.exists() and "was repaired" not in broker.log_text()
+
+
 def test_a_single_node_remembers_its_place_and_its_damage_until_that_is_trimmed(make_broker):
     (port,) = free_ports(1)
     settings = {"num.partitions": 1, "log.segment.bytes": 16_384, "admin.listen": f"127.0.0.1:{port}"}
@@ -343,14 +376,14 @@ def test_a_single_node_remembers_its_place_and_its_damage_until_that_is_trimmed(
     broker.settings["log.scrubber.interval.ms"] = 100
     broker.start()
     wait("a pass", lambda: metric(port, "millrace_log_scrubber_passes_total") > 0)
-    wait("the damage is noted", lambda: any(
-        json.loads(path.read_text())["damaged"] for path in pathlib.Path(broker.data_dir).glob("scrubber-*.json")))
+    wait("the damage is noted", lambda: any(remembered(broker.data_dir).values()))
     assert broker.stop() == 0
 
     # No pass is due for a day.
     del broker.settings["log.scrubber.interval.ms"]
     broker.start()
-    wait("the damage is known", lambda: status(broker.bootstrap)[0] == 3)
+    wait("the damage is known", lambda: status(broker.bootstrap)[1]["damaged_offsets"])
+    assert status(broker.bootstrap)[0] == 3
     assert [(d["first_offset"], d["last_offset"]) for d in status(broker.bootstrap)[1]["damaged_offsets"]] == [(5, 5)]
     assert metric(port, "millrace_log_scrubber_verified_bytes_total") == 0
     assert metric(port, "millrace_log_scrubber_last_pass_age_seconds") > 0

@@ -29,6 +29,8 @@ pub struct DamagedSegment {
     /// The offsets that cannot be read; `None` until the segment is verified. Empty if the damage is
     /// outside its batches.
     pub offsets: Option<Vec<Range<Offset>>>,
+    /// It is only [suspected](crate::shard::Shard::suspect_damage): no read has confirmed it yet.
+    pub is_suspected: bool,
     /// A reader has failed on it.
     pub has_failed_reads: bool,
     /// What the next repair asks for before it writes anything.

@@ -144,7 +144,7 @@ impl<H: Host> Shard<H> {
         keys.iter().filter_map(|key| self.partition(key)).collect()
     }
 
-    /// Segments that were found damaged since the shard was opened.
+    /// Segments that were found damaged or suspected since the shard was opened.
     #[must_use]
     pub fn damage_count(&self) -> u64 {
         self.0.damage.count.get()
@@ -155,6 +155,14 @@ impl<H: Host> Shard<H> {
         (self.0.damage.marked.wait(|| (self.damage_count() > seen).then_some(()))).await;
     }
 
+    /// Marks the segment that begins at `base`, if there is one with records, because it was damaged
+    /// before this start. It counts as damaged until it is [verified](Self::verify).
+    pub fn suspect_damage(&self, partition: &Partition, base: Offset) {
+        if partition.segment(base).is_some() && base < partition.status().log_end {
+            self.mark(partition, partition.name_of(base), |_| ());
+        }
+    }
+
     /// Marks a segment, or adds to its mark.
     pub(super) fn mark_damaged(
         &self,
@@ -163,13 +171,24 @@ impl<H: Host> Shard<H> {
         error: &StorageError,
         add: impl FnOnce(&mut DamagedSegment),
     ) {
+        self.mark(partition, name, |mark| {
+            if std::mem::take(&mut mark.is_suspected) {
+                mark.reason = error.to_string();
+            }
+            add(mark);
+        });
+    }
+
+    /// Changes a segment's mark. A new one is a suspicion.
+    fn mark(&self, partition: &Partition, name: SegmentName, change: impl FnOnce(&mut DamagedSegment)) {
         let damage = &self.0.damage;
-        add(partition.marks.borrow_mut().entry(name).or_insert_with(|| {
+        change(partition.marks.borrow_mut().entry(name).or_insert_with(|| {
             damage.count.set(damage.count.get() + 1);
             DamagedSegment {
                 base: name.base,
-                reason: error.to_string(),
+                reason: format!("segment {} was damaged before this start", name.base),
                 offsets: None,
+                is_suspected: true,
                 has_failed_reads: false,
                 lacking: None,
             }

@@ -535,6 +535,29 @@ fn damage_that_a_reader_finds_is_repaired_while_the_partition_stays_online() {
 }
 
 #[test]
+fn a_suspected_segment_counts_as_damaged_until_it_is_verified() {
+    with_damage(async |_, log, _| {
+        let (shard, partition) = (&log.shard, &log.partition);
+        let sound = partition.with_state(|s| s.segments()[1].base);
+        for base in [Offset(0), sound, sound + 1, Offset::MAX] {
+            shard.suspect_damage(partition, base);
+        }
+        (shard.verify(partition, Offset(0), async |_| false).await).expect_err("interrupted");
+        let suspected: Vec<_> = partition.damage().iter().map(|d| (d.base, d.is_suspected)).collect();
+        assert_eq!(suspected, [(Offset(0), true), (sound, true)]);
+        assert!(partition.is_damaged_below(Offset(1)));
+        scrub(log).await;
+        let [damaged] = &partition.damage()[..] else {
+            panic!("one mark stays")
+        };
+        assert!(
+            !damaged.is_suspected && damaged.reason.contains("checksum"),
+            "{damaged:?}"
+        );
+    });
+}
+
+#[test]
 fn damage_below_the_log_start_needs_no_copy() {
     with_damage(async |_, log, logs| {
         let end = Offset(scrub(log).await.last().expect("damaged") + 1);

@@ -1,0 +1,86 @@
+//! Marks the segments that were damaged before this start.
+//!
+//! A partition may be on another shard now, so each shard reads all bookmarks and saves its share in
+//! its own. Only when all have done so is anything dropped from a file, so that neither a slow shard
+//! nor a crash loses a segment.
+
+use std::{collections::BTreeSet, fs, path::PathBuf, rc::Rc, time::Duration};
+
+use millrace_engine::host::Host;
+
+use super::{
+    bookmark::{self, Bookmark, DAMAGED_MAX, Keeper, Place},
+    count,
+};
+use crate::{coordinator::node::Node, shard::context::Shared};
+
+/// Time between two looks at a shard that is not done yet.
+const POLL: Duration = Duration::from_millis(20);
+
+/// Returns when all shards have their marks, or the broker stops.
+pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
+    let context = &node.context;
+    let (shared, shard) = (context.shared.clone(), context.shard);
+    let read = move || {
+        let surplus = surplus_files(&shared);
+        let others = (0..shared.shards).filter(|other| *other != shard);
+        let others = others.map(|other| bookmark::path_of(&shared.data_dir, other));
+        (damaged_in(others.chain(surplus.iter().cloned())), surplus)
+    };
+    let (mut listed, surplus) = context.host.spawn_blocking(read).await;
+    let mut own: BTreeSet<Place> = keeper.bookmark.borrow().damaged.iter().copied().collect();
+    listed.extend(&own);
+    let mut taken = 0;
+    for place in listed {
+        if let Some(partition) = context.engine.partition(&place.key()) {
+            context.engine.suspect_damage(&partition, place.offset());
+            taken += usize::from(taken < DAMAGED_MAX && own.insert(place));
+        }
+        context.host.yield_now().await;
+    }
+    if taken > 0 {
+        keeper.bookmark.borrow_mut().damaged = own.into_iter().collect();
+        keeper.save().await;
+    }
+    count(context, |stats| stats.has_recalled_damage = true);
+
+    let has_recalled = |node: Rc<Node>| async move { node.context.scrubber_stats.get().has_recalled_damage };
+    for other in 0..context.shared.shards {
+        while node.router.call(node, other, has_recalled).await != Ok(true) {
+            if context.is_stopping() {
+                return;
+            }
+            context.sleep(POLL).await;
+        }
+    }
+    if shard == 0 {
+        // A file that stays only has its segments verified again at the next start.
+        let remove = move || surplus.iter().for_each(|path| _ = fs::remove_file(path));
+        context.host.spawn_blocking(remove).await;
+    }
+}
+
+/// The files of shards that the node does not have any more.
+fn surplus_files(shared: &Shared) -> Vec<PathBuf> {
+    let entries = fs::read_dir(&shared.data_dir).inspect_err(|error| {
+        let folder = shared.data_dir.display();
+        tracing::warn!(%folder, %error, "the scrubber's files cannot be listed: the next pass finds their damage");
+    });
+    let paths = entries.into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_surplus = |path: &PathBuf| bookmark::shard_of(path).is_some_and(|shard| shard >= shared.shards);
+    paths.filter(is_surplus).collect()
+}
+
+fn damaged_in(files: impl Iterator<Item = PathBuf>) -> BTreeSet<Place> {
+    let mut places = BTreeSet::new();
+    for path in files {
+        match Bookmark::read(&path) {
+            Ok(bookmark) => places.extend(bookmark.damaged),
+            Err(error) => tracing::warn!(
+                file = %path.display(), %error,
+                "the scrubber's file of another core cannot be read: the next pass finds its damage"
+            ),
+        }
+    }
+    places
+}
