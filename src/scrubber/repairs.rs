@@ -239,6 +239,7 @@ fn describe(error: Option<&ScrubError>) -> String {
         ScrubError::NoFittingCopy { .. } => {
             "If that lasts, move the replica to another node with `millrace cluster reassign`"
         }
+        ScrubError::UnknownStart { .. } => "See what the log says about the earlier segment",
         ScrubError::Uncommitted | ScrubError::Interrupted => "Start the replicas that are down",
         ScrubError::DiskFull => "Free some space",
         ScrubError::Storage(_) => "Check the disk, and restart the broker",

@@ -327,6 +327,14 @@ impl Transactions {
         Some(aborts.first_marker.max(from))
     }
 
+    /// No transaction that is aborted from `from` to below `until` began before this offset. `None` if
+    /// there is none.
+    pub(crate) fn earliest_aborted(&self, from: Offset, until: Offset) -> Option<Offset> {
+        let first = self.aborts.partition_point(|a| a.last_marker < from);
+        let within = self.aborts.range(first..).take_while(|a| a.first_marker < until);
+        within.map(|a| a.first_offset).min()
+    }
+
     /// Forgets abort markers below the log start.
     pub(crate) fn trim_start(&mut self, log_start: Offset) {
         while self.aborts.pop_front_if(|a| a.last_marker < log_start).is_some() {}

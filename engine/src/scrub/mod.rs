@@ -7,6 +7,7 @@
 //! cleaned segment does, and only when it is whole, so a repair never removes a sound batch.
 
 pub(crate) mod patch;
+pub(crate) mod starts;
 
 use std::{future::Future, ops::Range, path::PathBuf};
 
@@ -35,6 +36,8 @@ pub struct DamagedSegment {
     pub has_failed_reads: bool,
     /// What the next repair asks for before it writes anything.
     pub(crate) lacking: Option<Hole>,
+    /// The first offset of an earlier segment that must be repaired first, and the marker that needs it.
+    pub(crate) awaited: Option<(Offset, Offset)>,
 }
 
 /// What the verification of a segment has found.
@@ -87,6 +90,12 @@ pub enum ScrubError {
     NoSoundCopy {
         /// The first offset that is lacking.
         offset: Offset,
+    },
+    /// An abort marker is lost, and so are headers that may say where its transaction begins.
+    #[error("the transaction that is aborted at offset {marker} may begin in an earlier segment, which is damaged")]
+    UnknownStart {
+        /// The marker's offset.
+        marker: Offset,
     },
     /// Only a segment that no truncation will change is rewritten.
     #[error("the segment has records that are not committed yet")]

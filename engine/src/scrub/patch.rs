@@ -10,10 +10,9 @@
 //! - Other records may have been cleaned away here, so the log is dirty again from there.
 //! - A transaction's batch is refused where this log is cleaned: the marker here may not list its
 //!   abort any more.
-//! - A cleaned abort marker no longer says where its transaction began. It is taken if this log is
-//!   cleaned there, too, has no aborted records for it, or knows that offset.
-//! - Another replica may never have had an aborted transaction's first batches, so the earlier start
-//!   counts.
+//! - Another replica may have cleaned an aborted transaction's first batches away, or never had them.
+//!   So its marker gets the start that this log has, if that is earlier: from its own header, from the
+//!   index file, or from the [headers before it](super::starts).
 
 use std::ops::Range;
 
@@ -23,8 +22,8 @@ use crate::{
     format::batch::{Batch, BatchHeader, PayloadFormat, RecordKind},
     kafka_batch::Outcome,
     log::{Aborted, LogState},
-    scrub::SoundBatches,
-    types::{Offset, PartitionKey},
+    scrub::{SoundBatches, starts::Starts},
+    types::{Offset, PartitionKey, ProducerId},
 };
 
 /// Offsets whose batches cannot be read.
@@ -43,6 +42,10 @@ pub(crate) struct Patch {
     aborted: Vec<Aborted>,
     /// That file was written with the segment, so it lists all of them.
     lists_all: bool,
+    /// It has seen the headers up to the next hole.
+    pub starts: Starts,
+    /// An abort marker that was refused because its start is in doubt.
+    pub in_doubt: Option<Offset>,
     /// The first offset of records that may have been cleaned away here.
     pub dirty_from: Offset,
     /// The records that replace those that the taken batches lack are all below this offset.
@@ -55,6 +58,8 @@ impl Patch {
             committed,
             aborted,
             lists_all,
+            starts: Starts::default(),
+            in_doubt: None,
             dirty_from: Offset::MAX,
             replaced_below: Offset(0),
         }
@@ -81,6 +86,7 @@ impl Patch {
                 taken.push(deleted(log.key, next..header.base_offset));
             }
             next = header.last_offset + 1;
+            self.starts.note(&header);
             taken.push(Batch { header, payload });
         }
         taken
@@ -111,20 +117,9 @@ impl Patch {
             first_offset,
         } = &mut header.format
         {
-            let is_it = |aborted: &&Aborted| (aborted.marker, aborted.producer_id) == (offset, header.producer_id);
-            let known = match hole.header.map(|own| own.format) {
-                Some(PayloadFormat::Marker { first_offset, .. }) => Some(first_offset),
-                _ => self.aborted.iter().find(is_it).map(|listed| listed.first_offset),
-            };
-            let may_be_cleaned = *first_offset == offset
-                && is_compacted
-                && offset >= log.cleaning.progress.cleaned_to
-                && log.transactions.next_abort(offset, Offset::MAX) == Some(offset);
-            match known {
-                Some(known) => *first_offset = known.min(*first_offset),
-                None if may_be_cleaned && !self.lists_all => return None,
-                None => {}
-            }
+            let own = self.own_start(log, hole, (offset, header.producer_id), *first_offset);
+            self.in_doubt = own.is_none().then_some(offset);
+            *first_offset = own?.min(*first_offset);
         }
         let replaced_below = header.replaced_below().unwrap_or_default();
         if replaced_below > self.committed {
@@ -135,6 +130,22 @@ impl Patch {
             self.dirty_from = self.dirty_from.min(offset);
         }
         Some(header)
+    }
+
+    /// Where the transaction that an abort marker ends begins in this log, or else `theirs`. `None` if
+    /// that is in doubt.
+    fn own_start(&self, log: &LogState, hole: &Hole, marker: (Offset, ProducerId), theirs: Offset) -> Option<Offset> {
+        let (offset, producer_id) = marker;
+        if let Some(PayloadFormat::Marker { first_offset, .. }) = hole.header.map(|own| own.format) {
+            return Some(first_offset);
+        }
+        if let Some(listed) = self.aborted.iter().find(|a| (a.marker, a.producer_id) == marker) {
+            return Some(listed.first_offset);
+        }
+        match log.transactions.earliest_aborted(offset, offset + 1) {
+            Some(earliest) if !self.lists_all => self.starts.of(producer_id, earliest, theirs, log.log_start()),
+            _ => Some(theirs),
+        }
     }
 }
 

@@ -106,7 +106,7 @@ impl Partition {
     pub(super) fn truncate_marks(&self, removed: &[SegmentMeta], last: Option<Offset>) {
         self.marks.borrow_mut().retain(|name, mark| {
             if Some(name.base) == last {
-                (mark.offsets, mark.lacking) = (None, None);
+                (mark.offsets, mark.lacking, mark.awaited) = (None, None, None);
             }
             removed.binary_search_by_key(&name.base, |s| s.base).is_err()
         });
@@ -122,7 +122,9 @@ impl Partition {
     pub(super) fn note_sound(&self, name: SegmentName) {
         let mut marks = self.marks.borrow_mut();
         match marks.get_mut(&name) {
-            Some(mark) if mark.has_failed_reads => (mark.offsets, mark.lacking) = (Some(Vec::new()), None),
+            Some(mark) if mark.has_failed_reads => {
+                (mark.offsets, mark.lacking, mark.awaited) = (Some(Vec::new()), None, None);
+            }
             _ => _ = marks.remove(&name),
         }
     }
@@ -191,6 +193,7 @@ impl<H: Host> Shard<H> {
                 is_suspected: true,
                 has_failed_reads: false,
                 lacking: None,
+                awaited: None,
             }
         }));
         damage.partitions.borrow_mut().insert(partition.key);

@@ -77,7 +77,7 @@ impl<H: Host> Shard<H> {
         let is_damaged = walk.damage.is_some();
         match &walk.damage {
             Some(error) => self.mark_damaged(partition, walk.name, error, |mark| {
-                (mark.offsets, mark.lacking) = (Some(offsets), first_hole);
+                (mark.offsets, mark.lacking, mark.awaited) = (Some(offsets), first_hole, None);
             }),
             None => partition.note_sound(walk.name),
         }

@@ -7,9 +7,11 @@ use crate::{
     compaction::{output::Output, plan::Closed},
     format::batch::Batch,
     host::Host,
+    log::cleaning::Swap,
     scrub::{
         Replicas, ScrubError,
         patch::{self, Hole, Patch},
+        starts::Starts,
     },
     segment::{Part, SegmentName, index::SegmentIndex},
     shard::{
@@ -60,8 +62,7 @@ impl<H: Host> Shard<H> {
             return Err(ScrubError::DiskFull);
         }
         run.leave_journal().await?;
-        let copy = async |new: &mut NewSegment<'_, H>| repair.copy(segment, new).await;
-        let swap = run.rewrite(base..segment.until, copy).await?;
+        let swap = repair.rewrite(segment).await?;
         // At once, because the swap stays in memory if its checkpoint fails.
         let progress = {
             let progress = &mut partition.state.borrow_mut().cleaning.progress;
@@ -83,7 +84,11 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
     /// Asks for what the last attempt lacked, so that no segment is written again and again in vain.
     async fn probe(&mut self) -> Result<(), ScrubError> {
         let partition = self.run.partition;
-        let lacking = (partition.marks.borrow().get(&self.name)).and_then(|mark| mark.lacking.clone());
+        let mark = partition.marks.borrow().get(&self.name).cloned();
+        let (lacking, awaited) = mark.map_or((None, None), |mark| (mark.lacking, mark.awaited));
+        if let Some((_, marker)) = awaited.filter(|(base, _)| partition.damaged_segment(*base).is_some()) {
+            return Err(ScrubError::UnknownStart { marker });
+        }
         let next = partition.segment_after(self.name.base);
         let until = next.map_or(partition.status().log_end, |next| next.base);
         // A truncation may have removed the hole.
@@ -112,6 +117,71 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
         }
     }
 
+    /// Writes the new segment. Earlier ones are read only if an abort marker turns out to need them.
+    async fn rewrite(&mut self, segment: Closed) -> Result<Swap, ScrubError> {
+        let (partition, base) = (self.run.partition, self.name.base);
+        let earliest = partition.with_state(|log| log.transactions.earliest_aborted(base, segment.until));
+        let from = earliest.unwrap_or(base).max(partition.status().log_start);
+        let mut unread = Starts::default();
+        unread.skip(from.min(base)..base);
+        match self.rewrite_after(unread, segment).await {
+            Err(ScrubError::UnknownStart { .. }) => {}
+            written => return written,
+        }
+        let (starts, damaged) = self.read_starts(from).await?;
+        let written = self.rewrite_after(starts, segment).await;
+        if let Err(ScrubError::UnknownStart { marker }) = written
+            && let Some(mark) = partition.marks.borrow_mut().get_mut(&self.name)
+        {
+            mark.awaited = damaged.map(|base| (base, marker));
+        }
+        written
+    }
+
+    /// `starts` has what is known of the headers before the segment.
+    async fn rewrite_after(&mut self, starts: Starts, segment: Closed) -> Result<Swap, ScrubError> {
+        self.patch.starts = starts;
+        let run = self.run;
+        let copy = async |new: &mut NewSegment<'_, H>| self.copy(segment, new).await;
+        run.rewrite(segment.meta.base..segment.until, copy).await
+    }
+
+    /// Reads the headers from offset `from` up to the segment, and marks the damage that it meets. Also
+    /// returns the first offset of the last segment that has lost any of them.
+    async fn read_starts(&self, from: Offset) -> Result<(Starts, Option<Offset>), ScrubError> {
+        let (run, partition) = (self.run, self.run.partition);
+        let earlier: Vec<Closed> = partition.with_state(|log| {
+            let all = log.segments().windows(2).map(|pair| Closed {
+                meta: pair[0],
+                until: pair[1].base,
+            });
+            all.filter(|s| s.until > from && s.until <= self.name.base).collect()
+        });
+        let (mut starts, mut damaged) = (Starts::default(), None);
+        for segment in earlier {
+            run.check()?;
+            let mut walk = Walk::begin(run.shard, partition, segment, async |_| run.check().is_ok()).await?;
+            while let Some(step) = walk.next(false).await? {
+                match step {
+                    Step::Batch(Batch { header, .. })
+                    | Step::Hole(Hole {
+                        header: Some(header), ..
+                    }) => {
+                        starts.note(&header);
+                    }
+                    Step::Hole(hole) => {
+                        starts.skip(hole.offsets);
+                        damaged = Some(segment.meta.base);
+                    }
+                }
+            }
+            if let Some(error) = &walk.damage {
+                run.shard.mark_damaged(partition, walk.name, error, |_| ());
+            }
+        }
+        Ok((starts, damaged))
+    }
+
     /// Writes all of the segment's batches into `new`.
     async fn copy(&mut self, segment: Closed, new: &mut NewSegment<'_, H>) -> Result<(Output, Offset), ScrubError> {
         let run = self.run;
@@ -125,7 +195,10 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
                 None => walk.next(true).await?,
             };
             match step {
-                Some(Step::Batch(batch)) => output.push(&batch),
+                Some(Step::Batch(batch)) => {
+                    self.patch.starts.note(&batch.header);
+                    output.push(&batch);
+                }
                 Some(Step::Hole(mut hole)) => {
                     for batch in self.fetch(&hole).await? {
                         output.push(&batch);
@@ -153,6 +226,7 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
             return Ok(vec![patch::deleted(partition.key, hole.offsets.clone())]);
         }
         let mut error = ScrubError::NoSoundCopy { offset };
+        self.patch.in_doubt = None;
         for replica in 0..self.replicas.count() {
             let copy = self.replicas.read(replica, offset..hole.offsets.end).await;
             self.run.check()?;
@@ -168,6 +242,6 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
         if let Some(mark) = partition.marks.borrow_mut().get_mut(&self.name) {
             mark.lacking = Some(hole.clone());
         }
-        Err(error)
+        Err((self.patch.in_doubt).map_or(error, |marker| ScrubError::UnknownStart { marker }))
     }
 }
