@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const FAILING: Duration = Duration::from_secs(15);
 /// Least time between two handovers of a partition: the next leader may be damaged, too.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(600);
-/// A segment without a sound copy is read again after this time, and then at growing intervals: a
+/// A segment that is not repaired is read again after this time, and then at growing intervals: a
 /// read error may pass.
 const FIRST_REREAD: Duration = Duration::from_secs(1);
 /// By how much such a segment's time as damaged must grow before the next read.
@@ -188,7 +188,8 @@ async fn attempt(
         false => None,
     };
     let now = context.host.uptime();
-    if matches!(error, Some(ScrubError::NoSoundCopy { .. })) && now >= attempts.next_reread {
+    let may_have_passed = !matches!(error, Some(ScrubError::Interrupted | ScrubError::Storage(_)));
+    if may_have_passed && now >= attempts.next_reread {
         attempts.next_reread = attempts.first + (now - attempts.first) * REREAD_FACTOR;
         _ = locate(node, partition, base).await;
         if partition.damaged_segment(base).is_none() {

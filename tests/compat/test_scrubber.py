@@ -327,19 +327,26 @@ def test_a_failed_follower_keeps_the_only_sound_copy_while_its_leader_recalls_it
     assert consume(cluster.bootstrap, ["read"])["read"].items() >= records("read").items()
 
 
-def test_damage_that_passes_is_no_longer_reported(make_broker):
+@pytest.mark.parametrize("is_full", [False, True])
+def test_damage_that_passes_is_no_longer_reported(make_broker, is_full):
     broker = make_broker(settings={"num.partitions": 1, "log.segment.bytes": 16_384, "cores": 1, RATE: 0})
     produce(broker.bootstrap, ["t"])
     assert broker.stop() == 0
     (segment,) = segments_with(broker.data_dir, "t", 5)
     sound = segment.read_bytes()
-    damage(broker.data_dir, "t", 5, PAYLOAD)
+    if is_full:
+        # The file's header needs no other replica, only space.
+        flip(segment, 20)
+        broker.settings["disk.free.bytes.min"] = 1 << 60
+    else:
+        damage(broker.data_dir, "t", 5, PAYLOAD)
     (pathlib.Path(broker.data_dir) / "scrubber-0.json").write_text(json.dumps({"damaged": [place_of(segment)]}))
     broker.start()
-    wait("a report", lambda: "has a sound copy of offset 5" in broker.log_text())
+    wait("a report", lambda: ("has no room" if is_full else "has a sound copy of offset 5") in broker.log_text())
     with segment.open("r+b") as file:
         file.write(sound)
-    wait("its end", lambda: status(broker.bootstrap)[0] == 0)
+    wait("its end", lambda: not status(broker.bootstrap)[1]["damaged"])
+    assert is_full or status(broker.bootstrap)[0] == 0
     assert consume(broker.bootstrap, ["t"]) == {"t": records("t")}
 
 
