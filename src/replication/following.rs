@@ -35,6 +35,9 @@ use crate::shard::context::Context;
 /// takes longer, the leader tries again, because its other partitions wait behind the request.
 const TRANSFER: Duration = Duration::from_millis(50);
 
+/// How long a failed follower waits to be emptied before it logs why.
+const SILENT_WAIT: Duration = Duration::from_secs(3);
+
 /// Answers on their way to a leader.
 #[derive(Default)]
 struct Outbox {
@@ -286,9 +289,7 @@ fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leade
     let host = replication.context.host.clone();
     let (replication, slot) = (Rc::clone(replication), Rc::clone(slot));
     host.spawn(async move {
-        if is_needed_for_repair(&replication, &slot, leader).await
-            || !replication.controller().is_spare(key, leader).await
-        {
+        if !may_be_emptied(&replication, &slot, leader).await {
             replication.rebuilds.borrow_mut().cancel(&key);
             return;
         }
@@ -306,25 +307,45 @@ fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leade
     });
 }
 
-/// Whether records which this replica has may be damaged on `leader`.
-async fn is_needed_for_repair<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, leader: NodeId) -> bool {
+/// Whether `leader` and the controller confirm that this replica is not needed. Logs why not, once.
+async fn may_be_emptied<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, leader: NodeId) -> bool {
+    let asked = replication.context.host.uptime();
     let request = record::encode(&RepairRequest::Damage {
         key: slot.key.into(),
         until: slot.partition.status().log_end,
     });
     let response = call_node(replication, CallKind::Scrub, leader, request.into()).await;
-    if response.as_deref() == Ok(repair_call::DAMAGED) && !slot.is_kept_for_repair.replace(true) {
-        tracing::error!(
+    let reason = match response.as_deref() {
+        Ok(repair_call::DAMAGED) => {
+            slot.waits_since.set(None);
+            if !slot.is_kept_for_repair.replace(true) {
+                tracing::error!(
+                    partition = %slot.key, %leader,
+                    "the log of a follower has failed, and is kept until its leader's damaged records are repaired. If \
+                     that lasts, the leader's log says why; `millrace topic trim` past the damage ends the wait"
+                );
+            }
+            return false;
+        }
+        // A leader of an older version repairs nothing.
+        Ok(repair_call::SOUND) | Err(NodeCallError::OlderVersion) => {
+            if replication.controller().is_spare(slot.key, leader).await {
+                return true;
+            }
+            "the controller has not confirmed that the partition can do without it".to_owned()
+        }
+        Ok(_) => "its leader cannot tell yet whether it has damaged records".to_owned(),
+        Err(error) => format!("its leader, which must confirm that it has no damaged records, {error}"),
+    };
+    let since = slot.waits_since.get().unwrap_or(asked);
+    slot.waits_since.set(Some(since));
+    if replication.context.host.uptime() - since >= SILENT_WAIT && !slot.is_wait_logged.replace(true) {
+        tracing::warn!(
             partition = %slot.key, %leader,
-            "the log of a follower has failed, and is kept until its leader's damaged records are repaired. If that \
-             lasts, the leader's log says why; `millrace topic trim` past the damage ends the wait"
+            "the log of a follower has failed, and cannot be emptied yet: {reason}. It stays offline and asks again"
         );
     }
-    // A leader of an older version repairs nothing.
-    !matches!(
-        response.as_deref(),
-        Ok(repair_call::SOUND) | Err(NodeCallError::OlderVersion)
-    )
+    false
 }
 
 /// Deletes the records that the leader has deleted, once the high watermark is there. `outbox`: the

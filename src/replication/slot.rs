@@ -6,6 +6,7 @@ use std::{
     collections::HashMap,
     ops::ControlFlow,
     rc::Rc,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -40,6 +41,10 @@ pub struct Slot {
     pub(super) failed: Cell<bool>,
     /// Its log has failed and is kept for the repair of its leader's, which was logged.
     pub(super) is_kept_for_repair: Cell<bool>,
+    /// Since when its failed log is kept for another reason ([`Host::uptime`]).
+    pub(super) waits_since: Cell<Option<Duration>>,
+    /// That reason was logged.
+    pub(super) is_wait_logged: Cell<bool>,
     /// Node → the shard that has the follower there, as far as followers have answered it; the
     /// first shard otherwise.
     pub(super) shards: RefCell<HashMap<NodeId, ShardId>>,
@@ -64,6 +69,8 @@ impl Slot {
             transfer: RefCell::default(),
             failed: Cell::new(false),
             is_kept_for_repair: Cell::new(false),
+            waits_since: Cell::new(None),
+            is_wait_logged: Cell::new(false),
             shards: RefCell::default(),
             is_unsettled: Cell::new(false),
             is_handing_over: Cell::new(false),

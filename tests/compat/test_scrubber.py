@@ -317,13 +317,13 @@ def test_a_failed_follower_keeps_the_only_sound_copy_while_its_leader_recalls_it
     producer.produce("read", value("large", 1))
     assert producer.flush(60) == 0
     cluster.wait_in_sync("read", 1)
-    # The leader asks a failed follower every second.
-    time.sleep(2.5)
+    wait("the follower says why it waits", lambda: "its leader cannot tell yet" in follower.log_text())
     assert segment.exists() and "it is emptied" not in follower.log_text()
 
     obstacle.rmdir()
     bookmark.write_text(json.dumps({"damaged": [place_of(damaged)]}))
     wait("it is rebuilt", lambda: "it is emptied" in follower.log_text())
+    assert follower.log_text().count("cannot be emptied yet") == 1
     assert consume(cluster.bootstrap, ["read"])["read"].items() >= records("read").items()
 
 
