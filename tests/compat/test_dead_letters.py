@@ -5,10 +5,11 @@ import time
 
 import pytest
 from confluent_kafka import Producer
-from conftest import Broker
+from conftest import Broker, free_port
 from group_requests import APIS
 from kafka.record import MemoryRecords
 from share_requests import ACCEPT, REJECT, RELEASE
+from test_monitoring import samples
 from test_share_offsets import SETTINGS, Offsets, Worker
 from transaction_requests import OK, unique, wait
 
@@ -51,8 +52,13 @@ class Letters(Offsets):
 
 
 @pytest.fixture(scope="module")
-def broker():
-    broker = Broker(settings=SETTINGS).start()
+def admin_port():
+    return free_port()
+
+
+@pytest.fixture(scope="module")
+def broker(admin_port):
+    broker = Broker(settings=SETTINGS, args=["--admin-listen", f"127.0.0.1:{admin_port}"]).start()
     yield broker
     assert broker.stop() == 0, broker.log_text()
     broker.cleanup()
@@ -104,6 +110,25 @@ def test_letters_follow_the_settings_of_their_topic(client, broker):
     assert [int(headers["offset"]) for *_, headers in found] == list(range(len(values)))
     assert len(batches) > 5 and {(b.compression_type, b.timestamp_type) for b in batches} == {(1, 1)}
     assert "a dead letter has no copy of its record" in broker.log_text()
+
+
+def test_a_compacted_topic_gets_all_letters_that_have_a_key(client, broker, admin_port):
+    def counts():
+        found = samples(admin_port)
+        return [found[f"millrace_share_{name}_total",] for name in ("dead_letters", "dropped_dead_letters")]
+
+    topic, letters = client.create(partitions=1), client.receiving({"cleanup.policy": "compact", "max.message.bytes": 2_000})
+    records = [(None if n % 7 == 6 else b"%d" % n, b"job") for n in range(40)]
+    # Its letter has no copy, and so no key.
+    records[17] = (b"large", bytes(2_000))
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 1_000})
+    for key, value in records:
+        producer.produce(topic, value, key)
+    assert producer.flush(30) == 0
+    written, dropped = counts()
+    reject_all(client.worker(topic, letters), len(records))
+    assert [key for key, *_ in client.letters(letters)[0]] == [key for key, _ in records if key not in (None, b"large")]
+    wait("the letters are counted", lambda: counts() == [written + 34, dropped + 6])
 
 
 @pytest.mark.parametrize("settings, told", [

@@ -35,6 +35,7 @@ mod clients;
 mod cluster;
 mod consumer_groups;
 mod coordinator_faults;
+mod dead_letters;
 mod exactly_once;
 mod groups;
 mod heartbeats;

@@ -5,24 +5,28 @@
 //! Letters are written at least once. The broker writes them for no user: the right to the topics is
 //! checked when a group's settings name one.
 
+mod progress;
 mod receiver;
 mod source;
 
 use std::{cell::OnceCell, rc::Rc, time::Duration};
 
-use bytes::Bytes;
 use millrace_cluster::{
     controller::topics::NewTopic,
     group::settings::DeadLetterSettings,
     metadata::record::decode,
     share::dead_letters::{self, ACCEPTS, Appended, DeadLetterError, Letters, Undelivered},
 };
-use millrace_engine::{LeaderEpoch, PartitionKey, sync::Budget};
+use millrace_engine::{LeaderEpoch, PartitionKey, host::Host, sync::Budget};
 
 pub use self::receiver::Validator;
-use self::source::Source;
+use self::{
+    progress::{Offsets, Progress, Taken},
+    source::Source,
+};
 use super::store::{TopicCreator, retry};
 use crate::{
+    config::CleanupPolicy,
     log_rate_limiter::LogRateLimiter,
     replication::{
         Replication,
@@ -55,28 +59,21 @@ struct Sender<'a> {
     epoch: LeaderEpoch,
 }
 
-/// The letters that are still to be written: those of `runs`, from the offset `from` on.
-#[derive(Clone, Copy)]
-struct Due<'a> {
-    runs: &'a [Undelivered],
-    from: i64,
+/// Where letters go.
+struct Destination {
+    key: PartitionKey,
+    /// Of a batch.
+    bytes_max: usize,
+    needs_keys: bool,
 }
 
-impl<'a> Due<'a> {
-    fn first(&self) -> Option<(i64, &'a Undelivered)> {
-        self.runs.first().map(|run| (self.from.max(run.first_offset), run))
-    }
-
-    fn advance(&mut self) {
-        match self.first() {
-            Some((offset, run)) if offset < run.last_offset => self.from = offset + 1,
-            _ => *self = Self::all(&self.runs[1..]),
-        }
-    }
-
-    fn all(runs: &'a [Undelivered]) -> Self {
-        Self { runs, from: 0 }
-    }
+/// What became of the letters of some records.
+#[derive(Clone, Copy, Debug)]
+pub struct Sent {
+    /// Letters that are committed.
+    pub written: u64,
+    /// Letters that were given up on. The cause is logged.
+    pub dropped: u64,
 }
 
 fn unavailable(reason: impl ToString) -> DeadLetterError {
@@ -113,8 +110,8 @@ impl<P: Platform> DeadLetters<P> {
     /// they are committed. This shard must lead `source`.
     ///
     /// # Errors
-    /// [`DeadLetterError`], which is logged. Some letters may have been written.
-    pub async fn send(&self, group: &str, source: PartitionKey, runs: &[Undelivered]) -> Result<(), DeadLetterError> {
+    /// Only [`DeadLetterError::NotLeader`]. Some letters may have been written.
+    pub async fn send(&self, group: &str, source: PartitionKey, runs: &[Undelivered]) -> Result<Sent, DeadLetterError> {
         let view = self.replication.context.view();
         let partition = view.image.partition(&source.topic, source.partition);
         let sender = Sender {
@@ -123,35 +120,47 @@ impl<P: Platform> DeadLetters<P> {
             epoch: partition.ok_or(DeadLetterError::NotLeader)?.leader_epoch,
         };
         drop(view);
-        let mut due = Due::all(runs);
-        while let Some((first_offset, _)) = due.first() {
+        let (context, mut progress) = (&self.replication.context, Progress::new(runs));
+        while progress.due.first().is_some() {
             let is_passing = |error: &_| matches!(error, DeadLetterError::Unavailable { .. });
             let sent = retry(&self.replication, PATIENCE, is_passing, async || {
-                self.send_batch(&sender, due).await
+                self.send_batch(&sender, &progress).await
             })
             .await;
-            if self.replication.context.is_stopping() {
+            if context.is_stopping() {
                 // The attempts were cut short, so the letters are left to the next leader.
                 return Err(DeadLetterError::NotLeader);
             }
-            due = sent.inspect_err(|error| {
-                if *error != DeadLetterError::NotLeader
-                    && let Some(before) = self.dropped.note()
-                {
-                    let last_offset = runs.last().map(|run| run.last_offset);
-                    tracing::error!(
-                        group = ?group, partition = %source, first_offset, last_offset, before,
-                        "records are archived without dead letters: {error}"
-                    );
-                }
-            })?;
+            match sent {
+                Ok((taken, None)) => progress.accepted(&taken),
+                Ok((taken, Some(refusal))) => progress.refused(&taken, refusal, context.host.uptime()),
+                Err(DeadLetterError::NotLeader) => return Err(DeadLetterError::NotLeader),
+                Err(error) => progress.give_up(error),
+            }
         }
-        Ok(())
+        let (written, dropped) = (progress.written, progress.dropped);
+        if let Some(error) = progress.cause
+            && let Some(before) = self.dropped.note()
+        {
+            tracing::error!(
+                group = ?group, partition = %source, records = dropped.count, first_offset = dropped.first,
+                last_offset = dropped.last, before, "records are archived without dead letters: {error}"
+            );
+        }
+        Ok(Sent {
+            written,
+            dropped: dropped.count,
+        })
     }
 
-    /// Makes one attempt with the first letters, and returns the rest. The settings may change between
-    /// attempts, and no batch is kept meanwhile, so a stuck topic takes no memory from others.
-    async fn send_batch<'a>(&self, sender: &Sender<'_>, due: Due<'a>) -> Result<Due<'a>, DeadLetterError> {
+    /// Makes one attempt with the first letters, and returns them with the topic's refusal, if any. The
+    /// settings may change between attempts, and no batch is kept meanwhile, so a stuck topic takes no
+    /// memory from others.
+    async fn send_batch<'a>(
+        &self,
+        sender: &Sender<'_>,
+        progress: &Progress<'a>,
+    ) -> Result<(Taken<'a>, Option<DeadLetterError>), DeadLetterError> {
         let context = &self.replication.context;
         // A leader that is cut off must not take its own outage for one of the topic, and give up.
         let leads = (self.replication.slot(&sender.key)).is_some_and(|slot| {
@@ -162,32 +171,30 @@ impl<P: Platform> DeadLetters<P> {
         let settings = context.group_settings(sender.group);
         let settings = settings.share.dead_letters.as_ref().ok_or(DeadLetterError::NoTopic)?;
         dead_letters::check_name(&settings.topic, &settings.topic_prefix, &source)?;
-        let (to, bytes_max) = self.destination(settings, sender.key.partition).await?;
+        let to = self.destination(settings, sender.key.partition).await?;
 
         let mut memory = self.sending.acquire(PAYLOAD_MAX as u64).await;
-        let letters = Letters::new(
-            sender.group,
-            (&source, sender.key.partition),
-            context.wall_ms(),
-            bytes_max,
-        );
-        let (batch, rest) = self.fill(letters, sender, due, settings.copy_record).await?;
+        let origin = (&*source, sender.key.partition);
+        let mut letters = Letters::new(sender.group, origin, context.wall_ms(), to.bytes_max);
+        let taken = (self.fill(&mut letters, sender, progress, settings.copy_record, to.needs_keys)).await?;
+        if taken.letters.count == 0 {
+            return Ok((taken, None));
+        }
+        let batch = letters.finish();
         memory.resize(batch.len() as u64);
-        let response = calls::call(&self.replication, CallKind::DeadLetters, to, batch).await;
-        let response = response.map_err(|error| match error {
-            CallError::TooLarge { .. } => refused(error),
-            _ => unavailable(error),
-        })?;
-        decode::<Appended>(&response).map_err(unavailable)??;
-        Ok(rest)
+        let appended = match calls::call(&self.replication, CallKind::DeadLetters, to.key, batch).await {
+            Ok(response) => decode::<Appended>(&response).map_err(unavailable)?,
+            Err(error @ CallError::TooLarge { .. }) => Err(refused(error)),
+            Err(error) => Err(unavailable(error)),
+        };
+        match appended {
+            Err(refusal @ DeadLetterError::Refused { .. }) => Ok((taken, Some(refusal))),
+            other => other.map(|()| (taken, None)),
+        }
     }
 
-    /// The partition that gets the letters of a partition with this index, and the largest batch for it.
-    async fn destination(
-        &self,
-        settings: &DeadLetterSettings,
-        index: u32,
-    ) -> Result<(PartitionKey, usize), DeadLetterError> {
+    /// Where the letters of a partition with this index go.
+    async fn destination(&self, settings: &DeadLetterSettings, index: u32) -> Result<Destination, DeadLetterError> {
         let context = &self.replication.context;
         if settings.auto_create_topic && context.view().image.topic(&settings.topic).is_none() {
             let set = |name: &str, value: &str| (name.to_owned(), Some(value.to_owned()));
@@ -210,18 +217,22 @@ impl<P: Platform> DeadLetters<P> {
                 topic: settings.topic.clone(),
             })?;
         let topic_settings = self.accepting(topic)?;
-        let bytes_max = topic_settings.max_message_bytes.as_usize().min(PAYLOAD_MAX);
-        Ok((topic.key(index % topic.partitions.len() as u32), bytes_max))
+        Ok(Destination {
+            key: topic.key(index % topic.partitions.len() as u32),
+            bytes_max: topic_settings.max_message_bytes.as_usize().min(PAYLOAD_MAX),
+            needs_keys: topic_settings.cleanup_policy.contains(&CleanupPolicy::Compact),
+        })
     }
 
-    /// Builds a batch of the first letters, and returns it with the rest.
+    /// Adds the first letters to a batch.
     async fn fill<'a>(
         &self,
-        mut letters: Letters,
+        letters: &mut Letters,
         sender: &Sender<'_>,
-        mut due: Due<'a>,
+        progress: &Progress<'a>,
         copies: bool,
-    ) -> Result<(Bytes, Due<'a>), DeadLetterError> {
+        needs_keys: bool,
+    ) -> Result<Taken<'a>, DeadLetterError> {
         let mut source = match copies {
             true => Some((
                 self.reading.acquire(1).await,
@@ -230,16 +241,28 @@ impl<P: Platform> DeadLetters<P> {
             false => None,
         };
         let mut unread = None;
-        while let Some((offset, run)) = due.first() {
+        let mut taken = Taken {
+            letters: Offsets::default(),
+            keyless: Offsets::default(),
+            rest: progress.due,
+        };
+        while let Some((offset, run)) = taken.rest.first()
+            && taken.letters.count < progress.letters_max
+        {
             let content = match &mut source {
                 Some((_, source)) => source.content(offset).await?,
                 None => Ok((None, None)),
             };
             let (key, value) = content.map_err(|reason| unread = Some(reason)).unwrap_or_default();
-            if !letters.push(offset, run, (key.as_deref(), value.as_deref())) {
+            if needs_keys && key.is_none() {
+                // There may be thousands, and finding each by a refusal would take too long.
+                taken.keyless.add(offset);
+            } else if letters.push(offset, run, (key.as_deref(), value.as_deref())) {
+                taken.letters.add(offset);
+            } else {
                 break;
             }
-            due.advance();
+            taken.rest.advance();
         }
         let too_large = || "it is above the max.message.bytes of the dead-letter topic, or 1 MiB".to_owned();
         if let Some(reason) = unread.or_else(|| (letters.without_copy() > 0).then(too_large))
@@ -250,6 +273,6 @@ impl<P: Platform> DeadLetters<P> {
                 "a dead letter has no copy of its record: {reason}"
             );
         }
-        Ok((letters.finish(), due))
+        Ok(taken)
     }
 }

@@ -5,7 +5,6 @@ use std::{future::poll_fn, rc::Rc, task::Poll, time::Duration};
 
 use futures_lite::future;
 use millrace_cluster::share::{
-    dead_letters::DeadLetterError,
     partition::{SharePartition, Write},
     state::{StateError, Update},
 };
@@ -206,16 +205,13 @@ async fn send_dead_letters<P: Platform>(shares: &SharePartitions<P>, instance: &
         if let Err(end) = instance.check_alive() {
             return end;
         }
-        let records: i64 = due.iter().map(|run| run.last_offset - run.first_offset + 1).sum();
-        match sent {
-            Ok(()) => shares.totals.borrow_mut().dead_letters += records as u64,
+        let Ok(sent) = sent else {
             // The lease has lapsed, or the partition is about to leave this shard.
-            Err(DeadLetterError::NotLeader) => {
-                shares.replication.context.sleep(RETRY_PAUSE).await;
-                continue;
-            }
-            Err(_) => shares.totals.borrow_mut().dead_letters_dropped += records as u64,
-        }
+            shares.replication.context.sleep(RETRY_PAUSE).await;
+            continue;
+        };
+        shares.totals.borrow_mut().dead_letters += sent.written;
+        shares.totals.borrow_mut().dead_letters_dropped += sent.dropped;
         instance.change(|state| state.archive(&due));
     }
 }

@@ -1,0 +1,168 @@
+//! Dead letters under one fault at a time. One broker leads the source partition, one follows it,
+//! and the third has the dead-letter topic.
+
+use std::{cell::RefCell, rc::Rc};
+
+use bytes::Bytes;
+use futures_lite::future::{self, BoxedLocal};
+use millrace::{
+    config::TopicSettings,
+    replication::partition_operations::{self, Append, Wait},
+    share::dead_letters::{Sent, Validator},
+};
+use millrace_cluster::{
+    metadata::{ConfigResource, MetadataRecord, NodeId, PartitionImage},
+    share::dead_letters::{ACCEPTS, Cause, Undelivered},
+};
+use millrace_engine::{
+    PartitionKey,
+    host::Host,
+    kafka_batch::{self, BatchInfo, BatchWriter},
+};
+use uuid::Uuid;
+
+use crate::{cluster::Member, logs, node, stage::Stage};
+
+const GROUP: &str = "workers";
+const SOURCE: PartitionKey = key(20);
+const LETTERS: PartitionKey = key(21);
+const LEADER: usize = 0;
+const RECEIVER: usize = 1;
+const FOLLOWER: usize = 2;
+
+const fn key(topic: u128) -> PartitionKey {
+    PartitionKey {
+        topic: Uuid::from_u128(topic),
+        partition: 0,
+    }
+}
+
+fn batch(value: &[u8]) -> Bytes {
+    let mut batch = BatchWriter::new(0, 0);
+    batch.push(0, None, Some([value]), &[]);
+    batch.finish((-1, -1, -1))
+}
+
+struct Scene(Stage);
+
+impl Scene {
+    fn new() -> Self {
+        let topic = |key: PartitionKey, name, replicas: &[usize], configs| {
+            let mut records = node::topic(key.topic, name, 0, configs);
+            records.push(MetadataRecord::Partition {
+                topic: key.topic.into_bytes(),
+                partition: 0,
+                state: PartitionImage::new(replicas.iter().map(|node| NodeId(*node as i32)).collect()),
+            });
+            records
+        };
+        let of_group = |name, value| node::setting(ConfigResource::Group(GROUP.into()), name, value);
+        let of_source = [("segment.bytes", "16384"), ("retention.ms", "-1")];
+        let founding = [
+            topic(SOURCE, "jobs", &[LEADER, FOLLOWER], &of_source[..]),
+            topic(LETTERS, "dlq.jobs", &[RECEIVER], &[(ACCEPTS, "true")]),
+            vec![
+                of_group("errors.deadletterqueue.topic.name", "dlq.jobs"),
+                of_group("errors.deadletterqueue.copy.record.enable", "true"),
+            ],
+        ];
+        let mut stage = Stage::new(1, founding.concat());
+        stage.heal().expect("a start");
+        let mut scene = Self(stage);
+        scene.wait(500);
+        scene
+    }
+
+    fn member(&self, node: usize) -> Member {
+        self.0.wire.cluster.serving(node).expect("it runs")
+    }
+
+    fn wait(&mut self, ms: i64) {
+        self.0.step_for(ms).expect("no violation");
+    }
+
+    /// Starts a task on a broker. The function that is returned waits for its result.
+    fn start<T: 'static, F: Future<Output = T> + 'static>(
+        &self,
+        node: usize,
+        task: impl FnOnce(Member) -> F,
+    ) -> impl FnOnce(&mut Self) -> T + 'static {
+        let (member, result) = (self.member(node), Rc::new(RefCell::new(None)));
+        let (task, told) = (task(Rc::clone(&member)), Rc::clone(&result));
+        (member.context.host).spawn(async move { drop(told.replace(Some(task.await))) });
+        move |scene: &mut Self| {
+            let has_ended = scene.0.step_until("the task ends", |_| result.borrow().is_some());
+            has_ended.expect("an end");
+            result.take().expect("it has ended")
+        }
+    }
+
+    /// Appends a batch of one record to the source, with acks=1.
+    fn produce(&mut self, value: &[u8]) {
+        let batches = kafka_batch::split(batch(value)).expect("built here");
+        let appending = self.start(LEADER, |member| async move {
+            let append = Append {
+                key: SOURCE,
+                epoch: logs::leader_epoch(&member, SOURCE),
+                batches,
+                min_insync: 1,
+            };
+            partition_operations::append(&member.replication, vec![append], Wait::Durable, || ()).await
+        });
+        appending(self).remove(0).expect("appended");
+    }
+
+    /// Begins to send the letters of rejected records.
+    fn reject(&self, offsets: &[i64]) -> Box<dyn FnOnce(&mut Self) -> Sent> {
+        let rejected = |&offset: &i64| Undelivered {
+            first_offset: offset,
+            last_offset: offset,
+            delivery_count: 1,
+            cause: Cause::Rejected,
+        };
+        let runs: Vec<_> = offsets.iter().map(rejected).collect();
+        Box::new(self.start(LEADER, |member| async move {
+            member.dead_letters.send(GROUP, SOURCE, &runs).await.expect("it leads")
+        }))
+    }
+
+    /// The values of all letters.
+    fn letters(&mut self) -> Vec<Option<Bytes>> {
+        let wire = Rc::clone(&self.0.wire);
+        let reading = async move { logs::read(&wire, LETTERS).await };
+        let log = self.0.finish("the letters are read", reading).expect("read");
+        log.records.into_iter().map(|(_, letter)| letter.value).collect()
+    }
+}
+
+fn copies<const N: usize>(values: [&'static str; N]) -> [Option<Bytes>; N] {
+    values.map(|value| Some(value.into()))
+}
+
+/// Refuses every batch with this value.
+struct Refuses(&'static str);
+
+impl Validator for Refuses {
+    fn validate(
+        &self,
+        batch: (BatchInfo, Bytes),
+        _: Rc<TopicSettings>,
+    ) -> BoxedLocal<Result<(BatchInfo, Bytes), String>> {
+        let records = logs::records(batch.1.clone());
+        let is_refused = (records.iter()).any(|(_, letter)| letter.value == Some(self.0.into()));
+        Box::pin(future::ready(if is_refused { Err(self.0.into()) } else { Ok(batch) }))
+    }
+}
+
+#[test]
+fn only_the_letters_that_the_topic_refuses_are_dropped() {
+    let mut scene = Scene::new();
+    scene.member(RECEIVER).dead_letters.validated_by(Refuses("bad"));
+    for value in ["bad", "a", "b", "bad", "bad", "c", "d", "e", "bad"] {
+        scene.produce(value.as_bytes());
+    }
+    scene.wait(100);
+    let sent = scene.reject(&Vec::from_iter(0..9))(&mut scene);
+    assert_eq!((sent.written, sent.dropped), (5, 4));
+    assert_eq!(scene.letters(), copies(["a", "b", "c", "d", "e"]));
+}
