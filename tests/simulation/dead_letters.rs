@@ -29,6 +29,8 @@ const LETTERS: PartitionKey = key(21);
 const LEADER: usize = 0;
 const RECEIVER: usize = 1;
 const FOLLOWER: usize = 2;
+/// Longer than letters wait for their topic, ms.
+const LONG_MS: i64 = 31_000;
 
 const fn key(topic: u128) -> PartitionKey {
     PartitionKey {
@@ -165,4 +167,28 @@ fn only_the_letters_that_the_topic_refuses_are_dropped() {
     let sent = scene.reject(&Vec::from_iter(0..9))(&mut scene);
     assert_eq!((sent.written, sent.dropped), (5, 4));
     assert_eq!(scene.letters(), copies(["a", "b", "c", "d", "e"]));
+}
+
+#[test]
+fn letters_wait_for_the_high_watermark_of_their_source_without_a_limit() {
+    let mut scene = Scene::new();
+    scene.produce(b"committed");
+    scene.wait(100);
+    scene.0.world.crash(FOLLOWER);
+    scene.wait(2_000);
+    scene.produce(b"hidden");
+    let sending = scene.reject(&[0, 1]);
+    scene.wait(LONG_MS);
+    scene.0.heal().expect("the follower is back");
+    sending(&mut scene);
+    assert_eq!(scene.letters(), copies(["committed", "hidden"]));
+}
+
+#[test]
+fn records_that_the_log_has_lost_get_letters_without_copies() {
+    let mut scene = Scene::new();
+    scene.produce(b"kept");
+    scene.wait(100);
+    scene.reject(&[0, 1, 2])(&mut scene);
+    assert_eq!(scene.letters(), [Some("kept".into()), None, None]);
 }

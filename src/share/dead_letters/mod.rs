@@ -22,7 +22,7 @@ use millrace_engine::{LeaderEpoch, PartitionKey, host::Host, sync::Budget};
 pub use self::receiver::Validator;
 use self::{
     progress::{Offsets, Progress, Taken},
-    source::Source,
+    source::{Outage, Source},
 };
 use super::store::{TopicCreator, retry};
 use crate::{
@@ -37,6 +37,8 @@ use crate::{
 
 /// Time after which a topic that takes no records is given up on.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// Pause before a record that could not be read is tried again.
+const SOURCE_PAUSE: Duration = Duration::from_millis(100);
 /// Bytes of the batches that a shard builds and sends at once.
 const SENDING_BYTES: u64 = 8 << 20;
 
@@ -132,6 +134,8 @@ impl<P: Platform> DeadLetters<P> {
                 return Err(DeadLetterError::NotLeader);
             }
             match sent {
+                // The wait is here, so that the letters before the record are not written again.
+                Ok((taken, None)) if taken.is_empty() => context.sleep(SOURCE_PAUSE).await,
                 Ok((taken, None)) => progress.accepted(&taken),
                 Ok((taken, Some(refusal))) => progress.refused(&taken, refusal, context.host.uptime()),
                 Err(DeadLetterError::NotLeader) => return Err(DeadLetterError::NotLeader),
@@ -224,7 +228,7 @@ impl<P: Platform> DeadLetters<P> {
         })
     }
 
-    /// Adds the first letters to a batch.
+    /// Adds the first letters to a batch, up to a record that cannot be read yet.
     async fn fill<'a>(
         &self,
         letters: &mut Letters,
@@ -250,7 +254,11 @@ impl<P: Platform> DeadLetters<P> {
             && taken.letters.count < progress.letters_max
         {
             let content = match &mut source {
-                Some((_, source)) => source.content(offset).await?,
+                Some((_, source)) => match source.content(offset).await {
+                    Ok(content) => content,
+                    Err(Outage::Passing) => break,
+                    Err(Outage::NotLeader) => return Err(DeadLetterError::NotLeader),
+                },
                 None => Ok((None, None)),
             };
             let (key, value) = content.map_err(|reason| unread = Some(reason)).unwrap_or_default();

@@ -66,6 +66,12 @@ pub(super) struct Taken<'a> {
     pub(super) rest: Due<'a>,
 }
 
+impl Taken<'_> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.letters.count + self.keyless.count == 0
+    }
+}
+
 pub(super) struct Progress<'a> {
     pub(super) due: Due<'a>,
     /// A topic refuses a whole batch for one letter. Halving finds that letter.

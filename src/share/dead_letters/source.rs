@@ -3,7 +3,6 @@
 use std::{ops::Range, rc::Rc};
 
 use bytes::Bytes;
-use millrace_cluster::share::dead_letters::DeadLetterError;
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
     host::Host,
@@ -11,18 +10,22 @@ use millrace_engine::{
 };
 use millrace_net::kafka::compression;
 
-use super::unavailable;
-use crate::{
-    error::BrokerError,
-    replication::{
-        Replication,
-        partition_operations::{self, Read},
-        services::Platform,
-    },
+use crate::replication::{
+    Replication,
+    partition_operations::{self, Read},
+    services::Platform,
 };
 
 /// Key and value of a record, or why it cannot be read.
 type Content = Result<(Option<Bytes>, Option<Bytes>), String>;
+
+/// Why the content of a record is not known yet.
+pub(super) enum Outage {
+    /// This shard does not serve the partition.
+    NotLeader,
+    /// It passes, and says nothing about the dead-letter topic.
+    Passing,
+}
 
 /// Records that are skipped before other tasks run.
 const SKIPPED_AT_ONCE: usize = 4096;
@@ -54,8 +57,8 @@ impl<'a, P: Platform> Source<'a, P> {
         }
     }
 
-    /// The content of the record at an offset. Fails if the shard cannot serve the partition now.
-    pub(super) async fn content(&mut self, offset: i64) -> Result<Content, DeadLetterError> {
+    /// The content of the record at an offset.
+    pub(super) async fn content(&mut self, offset: i64) -> Result<Content, Outage> {
         let held = self.batch.take().filter(|batch| batch.offsets.contains(&offset));
         let batch = match held {
             Some(batch) => batch,
@@ -71,7 +74,7 @@ impl<'a, P: Platform> Source<'a, P> {
             .await)
     }
 
-    async fn read(&self, offset: i64) -> Result<Result<Batch, String>, DeadLetterError> {
+    async fn read(&self, offset: i64) -> Result<Result<Batch, String>, Outage> {
         let read = Read {
             key: self.key,
             epoch: self.epoch,
@@ -86,9 +89,16 @@ impl<'a, P: Platform> Source<'a, P> {
             .await
             .pop();
         Ok(match given.expect("a result for each read") {
-            Ok(given) if given.bytes.is_empty() => return Err(unavailable(BrokerError::EndUnknown)),
+            Ok(given) if given.bytes.is_empty() => {
+                let slot = self.replication.slot(&self.key).ok_or(Outage::NotLeader)?;
+                if Offset(offset) < slot.partition.status().log_end {
+                    // The high watermark of a new leader is behind until enough followers have answered.
+                    return Err(Outage::Passing);
+                }
+                Err("the log has lost it".to_owned())
+            }
             Ok(given) => self.open(offset, given.bytes).await,
-            Err(error) if error.is_elsewhere() => return Err(DeadLetterError::NotLeader),
+            Err(error) if error.is_elsewhere() => return Err(Outage::NotLeader),
             Err(error) => Err(error.to_string()),
         })
     }
