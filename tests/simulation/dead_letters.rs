@@ -16,6 +16,7 @@ use millrace_cluster::{
 };
 use millrace_engine::{
     PartitionKey,
+    disk::sim::Fault,
     host::Host,
     kafka_batch::{self, BatchInfo, BatchWriter},
 };
@@ -191,4 +192,33 @@ fn records_that_the_log_has_lost_get_letters_without_copies() {
     scene.wait(100);
     scene.reject(&[0, 1, 2])(&mut scene);
     assert_eq!(scene.letters(), [Some("kept".into()), None, None]);
+}
+
+/// The first two records are in segments that are closed, and cannot be opened.
+fn without_descriptors() -> Scene {
+    let mut scene = Scene::new();
+    for value in [&b"old"[..], b"older"].into_iter().chain([&[0; 10_000][..]; 30]) {
+        scene.produce(value);
+    }
+    scene.produce(b"recent");
+    scene.wait(1_000);
+    scene.member(LEADER).context.host.inject(Fault::NoDescriptors(true));
+    scene
+}
+
+#[test]
+fn a_copy_waits_for_a_read_error_to_pass() {
+    let mut scene = without_descriptors();
+    let sending = scene.reject(&[0, 1, 32]);
+    scene.wait(1_000);
+    scene.member(LEADER).context.host.inject(Fault::NoDescriptors(false));
+    sending(&mut scene);
+    assert_eq!(scene.letters(), copies(["old", "older", "recent"]));
+}
+
+#[test]
+fn records_that_stay_unreadable_get_letters_without_copies_after_one_wait() {
+    let mut scene = without_descriptors();
+    scene.reject(&[0, 1, 32])(&mut scene);
+    assert_eq!(scene.letters(), [None, None, Some("recent".into())]);
 }

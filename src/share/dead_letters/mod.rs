@@ -35,7 +35,7 @@ use crate::{
     },
 };
 
-/// Time after which a topic that takes no records is given up on.
+/// Time after which a topic that takes no records, or a copy that cannot be read, is given up on.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Pause before a record that could not be read is tried again.
 const SOURCE_PAUSE: Duration = Duration::from_millis(100);
@@ -59,6 +59,8 @@ struct Sender<'a> {
     group: &'a str,
     key: PartitionKey,
     epoch: LeaderEpoch,
+    /// Uptime at the first storage error of a read.
+    read_failed_at: OnceCell<Duration>,
 }
 
 /// Where letters go.
@@ -120,6 +122,7 @@ impl<P: Platform> DeadLetters<P> {
             group,
             key: source,
             epoch: partition.ok_or(DeadLetterError::NotLeader)?.leader_epoch,
+            read_failed_at: OnceCell::new(),
         };
         drop(view);
         let (context, mut progress) = (&self.replication.context, Progress::new(runs));
@@ -240,7 +243,7 @@ impl<P: Platform> DeadLetters<P> {
         let mut source = match copies {
             true => Some((
                 self.reading.acquire(1).await,
-                Source::new(&self.replication, sender.key, sender.epoch),
+                Source::new(&self.replication, sender.key, sender.epoch, &sender.read_failed_at),
             )),
             false => None,
         };

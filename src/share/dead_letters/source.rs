@@ -1,19 +1,23 @@
 //! Reads the records that dead letters copy, from a partition that this shard leads.
 
-use std::{ops::Range, rc::Rc};
+use std::{cell::OnceCell, ops::Range, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use millrace_engine::{
-    LeaderEpoch, Offset, PartitionKey,
+    LeaderEpoch, Offset, PartitionKey, ReadError,
     host::Host,
     kafka_batch::{self, BATCH_HEADER_LEN, BatchInfo, stored},
 };
 use millrace_net::kafka::compression;
 
-use crate::replication::{
-    Replication,
-    partition_operations::{self, Read},
-    services::Platform,
+use super::PATIENCE;
+use crate::{
+    error::BrokerError,
+    replication::{
+        Replication,
+        partition_operations::{self, Read},
+        services::Platform,
+    },
 };
 
 /// Key and value of a record, or why it cannot be read.
@@ -44,15 +48,24 @@ pub(super) struct Source<'a, P: Platform> {
     replication: &'a Rc<Replication<P>>,
     key: PartitionKey,
     epoch: LeaderEpoch,
+    /// Uptime at the first storage error. One wait serves all records that are sent together, since a
+    /// damaged segment may have thousands.
+    failed_at: &'a OnceCell<Duration>,
     batch: Option<Batch>,
 }
 
 impl<'a, P: Platform> Source<'a, P> {
-    pub(super) fn new(replication: &'a Rc<Replication<P>>, key: PartitionKey, epoch: LeaderEpoch) -> Self {
+    pub(super) fn new(
+        replication: &'a Rc<Replication<P>>,
+        key: PartitionKey,
+        epoch: LeaderEpoch,
+        failed_at: &'a OnceCell<Duration>,
+    ) -> Self {
         Self {
             replication,
             key,
             epoch,
+            failed_at,
             batch: None,
         }
     }
@@ -99,8 +112,15 @@ impl<'a, P: Platform> Source<'a, P> {
             }
             Ok(given) => self.open(offset, given.bytes).await,
             Err(error) if error.is_elsewhere() => return Err(Outage::NotLeader),
+            // Descriptors may become free, and the scrubber may repair the segment.
+            Err(BrokerError::Read(ReadError::Storage(_))) if self.waits_for_storage() => return Err(Outage::Passing),
             Err(error) => Err(error.to_string()),
         })
+    }
+
+    fn waits_for_storage(&self) -> bool {
+        let now = self.replication.context.host.uptime();
+        now < *self.failed_at.get_or_init(|| now) + PATIENCE
     }
 
     async fn open(&self, offset: i64, bytes: Bytes) -> Result<Batch, String> {
