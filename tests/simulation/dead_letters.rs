@@ -7,12 +7,15 @@ use bytes::Bytes;
 use futures_lite::future::{self, BoxedLocal};
 use millrace::{
     config::TopicSettings,
-    replication::partition_operations::{self, Append, Wait},
+    replication::{
+        calls::{self, CallKind},
+        partition_operations::{self, Append, Wait},
+    },
     share::dead_letters::{Sent, Validator},
 };
 use millrace_cluster::{
-    metadata::{ConfigResource, MetadataRecord, NodeId, PartitionImage},
-    share::dead_letters::{ACCEPTS, Cause, Undelivered},
+    metadata::{ConfigResource, MetadataRecord, NodeId, PartitionImage, record::decode},
+    share::dead_letters::{ACCEPTS, Appended, Cause, DeadLetterError, Undelivered},
 };
 use millrace_engine::{
     PartitionKey,
@@ -221,4 +224,17 @@ fn records_that_stay_unreadable_get_letters_without_copies_after_one_wait() {
     let mut scene = without_descriptors();
     scene.reject(&[0, 1, 32])(&mut scene);
     assert_eq!(scene.letters(), [None, None, Some("recent".into())]);
+}
+
+#[test]
+fn a_receiver_that_does_not_know_of_the_opt_in_has_the_sender_try_again() {
+    let mut scene = Scene::new();
+    let calling = scene.start(RECEIVER, |member| async move {
+        calls::call(&member.replication, CallKind::DeadLetters, SOURCE, batch(b"early")).await
+    });
+    let response = decode::<Appended>(&calling(&mut scene).expect("a response")).expect("valid");
+    assert!(
+        matches!(&response, Err(DeadLetterError::Unavailable { reason }) if reason.contains(ACCEPTS)),
+        "{response:?}"
+    );
 }

@@ -72,7 +72,8 @@ impl<P: Platform> DeadLetters<P> {
         let (context, view) = (&self.replication.context, self.replication.context.view());
         let found = view.image.find(&key.topic, key.partition);
         let (topic, partition) = found.ok_or_else(|| unavailable(BrokerError::UnknownPartition))?;
-        let settings = self.accepting(topic)?;
+        // This node's metadata may lag. If the topic has really opted out, the sender finds that itself.
+        let settings = self.accepting(topic).map_err(unavailable)?;
         let (epoch, min_insync) = (
             partition.leader_epoch,
             leadership::min_insync(&view.image, topic, partition),
@@ -83,7 +84,10 @@ impl<P: Platform> DeadLetters<P> {
             return Err(refused("dead letters come in one batch, without a producer"));
         }
         let batch = match self.validator.get() {
-            Some(validator) => validator.validate((info, batch), settings).await.map_err(refused)?,
+            Some(validator) => match validator.validate((info, batch), settings).await {
+                Err(_) if context.is_stopping() => return Err(unavailable(BrokerError::Stopping)),
+                validated => validated.map_err(refused)?,
+            },
             None => (info, batch),
         };
         let append = Append {
