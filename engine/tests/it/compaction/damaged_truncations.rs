@@ -7,7 +7,7 @@ use millrace_engine::{Offset, disk::sim::SimHost, format::batch::HEADER_LEN, hos
 use super::{
     Log, Writer,
     model::Entry,
-    repairs::{batches, entry, files, open, others, repair, unsure},
+    replicas::{batches, entry, files, open, others, repair, unsure},
 };
 
 /// The new log end.

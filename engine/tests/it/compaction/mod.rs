@@ -1,13 +1,16 @@
 //! Log compaction. [`model`] says what a cleaned log may hold; [`histories`] checks that over random
 //! histories with a cut at every write, and [`rules`] has one case for each rule. [`repairs`] has the
-//! repair of damaged segments, which are swapped in as cleaned ones are, and
-//! [`damaged_truncations`] their truncation.
+//! repair of damaged segments, which are swapped in as cleaned ones are,
+//! [`repaired_aborts`] that of abort markers, and [`damaged_truncations`] their truncation. These
+//! three use [`replicas`].
 
 mod damaged_truncations;
 mod formats;
 mod histories;
 mod model;
+mod repaired_aborts;
 mod repairs;
+mod replicas;
 mod rules;
 
 use std::{rc::Rc, sync::Arc};
