@@ -13,6 +13,8 @@ SETTINGS = {
     "offsets.topic.num.partitions": 2,
     "share.coordinator.state.topic.num.partitions": 2,
 }
+# How the message begins for a partition whose state is not loaded yet.
+NOT_READY = "the share partition is waiting for"
 
 
 class Queue:
@@ -85,7 +87,9 @@ class Worker:
         response = self.client.ask(self.port, APIS[api], version, **{**own, **fields})
         self.told = {p.PartitionIndex: p for topic in response.Responses for p in topic.Partitions}
         self.epoch += response.ErrorCode == 0
-        return ERRORS[response.ErrorCode or max((p.ErrorCode for p in self.told.values()), default=0)]
+        # As for stock clients, a partition that is still loading has no records yet.
+        codes = [p.ErrorCode for p in self.told.values() if NOT_READY not in (p.ErrorMessage or "")]
+        return ERRORS[response.ErrorCode or max(codes, default=0)]
 
     def fetch(self, *batches, count=500, exact=False, wait_ms=0, **fields):
         """Opens the session with all partitions, or goes on with acknowledgements for the first."""
