@@ -102,6 +102,8 @@ impl Beats {
 /// The leaders of share partitions. They deliver each offset once, with the whole log around it.
 #[derive(Default)]
 pub(super) struct Queue {
+    /// The next fetch gets no records, and this pause in ms.
+    pub(super) deferral: Option<i32>,
     /// The next epoch and the partitions of each node's session.
     pub(super) sessions: BTreeMap<i32, (i32, BTreeSet<i32>)>,
     /// The next offset to deliver, by partition.
@@ -153,6 +155,11 @@ impl Queue {
                 .iter()
                 .any(|topic| topic.partitions.contains(index))
         });
+        if let Some(pause) = self.deferral.take() {
+            self.advance(node, request.share_session_epoch);
+            response.throttle_time_ms = pause;
+            return Some(response);
+        }
         let (mut partitions, mut room) = (Vec::new(), i64::from(request.max_records));
         for &partition_index in &*indexes {
             let (log, next) = (

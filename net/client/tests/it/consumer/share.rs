@@ -198,6 +198,15 @@ fn max_records_holds_for_all_leaders_together_and_none_is_left_out() {
 }
 
 #[test]
+fn a_fetch_that_a_quota_defers_does_not_show_that_the_queue_is_empty() {
+    let mut script = worker(1, 1, ShareConfig::new("g"));
+    script.queue.deferral = Some(3_000);
+    assert!(script.poll(2 * SECOND).is_none() && script.queue.deferral.is_none());
+    assert!(!script.consumer.is_drained());
+    assert!(matches!(script.poll(2 * SECOND), Some(Ok(_))));
+}
+
+#[test]
 fn a_verdict_does_not_wait_for_a_long_fetch() {
     let (mut script, mut batch) = working();
     let held = lease(&mut batch);
