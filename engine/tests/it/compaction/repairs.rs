@@ -9,7 +9,7 @@ use millrace_engine::{
     disk::sim::{Fault, SimHost, SimRng},
     host::Host,
     log::LogState,
-    scrub::{Replicas, ScrubError, SoundBatches},
+    scrub::{ScrubError, SoundBatches},
     segment::index_path,
 };
 
