@@ -36,11 +36,12 @@ pub(crate) fn records(mut batches: Bytes) -> Vec<(Offset, Record)> {
 
 /// Appends batches with acks=all, and returns the offset of the first.
 pub(crate) async fn append(member: Member, key: PartitionKey, batches: Bytes) -> Result<Offset, BrokerError> {
+    let replicas = (member.context.view().image.partition(&key.topic, key.partition)).map_or(1, |p| p.replicas.len());
     let append = Append {
         key,
         epoch: leader_epoch(&member, key),
         batches: kafka_batch::split(batches).expect("built here"),
-        min_insync: MIN_INSYNC,
+        min_insync: MIN_INSYNC.min(replicas),
     };
     let wait = Wait::InSync(Duration::from_millis(PATIENCE_MS));
     let mut acked = partition_operations::append(&member.replication, vec![append], wait, || ()).await;

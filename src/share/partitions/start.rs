@@ -20,7 +20,13 @@ use crate::{
     shard::context::Context,
 };
 
-pub(super) async fn find<P: Platform>(shares: &SharePartitions<P>, of: &Instance<P>) -> Result<Offset, BrokerError> {
+/// `first_end` keeps the partition's end from one attempt to the next, so that records which arrive
+/// meanwhile are not skipped.
+pub(super) async fn find<P: Platform>(
+    shares: &SharePartitions<P>,
+    of: &Instance<P>,
+    first_end: &mut Option<Offset>,
+) -> Result<Offset, BrokerError> {
     let (replication, context) = (&shares.replication, &shares.replication.context);
     of.slot.wait_end_known(of.epoch).await?;
     let times = Decompressed(context);
@@ -28,9 +34,8 @@ pub(super) async fn find<P: Platform>(shares: &SharePartitions<P>, of: &Instance
         let looked = partition_operations::lookup(replication, of.slot.key, of.epoch, lookup, &times).await;
         looked.map(|looked| looked.offset)
     };
-    let latest = look_up(Lookup::Latest).await?;
-    // Another node may have just confirmed a change of the setting. The end is looked up first, so
-    // that records which arrive during this wait are not skipped.
+    let latest = *first_end.get_or_insert(look_up(Lookup::Latest).await?);
+    // Another node may have just confirmed a change of the setting.
     shares.store.catch_up().await?;
     match context.group_settings(&of.group).share.auto_offset_reset {
         OffsetReset::Latest => Ok(latest),

@@ -78,6 +78,7 @@ async fn load<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) 
         context.sleep(pause).await;
         pause = RETRY_PAUSE.min(2 * pause);
     }
+    let mut first_end = None;
     loop {
         let failure = match shares.store.read(group, key, instance.epoch).await {
             Ok(stored) => {
@@ -89,7 +90,7 @@ async fn load<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) 
                         instance.refresh_limits(),
                         counts,
                     )),
-                    None => (start::find(shares, instance).await)
+                    None => (start::find(shares, instance, &mut first_end).await)
                         .map(|start| SharePartition::begin(start, instance.refresh_limits(), counts)),
                 };
                 match state {
@@ -114,7 +115,9 @@ async fn load<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) 
             tracing::warn!(?group, partition = %key, before, "cannot load a share partition yet: {failure}");
         }
         context.sleep(RETRY_PAUSE).await;
-        if instance.line_len() == 0 {
+        // A worker pauses after a fetch has failed, and the end that it found must outlast that.
+        let is_idle = first_end.is_none() || instance.used_ms.get() + IDLE_MS <= context.monotonic_ms();
+        if instance.line_len() == 0 && is_idle {
             return Err(End::Superseded);
         }
     }

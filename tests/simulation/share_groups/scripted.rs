@@ -276,6 +276,33 @@ fn a_new_group_begins_by_its_latest_setting_although_the_leader_lags() {
     assert_eq!(script.fetch(leader.0 as usize, 2_000), Some(Offset(0)));
 }
 
+#[test]
+fn a_new_group_gets_the_records_that_arrive_while_its_first_fetch_waits_for_the_quorum() {
+    let mut script = Script::new(1);
+    let node = script.stale;
+    script.join_and_leave();
+    // A partition with one replica is served without the quorum.
+    for key in [state_log(0), key(0)] {
+        script.set_leader(key, Some(node));
+        let alone = Reassignment {
+            topic: key.topic,
+            partition: 0,
+            replicas: Some(vec![NodeId(node as i32)]),
+        };
+        let record = reassign::alter(&script.stage.world.cluster.image(), &alone).expect("it is valid");
+        script.apply(record.into_iter().collect());
+    }
+    script.wait(200);
+
+    for from in 0..NODES {
+        (script.stage.world.cluster.network).cut_for(from, (from + 1) % NODES, 1_500);
+    }
+    assert_eq!(script.fetch(node, 100), None);
+    script.produce(node);
+    script.wait(4_000);
+    assert_eq!(script.fetch(node, 2_000), Some(Offset(0)));
+}
+
 /// The limit in docs/groups.md: only its lease stops a leader that has not learnt of its removal.
 #[test]
 fn a_removed_leader_confirms_nothing_and_delivers_nothing_after_its_lease() {
