@@ -104,6 +104,17 @@ pub struct Letters {
     without_copy: usize,
 }
 
+/// Most bytes of a batch whose only letter has these headers, and no key or value.
+fn bytes_without_content(headers: &[(Bytes, Option<Bytes>)]) -> usize {
+    let of_header =
+        |(name, value): &(Bytes, Option<Bytes>)| HEADER_BYTES + name.len() + value.as_ref().map_or(0, Bytes::len);
+    BATCH_HEADER_LEN + RECORD_BYTES + headers.iter().map(of_header).sum::<usize>()
+}
+
+fn bytes_of((key, value): Content<'_>) -> usize {
+    key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len)
+}
+
 impl Letters {
     /// Begins a batch of at most `bytes_max`, whose records have the timestamp `now_ms`.
     #[must_use]
@@ -122,13 +133,8 @@ impl Letters {
     #[must_use]
     pub fn push(&mut self, offset: i64, run: &Undelivered, content: Content<'_>) -> bool {
         let headers = self.headers(offset, run);
-        let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
-        let header_bytes = headers
-            .iter()
-            .map(|(name, value)| HEADER_BYTES + name.len() + len(value.as_deref()));
-        let alone = BATCH_HEADER_LEN + RECORD_BYTES + header_bytes.sum::<usize>();
-        let content_bytes = len(content.0) + len(content.1);
-        let is_copied = alone + content_bytes <= self.bytes_max || content_bytes == 0;
+        let (alone, content_bytes) = (bytes_without_content(&headers), bytes_of(content));
+        let is_copied = self.copies(offset, run, content);
         let ((key, value), bytes) = match is_copied {
             true => (content, alone + content_bytes),
             false => ((None, None), alone),
@@ -139,6 +145,13 @@ impl Letters {
         self.without_copy += usize::from(!is_copied);
         self.batch.push(self.now_ms, key, value.map(|value| [value]), &headers);
         true
+    }
+
+    /// Whether [`push`](Self::push) would keep this content.
+    #[must_use]
+    pub fn copies(&self, offset: i64, run: &Undelivered, content: Content<'_>) -> bool {
+        let bytes = bytes_of(content);
+        bytes == 0 || bytes_without_content(&self.headers(offset, run)) + bytes <= self.bytes_max
     }
 
     /// Names and values are those of Kafka 4.4.

@@ -386,6 +386,7 @@ fn a_batch_of_dead_letters_stays_within_its_limit() {
     };
     let mut letters = Letters::new("workers", ("jobs", 3), 1_000, 1_000);
     let content = |len| (Some(&b"key"[..]), Some(&[7; 1_000][..len]));
+    assert!(letters.copies(0, &run, content(300)) && !letters.copies(1, &run, content(900)));
     assert!(letters.push(0, &run, content(300)) && letters.push(1, &run, content(900)));
     assert!(!letters.push(2, &run, content(300)));
     assert_eq!(letters.without_copy(), 1);

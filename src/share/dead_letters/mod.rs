@@ -265,10 +265,11 @@ impl<P: Platform> DeadLetters<P> {
                 None => Ok((None, None)),
             };
             let (key, value) = content.map_err(|reason| unread = Some(reason)).unwrap_or_default();
-            if needs_keys && key.is_none() {
+            let content = (key.as_deref(), value.as_deref());
+            if needs_keys && (key.is_none() || !letters.copies(offset, run, content)) {
                 // There may be thousands, and finding each by a refusal would take too long.
                 taken.keyless.add(offset);
-            } else if letters.push(offset, run, (key.as_deref(), value.as_deref())) {
+            } else if letters.push(offset, run, content) {
                 taken.letters.add(offset);
             } else {
                 break;
