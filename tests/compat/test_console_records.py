@@ -353,8 +353,14 @@ def test_a_leader_whose_clients_log_in_serves_no_stranger_of_another_node(make_c
     cluster.wait("a refusal", lambda: problems() == ["node 2 could not answer: its clients must log in, and so must you"])
     for route, query in [("browse", {}), ("search", {"text": "a"})]:
         assert "must log in" in ask(cluster.node(2), route, 403, topic="open", **query)
-    shows_settings = {node["node"]: node["settings"] is not None for node in ask(cluster.node(1), "cores")["nodes"]}
-    assert shows_settings == {1: True, 2: False}
+    shown = {}
+
+    def both_have_answered():
+        shown.update({node["node"]: node["settings"] is not None for node in ask(cluster.node(1), "cores")["nodes"]})
+        return len(shown) == 2
+
+    cluster.wait("both nodes answer", both_have_answered)
+    assert shown == {1: True, 2: False}
 
 
 def test_partitions_of_a_node_that_hangs_or_is_down_are_named(own_cluster):

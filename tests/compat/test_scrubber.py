@@ -317,7 +317,7 @@ def test_a_failed_follower_keeps_the_only_sound_copy_while_its_leader_recalls_it
     producer.produce("read", value("large", 1))
     assert producer.flush(60) == 0
     cluster.wait_in_sync("read", 1)
-    wait("the follower says why it waits", lambda: "its leader cannot tell yet" in follower.log_text())
+    wait("the follower says why it waits", lambda: "cannot be emptied yet: its leader" in follower.log_text())
     assert segment.exists() and "it is emptied" not in follower.log_text()
 
     obstacle.rmdir()
