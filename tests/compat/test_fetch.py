@@ -113,8 +113,8 @@ def test_a_topic_that_is_gone_does_not_end_the_wait_for_others(broker):
     def seconds(connection):
         begun = time.monotonic()
         connection.sendall(request(1, 4, body))
-        gone, idle = decode_response(FETCH, 4, answer(connection)).Responses
-        assert (error_codes(gone), error_codes(idle)) == ({3}, {0}), "the missing one is told"
+        told = decode_response(FETCH, 4, answer(connection)).Responses
+        assert {one.Topic: error_codes(one) for one in told} == {"gone": {3}, topic: {0}}, "the missing one is told"
         return time.monotonic() - begun
 
     with connect(broker) as connection, ThreadPoolExecutor() as pool:
