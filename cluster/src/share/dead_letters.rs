@@ -134,7 +134,7 @@ impl Letters {
     pub fn push(&mut self, offset: i64, run: &Undelivered, content: Content<'_>) -> bool {
         let headers = self.headers(offset, run);
         let (alone, content_bytes) = (bytes_without_content(&headers), bytes_of(content));
-        let is_copied = self.copies(offset, run, content);
+        let is_copied = self.fits(alone, content_bytes);
         let ((key, value), bytes) = match is_copied {
             true => (content, alone + content_bytes),
             false => ((None, None), alone),
@@ -150,8 +150,12 @@ impl Letters {
     /// Whether [`push`](Self::push) would keep this content.
     #[must_use]
     pub fn copies(&self, offset: i64, run: &Undelivered, content: Content<'_>) -> bool {
-        let bytes = bytes_of(content);
-        bytes == 0 || bytes_without_content(&self.headers(offset, run)) + bytes <= self.bytes_max
+        self.fits(bytes_without_content(&self.headers(offset, run)), bytes_of(content))
+    }
+
+    /// Whether a batch has room for the content of a letter that takes `alone` bytes without it.
+    fn fits(&self, alone: usize, content_bytes: usize) -> bool {
+        content_bytes == 0 || alone + content_bytes <= self.bytes_max
     }
 
     /// Names and values are those of Kafka 4.4.
