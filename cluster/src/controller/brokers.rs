@@ -185,7 +185,8 @@ pub fn incarnation(image: &Image, node: NodeId) -> Option<[u8; 16]> {
 }
 
 /// The changes of `leader` that hold: those of partitions that it leads under the epochs it says,
-/// to replicas that take part.
+/// to replicas that take part. A proposal also confirms that no replica to be removed still serves as
+/// the leader.
 #[must_use]
 pub fn alter_isr(image: &Image, leader: NodeId, changes: &[IsrChange]) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
@@ -205,7 +206,7 @@ pub fn alter_isr(image: &Image, leader: NodeId, changes: &[IsrChange]) -> Vec<Me
         if holds {
             let mut change = Change::new(image, topic, p, |n| image.is_active(n));
             change.set_isr(wish.isr.iter().map(|(n, _)| *n).collect());
-            change.complete_reassignment();
+            change.end_reassignment();
             records.extend(record(topic, wish.partition, p, change.next));
         }
     }

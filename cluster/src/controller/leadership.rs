@@ -6,7 +6,7 @@
 //! can. What a replica holds it holds durably, so that a crash takes nothing from it; topics with a
 //! higher `flush.messages` are an exception after a loss of power ([`doubt`](super::failed_replicas::doubt)).
 
-use crate::metadata::{ConfigResource, Image, NodeId, PartitionImage, TopicImage};
+use crate::metadata::{CLUSTER_WIDE_LEVEL, ConfigResource, Image, NodeId, PartitionImage, TopicImage};
 
 /// Kafka's name of the setting that says how small an ISR may be.
 pub const MIN_INSYNC: &str = "min.insync.replicas";
@@ -37,6 +37,18 @@ pub fn min_insync(image: &Image, topic: &TopicImage, partition: &PartitionImage)
 #[must_use]
 pub fn unclean_allowed(image: &Image, topic: &TopicImage) -> bool {
     own_or_default(image, topic, UNCLEAN) == Some("true")
+}
+
+/// Whether a reassignment is in progress and its remaining replicas are in sync: all that are new,
+/// and `min_insync` of them if so many remain.
+pub(crate) fn is_caught_up(partition: &PartitionImage, min_insync: usize) -> bool {
+    if partition.adding.is_empty() && partition.removing.is_empty() {
+        return false;
+    }
+    let stays = |n: &&NodeId| !partition.removing.contains(n);
+    let enough = min_insync.min(partition.replicas.iter().filter(stays).count());
+    partition.isr.iter().filter(stays).count() >= enough
+        && partition.adding.iter().filter(stays).all(|n| partition.isr.contains(n))
 }
 
 /// A topic's setting, or else the cluster's default of the same name.
@@ -141,25 +153,42 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
         self.prune_elr();
     }
 
-    /// Ends an exchange of replicas once those that are to stay are in sync: all that are new, and
-    /// as many as the ISR needs.
+    /// Advances a reassignment whose remaining replicas are in sync: all that are new, and as many as
+    /// the ISR needs. A replica to be removed may still serve as the leader while it is in the ISR.
+    /// So it first loses the leadership, and stays until it leaves the ISR or the new leader confirms
+    /// that it follows.
     pub fn complete_reassignment(&mut self) {
         let p = &self.next;
-        if p.adding.is_empty() && p.removing.is_empty() {
-            return;
+        // Leaders of older builds send no confirmation.
+        if self.image.feature_level <= CLUSTER_WIDE_LEVEL || !p.removing.iter().any(|n| p.isr.contains(n)) {
+            return self.end_reassignment();
         }
-        let stays = |n: &NodeId| !p.removing.contains(n);
-        let isr: Vec<NodeId> = p.isr.iter().copied().filter(stays).collect();
-        let enough = self.min_insync().min(p.replicas.iter().filter(|n| stays(n)).count());
-        let mut new = p.adding.iter().filter(|n| stays(n));
-        if isr.len() < enough || !new.all(|n| isr.contains(n)) || !isr.iter().any(|n| (self.may_lead)(*n)) {
+        if p.leader.is_some_and(|n| p.removing.contains(&n))
+            && let Some(successor) = self.successor()
+        {
+            self.lead(successor);
+        }
+    }
+
+    /// The first remaining replica that can lead, if the reassignment has caught up.
+    fn successor(&self) -> Option<NodeId> {
+        if !is_caught_up(&self.next, self.min_insync()) {
+            return None;
+        }
+        self.first(|p, n| p.isr.contains(&n) && !p.removing.contains(&n))
+    }
+
+    /// Ends a reassignment if it has caught up. The caller knows that no replica to be removed still
+    /// serves as the leader.
+    pub(super) fn end_reassignment(&mut self) {
+        if self.successor().is_none() {
             return;
         }
         let p = &mut self.next;
         let gone = std::mem::take(&mut p.removing);
         p.adding.clear();
         p.replicas.retain(|n| !gone.contains(n));
-        p.isr = isr;
+        p.isr.retain(|n| !gone.contains(n));
         p.elr.retain(|n| !gone.contains(n));
         if p.leader.is_some_and(|n| gone.contains(&n)) {
             self.elect();

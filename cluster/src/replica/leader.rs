@@ -10,7 +10,10 @@ use std::{
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 
 use super::message::{FollowerStatus, LogEnds, Order};
-use crate::metadata::{NodeId, PartitionImage};
+use crate::{
+    controller::leadership,
+    metadata::{NodeId, PartitionImage},
+};
 
 /// Time for which a follower that could not take records counts as one that cannot, unless it has
 /// taken some since.
@@ -131,6 +134,10 @@ pub struct Leader {
     partition_epoch: i32,
     isr: Vec<NodeId>,
     min_insync: usize,
+    /// Replicas that a reassignment removes.
+    removing: Vec<NodeId>,
+    /// A reassignment has caught up, and the next proposal ends it.
+    owes_confirmation: bool,
     proposed: Option<Proposed>,
     followers: BTreeMap<NodeId, Follower>,
     /// Log end offset when this leadership began. Earlier leaders wrote what is below it and may
@@ -155,6 +162,8 @@ impl Leader {
             partition_epoch: -1,
             isr: Vec::new(),
             min_insync: usize::MAX,
+            removing: Vec::new(),
+            owes_confirmation: false,
             proposed: None,
             followers: BTreeMap::new(),
             epoch_start: log_end,
@@ -179,6 +188,8 @@ impl Leader {
         }
         self.partition_epoch = image.partition_epoch;
         self.isr.clone_from(&image.isr);
+        self.removing.clone_from(&image.removing);
+        self.owes_confirmation = leadership::is_caught_up(image, min_insync);
         let replicas = &image.replicas;
         self.followers.retain(|node, _| replicas.contains(node));
         for node in replicas.iter().filter(|n| **n != self.me) {
@@ -414,7 +425,10 @@ impl Leader {
                     && follower.told_high_watermark >= self.high_watermark
                     && !follower.lacks_log_start(self.log_start)
         };
-        self.proposed.is_none() && self.isr.iter().all(holds_all) && self.followers.iter().all(needs_nothing)
+        self.proposed.is_none()
+            && !self.owes_confirmation
+            && self.isr.iter().all(holds_all)
+            && self.followers.iter().all(needs_nothing)
     }
 
     /// Batches with these offsets, of `bytes`, are on their way to a follower.
@@ -507,9 +521,9 @@ impl Leader {
         true
     }
 
-    /// An ISR to propose to the controller, if it should change. `incarnation` gives that of a
-    /// node's broker if the controller would let it join. The proposal is given once, and the same
-    /// one again after [`proposal_unanswered`](Self::proposal_unanswered).
+    /// An ISR to propose to the controller, if it should change or a reassignment can end.
+    /// `incarnation` gives that of a node's broker if the controller would let it join. The proposal
+    /// is given once, and the same one again after [`proposal_unanswered`](Self::proposal_unanswered).
     pub fn isr_proposal(
         &mut self,
         now_ms: i64,
@@ -533,8 +547,16 @@ impl Leader {
                     f.durable_end >= self.log_end || now_ms.saturating_sub(f.caught_up_ms) <= self.lag_ms
                 })
         };
+        // A proposal can end a reassignment. An in-sync replica that it removes may be the previous
+        // leader, which serves reads until it learns of this epoch.
+        let is_unaware = |node: &NodeId| self.followers.get(node).is_some_and(|f| f.durable_end < Offset(0));
+        let may_remove = !self
+            .removing
+            .iter()
+            .any(|node| self.isr.contains(node) && is_unaware(node));
         let joins = |node: &NodeId, f: &Follower| {
-            self.may_join(*node)
+            may_remove
+                && self.may_join(*node)
                 && matches!(f.progress, Progress::Following { .. })
                 // As a leader it would bring deleted records back.
                 && !f.lacks_log_start(self.log_start)
@@ -552,7 +574,7 @@ impl Leader {
             }
             isr.push(node);
         }
-        if isr == self.isr {
+        if isr == self.isr && !(self.owes_confirmation && may_remove) {
             return None;
         }
         let proposal = IsrProposal {
