@@ -332,7 +332,11 @@ impl<P: Platform> Link<P> {
         };
         let rate = match lane {
             Lane::Live => None,
-            Lane::CatchUp => throttle::rate(context),
+            Lane::CatchUp => throttle::rate(context).filter(|_| {
+                let view = context.view();
+                let mut throttled = replication.throttled_replicas.borrow_mut();
+                throttled.includes(&view.image, key, view.me, follower)
+            }),
         };
         if let Some(wait) = rate.and_then(|rate| replication.throttle.wait(context.host.uptime(), rate)) {
             self.push_throttled(replication, key, wait);

@@ -17,6 +17,7 @@ pub mod partition_operations;
 pub mod services;
 pub mod slot;
 mod throttle;
+mod throttled_replicas;
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
@@ -41,6 +42,7 @@ use self::{
     services::{Connector, Controller, LinuxQuic, Platform},
     slot::Slot,
     throttle::Throttle,
+    throttled_replicas::ThrottledReplicas,
 };
 use crate::{
     error::BrokerError,
@@ -61,6 +63,7 @@ pub struct Replication<P: Platform = LinuxQuic> {
     slots: RefCell<PartitionMap<Rc<Slot>>>,
     links: RefCell<HashMap<Destination, Rc<Link<P>>>>,
     throttle: Throttle,
+    throttled_replicas: RefCell<ThrottledReplicas>,
     checkpoints: Checkpoints,
     rebuilds: RefCell<Rebuilds>,
     /// Leaderships for which something becomes due even if nothing else happens to them.
@@ -92,6 +95,7 @@ impl<P: Platform> Replication<P> {
             slots: RefCell::default(),
             links: RefCell::default(),
             throttle: Throttle::default(),
+            throttled_replicas: RefCell::default(),
             checkpoints: Checkpoints::default(),
             rebuilds: RefCell::default(),
             unsettled: RefCell::default(),
