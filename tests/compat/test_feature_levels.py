@@ -65,7 +65,7 @@ def check_operators_are_told(cluster):
         assert "`millrace cluster upgrade` enables transactions (level 3), compaction (level 4)" in text
         assert "latest record of each key: history, state. " in text and "cleanup.policy=`" in text
     assert "Invalid value long for configuration transaction.max.timeout.ms" in cluster.node(3).log_text()
-    assert "would go from 2 to 8" in cluster.command("upgrade", "--dry-run")
+    assert "would go from 2 to 9" in cluster.command("upgrade", "--dry-run")
     features = shown(cluster, "cluster", "status")["features"]
     assert (features["level"], features["compact_topics"]) == (2, ["history", "state"])
 
@@ -115,12 +115,13 @@ def test_new_capabilities_wait_for_their_levels(make_cluster):
     of_all = ["config", "set", "broker", "default"]
     assert "needs feature level 8" in command(cluster, *of_all, "log.retention.ms=30d", code=1)
     command(cluster, *of_all, "log.cleaner.backoff.ms=60")
-    assert cluster.command("upgrade") == "the feature level is now 8: cluster-wide defaults (level 8)\n"
+    assert cluster.command("upgrade", "--to", 8) == "the feature level is now 8: cluster-wide defaults (level 8)\n"
     command(cluster, *of_all, "log.retention.ms=30d")
+    assert cluster.command("upgrade") == "the feature level is now 9: checks for lost records (level 9)\n"
     wait_for(cluster, "state", latest(written["state"]))
     assert read(cluster, "history") == written["history"]
     assert "feature level" not in cluster.command("status")
-    assert cluster.command("upgrade") == "the feature level is already 8\n"
+    assert cluster.command("upgrade") == "the feature level is already 9\n"
     assert "does not go down" in command(cluster, "cluster", "upgrade", "--to", 3, code=1)
     assert load.finish() > 500
     check_previous_build_refuses(cluster, cluster.node(cluster.partitions("state")[0].leader))

@@ -136,7 +136,7 @@ def test_feature_level_1_can_be_raised(make_cluster):
     server = ["--bootstrap-server", cluster.bootstrap]
     described = run(TOOLS + "FeatureCommand", *server, "describe")
     assert re.search(r"millrace.version.*FinalizedVersionLevel: 1", described), described
-    refused = run(TOOLS + "FeatureCommand", *server, "upgrade", "--feature", "millrace.version=9", check=False)
+    refused = run(TOOLS + "FeatureCommand", *server, "upgrade", "--feature", "millrace.version=99", check=False)
     assert "upgrade it first" in refused, refused
     run(TOOLS + "FeatureCommand", *server, "upgrade", "--feature", "millrace.version=2")
     command(cluster, *quota)

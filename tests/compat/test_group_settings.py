@@ -176,7 +176,7 @@ def test_the_previous_release_refuses_the_folder_and_leaves_it_whole(make_broker
         broker.start()
         return refused.stderr
 
-    assert "the cluster is at feature level 8" in refusal()
+    assert "the cluster is at feature level 9" in refusal()
     run(broker, "config", "set", "group", "g", f"{COPY}=true")
     assert "has layout 2, this build uses 1; use the release that wrote it" in refusal()
     assert own(broker, "g") == {COPY: "true"}
