@@ -117,6 +117,8 @@ pub struct FileCache<H: Host> {
     /// whose name is not durable yet. True if the segment was [forgotten](Self::forget) meanwhile:
     /// another file may have its name by now.
     opening: RefCell<BTreeMap<SegmentKey, bool>>,
+    /// The partition of each call that may still create a file, also while it waits for another.
+    creating: RefCell<Vec<PartitionKey>>,
     opened: WaitList,
     /// New files whose names may not be durable yet.
     unsynced: RefCell<BTreeSet<SegmentKey>>,
@@ -134,6 +136,7 @@ impl<H: Host> FileCache<H> {
             logs,
             open: RefCell::new(Lru::new(limit.max(1))),
             opening: RefCell::default(),
+            creating: RefCell::default(),
             opened: WaitList::default(),
             unsynced: RefCell::default(),
             synced_dirs: RefCell::default(),
@@ -167,9 +170,10 @@ impl<H: Host> FileCache<H> {
         name: SegmentName,
         missing: Missing,
     ) -> Result<SharedSegment<H>, StorageError> {
-        self.opened
-            .wait(|| (!self.opening.borrow().contains_key(&(key, name))).then_some(()))
-            .await;
+        let is_free = || !self.opening.borrow().contains_key(&(key, name));
+        let is_ready = || is_free() && self.open.borrow().peek(&(key, name)).is_some();
+        let _creating = (missing != Missing::Refuse && !is_ready()).then(|| Creating::new(self, key));
+        self.opened.wait(|| is_free().then_some(())).await;
         let known = self.open.borrow_mut().get(&(key, name)).cloned();
         let sync = missing == Missing::Make && !self.has_durable_name(key, name);
         if let Some(file) = known.as_ref().filter(|_| !sync) {
@@ -199,6 +203,13 @@ impl<H: Host> FileCache<H> {
             self.open.borrow_mut().insert((key, name), Rc::clone(&file), 1);
         }
         Ok(file)
+    }
+
+    /// Waits until no call can create a file or the folder of a partition. A folder that is removed
+    /// before then may come back.
+    pub(crate) async fn wait_created(&self, key: PartitionKey) {
+        let is_over = || (!self.creating.borrow().contains(&key)).then_some(());
+        self.opened.wait(is_over).await;
     }
 
     /// Whether a segment was forgotten while its file is being opened.
@@ -284,6 +295,29 @@ struct Opening<'a, H: Host> {
 impl<H: Host> Drop for Opening<'_, H> {
     fn drop(&mut self) {
         self.files.opening.borrow_mut().remove(&self.of);
+        self.files.opened.wake_all();
+    }
+}
+
+/// Lists a call in [`FileCache::creating`] until it has ended, also if its task was dropped.
+struct Creating<'a, H: Host> {
+    files: &'a FileCache<H>,
+    key: PartitionKey,
+}
+
+impl<'a, H: Host> Creating<'a, H> {
+    fn new(files: &'a FileCache<H>, key: PartitionKey) -> Self {
+        files.creating.borrow_mut().push(key);
+        Self { files, key }
+    }
+}
+
+impl<H: Host> Drop for Creating<'_, H> {
+    fn drop(&mut self) {
+        let mut creating = self.files.creating.borrow_mut();
+        if let Some(at) = creating.iter().position(|key| *key == self.key) {
+            creating.swap_remove(at);
+        }
         self.files.opened.wake_all();
     }
 }

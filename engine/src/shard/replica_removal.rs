@@ -184,6 +184,7 @@ impl<H: Host> Shard<H> {
         }
         self.wait_removal(|| durable.get() == some.len()).await?;
         for key in some {
+            self.0.files.wait_created(*key).await;
             self.remove_files(key)?;
             // Tasks of the removed replica may have opened and cached some of it again.
             self.forget_files(*key);
@@ -215,11 +216,15 @@ impl<H: Host> Shard<H> {
     /// Removes the files of deleted topics' partitions, some at a time: thousands may be deleted at
     /// once.
     pub(super) async fn remove_deleted(&self) {
+        let deleted = &self.0.replica_removal.deleted;
         loop {
             for _ in 0..REMOVED_AT_ONCE {
-                let Some(key) = self.0.replica_removal.deleted.borrow_mut().pop_front() else {
+                let Some(key) = deleted.borrow().front().copied() else {
                     return;
                 };
+                // The partition stays in the queue meanwhile, so that a stop waits for it, too.
+                self.0.files.wait_created(key).await;
+                deleted.borrow_mut().pop_front_if(|front| *front == key);
                 if let Err(error) = self.remove_files(&key) {
                     tracing::warn!(partition = %key, %error, "a deleted partition's files stay until the next start");
                 }

@@ -4,6 +4,7 @@
 use std::{cell::Cell, path::Path, rc::Rc, time::Duration};
 
 use crate::common::{LOG, append, config, key, open_shards};
+use futures_lite::future;
 use millrace_engine::{
     LeaderEpoch, Offset, ReadError,
     disk::sim::{Fault, SimHost},
@@ -161,6 +162,28 @@ fn records_of_a_deleted_partition_do_not_prevent_the_next_start() {
         }
     })
     .expect("ends");
+}
+
+#[test]
+fn a_partition_that_is_removed_while_its_segment_is_created_leaves_no_file() {
+    for (turns, may_come_back) in (0..30).flat_map(|turns| [(turns, false), (turns, true)]) {
+        let host = SimHost::new();
+        let left = host.run(async {
+            let shard = start(&host).await;
+            shard.add_partition(LogState::new(key(0)), LOG);
+            append(&shard, 0, &[1; 500]).await.expect("appended");
+            let remove = async {
+                for _ in 0..turns {
+                    host.yield_now().await;
+                }
+                shard.remove_partition(&key(0), may_come_back);
+            };
+            future::zip(shard.flush_all(), remove).await.0.expect("flushed");
+            host.sleep(Duration::from_secs(1)).await;
+            below(&host, "/data/logs") + below(&host, "/data/removed")
+        });
+        assert_eq!(left, Some(0), "after {turns} turns, may come back: {may_come_back}");
+    }
 }
 
 #[test]

@@ -104,10 +104,12 @@ async fn transfer(from: &Engine, to: &Engine, key: PartitionKey) {
 
 /// Paths of all files and empty folders below a folder.
 fn leaves(dir: &Path) -> Vec<PathBuf> {
-    let entries: Vec<_> = std::fs::read_dir(dir)
-        .expect("listed")
-        .map(|e| e.expect("an entry").path())
-        .collect();
+    let entries: Vec<_> = match std::fs::read_dir(dir) {
+        Ok(entries) => entries.map(|e| e.expect("an entry").path()).collect(),
+        // The file reaper has removed the folder since its parent was listed.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        Err(error) => panic!("{}: {error}", dir.display()),
+    };
     let mut out = Vec::new();
     for path in entries {
         let below = if path.is_dir() { leaves(&path) } else { Vec::new() };
@@ -118,6 +120,19 @@ fn leaves(dir: &Path) -> Vec<PathBuf> {
         }
     }
     out
+}
+
+/// Waits until a folder has no [`leaves`] but the wanted ones.
+async fn wait_for_leaves(dir: &Path, wanted: &[PathBuf]) {
+    let deadline = Instant::now() + Duration::from_secs(10);
+    loop {
+        let stray: Vec<PathBuf> = leaves(dir).into_iter().filter(|p| !wanted.contains(p)).collect();
+        if stray.is_empty() {
+            return;
+        }
+        assert!(Instant::now() < deadline, "left-over files: {stray:?}");
+        millrace_runtime::sleep(Duration::from_millis(20)).await;
+    }
 }
 
 #[test]
@@ -253,11 +268,6 @@ fn segments_are_removed_while_they_are_written_read_and_transferred() {
             assert_eq!(shard.offline_cause(), None);
             shard.flush_all().await.expect("sound");
         }
-        let deadline = Instant::now() + Duration::from_secs(10);
-        while Instant::now() < deadline && !leaves(&dir.join("removed")).is_empty() {
-            millrace_runtime::sleep(Duration::from_millis(20)).await;
-        }
-        assert_eq!(leaves(&dir.join("removed")), Vec::<PathBuf>::new());
         let logs = dir.join("logs");
         let wanted: Vec<PathBuf> = homes
             .borrow()
@@ -273,8 +283,9 @@ fn segments_are_removed_while_they_are_written_read_and_transferred() {
                     .flat_map(move |base| ["segment", "index"].map(|kind| dir.join(format!("{base:020}.{kind}"))))
             })
             .collect();
-        let stray: Vec<PathBuf> = leaves(&logs).into_iter().filter(|p| !wanted.contains(p)).collect();
-        assert_eq!(stray, Vec::<PathBuf>::new(), "left-over files");
+        // Folders are renamed in the background, and a topic's folder goes after its last partition.
+        wait_for_leaves(&logs, &wanted).await;
+        wait_for_leaves(&dir.join("removed"), &[]).await;
         for shard in shards.iter() {
             shard.close().await.expect("closes");
         }
