@@ -161,9 +161,12 @@ impl<H: Host> FileReaper<H> {
         }
         let mut attempts = EMPTYINGS_MAX;
         loop {
+            // A file that cannot be deleted must not keep the space of the others.
+            let mut result = Ok(());
             for name in self.host.list(path)? {
-                self.remove_file_in_steps(&path.join(name), closing).await?;
+                result = result.and(self.remove_file_in_steps(&path.join(name), closing).await);
             }
+            result?;
             if closing() {
                 return Ok(());
             }
@@ -192,6 +195,11 @@ impl<H: Host> FileReaper<H> {
             return Ok(());
         }
         self.host.remove_file(path).await
+    }
+
+    /// Files and folders that could not be deleted, and wait for another attempt.
+    pub(crate) fn failed_count(&self) -> usize {
+        self.queue.borrow().iter().filter(|removed| removed.has_failed).count()
     }
 
     /// Has a waiting [`remove_next`](Self::remove_next) check again whether the shard closes.

@@ -53,6 +53,8 @@ pub(super) struct ReplicaRemoval {
     /// Partitions being purged, in this order.
     purging: RefCell<VecDeque<PartitionKey>>,
     purging_changed: WaitList,
+    /// A purge has failed since `purging` was last empty.
+    has_failed: Cell<bool>,
     /// Partitions purged since the start, or being purged.
     purged: RefCell<FxHashSet<PartitionKey>>,
 }
@@ -125,6 +127,16 @@ impl<H: Host> Shard<H> {
         self.0.replica_removal.purging.borrow().contains(key)
     }
 
+    /// The number of files and folders whose removal has failed and is being retried.
+    #[must_use]
+    pub fn stalled_removals(&self) -> usize {
+        let ReplicaRemoval {
+            purging, has_failed, ..
+        } = &self.0.replica_removal;
+        let purges = if has_failed.get() { purging.borrow().len() } else { 0 };
+        purges + self.0.reaper.failed_count()
+    }
+
     /// Waits until no earlier replica of a partition is being purged.
     ///
     /// # Errors
@@ -141,11 +153,15 @@ impl<H: Host> Shard<H> {
     }
 
     async fn purge_all(&self) {
-        let purging = &self.0.replica_removal.purging;
-        let mut is_logged = false;
+        let ReplicaRemoval {
+            purging, has_failed, ..
+        } = &self.0.replica_removal;
         loop {
-            let some: Vec<PartitionKey> = purging.borrow().iter().take(REMOVED_AT_ONCE).copied().collect();
+            // After a failure each purge runs alone, so that one folder does not block the others.
+            let count = if has_failed.get() { 1 } else { REMOVED_AT_ONCE };
+            let some: Vec<PartitionKey> = purging.borrow().iter().take(count).copied().collect();
             if some.is_empty() {
+                has_failed.set(false);
                 return;
             }
             let result = self.purge_some(&some).await;
@@ -153,7 +169,7 @@ impl<H: Host> Shard<H> {
                 return;
             }
             if let Err(error) = result {
-                if !std::mem::replace(&mut is_logged, true) {
+                if !has_failed.replace(true) {
                     tracing::error!(
                         %error,
                         "files of removed replicas cannot be removed: new replicas of these partitions wait; it is \

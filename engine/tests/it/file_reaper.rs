@@ -97,9 +97,10 @@ fn a_file_is_deleted_later_if_there_are_no_descriptors() {
         }
         h.sleep(Duration::from_secs(5)).await;
         assert_eq!(below(&h, "/data/removed"), PARTITIONS as usize);
+        assert!(shard.stalled_removals() > 0);
         h.inject(Fault::NoDescriptors(false));
         h.sleep(Duration::from_secs(5)).await;
-        assert_eq!(below(&h, "/data/removed"), 0);
+        assert_eq!((below(&h, "/data/removed"), shard.stalled_removals()), (0, 0));
     })
     .expect("ends");
 }

@@ -16,6 +16,7 @@ use millrace_engine::{
     host::{Host, HostFile, OpenMode},
     kafka_batch::{self, NewRecord},
     log::LogState,
+    segment::partition_dir,
     shard::{Shard, ShardConfig},
 };
 use uuid::Uuid;
@@ -289,6 +290,39 @@ fn segments_are_removed_while_they_are_written_read_and_transferred() {
         for shard in shards.iter() {
             shard.close().await.expect("closes");
         }
+    });
+}
+
+#[test]
+fn a_removal_that_fails_blocks_no_other() {
+    run("blocked", |host, dir| async move {
+        let shard = open(&host, &dir, 0).await;
+        let [blocked, other] = [1, 2].map(|topic| PartitionKey {
+            topic: Uuid::from_u128(topic),
+            partition: 0,
+        });
+        let (logs, removed) = (dir.join("logs"), dir.join("removed"));
+        // The rename of the first folder fails, because its topic's folder is a file. The second
+        // folder begins with an entry that the file reaper cannot delete.
+        let topic_file = partition_dir(&logs, &blocked).parent().expect("a topic").to_owned();
+        std::fs::create_dir_all(partition_dir(&logs, &other).join("a")).expect("made");
+        std::fs::write(partition_dir(&logs, &other).join("b"), b"x").expect("written");
+        std::fs::write(&topic_file, b"x").expect("written");
+        shard.purge(blocked);
+        shard.purge(other);
+        wait_for_leaves(
+            &logs,
+            &[topic_file.clone(), logs.join(other.topic.simple().to_string())],
+        )
+        .await;
+        shard.wait_purged(&other).await.expect("purged");
+        let name = host.list(&removed).expect("listed").remove(0);
+        wait_for_leaves(&removed, &[removed.join(name).join("a")]).await;
+        assert!(shard.is_purging(&blocked) && shard.stalled_removals() > 0);
+
+        std::fs::remove_file(topic_file).expect("removed");
+        shard.wait_purged(&blocked).await.expect("purged");
+        shard.close().await.expect("closes");
     });
 }
 
