@@ -13,6 +13,9 @@
 //!
 //! The last batch of each producer and the last of the pass stay, without records if need be:
 //! replicas learn sequence numbers from the one, and consumers their position from the other.
+//!
+//! The last committed batch of the log keeps its tombstones. Kafka never cleans that batch, and some
+//! clients fetch in a busy loop if a log ends with a batch without records.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -45,6 +48,7 @@ const RETENTION_MAX_MS: i64 = 100 * 365 * 24 * 3_600_000;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub log_start: Offset,
+    pub high_watermark: Offset,
     /// What earlier passes have done; `cleaned_to` is at least the log start.
     pub before: Progress,
     pub removable_below: Offset,
@@ -120,9 +124,9 @@ impl Filter {
 
     /// Notes a producer that the log remembers. Its batches above the high watermark may yet be
     /// truncated, so its last one below stays.
-    pub(crate) fn note_producer(&mut self, id: ProducerId, entry: &ProducerEntry, high_watermark: Offset) {
+    pub(crate) fn note_producer(&mut self, id: ProducerId, entry: &ProducerEntry) {
         let mut offsets = entry.window.iter().map(|batch| batch.last_offset);
-        let last = offsets.rfind(|offset| *offset < high_watermark);
+        let last = offsets.rfind(|offset| *offset < self.rules.high_watermark);
         self.producers.insert(id, (entry.epoch, last));
     }
 
@@ -244,7 +248,8 @@ impl Filter {
         let (info, plain) = self.open(batch)?;
         let horizon = self.horizon_of(header, &info);
         let is_held = self.unopened_from().is_some_and(|from| from <= header.last_offset);
-        let drops_tombstones = !is_held && self.has_expired(header, horizon);
+        let ends_log = header.last_offset + 1 >= self.rules.high_watermark;
+        let drops_tombstones = !is_held && !ends_log && self.has_expired(header, horizon);
         let (mut stays, mut has_tombstone) = (Vec::new(), false);
         for record in stored::records(&plain, &info) {
             let record = record?;

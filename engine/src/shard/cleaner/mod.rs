@@ -218,9 +218,10 @@ impl<'a, H: Host> Run<'a, H> {
     }
 
     async fn new_filter(&self, pass: &Pass<'_>, segments: &[Closed], now_ms: i64) -> Lent<Filter> {
-        let (rules, producers, high_watermark) = self.partition.with_state(|state| {
+        let (rules, producers) = self.partition.with_state(|state| {
             let rules = Rules {
                 log_start: state.log_start(),
+                high_watermark: state.high_watermark(),
                 before: Progress {
                     cleaned_to: plan::cleaned_to(state),
                     ..state.cleaning.progress
@@ -230,14 +231,14 @@ impl<'a, H: Host> Run<'a, H> {
                 wall_ms: self.host().now_ms(),
                 delete_retention_ms: pass.config.delete_retention_ms,
             };
-            (rules, state.producers.snapshot(), state.high_watermark())
+            (rules, state.producers.snapshot())
         });
         let dirty_offsets = segments.last().map_or(0, |last| last.until - rules.before.cleaned_to);
         let (codecs, map_bytes) = (Arc::clone(&pass.codecs), pass.map_bytes);
         let secret = self.host().random_id().into_bytes();
         let make = move || {
             let mut filter = Filter::new(rules, codecs, secret, map_bytes, dirty_offsets.max(0).cast_unsigned());
-            (producers.iter()).for_each(|(id, entry)| filter.note_producer(*id, entry, high_watermark));
+            (producers.iter()).for_each(|(id, entry)| filter.note_producer(*id, entry));
             Arc::new(Mutex::new(filter))
         };
         self.host().spawn_blocking(make).await

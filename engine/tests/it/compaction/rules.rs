@@ -122,6 +122,23 @@ fn a_tombstone_goes_after_its_horizon_once_all_replicas_have_cleaned_it() {
 }
 
 #[test]
+fn a_tombstone_that_ends_the_log_stays_until_a_committed_batch_follows() {
+    with_log(async |host, log| {
+        log.put(&["a=1", "b=1", "b"]).await;
+        log.shard.set_replicated(&log.partition, true);
+        assert_eq!(log.left_after(pass()).await, [0, 2]);
+        expire(host);
+        log.put(&["c=1"]).await;
+        assert!(!log.need(CONFIG, Offset::MAX).is_due && !log.need(CONFIG, Offset(0)).is_held_back);
+        assert_eq!(log.left_after(pass()).await, [0, 2], "the next batch may be truncated");
+
+        log.shard.advance_high_watermark(&log.partition, Offset(4));
+        assert!(log.need(CONFIG, Offset::MAX).is_due);
+        assert_eq!(log.left_after(pass()).await, [0, 3]);
+    });
+}
+
+#[test]
 fn aborted_records_replace_nothing_and_markers_go_after_their_horizon() {
     with_log(async |host, log| {
         log.put_by("a=1", in_transaction(1, 0)).await;
