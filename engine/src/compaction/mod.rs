@@ -110,7 +110,7 @@ pub struct PassReport {
 #[derive(Debug, Error)]
 pub enum CleanError {
     /// Not a failure: the next pass continues.
-    #[error("the pass gave way to a core transfer, removal, truncation, retention, new settings or a stop")]
+    #[error("the pass gave way to a core transfer, removal, truncation, repair, new settings or a stop")]
     Interrupted,
     /// There is no room for a cleaned segment beside the old one.
     #[error("the disk has no room for a cleaned segment: free some space, or lower segment.bytes")]

@@ -7,7 +7,8 @@
 //!    segment in which nothing changes is not written.
 //!
 //! Parsing, hashing and compression run on helper threads, a window at a time. After each await the
-//! pass checks that the log is still the one that it began with ([`Run::check`]).
+//! pass checks that the log is still the one that it began with ([`Run::check`]). If retention deletes
+//! the segment that the pass is working on, the pass continues with the next one.
 //!
 //! The [`repair`] of a damaged segment takes step 1 and the same swap.
 
@@ -107,7 +108,7 @@ struct Run<'a, H: Host> {
     is_wanted: &'a dyn Fn() -> bool,
     /// [`Partition::truncations`] after its last swap.
     truncations: Cell<u64>,
-    /// Base offset of the first segment that it still needs.
+    /// Base offset of the first segment that its current step needs.
     front: Cell<Option<Offset>>,
     report: Cell<PassReport>,
     /// When the bytes so far will have taken their time ([`Host::uptime`]).
@@ -162,6 +163,27 @@ impl<'a, H: Host> Run<'a, H> {
         result.map_err(Into::into)
     }
 
+    /// Runs a step that begins with `segment`. Returns `None` if retention has deleted the segment.
+    /// Starting the pass over instead would never end on a log that is at its retention limit.
+    async fn unless_deleted<T>(
+        &self,
+        segment: &Closed,
+        step: impl Future<Output = Result<T, CleanError>>,
+    ) -> Result<Option<T>, CleanError> {
+        self.front.set(Some(segment.meta.base));
+        let result = match self.check() {
+            Ok(()) => step.await,
+            Err(error) => Err(error),
+        };
+        self.front.set(None);
+        match result {
+            Err(CleanError::Interrupted) if self.partition.segment(segment.meta.base).is_none() => {
+                self.check().map(|()| None)
+            }
+            result => result.map(Some),
+        }
+    }
+
     fn note(&self, change: impl FnOnce(&mut PassReport)) {
         let mut report = self.report.get();
         change(&mut report);
@@ -193,7 +215,6 @@ impl<'a, H: Host> Run<'a, H> {
     }
 
     async fn clean(&self, pass: &Pass<'_>, segments: &[Closed], now_ms: i64) -> Result<(), CleanError> {
-        self.front.set(Some(segments[0].meta.base));
         self.leave_journal().await?;
         let filter = self.new_filter(pass, segments, now_ms).await;
         let cleaned = self.map_and_filter(&filter, segments).await;
@@ -247,35 +268,44 @@ impl<'a, H: Host> Run<'a, H> {
     async fn map_and_filter(&self, filter: &Lent<Filter>, segments: &[Closed]) -> Result<(), CleanError> {
         let mut left = self.build_map(filter, segments).await?;
         while let Some(first) = left.first() {
-            self.front.set(Some(first.meta.base));
-            let room_bytes = self.shard.0.disk_space.for_cleaner();
-            let (group, rest) = left.split_at(plan::group_len(left, &self.partition.config(), room_bytes));
-            let swap = match group.len() > 1 || self.would_change(filter, first).await? {
-                true => {
-                    let copy = async |new: &mut NewSegment<'_, H>| self.copy(filter, group, new).await;
-                    let offsets = first.meta.base..group[group.len() - 1].until;
-                    let swap = self.rewrite(offsets, copy).await?;
-                    Some(Swap {
-                        is_cleaned: true,
-                        ..swap
-                    })
-                }
-                false => None,
-            };
-            let (progress, tally) = with(filter, |f| (f.progress(group[group.len() - 1].until), f.tally));
-            if swap.is_some() || rest.is_empty() {
-                self.commit(swap, progress).await?;
+            let before = with(filter, |filter| filter.tally);
+            let count = self.unless_deleted(first, self.filter_group(filter, left)).await?;
+            if count.is_none() {
+                with(filter, |filter| filter.tally = before);
             }
-            self.note(|report| {
-                report.bytes_before += group.iter().map(|s| s.meta.end).sum::<u64>();
-                report.bytes_after += swap.map_or(first.meta.end, |swap| swap.segment.end);
-                report.removed_records = tally.removed_records;
-                report.keyless_records = tally.keyless_records;
-                report.unopened_batches = tally.unopened_batches;
-            });
-            left = rest;
+            left = &left[count.unwrap_or(1)..];
         }
         Ok(())
+    }
+
+    /// Cleans the first group of the segments that are left. Returns its number of segments.
+    async fn filter_group(&self, filter: &Lent<Filter>, left: &[Closed]) -> Result<usize, CleanError> {
+        let room_bytes = self.shard.0.disk_space.for_cleaner();
+        let (group, rest) = left.split_at(plan::group_len(left, &self.partition.config(), room_bytes));
+        let (first, until) = (&group[0], group[group.len() - 1].until);
+        let swap = match group.len() > 1 || self.would_change(filter, first).await? {
+            true => {
+                let copy = async |new: &mut NewSegment<'_, H>| self.copy(filter, group, new).await;
+                let swap = self.rewrite(first.meta.base..until, copy).await?;
+                Some(Swap {
+                    is_cleaned: true,
+                    ..swap
+                })
+            }
+            false => None,
+        };
+        let (progress, tally) = with(filter, |f| (f.progress(until), f.tally));
+        if swap.is_some() || rest.is_empty() {
+            self.commit(swap, progress).await?;
+        }
+        self.note(|report| {
+            report.bytes_before += group.iter().map(|s| s.meta.end).sum::<u64>();
+            report.bytes_after += swap.map_or(first.meta.end, |swap| swap.segment.end);
+            report.removed_records = tally.removed_records;
+            report.keyless_records = tally.keyless_records;
+            report.unopened_batches = tally.unopened_batches;
+        });
+        Ok(group.len())
     }
 
     /// Maps the dirty segments until the map is full. Returns the segments up to there.
@@ -283,12 +313,8 @@ impl<'a, H: Host> Run<'a, H> {
         let cleaned_to = with(filter, |filter| filter.cleaned_to());
         let (mut taken, mut full_at) = (segments, None);
         for (at, segment) in segments.iter().enumerate().filter(|(_, s)| s.until > cleaned_to) {
-            let mut scan = Scan::new(self, segment);
-            while full_at.is_none()
-                && let Some((batches, aborted)) = self.next_batches(&mut scan).await?
-            {
-                full_at = self.on_helper(filter, move |f| f.map(&batches, &aborted)).await;
-            }
+            let mapped = self.unless_deleted(segment, self.map_segment(filter, segment)).await?;
+            full_at = mapped.flatten();
             if full_at.is_some() {
                 taken = &segments[..=at];
                 break;
@@ -298,6 +324,17 @@ impl<'a, H: Host> Run<'a, H> {
         let keys = with(filter, |filter| filter.end_map(full_at.unwrap_or(until), until));
         self.note(|report| (report.keys, report.is_map_full) = (keys, full_at.is_some()));
         Ok(taken)
+    }
+
+    /// Returns the offset of the first record for which the map has no room.
+    async fn map_segment(&self, filter: &Lent<Filter>, segment: &Closed) -> Result<Option<Offset>, CleanError> {
+        let (mut scan, mut full_at) = (Scan::new(self, segment), None);
+        while full_at.is_none()
+            && let Some((batches, aborted)) = self.next_batches(&mut scan).await?
+        {
+            full_at = self.on_helper(filter, move |f| f.map(&batches, &aborted)).await;
+        }
+        Ok(full_at)
     }
 
     /// The next batches of a segment, and the aborted transactions that any of them may belong to.
@@ -310,9 +347,14 @@ impl<'a, H: Host> Run<'a, H> {
             return Ok(Some((batches, AbortedSet::default())));
         };
         let until = headers.next_back().unwrap_or(first).last_offset + 1;
-        let from = first.base_offset.max(self.partition.status().log_start);
-        let aborted = self.shard.aborted(self.partition, from, until).await;
-        let aborted = self.checked(aborted.map_err(read_failed))?;
+        let aborted = loop {
+            let from = first.base_offset.max(self.partition.status().log_start);
+            match self.shard.aborted(self.partition, from, until).await {
+                // The log start has moved meanwhile.
+                Err(ReadError::OffsetOutOfRange { .. }) if self.partition.status().log_start > from => self.check()?,
+                aborted => break self.checked(aborted.map_err(read_failed))?,
+            }
+        };
         Ok(Some((batches, AbortedSet::new(aborted))))
     }
 

@@ -409,32 +409,50 @@ fn a_pass_ends_at_any_step_when_it_is_not_wanted_or_the_shard_stops() {
 }
 
 #[test]
-fn a_truncation_or_retention_ends_a_pass() {
-    for truncates in [true, false] {
+fn a_truncation_ends_a_pass() {
+    with_log(async |host, log| {
+        log.fill(30, 3).await;
+        log.shard.set_replicated(&log.partition, true);
+        let slow = Pass {
+            bytes_per_second: 1_000,
+            ..pass()
+        };
+        let disturb = async {
+            host.sleep(Duration::from_secs(10)).await;
+            log.put(&["a=1"]).await;
+            log.shard.truncate(&log.partition, Offset(30)).await.expect("truncated");
+        };
+        let (cleaned, ()) = future::zip(log.clean(slow), disturb).await;
+        assert!(matches!(cleaned, Err(CleanError::Interrupted)), "{cleaned:?}");
+        assert_eq!(log.left_after(pass()).await, [27, 28, 29]);
+    });
+}
+
+#[test]
+fn a_pass_runs_to_its_end_whenever_retention_deletes_its_segments() {
+    // Without retention the pass maps keys for about 7 s, and then filters for about 15 s.
+    for (began_ms, log_start) in (0..15_000).step_by(700).flat_map(|ms| [(ms, 25), (ms, 50)]) {
         with_log(async |host, log| {
-            log.fill(30, 3).await;
-            log.shard.set_replicated(&log.partition, true);
+            log.fill(50, 3).await;
             let slow = Pass {
-                bytes_per_second: 1_000,
+                bytes_per_second: 10_000,
                 ..pass()
             };
-            let disturb = async {
-                host.sleep(Duration::from_secs(10)).await;
-                log.put(&["a=1"]).await;
-                match truncates {
-                    true => log.shard.truncate(&log.partition, Offset(30)).await.expect("truncated"),
-                    false => {
-                        _ = log
-                            .shard
-                            .delete_records(&log.partition, Offset(20))
-                            .await
-                            .expect("deleted")
-                    }
+            let retain = async {
+                host.sleep(Duration::from_millis(began_ms)).await;
+                for to in [log_start / 2, log_start] {
+                    log.shard
+                        .delete_records(&log.partition, Offset(to))
+                        .await
+                        .expect("deleted");
+                    host.sleep(Duration::from_secs(1)).await;
                 }
             };
-            let (cleaned, ()) = future::zip(log.clean(slow), disturb).await;
-            assert!(matches!(cleaned, Err(CleanError::Interrupted)), "{cleaned:?}");
-            assert_eq!(log.left_after(pass()).await, [27, 28, 29]);
+            let (cleaned, ()) = future::zip(log.clean(slow), retain).await;
+            assert_eq!(cleaned.expect("cleans").cleaned_to, Offset(50), "at {began_ms} ms");
+            let left = log.consume().await.offsets();
+            assert_eq!(left, Vec::from_iter(log_start.max(47)..50), "at {began_ms} ms");
+            assert!(files(host).len() <= 2 * log.segments(), "{:?}", files(host));
         });
     }
 }
