@@ -16,6 +16,9 @@
 //!
 //! The last committed batch of the log keeps its tombstones. Kafka never cleans that batch, and some
 //! clients fetch in a busy loop if a log ends with a batch without records.
+//!
+//! A segment that is [skipped](Filter::skip) keeps its old values and aborted batches. So the log stays
+//! dirty from there on: later markers stay as they are, and no later tombstone gets a horizon.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -96,8 +99,11 @@ pub(crate) struct Filter {
     keys: KeyMap,
     /// The epoch of each producer, and the last offset of its last batch in that epoch.
     producers: HashMap<ProducerId, (ProducerEpoch, Option<Offset>)>,
-    /// All dirty records below are in the map.
+    /// The first record for the map.
+    map_from: Offset,
+    /// All dirty records below are in the map, and in no skipped segment.
     mapped_to: Offset,
+    has_skipped: bool,
     until: Offset,
     pub tally: Tally,
 }
@@ -115,7 +121,9 @@ impl Filter {
             codecs,
             keys: KeyMap::new(secret, map_bytes, dirty_records),
             producers: HashMap::new(),
+            map_from: rules.before.cleaned_to,
             mapped_to: rules.before.cleaned_to,
+            has_skipped: false,
             until: rules.before.cleaned_to,
             tally: Tally::default(),
             rules,
@@ -130,9 +138,25 @@ impl Filter {
         self.producers.insert(id, (entry.epoch, last));
     }
 
-    /// Where the dirty records begin.
-    pub(crate) fn cleaned_to(&self) -> Offset {
-        self.rules.before.cleaned_to
+    /// Has the map begin at `offset`, where the map of a filter that skipped a segment was full.
+    pub(crate) fn resume_at(&mut self, offset: Offset) {
+        self.map_from = self.map_from.max(offset);
+        self.has_skipped = true;
+    }
+
+    /// Notes that the segment at `base` stays as it is, although the filter would change it.
+    pub(crate) fn skip(&mut self, base: Offset) {
+        self.mapped_to = self.mapped_to.min(base.max(self.rules.before.cleaned_to));
+        self.has_skipped = true;
+    }
+
+    pub(crate) fn has_skipped(&self) -> bool {
+        self.has_skipped
+    }
+
+    /// Where the map begins.
+    pub(crate) fn map_from(&self) -> Offset {
+        self.map_from
     }
 
     /// Where the pass ends.
@@ -143,7 +167,7 @@ impl Filter {
     /// Puts the dirty records of the next batches into the map. Returns the offset of the first one
     /// for which it has no room.
     pub(crate) fn map(&mut self, batches: &[Batch], aborted: &AbortedSet) -> Option<Offset> {
-        let from = self.rules.before.cleaned_to;
+        let from = self.map_from;
         let is_dirty = |h: &BatchHeader| h.last_offset >= from && has_records(h) && !aborted.has(h);
         let mut dirty = batches.iter().filter(|batch| is_dirty(&batch.header));
         dirty.find_map(|batch| {
@@ -159,7 +183,7 @@ impl Filter {
         for record in stored::records(&plain, &info) {
             let record = record?;
             let offset = batch.header.base_offset + i64::from(record.offset_delta);
-            if offset >= self.rules.before.cleaned_to && record.key.is_some_and(|key| !self.keys.insert(key, offset)) {
+            if offset >= self.map_from && record.key.is_some_and(|key| !self.keys.insert(key, offset)) {
                 return Ok(Some(offset));
             }
         }
@@ -169,7 +193,10 @@ impl Filter {
     /// The map has all records below `mapped_to`, and the pass takes the segments below `until`. Returns
     /// the number of keys.
     pub(crate) fn end_map(&mut self, mapped_to: Offset, until: Offset) -> u64 {
-        (self.mapped_to, self.until) = (mapped_to, until);
+        if !self.has_skipped {
+            self.mapped_to = mapped_to;
+        }
+        self.until = until;
         self.keys.len() as u64
     }
 
@@ -178,6 +205,7 @@ impl Filter {
         let header = &batch.header;
         let changed = match header.format {
             PayloadFormat::Gap | PayloadFormat::Metadata => return None,
+            PayloadFormat::Marker { .. } if self.has_skipped => return None,
             PayloadFormat::Marker { .. } => self.filter_marker(batch),
             _ if header.last_offset < self.rules.log_start || aborted.has(header) => self.remove_all(batch),
             PayloadFormat::KafkaV2 => self.filter_records(batch),
@@ -196,11 +224,23 @@ impl Filter {
         Some(changed)
     }
 
+    /// Whether any of these batches changes, and the bytes of those that stay, without gaps.
+    pub(crate) fn measure(&mut self, batches: &[Batch], aborted: &AbortedSet) -> (bool, u64) {
+        let (mut changes, mut bytes) = (false, 0);
+        for batch in batches {
+            let changed = self.apply(batch, aborted);
+            let header = &changed.as_ref().unwrap_or(batch).header;
+            changes |= changed.is_some();
+            bytes += if header.is_gap() { 0 } else { header.stored_len() };
+        }
+        (changes, bytes)
+    }
+
     /// The log's progress once all segments below `filtered_to` are swapped.
     pub(crate) fn progress(&self, filtered_to: Offset) -> Progress {
         let (before, tally) = (&self.rules.before, &self.tally);
         let cleaned_to = filtered_to.min(self.mapped_to).max(before.cleaned_to);
-        if filtered_to < self.until {
+        if filtered_to < self.until || self.has_skipped {
             let mut waiting = before.waiting;
             tally.waiting.iter().for_each(|horizon| waiting.note(horizon));
             return Progress {

@@ -112,8 +112,8 @@ pub enum CleanError {
     /// Not a failure: the next pass continues.
     #[error("the pass gave way to a core transfer, removal, truncation, repair, new settings or a stop")]
     Interrupted,
-    /// There is no room for a cleaned segment beside the old one.
-    #[error("the disk has no room for a cleaned segment: free some space, or lower segment.bytes")]
+    /// There is no room for a cleaned segment beside the old one. Segments that fit were cleaned.
+    #[error("the disk has no room for a cleaned segment beside the old one: free some space, or delete topics")]
     DiskFull,
     /// A file could not be read or written. The partition is offline only if its log is damaged.
     #[error(transparent)]

@@ -4,7 +4,8 @@
 //!    Replay writes batches to their old positions.
 //! 2. It reads the dirty segments into the key map ([`scan`]).
 //! 3. For each group of segments, oldest first, it writes one new segment, and [`swap`]s it in. A
-//!    segment in which nothing changes is not written.
+//!    segment in which nothing changes is not written. One that does not fit on the disk is skipped,
+//!    because cleaning the later ones may free the room for it.
 //!
 //! Parsing, hashing and compression run on helper threads, a window at a time. After each await the
 //! pass checks that the log is still the one that it began with ([`Run::check`]). If retention deletes
@@ -32,7 +33,7 @@ use crate::{
         plan::{self, Closed},
     },
     error::ReadError,
-    format::batch::Batch,
+    format::{batch::Batch, layout::BLOCK},
     host::Host,
     log::cleaning::{Progress, Swap},
     shard::{Shard, partition::Partition},
@@ -91,7 +92,7 @@ impl<H: Host> Shard<H> {
         let now_ms = self.expiry_now();
         let segments = partition.with_state(|state| plan::cleanable(state, &pass.config, now_ms));
         if !segments.is_empty() {
-            run.clean(&pass, &segments, now_ms).await?;
+            run.clean(&pass, segments, now_ms).await?;
         }
         Ok(PassReport {
             cleaned_to: partition.cleaned_to(),
@@ -214,13 +215,28 @@ impl<'a, H: Host> Run<'a, H> {
         self.host().spawn_blocking(move || with(&filter, work)).await
     }
 
-    async fn clean(&self, pass: &Pass<'_>, segments: &[Closed], now_ms: i64) -> Result<(), CleanError> {
+    async fn clean(&self, pass: &Pass<'_>, mut segments: Vec<Closed>, now_ms: i64) -> Result<(), CleanError> {
         self.leave_journal().await?;
-        let filter = self.new_filter(pass, segments, now_ms).await;
-        let cleaned = self.map_and_filter(&filter, segments).await;
-        // Unmapping a large map takes milliseconds.
-        self.host().spawn_blocking(move || drop(filter)).await;
-        cleaned
+        let mut resume_at = None;
+        while let Some(until) = segments.last().map(|last| last.until) {
+            let filter = self.new_filter(pass, &segments, now_ms).await;
+            if let Some(offset) = resume_at {
+                with(&filter, |filter| filter.resume_at(offset));
+            }
+            let cleaned = self.map_and_filter(&filter, &segments).await;
+            let has_skipped = with(&filter, |filter| filter.has_skipped());
+            // Unmapping a large map takes milliseconds.
+            self.host().spawn_blocking(move || drop(filter)).await;
+            match cleaned? {
+                _ if !has_skipped => return Ok(()),
+                None => break,
+                // The next pass would map the same keys again, and never reach the later segments.
+                full_at => resume_at = full_at,
+            }
+            segments = (self.partition).with_state(|state| plan::cleanable(state, &pass.config, now_ms));
+            segments.retain(|segment| segment.until <= until);
+        }
+        Err(CleanError::DiskFull)
     }
 
     /// Has all of the log written to its segments, with a checkpoint that says that it is cleaned and has
@@ -265,8 +281,9 @@ impl<'a, H: Host> Run<'a, H> {
         self.host().spawn_blocking(make).await
     }
 
-    async fn map_and_filter(&self, filter: &Lent<Filter>, segments: &[Closed]) -> Result<(), CleanError> {
-        let mut left = self.build_map(filter, segments).await?;
+    /// Returns the offset of the first record for which the map had no room.
+    async fn map_and_filter(&self, filter: &Lent<Filter>, segments: &[Closed]) -> Result<Option<Offset>, CleanError> {
+        let (mut left, full_at) = self.build_map(filter, segments).await?;
         while let Some(first) = left.first() {
             let before = with(filter, |filter| filter.tally);
             let count = self.unless_deleted(first, self.filter_group(filter, left)).await?;
@@ -275,7 +292,7 @@ impl<'a, H: Host> Run<'a, H> {
             }
             left = &left[count.unwrap_or(1)..];
         }
-        Ok(())
+        Ok(full_at)
     }
 
     /// Cleans the first group of the segments that are left. Returns its number of segments.
@@ -283,16 +300,16 @@ impl<'a, H: Host> Run<'a, H> {
         let room_bytes = self.shard.0.disk_space.for_cleaner();
         let (group, rest) = left.split_at(plan::group_len(left, &self.partition.config(), room_bytes));
         let (first, until) = (&group[0], group[group.len() - 1].until);
-        let swap = match group.len() > 1 || self.would_change(filter, first).await? {
-            true => {
-                let copy = async |new: &mut NewSegment<'_, H>| self.copy(filter, group, new).await;
-                let swap = self.rewrite(first.meta.base..until, copy).await?;
-                Some(Swap {
-                    is_cleaned: true,
-                    ..swap
-                })
+        let before = with(filter, |filter| filter.tally);
+        let swap = match self.rewrite_group(filter, group).await {
+            Err(CleanError::DiskFull) => {
+                with(filter, |filter| {
+                    filter.tally = before;
+                    filter.skip(first.meta.base);
+                });
+                return Ok(group.len());
             }
-            false => None,
+            swap => swap?,
         };
         let (progress, tally) = with(filter, |f| (f.progress(until), f.tally));
         if swap.is_some() || rest.is_empty() {
@@ -308,11 +325,30 @@ impl<'a, H: Host> Run<'a, H> {
         Ok(group.len())
     }
 
-    /// Maps the dirty segments until the map is full. Returns the segments up to there.
-    async fn build_map<'s>(&self, filter: &Lent<Filter>, segments: &'s [Closed]) -> Result<&'s [Closed], CleanError> {
-        let cleaned_to = with(filter, |filter| filter.cleaned_to());
+    /// Writes the segment that replaces a group. Returns `None` if nothing changes.
+    async fn rewrite_group(&self, filter: &Lent<Filter>, group: &[Closed]) -> Result<Option<Swap>, CleanError> {
+        if group.len() == 1 && !self.would_change(filter, &group[0]).await? {
+            return Ok(None);
+        }
+        let copy = async |new: &mut NewSegment<'_, H>| self.copy(filter, group, new).await;
+        let swap = (self.rewrite(group[0].meta.base..group[group.len() - 1].until, copy)).await?;
+        Ok(Some(Swap {
+            // A skipped segment may hold batches of aborted transactions, which the log must still list.
+            is_cleaned: !with(filter, |filter| filter.has_skipped()),
+            ..swap
+        }))
+    }
+
+    /// Maps the dirty segments until the map is full. Returns the segments up to there, and the offset
+    /// of the first record for which the map had no room.
+    async fn build_map<'s>(
+        &self,
+        filter: &Lent<Filter>,
+        segments: &'s [Closed],
+    ) -> Result<(&'s [Closed], Option<Offset>), CleanError> {
+        let map_from = with(filter, |filter| filter.map_from());
         let (mut taken, mut full_at) = (segments, None);
-        for (at, segment) in segments.iter().enumerate().filter(|(_, s)| s.until > cleaned_to) {
+        for (at, segment) in segments.iter().enumerate().filter(|(_, s)| s.until > map_from) {
             let mapped = self.unless_deleted(segment, self.map_segment(filter, segment)).await?;
             full_at = mapped.flatten();
             if full_at.is_some() {
@@ -323,7 +359,7 @@ impl<'a, H: Host> Run<'a, H> {
         let until = taken[taken.len() - 1].until;
         let keys = with(filter, |filter| filter.end_map(full_at.unwrap_or(until), until));
         self.note(|report| (report.keys, report.is_map_full) = (keys, full_at.is_some()));
-        Ok(taken)
+        Ok((taken, full_at))
     }
 
     /// Returns the offset of the first record for which the map has no room.
@@ -360,17 +396,30 @@ impl<'a, H: Host> Run<'a, H> {
 
     /// Filters a segment up to its first change. If there is one, the filter forgets that it has seen
     /// the segment.
+    ///
+    /// A segment that is larger than the free space is filtered further, and fails with
+    /// [`CleanError::DiskFull`] if what stays is too. Filling the disk in vain would stop all appends.
     async fn would_change(&self, filter: &Lent<Filter>, segment: &Closed) -> Result<bool, CleanError> {
-        let before = with(filter, |filter| filter.tally);
-        let mut scan = Scan::new(self, segment);
+        let inner = &self.shard.0;
+        if segment.meta.end > inner.disk_space.for_cleaner() {
+            inner.check_disk_space();
+        }
+        let (before, room_bytes) = (with(filter, |filter| filter.tally), inner.disk_space.for_cleaner());
+        let (mut scan, mut changes, mut bytes) = (Scan::new(self, segment), false, BLOCK);
         while let Some((batches, aborted)) = self.next_batches(&mut scan).await? {
-            let changes = move |f: &mut Filter| batches.iter().any(|batch| f.apply(batch, &aborted).is_some());
-            if self.on_helper(filter, changes).await {
-                with(filter, |filter| filter.tally = before);
-                return Ok(true);
+            let window = self.on_helper(filter, move |f| f.measure(&batches, &aborted)).await;
+            (changes, bytes) = (changes || window.0, bytes + window.1);
+            if changes && segment.meta.end <= room_bytes {
+                break;
+            }
+            if changes && bytes > room_bytes {
+                return Err(CleanError::DiskFull);
             }
         }
-        Ok(false)
+        if changes {
+            with(filter, |filter| filter.tally = before);
+        }
+        Ok(changes)
     }
 
     /// Writes what stays of a group of segments into `new`.

@@ -383,6 +383,50 @@ fn a_full_disk_ends_the_pass_and_not_the_partition() {
 }
 
 #[test]
+fn segments_behind_one_that_does_not_fit_are_cleaned_and_keep_their_tombstones_and_markers() {
+    // The small map is full before the end of the first segment.
+    for map_bytes in [1 << 20, 0] {
+        let host = with_log(async |host, log| {
+            let pass = || Pass { map_bytes, ..pass() };
+            let segments_of = |segment_bytes| log.partition.set_config(LogConfig { segment_bytes, ..SMALL });
+            segments_of(1 << 20);
+            log.put(&["deleted=1"]).await;
+            log.put_by("aborted=1", in_transaction(1, 0)).await;
+            for n in 0..10 {
+                log.put(&[&format!("live{n}={}", "v".repeat(40_000))]).await;
+            }
+            segments_of(SMALL.segment_bytes);
+            log.put(&["deleted"]).await;
+            log.end_transaction(1, Outcome::Abort).await;
+            log.fill(30, 3).await;
+            log.shard.flush_all().await.expect("written");
+            host.sleep(Duration::from_millis(50)).await;
+            // Write-back holds no space now, so this is all the room of the cleaner.
+            host.inject(Fault::Full(host.used() + 300_000));
+
+            let live = || (2..12).chain(41..44);
+            for _ in 0..3 {
+                let full = log.clean(pass()).await;
+                assert!(matches!(full, Err(CleanError::DiskFull)), "{full:?}");
+                let read = log.consume().await;
+                assert_eq!(read.offsets(), Vec::from_iter((0..1).chain(2..13).chain(41..44)));
+                assert_eq!((read.markers, log.partition.cleaned_to()), (vec![13], Offset(0)));
+                expire(host);
+            }
+
+            host.inject(Fault::Full(u64::MAX));
+            while log.clean(pass()).await.expect("cleans").is_map_full {}
+            assert!(log.consume().await.records.contains_key(&12), "its horizon begins now");
+            expire(host);
+            assert_eq!(log.left_after(pass()).await, Vec::from_iter(live()));
+        });
+        let host = host.after_kill();
+        let count = host.run(async { Log::open(&host).await.consume().await.records.len() });
+        assert_eq!(count, Some(13));
+    }
+}
+
+#[test]
 fn a_pass_ends_at_any_step_when_it_is_not_wanted_or_the_shard_stops() {
     with_log(async |host, log| {
         log.fill(30, 3).await;
