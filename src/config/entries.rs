@@ -239,8 +239,11 @@ define_broker_settings! {
             /// How often partitions are checked for `auto.leader.rebalance.enable`.
             leader_imbalance_check_interval: Duration =
                 "leader.imbalance.check.interval.seconds", Int(1, 1_000_000), "300";
-            /// Maximum rate, in bytes per second, at which this broker sends data to all followers
-            /// that are not in sync. Unlike in Kafka, it applies to all partitions.
+            /// Maximum rate, in bytes per second, at which this broker sends data to followers that
+            /// are not in sync. It applies to the replicas that topics list in
+            /// `leader.replication.throttled.replicas` or
+            /// `follower.replication.throttled.replicas`. While no topic lists any, it applies to
+            /// all.
             leader_replication_throttled_rate: u64 =
                 "leader.replication.throttled.rate", Long(1, MAX), "9223372036854775807", dynamic;
             /// With the rack-aware selector, consumers that set `client.rack` read from an in-sync

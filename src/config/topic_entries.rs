@@ -124,6 +124,14 @@ define_topic_settings! {
         }
     }
     others {
+        "Throttling of followers that are not in sync" {
+            /// Replicas that send no faster than `leader.replication.throttled.rate` while they
+            /// lead.
+            "leader.replication.throttled.replicas", Replicas, "";
+            /// Replicas that their leaders send to no faster than
+            /// `leader.replication.throttled.rate`.
+            "follower.replication.throttled.replicas", Replicas, "";
+        }
         "Accepted without effect" {
             /// Deleted files are renamed at once, and their space is freed in the background.
             "file.delete.delay.ms", Long(0, MAX), "60000";
@@ -149,12 +157,6 @@ define_topic_settings! {
             "segment.index.bytes", Int(4, INT), "10485760";
             /// `segment.ms` is applied without jitter.
             "segment.jitter.ms", Long(0, MAX), "0";
-            /// Accepted for reassignment tools. `leader.replication.throttled.rate` applies to all
-            /// partitions.
-            "leader.replication.throttled.replicas", Replicas, "";
-            /// Accepted for reassignment tools. `leader.replication.throttled.rate` applies to all
-            /// partitions.
-            "follower.replication.throttled.replicas", Replicas, "";
         }
     }
 }
