@@ -107,6 +107,19 @@ impl GroupHeader {
         out[..HEADER_LEN].copy_from_slice(&aligned.0);
     }
 
+    /// Whether bytes that do not decode were the header of the group at `position` of this file. Of
+    /// two separate sets of fields, one is enough, because the damage may be in the other.
+    pub(super) fn is_damaged(bytes: &[u8], file: Option<Uuid>, incarnation: u64, position: Position) -> bool {
+        let Some(aligned) = bytes.first_chunk().copied().map(Aligned) else {
+            return false;
+        };
+        let Ok(raw) = rkyv::access::<ArchivedRaw, rancor::Error>(&aligned.0) else {
+            return false;
+        };
+        let is_here = raw.incarnation == incarnation && raw.seq == position.seq && raw.offset == position.offset;
+        Self::decode(bytes).is_none() && (is_here || Some(Uuid::from_bytes(raw.file)) == file)
+    }
+
     /// Decodes and checks a header; `None` if the bytes are not a sound one.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {

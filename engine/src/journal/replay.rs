@@ -2,13 +2,13 @@
 //!
 //! Groups are read from the checkpoint's position until one is not sound. If any later group states
 //! that this position was flushed, acknowledged records are damaged and the start fails, naming
-//! file and byte. Otherwise it is an unfinished write, which was never acknowledged, and is left
-//! out.
+//! file and byte. Otherwise it is left out and reported: a write that the crash tore cannot be told
+//! from one that the disk damaged later. Only another replica knows whether it was acknowledged.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use bytes::Bytes;
@@ -37,14 +37,14 @@ use crate::{
 pub struct Replay {
     /// Records from the checkpoint on, in order.
     pub records: Vec<Batch>,
-    /// File and byte of an unfinished write that was left out.
-    pub torn_at: Option<(std::path::PathBuf, u64)>,
+    /// File and byte of an unfinished or damaged last write that was left out.
+    pub torn_at: Option<(PathBuf, u64)>,
     /// Where the last group that was read ends.
     pub end: Position,
 }
 
 struct Slot {
-    path: std::path::PathBuf,
+    path: PathBuf,
     bytes: Bytes,
     /// Id of the file; `None` if its header is damaged or was never written.
     id: Option<Uuid>,
@@ -156,13 +156,36 @@ pub async fn replay<H: Host>(
             .expect("the claim came from a file");
         return Err(corrupt(slot, next, later));
     }
-    if let Some(slot) = by_seq.get(&next.seq)
-        && (next.offset as usize) < slot.bytes.len()
-        && claims.range(next..).next().is_some()
-    {
-        out.torn_at = Some((slot.path.clone(), next.offset));
-    }
+    out.torn_at = dropped_write(&slots, by_seq.get(&next.seq).copied(), incarnation, next);
     Ok(out)
+}
+
+/// The file and byte of a write that replay leaves out, behind the last sound group, which ends at
+/// `end` in the file `last`.
+fn dropped_write(slots: &[Slot], last: Option<&Slot>, incarnation: u64, end: Position) -> Option<(PathBuf, u64)> {
+    let is_damaged = |slot: &Slot, at: Position| {
+        let bytes = slot.bytes.get(at.offset as usize..).unwrap_or_default();
+        GroupHeader::is_damaged(bytes, slot.id, incarnation, at)
+    };
+    let found = |slot: &Slot, offset| (slot.path.clone(), offset);
+    if let Some(slot) = last.filter(|slot| is_damaged(slot, end)) {
+        return Some(found(slot, end.offset));
+    }
+    // The group may be the first of another file.
+    let first = Position {
+        seq: end.seq + u64::from(last.is_some()),
+        offset: BLOCK,
+    };
+    let later = slots.iter().find_map(|slot| {
+        let header = slot
+            .headers()
+            .find(|h| h.incarnation == incarnation && h.position >= end)?;
+        Some(found(slot, header.position.offset))
+    });
+    let damaged = || (slots.iter().find(|slot| is_damaged(slot, first))).map(|slot| found(slot, BLOCK));
+    // A file without a header was being made at the crash, or is zeroed.
+    let zeroed = || (slots.iter().find(|slot| slot.id.is_none())).map(|slot| found(slot, 0));
+    later.or_else(damaged).or_else(zeroed)
 }
 
 /// Removes the truncations that were carried forward, if what they are copies of is there. A copy
