@@ -8,8 +8,9 @@ use rustc_hash::FxBuildHasher;
 use uuid::Uuid;
 
 use super::{
-    Delta, NodeId,
+    Delta, NodeId, RECOVERY_LEVEL,
     record::{ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Registration},
+    unclean,
 };
 use crate::access::{
     acl::Acls,
@@ -410,6 +411,11 @@ impl Image {
             return;
         }
         delta.note(PartitionKey { topic, partition });
+        let before = self.partition(&topic, partition);
+        if self.feature_level >= RECOVERY_LEVEL && before.is_some_and(|before| unclean::is_election(before, state)) {
+            let epoch = state.leader_epoch.0.to_string();
+            self.set_config(&unclean::resource(&topic), &partition.to_string(), Some(&epoch));
+        }
         let Some(topic) = self.by_id.get_mut(&topic).map(Arc::make_mut) else {
             return;
         };
@@ -429,6 +435,7 @@ impl Image {
             self.folded.remove(folded(&topic.name).as_str());
             self.partition_count -= topic.partitions.len();
             self.remove_configs(&ConfigResource::Topic(topic.name.clone()));
+            self.remove_configs(&unclean::resource(id));
         }
     }
 

@@ -5,6 +5,7 @@ pub mod delta;
 pub mod image;
 mod node_id;
 pub mod record;
+mod unclean;
 
 pub use delta::Delta;
 pub use image::{Broker, Entries, Image, PartitionOf, SharedMap, TopicImage, entry_bytes};
