@@ -19,6 +19,7 @@ pub mod racks;
 pub mod reassign;
 pub mod size;
 pub mod topics;
+pub mod yielding;
 
 use thiserror::Error;
 

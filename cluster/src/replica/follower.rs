@@ -3,6 +3,8 @@
 //! Owns no log and no time. `src/replication/following.rs` runs it against a real log,
 //! `cluster/sim` against a simulated one; both carry out the [`Decision`] and answer.
 
+use std::ops::Range;
+
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 
 use super::message::{FollowerStatus, LogEnds, Order, Request};
@@ -147,6 +149,16 @@ pub fn decide(
 #[must_use]
 pub fn new_log_start(leader_log_start: Offset, log_start: Offset, high_watermark: Offset) -> Option<Offset> {
     (leader_log_start > log_start && leader_log_start <= high_watermark).then_some(leader_log_start)
+}
+
+/// The part of the `committed` offsets that a decision drops because the leader has other records
+/// there, or none. Offsets below a restart do not count: the leader has deleted or compacted them.
+#[must_use]
+pub fn dropped_of(decision: Decision, committed: Range<Offset>) -> Option<Range<Offset>> {
+    let (Decision::Truncate { to } | Decision::Restart { at: to }) = decision else {
+        return None;
+    };
+    Some(to.max(committed.start)..committed.end).filter(|dropped| !dropped.is_empty())
 }
 
 /// Where to truncate when the leader's `epoch` ends at `end`. Neither batches of that epoch that

@@ -9,7 +9,10 @@ use std::{
 
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 
-use super::message::{FollowerStatus, LogEnds, Order};
+use super::{
+    comparison::{Comparison, Verdict},
+    message::{FollowerStatus, LogEnds, Order},
+};
 use crate::{
     controller::leadership,
     metadata::{NodeId, PartitionImage},
@@ -105,6 +108,20 @@ struct Follower {
     owes_note: bool,
     /// When it last could not take records, for lack of disk space or because its log has failed.
     refused_ms: Option<i64>,
+    /// Its process has been sent batches in this epoch, so its log is not [stale](Removals).
+    is_checked: bool,
+}
+
+/// Where compaction may have removed tombstones and markers from the leader's log. A follower whose
+/// log ends before them would never get them, and would serve deleted and aborted records. Removals
+/// wait for every assigned replica, so only a log from an earlier assignment or from a restored
+/// snapshot can be *stale* in this way.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Removals {
+    /// Compaction has changed nothing from this offset on.
+    pub(super) compacted_below: Offset,
+    /// Every assigned replica once had the log up to this offset.
+    pub(super) held_by_all: Offset,
 }
 
 /// The leader of a partition with followers.
@@ -134,6 +151,8 @@ pub struct Leader {
     partition_epoch: i32,
     isr: Vec<NodeId>,
     min_insync: usize,
+    /// Replicas that a reassignment adds.
+    adding: Vec<NodeId>,
     /// Replicas that a reassignment removes.
     removing: Vec<NodeId>,
     /// A reassignment has caught up, and the next proposal ends it.
@@ -149,6 +168,9 @@ pub struct Leader {
     high_watermark: Offset,
     low_watermark: Offset,
     lag_ms: i64,
+    pub(super) removals: Removals,
+    /// After an unclean stop, until another replica has confirmed this log.
+    pub(super) comparison: Option<Comparison>,
 }
 
 impl Leader {
@@ -162,6 +184,7 @@ impl Leader {
             partition_epoch: -1,
             isr: Vec::new(),
             min_insync: usize::MAX,
+            adding: Vec::new(),
             removing: Vec::new(),
             owes_confirmation: false,
             proposed: None,
@@ -173,6 +196,8 @@ impl Leader {
             high_watermark,
             low_watermark: Offset(0),
             lag_ms,
+            removals: Removals::default(),
+            comparison: None,
         }
     }
 
@@ -188,6 +213,7 @@ impl Leader {
         }
         self.partition_epoch = image.partition_epoch;
         self.isr.clone_from(&image.isr);
+        self.adding.clone_from(&image.adding);
         self.removing.clone_from(&image.removing);
         self.owes_confirmation = leadership::is_caught_up(image, min_insync);
         let replicas = &image.replicas;
@@ -204,6 +230,7 @@ impl Leader {
                 told_high_watermark: Offset(-1),
                 owes_note: false,
                 refused_ms: None,
+                is_checked: false,
             });
         }
         self.update();
@@ -213,6 +240,33 @@ impl Leader {
     #[must_use]
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
+    }
+
+    /// Whether the leader waits for the verdict of a comparison of logs.
+    pub(super) fn is_comparing(&self) -> bool {
+        self.comparison.as_ref().is_some_and(Comparison::is_open)
+    }
+
+    /// As [`Comparison::verdict`]. With [`Verdict::Lead`] the followers are probed again.
+    pub(super) fn compare(
+        &mut self,
+        image: &PartitionImage,
+        is_active: impl Fn(NodeId) -> bool,
+        may_lose: bool,
+        now_ms: i64,
+    ) -> Verdict {
+        let Some(comparison) = self.comparison.as_ref().filter(|c| c.is_open()) else {
+            return Verdict::Lead;
+        };
+        let verdict = comparison.verdict(self.me, image, is_active, may_lose, now_ms);
+        if verdict == Verdict::Lead {
+            for (_, follower) in (self.followers.iter_mut()).filter(|(node, _)| comparison.holds_back(**node)) {
+                follower.probe_again();
+                follower.caught_up_ms = now_ms;
+            }
+            self.comparison = self.comparison.take().and_then(|c| c.close(self.me, image));
+        }
+        verdict
     }
 
     /// The committed ISR.
@@ -357,16 +411,17 @@ impl Leader {
             }
             Progress::Ordered => None,
             Progress::Following { next, unacked } => {
+                let has_note = follower.owes_note && takes_note(*next, self.isr.contains(&node), self.epoch_start);
                 // A new log start offset goes first: there are always more batches for a busy
                 // follower.
-                let has_new_log_start = follower.owes_note && follower.lacks_log_start(self.log_start);
+                let has_new_log_start = has_note && follower.lacks_log_start(self.log_start);
                 if !has_new_log_start && *next < self.log_end && takes_batches(unacked) {
                     return Some(Next::Batches {
                         round: follower.round,
                         from: *next,
                     });
                 }
-                if !follower.owes_note {
+                if !has_note {
                     return None;
                 }
                 follower.owes_note = false;
@@ -388,7 +443,8 @@ impl Leader {
                 Progress::Due(_) => true,
                 Progress::Ordered => false,
                 Progress::Following { next, unacked } => {
-                    follower.owes_note || *next < self.log_end && takes_batches(unacked)
+                    follower.owes_note && takes_note(*next, self.isr.contains(&node), self.epoch_start)
+                        || *next < self.log_end && takes_batches(unacked)
                 }
             })
     }
@@ -427,6 +483,7 @@ impl Leader {
         };
         self.proposed.is_none()
             && !self.owes_confirmation
+            && !self.is_comparing()
             && self.isr.iter().all(holds_all)
             && self.followers.iter().all(needs_nothing)
     }
@@ -454,6 +511,14 @@ impl Leader {
         }
     }
 
+    /// As [`lost`](Self::lost), for a follower that runs in a new process: it may have another log.
+    pub fn restarted(&mut self, node: NodeId) {
+        if let Some(follower) = self.followers.get_mut(&node) {
+            follower.probe_again();
+            follower.is_checked = false;
+        }
+    }
+
     /// A follower has answered a request of `round`. `epochs` and `log_start` are of the leader's
     /// log. Returns whether the answer told something about the follower's log.
     pub fn answered(
@@ -469,6 +534,18 @@ impl Leader {
         let Some(follower) = self.followers.get_mut(&node).filter(|f| f.round == round) else {
             return false;
         };
+        if let Some(comparison) = &mut self.comparison {
+            let last_epoch = epochs.latest().unwrap_or(LeaderEpoch::NONE);
+            match status {
+                FollowerStatus::Log(ends) => {
+                    if comparison.handle_response(node, Some((ends.last_epoch, ends.log_end)), last_epoch) {
+                        return true;
+                    }
+                }
+                FollowerStatus::Failed => _ = comparison.handle_response(node, None, last_epoch),
+                _ => {}
+            }
+        }
         match status {
             // It has the batch already, or lacks one before it. All requests on the way would be
             // answered like this one, and have more sent again: none of their answers counts.
@@ -480,12 +557,22 @@ impl Leader {
             FollowerStatus::Log(ends) => {
                 let is_in_sync = self.isr.contains(&node);
                 follower.progress = compare_logs(ends, is_in_sync, epochs, log_start, log_end);
+                let stale_below = self.removals.stale_below(self.adding.contains(&node));
+                let is_stale =
+                    !follower.is_checked && ends.last_epoch > LeaderEpoch::NONE && ends.log_end < stale_below;
+                if is_stale && matches!(follower.progress, Progress::Following { .. }) {
+                    // A follower refuses a restart below its committed records. Once it is empty,
+                    // `compare_logs` sends it to the log start, unless it is in sync.
+                    let at = if is_in_sync { log_start } else { stale_below };
+                    follower.progress = Progress::Due(Order::Restart { at });
+                }
                 // Earlier answers do not count: it may have lost its disk since.
                 follower.durable_end = Offset(-1);
                 follower.log_start = Offset(0);
                 // The request that told it may be lost.
                 follower.told_high_watermark = Offset(-1);
                 if let Progress::Following { .. } = follower.progress {
+                    follower.is_checked = true;
                     follower.moved_to(ends.durable_end, log_end, now_ms);
                 }
             }
@@ -543,6 +630,7 @@ impl Leader {
         }
         let stays = |node: &NodeId| {
             *node == self.me
+                || self.comparison.as_ref().is_some_and(|c| c.holds_back(*node))
                 || self.followers.get(node).is_some_and(|f| {
                     f.durable_end >= self.log_end || now_ms.saturating_sub(f.caught_up_ms) <= self.lag_ms
                 })
@@ -607,6 +695,16 @@ impl Leader {
     }
 }
 
+impl Removals {
+    /// A log that ends below this offset may be stale.
+    fn stale_below(self, is_being_added: bool) -> Offset {
+        match is_being_added {
+            true => self.compacted_below,
+            false => self.compacted_below.min(self.held_by_all),
+        }
+    }
+}
+
 impl Follower {
     /// Whether it is being sent batches and has yet to answer that its log starts at `log_start` or
     /// later.
@@ -646,6 +744,12 @@ impl Follower {
 /// Whether a follower that has these requests to answer may be sent more batches.
 fn takes_batches(unacked: &VecDeque<(Offset, usize)>) -> bool {
     unacked.iter().map(|(_, bytes)| bytes).sum::<usize>() < IN_FLIGHT_BYTES
+}
+
+/// Whether a follower that has been sent the log up to `next` may get a note. An in-sync follower
+/// takes a note as proof that it lacks no record which an earlier leader may have committed.
+fn takes_note(next: Offset, is_in_sync: bool, epoch_start: Offset) -> bool {
+    !is_in_sync || next >= epoch_start
 }
 
 /// What a follower is to be sent next, by where its log ends: it truncates its log epoch by epoch

@@ -2,7 +2,7 @@
 //! to be sent next and what the replicas in sync agree on; [`follower`] decides where a log that is
 //! not its leader's is truncated; [`message`] is what they say to each other;
 //! [`sequence_gap_grace`] tells a producer's gap from what is still to come. [`call`] is what other
-//! shards say to a leader.
+//! shards say to a leader. After an unclean stop a leadership begins with a [`comparison`] of logs.
 //!
 //! The leader pushes. It first asks a follower where its log stands (a *probe*), has it truncate
 //! what is not the leader's, epoch by epoch (KIP-101, KIP-279), and from then on sends batches as
@@ -10,6 +10,7 @@
 //! The high watermark is what is durable on every replica in sync.
 
 pub mod call;
+mod comparison;
 pub mod follower;
 pub mod leader;
 pub mod message;
@@ -18,6 +19,7 @@ pub mod repair_call;
 pub mod sequence_gap_grace;
 pub mod state;
 
+pub use comparison::Verdict;
 pub use leader::{IsrProposal, Leader, Next};
 pub use message::{Answer, LogEnds, Request};
 pub use rebuild::Rebuilds;

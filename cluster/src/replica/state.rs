@@ -9,7 +9,9 @@ use thiserror::Error;
 
 use super::{
     Leader, SequenceGapGrace,
+    comparison::{Comparison, Trust, Verdict},
     follower::{self, Decision, LastStatus, Log},
+    leader::Removals,
     message::{FollowerStatus, Request},
 };
 use crate::metadata::{Image, NodeId, PartitionImage};
@@ -101,6 +103,9 @@ pub struct Replica {
     role: Role,
     gap_grace: SequenceGapGrace,
     last_status: LastStatus,
+    trust: Trust,
+    /// See [`Removals::held_by_all`].
+    held_by_all: Offset,
 }
 
 impl Replica {
@@ -114,12 +119,71 @@ impl Replica {
             role: Role::None,
             gap_grace: SequenceGapGrace::NONE,
             last_status: LastStatus::default(),
+            trust: Trust::Complete,
+            held_by_all: Offset(0),
+        }
+    }
+
+    /// Notes that the log was recovered after an unclean stop, and may lack committed records. Until
+    /// a leader has filled it, a leadership begins with a [comparison](Self::compare). Call it before
+    /// the first [`assign`](Self::assign).
+    pub fn distrust_log(&mut self) {
+        self.trust = Trust::Unchecked { is_in_sync: true };
+    }
+
+    /// Whether this replica may lead without a comparison of logs.
+    #[must_use]
+    pub fn is_log_trusted(&self) -> bool {
+        self.trust == Trust::Complete
+    }
+
+    /// Whether this replica is elected, and takes no appends until [`compare`](Self::compare) lets it.
+    #[must_use]
+    pub fn is_comparing(&self) -> bool {
+        self.leader().is_some_and(Leader::is_comparing)
+    }
+
+    /// The verdict of the comparison of logs, under the partition's metadata `image`. `may_lose` is
+    /// true if the topic prefers a loss of records to a wait for replicas that are down.
+    pub fn compare(
+        &mut self,
+        image: &PartitionImage,
+        is_active: impl Fn(NodeId) -> bool,
+        may_lose: bool,
+        now_ms: i64,
+    ) -> Verdict {
+        let Some(leader) = self.leader_mut().filter(|leader| leader.epoch() == image.leader_epoch) else {
+            return Verdict::Pending;
+        };
+        let verdict = leader.compare(image, is_active, may_lose, now_ms);
+        if verdict == Verdict::Lead {
+            self.trust = Trust::Complete;
+            // Producers could not send their batches again during the comparison.
+            self.expect_gaps_of_predecessor(image, now_ms);
+        }
+        verdict
+    }
+
+    /// Notes that every assigned replica has cleaned its log up to `offset`.
+    pub fn note_cleaned_by_all(&mut self, offset: Offset) {
+        self.held_by_all = self.held_by_all.max(offset);
+    }
+
+    /// Tells a leader that compaction has changed its log below `offset`. Call it before the leader
+    /// learns where a follower's log ends.
+    pub fn note_compacted(&mut self, offset: Offset) {
+        if let Role::Leads(leader) = &mut self.role {
+            leader.removals = Removals {
+                compacted_below: offset,
+                held_by_all: self.held_by_all,
+            };
         }
     }
 
     /// Takes in committed metadata. `min_insync` is how many replicas must be in sync for the high
     /// watermark to move.
     pub fn assign(&mut self, image: &PartitionImage, min_insync: usize, now_ms: i64) -> Assignment {
+        self.trust = self.trust.under(self.node, image);
         let same_epoch = std::mem::replace(&mut self.epoch, image.leader_epoch) == image.leader_epoch;
         if image.leader != Some(self.node) {
             if !matches!(self.role, Role::Follows { leader, .. } if same_epoch && leader == image.leader) {
@@ -162,6 +226,8 @@ impl Replica {
             let mut leader = Leader::new(self.node, epoch, log.log_end, high_watermark, self.timing.lag_ms);
             leader.local(log.log_start, log.log_end, log.durable_end);
             leader.committed(&image, min_insync, now_ms);
+            leader.comparison =
+                (!self.is_log_trusted()).then(|| Comparison::new((log.ends().last_epoch, log.log_end), now_ms));
             Role::Leads(Box::new(leader))
         };
         self.expect_gaps_of_predecessor(&image, now_ms);
@@ -241,19 +307,21 @@ impl Replica {
     /// [`ReplicaError::NotLeader`].
     pub fn check_leads(&self, epoch: LeaderEpoch) -> Result<(), ReplicaError> {
         match self.role {
-            Role::Sole | Role::Leads(_) if self.epoch == epoch => Ok(()),
+            Role::Sole | Role::Leads(_) if self.epoch == epoch && !self.is_comparing() => Ok(()),
             _ => Err(ReplicaError::NotLeader),
         }
     }
 
     /// Fails unless consumers may read from this replica under `epoch`: it leads or, if `followers`
-    /// may be read, it follows (KIP-392).
+    /// may be read, it follows (KIP-392). A leader that is comparing logs is read as a follower is: it
+    /// serves what it knows to be committed, and does not say that the log ends there.
     ///
     /// # Errors
     /// [`ReplicaError::NotLeader`].
     pub fn check_readable(&self, epoch: LeaderEpoch, followers: bool) -> Result<(), ReplicaError> {
         match self.role {
             Role::Follows { leader, .. } if followers && leader.is_some() && self.epoch == epoch => Ok(()),
+            Role::Leads(_) if self.epoch == epoch => Ok(()),
             _ => self.check_leads(epoch),
         }
     }
@@ -264,7 +332,7 @@ impl Replica {
     /// [`ReplicaError::EndUnknown`].
     pub fn check_end_known(&self) -> Result<(), ReplicaError> {
         match &self.role {
-            Role::Leads(leader) if !leader.knows_the_end() => Err(ReplicaError::EndUnknown),
+            Role::Leads(leader) if leader.is_comparing() || !leader.knows_the_end() => Err(ReplicaError::EndUnknown),
             _ => Ok(()),
         }
     }
@@ -384,6 +452,14 @@ impl Replica {
             && is_prefix
         {
             *high_watermark = request.high_watermark.max(*high_watermark);
+        }
+        if let Trust::Unchecked { is_in_sync } = self.trust {
+            // A new leader's high watermark may be below what earlier leaders have committed.
+            let has_earlier_epochs =
+                log.epochs.latest() == Some(request.epoch) || is_in_sync && decision == Decision::Note;
+            if is_prefix && has_earlier_epochs && log.log_end >= request.high_watermark {
+                self.trust = Trust::Complete;
+            }
         }
         decision
     }

@@ -1,0 +1,183 @@
+//! The comparison of logs with which a leadership begins after an unclean stop.
+//!
+//! A broker cannot tell from its own disk whether recovery found all that it had acknowledged: a
+//! damaged last write looks like a torn one, and a restored snapshot like a crash. So a replica that
+//! is elected in that state takes no appends and truncates no follower until it knows where the
+//! other logs end. If one of them is ahead, that replica leads instead.
+//!
+//! Every replica in the ISR or ELR, here a *holder*, has all committed records unless its disk lost
+//! some. So the longer of any two holders' logs is complete, provided that at most one disk is bad.
+
+use std::collections::BTreeMap;
+
+use millrace_engine::{LeaderEpoch, Offset};
+
+use crate::metadata::{NodeId, PartitionImage};
+
+/// Longest wait for a running replica whose response is useful but not required, in ms.
+const PATIENCE_MS: i64 = 5_000;
+
+/// The last leader epoch of a log, and its log end offset. A greater tip is further ahead.
+pub(super) type Tip = (LeaderEpoch, Offset);
+
+/// The outcome of a comparison so far.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Verdict {
+    /// Responses of running replicas are still expected.
+    Pending,
+    /// Only these replicas can tell whether this log is complete, and none of them has responded.
+    WaitFor(Vec<NodeId>),
+    /// This replica's log is ahead, so it must lead.
+    YieldTo(NodeId),
+    /// No log is known to be ahead, and the leadership begins.
+    Lead,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Phase {
+    Comparing,
+    /// The leader serves although no holder has confirmed its log.
+    Unconfirmed,
+    /// A replica that responded after that has more records, and the leader has appended none.
+    Reopened,
+}
+
+/// What a leader has heard of the other logs.
+#[derive(Clone, Debug)]
+pub(super) struct Comparison {
+    own: Tip,
+    began_ms: i64,
+    phase: Phase,
+    /// The tip of each replica that has responded; `None` if its log has failed.
+    responses: BTreeMap<NodeId, Option<Tip>>,
+}
+
+impl Comparison {
+    pub(super) fn new(own: Tip, now_ms: i64) -> Self {
+        Self {
+            own,
+            began_ms: now_ms,
+            phase: Phase::Comparing,
+            responses: BTreeMap::new(),
+        }
+    }
+
+    /// Whether the leader still waits for the verdict.
+    pub(super) fn is_open(&self) -> bool {
+        self.phase != Phase::Unconfirmed
+    }
+
+    /// Whether a follower has stated its tip, and is sent nothing until the verdict.
+    pub(super) fn holds_back(&self, node: NodeId) -> bool {
+        self.is_open() && matches!(self.responses.get(&node), Some(Some(_)))
+    }
+
+    /// Notes a follower's tip, or `None` for a failed log. `last_epoch` is that of the leader's log
+    /// now. Returns whether the comparison is open.
+    pub(super) fn handle_response(&mut self, node: NodeId, tip: Option<Tip>, last_epoch: LeaderEpoch) -> bool {
+        let is_new = !matches!(self.responses.get(&node), Some(Some(_)));
+        if !self.is_open() && is_new && last_epoch == self.own.0 && tip.is_some_and(|tip| self.is_extended_by(tip)) {
+            self.phase = Phase::Reopened;
+        }
+        if self.is_open() && (is_new || tip.is_some()) {
+            self.responses.insert(node, tip);
+        }
+        self.is_open()
+    }
+
+    /// Whether a log with this tip has all records of the leader's, and more.
+    fn is_extended_by(&self, (epoch, end): Tip) -> bool {
+        end > self.own.1 && (epoch == self.own.0 || self.own.0 == LeaderEpoch::NONE)
+    }
+
+    fn holders(me: NodeId, image: &PartitionImage) -> impl Iterator<Item = NodeId> {
+        image.isr.iter().chain(&image.elr).copied().filter(move |n| *n != me)
+    }
+
+    fn tip_of(&self, node: NodeId) -> Option<Tip> {
+        self.responses.get(&node).copied().flatten()
+    }
+
+    /// Whether another holder has a log that is not ahead of the leader's.
+    fn is_confirmed(&self, me: NodeId, image: &PartitionImage) -> bool {
+        self.phase == Phase::Comparing
+            && Self::holders(me, image).any(|n| self.tip_of(n).is_some_and(|tip| tip <= self.own))
+    }
+
+    /// The verdict for leader `me`. `may_lose` is true if the topic prefers a loss of records to a
+    /// wait for replicas that are down.
+    pub(super) fn verdict(
+        &self,
+        me: NodeId,
+        image: &PartitionImage,
+        is_active: impl Fn(NodeId) -> bool,
+        may_lose: bool,
+        now_ms: i64,
+    ) -> Verdict {
+        let holders = || Self::holders(me, image);
+        let is_ahead = |n: &NodeId| self.tip_of(*n) > Some(self.own);
+        let is_silent = |n: &NodeId| !self.responses.contains_key(n);
+        let running_ahead = holders().filter(|n| is_ahead(n) && is_active(*n));
+        if let Some(best) = running_ahead.max_by_key(|n| self.tip_of(*n)) {
+            return Verdict::YieldTo(best);
+        }
+        let is_confirmed = self.is_confirmed(me, image);
+        // A replica that is being added may have a stale log from an earlier assignment.
+        let others = || (image.replicas.iter().copied()).filter(|n| *n != me && !image.adding.contains(n));
+        if self.phase == Phase::Comparing {
+            let is_expected = |n: NodeId| is_silent(&n) && is_active(n);
+            let expects_more = holders().any(is_expected) || !is_confirmed && others().any(is_expected);
+            if expects_more && now_ms - self.began_ms < PATIENCE_MS {
+                return Verdict::Pending;
+            }
+            let needed = holders().filter(|n| is_ahead(n) || !is_confirmed && is_silent(n));
+            let needed: Vec<NodeId> = needed.collect();
+            if !needed.is_empty() && !may_lose {
+                return Verdict::WaitFor(needed);
+            }
+        }
+        // A replica outside the ISR and ELR may lack committed records although its last epoch is
+        // later, so only a log that extends the leader's counts.
+        let extends = |n: &NodeId| is_active(*n) && self.tip_of(*n).is_some_and(|tip| self.is_extended_by(tip));
+        match others().filter(extends).max_by_key(|n| self.tip_of(*n)) {
+            Some(best) if !is_confirmed => Verdict::YieldTo(best),
+            _ => Verdict::Lead,
+        }
+    }
+
+    /// Ends the comparison after [`Verdict::Lead`]. It is kept if no holder has confirmed the log,
+    /// because a replica that starts later may still have more records.
+    pub(super) fn close(mut self, me: NodeId, image: &PartitionImage) -> Option<Self> {
+        let is_confirmed = self.is_confirmed(me, image);
+        self.phase = Phase::Unconfirmed;
+        (!is_confirmed).then_some(self)
+    }
+}
+
+/// Whether a replica's log has all that the cluster counts on it for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Trust {
+    Complete,
+    /// The log was recovered after an unclean stop, and the replica has been a holder since.
+    Unchecked {
+        is_in_sync: bool,
+    },
+}
+
+impl Trust {
+    /// The trust of the replica on `me` under new metadata. A replica outside the ISR and ELR is not
+    /// counted on, and joins the ISR only with all committed records.
+    pub(super) fn under(self, me: NodeId, image: &PartitionImage) -> Self {
+        let Self::Unchecked { is_in_sync: was } = self else {
+            return self;
+        };
+        let is_in_sync = image.isr.contains(&me);
+        let has_joined = is_in_sync && !was && image.leader.is_some_and(|leader| leader != me);
+        let is_holder = is_in_sync || image.elr.contains(&me);
+        match has_joined || !is_holder || image.replicas.len() == 1 {
+            true => Self::Complete,
+            false => Self::Unchecked { is_in_sync },
+        }
+    }
+}
