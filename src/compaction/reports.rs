@@ -39,7 +39,9 @@ fn respond<P: Platform>(replicas: &Replicas<P>, key: PartitionKey, request: &[u8
     let view = replicas.replication.context.view();
     let image = (view.image.partition(&key.topic, key.partition)).filter(|image| image.leader == Some(view.me))?;
     let counts = replicas.with_exchange(key, image, |exchange| exchange.handle_report(report, image));
-    counts.then(|| replicas.horizon_as_leader(&slot, image, report.node))
+    let horizon = counts.then(|| replicas.horizon_as_leader(&slot, image, report.node))?;
+    replicas.replication.note_cleaned_by_all(&slot, horizon.removable_below);
+    Some(horizon)
 }
 
 /// Reports once for each follower on this shard.
@@ -73,6 +75,7 @@ async fn send<P: Platform>(replicas: &Replicas<P>, key: PartitionKey) -> Option<
     let horizon = record::decode::<Option<Horizon>>(&response)
         .inspect_err(|error| tracing::warn!(partition = %key, %error, "the leader's cleaning horizon is invalid"))
         .ok()??;
+    replicas.replication.note_cleaned_by_all(&slot, horizon.removable_below);
     let latest = context.view();
     let image = latest.image.partition(&key.topic, key.partition)?;
     let reported = report.standing.cleaned_to;

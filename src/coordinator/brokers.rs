@@ -10,6 +10,7 @@ use millrace_cluster::{
         failed_replicas,
         members::{self, Joining},
         reassign, size,
+        yielding::{self, Yield},
     },
     lease,
     metadata::{ACCESS_LEVEL, ConfigResource, Image, MetadataRecord, NodeId, Registration, TopicImage},
@@ -510,6 +511,15 @@ pub async fn lead_anew<P: NodePlatform>(
 pub async fn alter_isr<P: NodePlatform>(node: &Rc<Node<P>>, changes: Vec<IsrChange>) -> Result<(), BrokerError> {
     let me = node.context.shared.node_id;
     change(node, move |image| brokers::alter_isr(image, me, &changes)).await
+}
+
+/// Has replicas with more records lead partitions that this node leads. May be called on any shard.
+pub(super) async fn yield_leaderships<P: NodePlatform>(
+    node: &Rc<Node<P>>,
+    yields: Vec<Yield>,
+) -> Result<(), BrokerError> {
+    let me = node.context.shared.node_id;
+    change(node, move |image| yielding::elect(image, me, &yields)).await
 }
 
 async fn change<P: NodePlatform>(

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
-    controller::{brokers::IsrChange, topics::NewTopic},
+    controller::{brokers::IsrChange, topics::NewTopic, yielding::Yield},
     metadata::NodeId,
 };
 use millrace_engine::sync::WaitList;
@@ -181,6 +181,11 @@ impl<P: NodePlatform> Controller for Rc<Node<P>> {
         let node = Rc::clone(self);
         Box::pin(async move { brokers::is_spare(&node, partition.topic, partition.partition, leader).await })
     }
+
+    fn yield_leaderships(&self, yields: Vec<Yield>) -> BoxedLocal<Result<(), BrokerError>> {
+        let node = Rc::clone(self);
+        Box::pin(async move { brokers::yield_leaderships(&node, yields).await })
+    }
 }
 
 /// A node as the layers below hold it, which it owns.
@@ -203,6 +208,10 @@ impl<P: NodePlatform> Controller for Handle<P> {
 
     fn is_spare(&self, partition: PartitionKey, leader: NodeId) -> BoxedLocal<bool> {
         self.node().is_spare(partition, leader)
+    }
+
+    fn yield_leaderships(&self, yields: Vec<Yield>) -> BoxedLocal<Result<(), BrokerError>> {
+        self.node().yield_leaderships(yields)
     }
 }
 

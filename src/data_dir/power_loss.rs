@@ -35,6 +35,12 @@ impl PowerLoss {
     }
 }
 
+/// Whether the last broker on this folder ended without an orderly stop, or stopped before it had
+/// compared its logs with other replicas'.
+pub(crate) fn was_unclean(data_dir: &Path) -> bool {
+    data_dir.join(FILE).try_exists().unwrap_or(true)
+}
+
 /// Notes durably that a broker runs, and whether it acknowledges records before they are flushed.
 ///
 /// # Errors

@@ -25,6 +25,7 @@ use millrace_net::quic::LinkError;
 use super::{
     Replication,
     calls::CallKind,
+    committed,
     node_calls::{NodeCallError, call_node},
     services::{Platform, ReceiveFrames, SendFrames},
     slot::Slot,
@@ -203,7 +204,9 @@ async fn carry_out<P: Platform>(
     let (partition, engine) = (Rc::clone(&slot.partition), replication.context.engine.clone());
     let first = batches.first().map(|b| (b.header.base_offset, b.header.last_offset));
     let log_ends = || slot.update(replication, |_, log| FollowerStatus::Log(log.ends()));
-    match slot.update(replication, |replica, log| replica.follow(request, from, first, log)) {
+    let decision = slot.update(replication, |replica, log| replica.follow(request, from, first, log));
+    committed::check(replication, slot, from, decision).map_err(|e| e.to_string())?;
+    match decision {
         Decision::Answer(status) => Ok(Some(status)),
         Decision::Note => {
             follow_log_start(replication, slot, request, outbox.answers_log_start.then_some(outbox));
@@ -224,7 +227,8 @@ async fn carry_out<P: Platform>(
         Decision::Restart { at } => {
             tracing::info!(
                 partition = %slot.key, %at, leader = %from,
-                "the log ends before its leader's starts: it is emptied and starts where the leader's does"
+                "the log ends before its leader's starts, or before records that the leader has compacted: it is \
+                 emptied and copied again"
             );
             let restarting = async move { engine.restart_at(&partition, at).await };
             (to_its_end(&replication.context, slot, turn, restarting).await).map_err(|e| e.to_string())?;

@@ -11,7 +11,7 @@ use millrace_cluster::{
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 
-use super::{Replication, after, link, services::Platform, slot::Slot};
+use super::{Replication, after, comparing::Verdicts, link, services::Platform, slot::Slot};
 use crate::shard::{context::Context, view::registered_anew};
 
 /// How often leaderships that are not settled are looked at: for followers that lag, and for high
@@ -48,6 +48,12 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
     if !is_due() {
         return;
     }
+    if context.view().image.last_unclean_election(&slot.key) == Some(epoch) {
+        tracing::error!(
+            partition = %slot.key, log_end = %status.log_end,
+            "this broker leads by an unclean election: committed records that its log lacks are lost"
+        );
+    }
     let checkpoint = replication.checkpoints.recall(&slot).unwrap_or_default();
     let high_watermark = slot.partition.status().high_watermark.max(checkpoint);
     slot.shards.borrow_mut().clear();
@@ -60,10 +66,18 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
     }
     drop(turn);
     slot.partition.waits.wake_all();
+    if slot.replica().is_comparing() {
+        replication.look_at_isrs();
+    }
     if !is_sole {
         notify_links(replication, &slot);
         follow_log(replication, &slot, epoch).await;
     }
+}
+
+/// Whether a replica leads followers in `epoch`, even if it is still comparing logs.
+pub(super) fn is_leader_in(slot: &Slot, epoch: LeaderEpoch) -> bool {
+    slot.replica().leader().is_some_and(|leader| leader.epoch() == epoch)
 }
 
 /// Whether another broker that takes part has a replica in sync, or an eligible one.
@@ -88,7 +102,7 @@ async fn follow_log<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slo
     let mut seen = None;
     loop {
         let change = || {
-            if slot.check_leads(epoch).is_err() || slot.partition.is_removed() {
+            if !is_leader_in(slot, epoch) || slot.partition.is_removed() {
                 return Some(None);
             }
             let status = slot.partition.status();
@@ -144,7 +158,7 @@ pub(super) fn probe_restarted<P: Platform>(replication: &Rc<Replication<P>>, bef
             // It may run with fewer shards.
             slot.shards.borrow_mut().remove(follower);
             let is_follower = slot.update_leader(replication, |leader| {
-                leader.lost(*follower);
+                leader.restarted(*follower);
                 leader.followers().any(|node| node == *follower)
             });
             if is_follower == Some(true) {
@@ -163,10 +177,14 @@ pub(super) fn answered<P: Platform>(
     status: FollowerStatus,
 ) {
     let now = replication.context.monotonic_ms();
+    if let FollowerStatus::Log(_) = status {
+        let compacted_below = slot.partition.with_state(|log| log.cleaning.replaced_below());
+        slot.update(replication, |replica, _| replica.note_compacted(compacted_below));
+    }
     let has_news = slot.update(replication, |replica, log| {
         let leader = replica.leader_mut()?;
         let has_moved = leader.answered(from, round, status, log.epochs, log.log_start, now);
-        Some(has_moved && leader.may_join(from))
+        Some(has_moved && (leader.may_join(from) || replica.is_comparing()))
     });
     if has_news == Some(true) {
         replication.look_at_isrs();
@@ -180,7 +198,8 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
         let is_wanted = || replication.isrs_may_change.get();
         after(&replication.context, TICK, &replication.isr_news, is_wanted).await;
         replication.isrs_may_change.set(false);
-        let (proposals, failed) = look_at_leaderships(&replication);
+        let mut verdicts = Verdicts::default();
+        let (proposals, failed) = look_at_leaderships(&replication, &mut verdicts);
         if !failed.is_empty() {
             tracing::error!(
                 partitions = failed.len(),
@@ -198,6 +217,7 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
         if !proposals.is_empty() {
             propose(&replication, proposals).await;
         }
+        verdicts.carry_out(&replication).await;
     }
 }
 
@@ -236,8 +256,11 @@ async fn hand_over<P: Platform, E>(
 type Proposals = Vec<(Rc<Slot>, IsrChange)>;
 
 /// ISRs to propose, and partitions that another replica should lead because the
-/// log here takes no appends.
-fn look_at_leaderships<P: Platform>(replication: &Rc<Replication<P>>) -> (Proposals, Vec<Rc<Slot>>) {
+/// log here takes no appends. Leaders that are comparing logs add to `verdicts`.
+fn look_at_leaderships<P: Platform>(
+    replication: &Rc<Replication<P>>,
+    verdicts: &mut Verdicts,
+) -> (Proposals, Vec<Rc<Slot>>) {
     let (now, view) = (replication.context.monotonic_ms(), replication.context.view());
     let (mut proposals, mut failed) = (Vec::new(), Vec::new());
     for slot in replication.take_unsettled() {
@@ -263,6 +286,10 @@ fn look_at_leaderships<P: Platform>(replication: &Rc<Replication<P>>) -> (Propos
                     .spawn(async move { lead(&r, slot, epoch).await });
             }
             continue;
+        }
+        if verdicts.add(replication, &slot) {
+            notify_links(replication, &slot);
+            slot.partition.waits.wake_all();
         }
         let found = slot.update_leader(replication, |leader| {
             // Others may lack room, too. With fewer than `min.insync.replicas` of them the next leader

@@ -396,7 +396,7 @@ impl<P: Platform> Link<P> {
             let Some(slot) = replication.slot(&key) else {
                 continue;
             };
-            if slot.check_leads(answer.epoch).is_err() {
+            if !leading::is_leader_in(&slot, answer.epoch) {
                 continue;
             }
             if let FollowerStatus::Elsewhere { shard } = answer.status {

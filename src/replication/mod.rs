@@ -4,8 +4,11 @@
 //! sends to followers, [`following`] handles what leaders send, [`partition_operations`] is what
 //! clients' requests do with a partition, and [`high_watermark_checkpoints`] keeps high watermarks
 //! over a restart. [`calls`] reach a partition's leader from any shard, and [`node_calls`] a node.
+//! [`comparing`] and [`committed`] keep a leader whose disk has lost records from cutting other logs.
 
 pub mod calls;
+mod committed;
+mod comparing;
 pub mod following;
 pub mod high_watermark_checkpoints;
 mod incoming_calls;
@@ -32,7 +35,7 @@ use millrace_cluster::{
     metadata::{NodeId, PartitionImage},
     replica::{Assignment, Rebuilds},
 };
-use millrace_engine::{PartitionKey, PartitionMap, host::Host, shard::Partition, sync::WaitList};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, PartitionMap, host::Host, shard::Partition, sync::WaitList};
 use millrace_net::quic::PathStats;
 
 use self::{
@@ -71,6 +74,10 @@ pub struct Replication<P: Platform = LinuxQuic> {
     /// Woken when `isrs_may_change` is set.
     isr_news: WaitList,
     isrs_may_change: Cell<bool>,
+    /// See [`set_logs_trusted`](Self::set_logs_trusted).
+    trusts_logs: Cell<bool>,
+    /// The uptime of the last warning that partitions wait for a comparison of logs.
+    warned_of_waits: Cell<Option<Duration>>,
 }
 
 impl<P: Platform> Roles for Rc<Replication<P>> {
@@ -101,6 +108,8 @@ impl<P: Platform> Replication<P> {
             unsettled: RefCell::default(),
             isr_news: WaitList::default(),
             isrs_may_change: Cell::new(false),
+            trusts_logs: Cell::new(true),
+            warned_of_waits: Cell::new(None),
         });
         let weak = Rc::downgrade(&replication);
         replication.context.on_new_view(move |before, after| {
@@ -166,6 +175,11 @@ impl<P: Platform> Replication<P> {
         }
     }
 
+    /// Notes that every assigned replica of a partition has cleaned its log up to `offset`.
+    pub(crate) fn note_cleaned_by_all(&self, slot: &Rc<Slot>, offset: Offset) {
+        slot.update(self, |replica, _| replica.note_cleaned_by_all(offset));
+    }
+
     /// The network paths to other nodes' shards.
     #[must_use]
     pub fn paths(&self) -> Vec<(NodeId, PathStats)> {
@@ -208,6 +222,9 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
     );
     let min_insync = min_insync(&replication.context, &slot, image);
     let assignment = slot.update(replication, |replica, _| {
+        if !replication.trusts_logs.get() && replica.epoch() == LeaderEpoch::NONE {
+            replica.distrust_log();
+        }
         replica.assign(image, min_insync, replication.context.monotonic_ms())
     });
     replication
@@ -240,7 +257,8 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
 pub async fn hold<P: Platform>(replication: &Rc<Replication<P>>, key: &PartitionKey) -> Result<bool, BrokerError> {
     let slot = replication.slot(key).ok_or(BrokerError::NotLeader)?;
     let turn = slot.turn.acquire(1).await;
-    if slot.partition.is_removed() {
+    // The other core would not know that the log has yet to be compared.
+    if slot.partition.is_removed() || !slot.replica().is_log_trusted() {
         return Err(BrokerError::NotLeader);
     }
     replication.context.engine.wait_purged(key).await?;

@@ -3,7 +3,10 @@
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
-use millrace_cluster::{controller::brokers::IsrChange, metadata::NodeId};
+use millrace_cluster::{
+    controller::{brokers::IsrChange, yielding::Yield},
+    metadata::NodeId,
+};
 use millrace_engine::{PartitionKey, ShardId, disk::linux::LinuxHost, host::Host};
 use millrace_net::quic::{Connection, FrameReceiver, FrameSender, LinkError, PathStats};
 use uuid::Uuid;
@@ -114,4 +117,10 @@ pub trait Controller {
     /// Makes sure that `leader` leads the partition, that the replica here is neither in sync nor
     /// eligible, and that no ISR proposed before takes it in. False if that is not so or not known.
     fn is_spare(&self, partition: PartitionKey, leader: NodeId) -> BoxedLocal<bool>;
+
+    /// Has replicas with more records lead partitions that this node leads. The default refuses, for
+    /// nodes that [trust their logs](super::Replication::set_logs_trusted).
+    fn yield_leaderships(&self, _yields: Vec<Yield>) -> BoxedLocal<Result<(), BrokerError>> {
+        Box::pin(async { Err(BrokerError::NotLeader) })
+    }
 }

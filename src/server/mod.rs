@@ -178,6 +178,7 @@ pub fn serve_announcing(
     let (services, of_services) = Router::new(cpus.len());
     let mailboxes = (of_nodes.into_iter().zip(of_services)).map(|(node, service)| Mailboxes { node, service });
     let helper_cores = cpus::of_helpers(&allowed, &cpus);
+    let was_unclean = power_loss::was_unclean(&dir);
     let setup = Setup {
         shared: Arc::new(Shared {
             client_listeners,
@@ -208,6 +209,8 @@ pub fn serve_announcing(
         services,
         sizes,
         unwritten: cpus.iter().map(|_| AtomicU64::new(0)).collect(),
+        was_unclean,
+        has_unchecked_logs: Arc::default(),
         ports,
         credentials,
         started,
@@ -279,7 +282,7 @@ pub fn serve_announcing(
             result = Err(error);
         }
     }
-    if result.is_ok() {
+    if result.is_ok() && !setup.has_unchecked_logs.load(Ordering::Acquire) {
         power_loss::end(&setup.shared.data_dir);
     }
     result

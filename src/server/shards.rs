@@ -8,7 +8,7 @@ use std::{
     rc::Rc,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -74,6 +74,10 @@ pub(super) struct Setup {
     pub(super) sizes: Sizes,
     /// As in [`ShardConfig`].
     pub(super) unwritten: Arc<[AtomicU64]>,
+    /// The recovered logs may lack records, and must be compared with other replicas'.
+    pub(super) was_unclean: bool,
+    /// A shard has stopped before that, so the next start is unclean too.
+    pub(super) has_unchecked_logs: Arc<AtomicBool>,
     pub(super) ports: Ports,
     pub(super) credentials: Option<Arc<NodeCredentials>>,
     pub(super) started: Instant,
@@ -164,6 +168,7 @@ fn new_service(
         });
     }
     let peers = Peers::new(Replication::new(context), setup.members.clone());
+    peers.replication.set_logs_trusted(!setup.was_unclean);
     let node = Node::new(peers, setup.nodes.on(shard));
     millrace_runtime::spawn(router::run(mailboxes.node, Rc::clone(&node))).detach();
     let clients = Arc::clone(&setup.clients);
@@ -215,7 +220,8 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
     for (path, position) in &recovered.torn {
         tracing::warn!(
             file = %path.display(), position,
-            "dropped a write that the crash tore: it was never acknowledged"
+            "dropped the last write before the crash, which is incomplete or damaged. If the crash tore it, it was \
+             never acknowledged. If the disk damaged it, acknowledged records are lost unless another replica has them"
         );
     }
     let incarnation = recovered.incarnation;
@@ -250,13 +256,13 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
         first_user,
     };
     if !join::join(&service.node, to_join).await? {
-        return wait_and_stop(&service).await;
+        return wait_and_stop(&setup, &service).await;
     }
     bound.iter().try_for_each(Bound::listen)?;
     let registered = join::register(&service.node, &setup.ports, bound[0].endpoints.addresses()).await?;
     let Some(registration) = registered else {
         // It was told to stop before there was a quorum.
-        return wait_and_stop(&service).await;
+        return wait_and_stop(&setup, &service).await;
     };
     service.node.coordinator().controller.remember(recovered.homes);
     let (view, _) = service.node.coordinator().controller.next_view(&service.context.shared);
@@ -288,6 +294,7 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
         .context
         .install(Arc::clone(&view), &Delta::everything(), mine, &service.replication)
         .await;
+    service.replication.set_logs_trusted(true);
     for _ in 1..shards {
         ready.recv_async().await.map_err(|_| ServeError::Other)?;
     }
@@ -312,7 +319,7 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
     notify_service_manager(&NotifyState::Ready);
     // A closed standard output does not stop the broker.
     _ = writeln!(io::stdout(), "{}", (setup.announcement)(&addresses));
-    wait_and_stop(&service).await
+    wait_and_stop(&setup, &service).await
 }
 
 /// The thread of another shard, which waits for what the first one gives it.
@@ -339,14 +346,15 @@ pub(super) async fn other_shard(
         .context
         .install(init.view, &Delta::everything(), mine, &service.replication)
         .await;
+    service.replication.set_logs_trusted(true);
     compaction::start(&service.replication);
     scrubber::start(&service.node);
     ready.send_async(shard).await.map_err(|_| ServeError::Other)?;
     drop(ready);
-    wait_and_stop(&service).await
+    wait_and_stop(&setup, &service).await
 }
 
-async fn wait_and_stop(service: &Rc<Service>) -> Result<(), ServeError> {
+async fn wait_and_stop(setup: &Setup, service: &Rc<Service>) -> Result<(), ServeError> {
     let context = &service.context;
     if context.shard == 0 {
         context.stop.wait(|| context.is_stop_wanted().then_some(())).await;
@@ -373,6 +381,9 @@ async fn wait_and_stop(service: &Rc<Service>) -> Result<(), ServeError> {
         futures_lite::future::or(endpoint.close(), context.host.sleep(FAREWELL)).await;
     }
     replication::high_watermark_checkpoints::note(&service.replication).await;
+    if service.replication.has_unchecked_logs() {
+        setup.has_unchecked_logs.store(true, Ordering::Release);
+    }
     context.engine.close().await?;
     if service.node.is_coordinator()
         && let Some(reason) = service.node.coordinator().controller.quorum.failed()

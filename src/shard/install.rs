@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, rc::Rc, sync::Arc};
 
-use millrace_cluster::metadata::{COMPACTION_LEVEL, Delta, Image, PartitionImage, TopicImage};
+use millrace_cluster::metadata::{COMPACTION_LEVEL, Delta, Image, PartitionImage, RECOVERY_LEVEL, TopicImage};
 use millrace_engine::{
     PartitionKey,
     host::Host,
@@ -95,7 +95,7 @@ impl<H: Host> Context<H> {
 
     /// Whether a log that this node still has of a compacted partition must be copied again: the node
     /// is being added, and may have been removed without its knowledge. Tombstones and markers did not
-    /// wait for it then. Without a leader the log stays, since it may be the last copy.
+    /// wait for it then. Only a leader of an older build leaves this to the follower.
     fn may_lack_removals(
         &self,
         key: &PartitionKey,
@@ -104,10 +104,11 @@ impl<H: Host> Context<H> {
         view: &View,
     ) -> bool {
         let is_added = |partition: &PartitionImage| partition.adding.contains(&view.me);
+        let is_older = |node| (view.image.broker(node)).is_some_and(|b| b.registration.levels.1 < RECOVERY_LEVEL);
         is_added(image)
             && !old.image.partition(&key.topic, key.partition).is_some_and(is_added)
             && !(image.isr.contains(&view.me) || image.elr.contains(&view.me))
-            && image.leader.is_some()
+            && image.leader.is_some_and(is_older)
             && view.image.feature_level >= COMPACTION_LEVEL
             && self.is_compact(topic)
     }

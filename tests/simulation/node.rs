@@ -273,9 +273,12 @@ async fn start(
         .keep_assigned(&config(start), &view, logs, metadata.as_ref())
         .await?;
     let logs = logs.into_iter().map(|log| (log.key, log)).collect();
+    // No simulated broker stops in an orderly way.
+    broker.set_logs_trusted(start == 1);
     context
         .install(Arc::clone(&view), &Delta::everything(), logs, &broker)
         .await;
+    broker.set_logs_trusted(true);
     member::coordinate(&node, registration, &view);
     compaction::start(&broker);
     // Simulated nodes have no scrubber, and a failed follower waits for its leader's word.

@@ -61,7 +61,7 @@ pub async fn lookup_isolated<P: Platform>(
     times: &impl RecordTimes,
 ) -> Result<Looked, BrokerError> {
     let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
-    slot.check_leads(epoch)?;
+    slot.check_readable(epoch, false)?;
     slot.check_not_deposed(replication)?;
     let partition = &slot.partition;
     let status = partition.status();

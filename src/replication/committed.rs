@@ -1,0 +1,70 @@
+//! Keeps a follower from dropping records that it knows to be committed, and logs every loss of such
+//! records.
+
+use millrace_cluster::{
+    metadata::{NodeId, RECOVERY_LEVEL},
+    replica::follower::{self, Decision},
+};
+use millrace_engine::{LeaderEpoch, Offset, log::LogState};
+
+use super::{Replication, comparing::may_lose, services::Platform, slot::Slot};
+
+/// A leader's order that would drop committed records.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the leader lacks offsets {from} to {last}, which are committed, and no unclean election explains that: its disk \
+     has lost records. This replica keeps them and stays out of the ISR. To save them, stop this node and run \
+     `millrace log export`. To give them up, set unclean.leader.election.enable=true until this replica is in sync"
+)]
+pub(super) struct Refused {
+    from: Offset,
+    last: Offset,
+}
+
+/// The offset below which a log is known to be committed. After a restart, settled transactions and
+/// compaction can show more than the high watermark's checkpoint.
+fn known_end(log: &LogState, checkpoint: Offset) -> Offset {
+    let passed = log.transactions.settled_end().max(log.cleaning.replaced_below());
+    log.high_watermark().max(checkpoint).max(passed.min(log.log_end()))
+}
+
+/// Checks what a follower is about to do on the order of `leader`.
+///
+/// # Errors
+/// [`Refused`]: the log must stay as it is.
+pub(super) fn check<P: Platform>(
+    replication: &Replication<P>,
+    slot: &Slot,
+    leader: NodeId,
+    decision: Decision,
+) -> Result<(), Refused> {
+    if !matches!(decision, Decision::Truncate { .. } | Decision::Restart { .. }) {
+        return Ok(());
+    }
+    let checkpoint = replication.checkpoints.recall(slot).unwrap_or_default();
+    let dropped = slot.partition.with_state(|log| {
+        let offsets = follower::dropped_of(decision, log.log_start()..known_end(log, checkpoint))?;
+        let last = offsets.end - 1;
+        Some((
+            offsets.start,
+            last,
+            log.epochs.epoch_of(last).unwrap_or(LeaderEpoch::NONE),
+        ))
+    });
+    let view = replication.context.view();
+    let (Some((from, last, epoch)), Some(topic)) = (dropped, view.image.topic_by_id(&slot.key.topic)) else {
+        return Ok(());
+    };
+    let is_accepted = view.image.last_unclean_election(&slot.key) > Some(epoch)
+        || may_lose(&replication.context, topic)
+        // Below this level an unclean election leaves no trace.
+        || view.image.feature_level < RECOVERY_LEVEL;
+    if !is_accepted {
+        return Err(Refused { from, last });
+    }
+    tracing::error!(
+        partition = %slot.key, %from, %last, %leader,
+        "committed records are lost: the leader lacks them, after an unclean election or a loss of unflushed records"
+    );
+    Ok(())
+}
