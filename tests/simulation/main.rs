@@ -66,6 +66,8 @@ const EXACTLY_ONCE_SEEDS: u64 = 18;
 const REAL_CLIENT_SEEDS: u64 = 8;
 /// The same for histories with `durability=memory`.
 const MEMORY_SEEDS: u64 = 4;
+/// The same for histories with a disk that loses flushed records.
+const BAD_DISK_SEEDS: u64 = 6;
 /// The same for histories of consumer groups, and of share groups.
 const GROUP_SEEDS: u64 = 16;
 
@@ -152,6 +154,14 @@ fn a_topic_in_memory_survives_all_kills_and_one_loss_at_a_time() {
         return;
     };
     assert!(staged.iter().all(|batches| *batches > 0), "{staged:?}");
+}
+
+#[test]
+fn records_survive_a_crash_of_all_brokers_with_one_bad_disk() {
+    let Some(endangered) = histories(BAD_DISK_SEEDS, World::run_with_a_bad_disk) else {
+        return;
+    };
+    assert!(endangered.iter().all(|records| *records > 0), "{endangered:?}");
 }
 
 #[test]

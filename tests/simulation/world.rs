@@ -1,5 +1,7 @@
 //! A history: time, faults, and the check of the end.
 
+mod bad_disk;
+
 use std::{
     cell::RefCell,
     collections::BTreeMap,
