@@ -23,6 +23,8 @@ pub mod late_writes;
 pub mod latencies;
 pub mod log;
 pub mod memory_journal;
+pub mod pacer;
+pub mod pool;
 pub mod recovery;
 pub mod scrub;
 pub mod segment;

@@ -1,4 +1,4 @@
-//! Wait lists and budgets for the tasks of one thread, without locks or atomics.
+//! Wait lists and budgets for the tasks of one thread, without locks.
 
 use std::{
     cell::{Cell, RefCell},
@@ -9,6 +9,8 @@ use std::{
     rc::Rc,
     task::{Context, Poll, Waker},
 };
+
+use crate::pool::Allowance;
 
 /// Tasks that wait for a condition that another task makes true. Registering costs the same however
 /// many wait.
@@ -223,9 +225,9 @@ impl<T: Copy + Ord> ThresholdList<T> {
 /// A bounded number of bytes or slots, given out in the order of the requests, so that large ones
 /// are not starved.
 pub struct Budget {
-    /// Negative while [resized](Permit::resize) permits hold more than the capacity.
-    free: Cell<i64>,
-    capacity: u64,
+    /// [Resized](Permit::resize) permits may hold more than the capacity.
+    used: Cell<u64>,
+    capacity: Allowance,
     /// Who waits, by ascending tickets.
     queue: RefCell<VecDeque<(u64, Option<Waker>)>>,
     next_ticket: Cell<u64>,
@@ -248,7 +250,8 @@ impl Permit {
     /// that is made up for.
     pub fn resize(&mut self, bytes: u64) {
         let budget = &self.budget;
-        budget.free.set(budget.free.get() + signed(self.bytes) - signed(bytes));
+        budget.used.set(budget.used.get() - self.bytes + bytes);
+        budget.capacity.set_used(budget.used.get());
         self.bytes = bytes;
         budget.wake_first();
     }
@@ -258,10 +261,6 @@ impl Drop for Permit {
     fn drop(&mut self) {
         self.resize(0);
     }
-}
-
-fn signed(bytes: u64) -> i64 {
-    i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
 struct Turn<'a> {
@@ -296,8 +295,15 @@ impl Budget {
     /// A budget of `capacity` bytes or slots.
     #[must_use]
     pub fn new(capacity: u64) -> Rc<Self> {
+        Self::of(Allowance::fixed(capacity))
+    }
+
+    /// A budget whose capacity may be shared with other shards. What those return wakes no request
+    /// here, but a request only waits while this shard has permits to return.
+    #[must_use]
+    pub fn of(capacity: Allowance) -> Rc<Self> {
         Rc::new(Self {
-            free: Cell::new(signed(capacity)),
+            used: Cell::new(0),
             capacity,
             queue: RefCell::default(),
             next_ticket: Cell::new(0),
@@ -307,7 +313,7 @@ impl Budget {
     /// Bytes or slots held by permits.
     #[must_use]
     pub fn used(&self) -> u64 {
-        self.capacity.saturating_add_signed(-self.free.get())
+        self.used.get()
     }
 
     /// The same beside the capacity, for a budget of bytes.
@@ -315,14 +321,14 @@ impl Budget {
     pub fn usage(&self) -> Usage {
         Usage {
             used: self.used(),
-            limit: self.capacity,
+            limit: self.capacity.limit(),
         }
     }
 
     /// Bytes or slots that are free.
     #[must_use]
     pub fn free(&self) -> u64 {
-        u64::try_from(self.free.get()).unwrap_or(0)
+        self.capacity.limit().saturating_sub(self.used())
     }
 
     /// Whether a request waits.
@@ -348,36 +354,54 @@ impl Budget {
         }
     }
 
+    /// What a request for `bytes` gets, if that is free.
+    fn grant(&self, bytes: u64) -> Option<u64> {
+        let capacity = self.capacity.limit();
+        let bytes = bytes.min(capacity);
+        (self.used() <= capacity - bytes).then_some(bytes)
+    }
+
     /// Waits for its turn and until `bytes` are free. A request for more than the capacity gets the
     /// capacity.
     pub async fn acquire(self: &Rc<Self>, bytes: u64) -> Permit {
-        let bytes = bytes.min(self.capacity);
-        if !(self.queue.borrow().is_empty() && self.free.get() >= signed(bytes)) {
-            let ticket = self.next_ticket.get();
-            self.next_ticket.set(ticket + 1);
-            self.queue.borrow_mut().push_back((ticket, None));
-            let mut turn = Turn {
-                budget: self,
-                ticket,
-                served: false,
-            };
-            poll_fn(|cx| {
-                let mut queue = self.queue.borrow_mut();
-                if queue.front().is_some_and(|(t, _)| *t == ticket) && self.free.get() >= signed(bytes) {
-                    queue.pop_front();
-                    return Poll::Ready(());
-                }
-                if let Ok(at) = queue.binary_search_by_key(&ticket, |(t, _)| *t) {
-                    queue[at].1 = Some(cx.waker().clone());
-                }
-                Poll::Pending
-            })
-            .await;
-            turn.served = true;
-        }
+        let bytes = match self.grant(bytes).filter(|_| !self.is_waited_for()) {
+            Some(bytes) => bytes,
+            None => self.wait_for_grant(bytes).await,
+        };
         let mut permit = self.nothing();
         permit.resize(bytes);
         permit
+    }
+
+    async fn wait_for_grant(&self, bytes: u64) -> u64 {
+        if self.capacity.is_shared() {
+            // Other shards may have made room for the first request since it last looked.
+            self.wake_first();
+        }
+        let ticket = self.next_ticket.get();
+        self.next_ticket.set(ticket + 1);
+        self.queue.borrow_mut().push_back((ticket, None));
+        let mut turn = Turn {
+            budget: self,
+            ticket,
+            served: false,
+        };
+        let granted = poll_fn(|cx| {
+            let mut queue = self.queue.borrow_mut();
+            if queue.front().is_some_and(|(t, _)| *t == ticket)
+                && let Some(granted) = self.grant(bytes)
+            {
+                queue.pop_front();
+                return Poll::Ready(granted);
+            }
+            if let Ok(at) = queue.binary_search_by_key(&ticket, |(t, _)| *t) {
+                queue[at].1 = Some(cx.waker().clone());
+            }
+            Poll::Pending
+        })
+        .await;
+        turn.served = true;
+        granted
     }
 }
 
@@ -460,6 +484,24 @@ mod tests {
         drop((first, third));
         list.wake_all();
         assert_eq!(woken(), [0, 1, 1, 1]);
+    }
+
+    #[test]
+    fn a_shared_budget_borrows_and_never_waits_for_another_shard() {
+        let pool = crate::pool::Pool::new(4);
+        let [busy, other] = [(); 2].map(|()| Budget::of(pool.allowance(1_000)));
+        let cx = &mut Context::from_waker(Waker::noop());
+        let Poll::Ready(borrowed) = std::pin::pin!(busy.acquire(900)).poll(cx) else {
+            panic!("the other shards use nothing");
+        };
+        let Poll::Ready(own) = std::pin::pin!(other.acquire(900)).poll(cx) else {
+            panic!("a shard always has its own part");
+        };
+        assert_eq!((borrowed.bytes(), own.bytes(), busy.free()), (900, 250, 0));
+        let mut next = std::pin::pin!(busy.acquire(900));
+        assert!(next.as_mut().poll(cx).is_pending());
+        drop(borrowed);
+        assert!(matches!(next.poll(cx), Poll::Ready(permit) if permit.bytes() == 750));
     }
 
     #[test]
