@@ -230,7 +230,7 @@ impl<H: Host> Shard<H> {
             direct_until: Cell::default(),
             reads: Budget::new(segment_reads::READS_MAX),
             is_completing_index: Cell::new(false),
-            producers: RefCell::default(),
+            producers: RefCell::new(ProducerShares::new(config.producers_max)),
             flush_timer: FlushTimer::default(),
             offline_cause: RefCell::default(),
             went_offline: WaitList::default(),

@@ -12,6 +12,7 @@ use uuid::Uuid;
 use crate::{
     host::Host,
     log::{ProducerStates, User},
+    pool::{Allowance, Pool},
     shard::{Shard, partition::Partition},
 };
 
@@ -21,7 +22,7 @@ use crate::{
 const RETRIED_MS: i64 = 600_000;
 /// Beyond so many times its limit, a shard also forgets producers of owners with few. Many such owners
 /// together could otherwise take any amount of memory.
-const SPARED_UP_TO: usize = 3;
+const SPARED_UP_TO: u64 = 3;
 
 /// For whom a producer counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,16 +38,39 @@ impl Owner {
 }
 
 /// How many producers a shard remembers, as of each partition's last new one.
-#[derive(Default)]
 pub(super) struct ProducerShares {
     all: usize,
+    all_max: Allowance,
     /// Those with an open transaction.
     held: usize,
+    held_max: Allowance,
     by_owner: BTreeMap<Owner, usize>,
     by_count: BTreeSet<(usize, Owner)>,
 }
 
 impl ProducerShares {
+    /// A shard without producers, which may remember `max` and borrows nothing.
+    pub(super) fn new(max: usize) -> Self {
+        Self {
+            all: 0,
+            all_max: Allowance::fixed(max as u64),
+            held: 0,
+            held_max: Allowance::fixed(max as u64),
+            by_owner: BTreeMap::new(),
+            by_count: BTreeSet::new(),
+        }
+    }
+
+    /// Open transactions that the shard may have now.
+    pub(super) fn held_max(&self) -> usize {
+        self.held_max.limit() as usize
+    }
+
+    /// Whether the shard remembers more producers than so many `times` its limit.
+    fn exceeds(&self, times: u64) -> bool {
+        self.all as u64 > self.all_max.scaled_limit(|limit| limit.saturating_mul(times))
+    }
+
     /// Open transactions of all partitions.
     pub(super) fn held(&self) -> usize {
         self.held
@@ -56,10 +80,10 @@ impl ProducerShares {
         self.by_owner.get(&owner).copied().unwrap_or(0)
     }
 
-    /// Whether producers of this owner are forgotten because the shard has more than `max`.
-    fn is_too_large(&self, owner: Owner, max: usize) -> bool {
+    /// Whether producers of this owner are forgotten because the shard has more than its limit.
+    fn is_too_large(&self, owner: Owner) -> bool {
         let largest = self.by_count.last().map_or(0, |(count, _)| *count);
-        self.all > max && (2 * self.of(owner) >= largest || self.all > SPARED_UP_TO * max)
+        self.exceeds(1) && (2 * self.of(owner) >= largest || self.exceeds(SPARED_UP_TO))
     }
 
     /// Notes that a partition has `now` producers of an owner, where it had `before`.
@@ -89,26 +113,37 @@ impl ProducerShares {
             self.change(Owner::of(*user, partition), std::mem::replace(count, now), now);
             now > 0
         });
+        self.all_max.set_used(self.all as u64);
+        self.held_max.set_used(self.held as u64);
     }
 }
 
 impl<H: Host> Shard<H> {
+    /// Lets this shard borrow from the other shards' limits of producers and of open transactions
+    /// ([`ShardConfig::producers_max`](crate::shard::ShardConfig::producers_max) each).
+    pub fn share_producer_limits(&self, producers: &Pool, open_transactions: &Pool) {
+        let of_node =
+            |pool: &Pool| pool.coarse_allowance((self.0.config.producers_max as u64).saturating_mul(pool.shards()));
+        let mut shares = self.0.producers.borrow_mut();
+        (shares.all_max, shares.held_max) = (of_node(producers), of_node(open_transactions));
+    }
+
     /// Counts the producers of a partition that may have got a new one, of `writer`. Beyond the
     /// shard's limit, the partition then forgets one of the owner who has most on the shard.
     pub(super) fn limit_producers(&self, partition: &Partition, writer: Option<User>) {
         let producers = &mut partition.state.borrow_mut().producers;
-        let (mut shares, max) = (self.0.producers.borrow_mut(), self.0.config.producers_max);
+        let mut shares = self.0.producers.borrow_mut();
         let before = shares.all;
         shares.count(partition, producers);
-        if shares.all <= before.max(max) {
+        if shares.all <= before || !shares.exceeds(1) {
             return;
         }
         // Not the producer that has just written.
         let others = producers.users().filter(|(user, count)| *user != writer || *count > 1);
         let owners = others.map(|(user, _)| (user, Owner::of(user, partition)));
         if let Some((user, owner)) = owners.max_by_key(|(_, owner)| shares.of(*owner))
-            && shares.is_too_large(owner, max)
-            && producers.forget_idlest_of(user, self.0.host.now_ms() - RETRIED_MS, shares.all > 2 * max)
+            && shares.is_too_large(owner)
+            && producers.forget_idlest_of(user, self.0.host.now_ms() - RETRIED_MS, shares.exceeds(2))
         {
             shares.count(partition, producers);
         }
@@ -121,12 +156,10 @@ impl<H: Host> Shard<H> {
         let producers = &mut partition.state.borrow_mut().producers;
         let (mut shares, config) = (self.0.producers.borrow_mut(), &self.0.config);
         let known = producers.len();
-        producers.expire_by_user(
-            |user| match shares.is_too_large(Owner::of(user, partition), config.producers_max) {
-                true => now_ms - config.producer_expiration_ms.min(RETRIED_MS),
-                false => now_ms - config.producer_expiration_ms,
-            },
-        );
+        producers.expire_by_user(|user| match shares.is_too_large(Owner::of(user, partition)) {
+            true => now_ms - config.producer_expiration_ms.min(RETRIED_MS),
+            false => now_ms - config.producer_expiration_ms,
+        });
         shares.count(partition, producers);
         producers.len() < known
     }

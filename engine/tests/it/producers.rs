@@ -9,6 +9,7 @@ use millrace_engine::{
     host::Host,
     kafka_batch::{self, NewRecord},
     log::LogState,
+    pool::Pool,
     recovery,
     shard::{Appended, Shard, ShardConfig},
 };
@@ -72,6 +73,31 @@ fn a_retry_is_known_after_a_restart_however_many_producers_there_are() {
                 "producer {producer}"
             );
         }
+    })
+    .expect("ends");
+}
+
+#[test]
+fn a_shard_remembers_the_producers_that_other_shards_have_no_use_for() {
+    let host = SimHost::new();
+    let h = host.clone();
+    host.run(async move {
+        let config = ShardConfig {
+            producers_max: 10,
+            ..config(0, 1)
+        };
+        let shard = Shard::open(h.clone(), config).await.expect("opens");
+        let (producers, s) = (Pool::new(4), shard.clone());
+        shard.share_producer_limits(&producers, &Pool::new(4));
+        h.spawn(async move { s.run_commits().await });
+        (0..PARTITIONS).for_each(|p| shard.add_partition(LogState::new(key(p)), LOG));
+        let other_shard = producers.allowance(40);
+        other_shard.set_used(5);
+        for producer in 0..50 {
+            h.advance(Duration::from_secs(300));
+            send(&shard, 0, producer, 0).await.expect("appended");
+        }
+        assert_eq!((remembered(&shard), other_shard.limit()), (35, 10));
     })
     .expect("ends");
 }
