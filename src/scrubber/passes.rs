@@ -2,7 +2,9 @@
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-use millrace_engine::{Offset, PartitionKey, host::Host, scrub::ScrubError, shard::Partition, sync::WaitList};
+use millrace_engine::{
+    Offset, PartitionKey, host::Host, pacer::Pacer, scrub::ScrubError, shard::Partition, sync::WaitList,
+};
 
 use super::{
     bookmark::{Keeper, Place},
@@ -31,9 +33,8 @@ struct Passes<'a> {
     keeper: &'a Keeper,
     /// Woken at each new view, which may bring new settings.
     views: &'a WaitList,
-    /// When the reads so far will have taken their time, and when the bookmark was last saved
-    /// ([`Host::uptime`]).
-    paced_until: Cell<Duration>,
+    pacer: Pacer,
+    /// When the bookmark was last saved ([`Host::uptime`]).
     saved: Cell<Duration>,
 }
 
@@ -43,7 +44,7 @@ pub(super) async fn run(context: &Context, keeper: &Keeper, views: &WaitList) {
         context,
         keeper,
         views,
-        paced_until: Cell::new(started),
+        pacer: Pacer::new(&context.pools.scrubber_rate, &context.host, BURST),
         saved: Cell::new(started),
     };
     while !context.is_stopping() {
@@ -58,10 +59,10 @@ pub(super) async fn run(context: &Context, keeper: &Keeper, views: &WaitList) {
 }
 
 impl Passes<'_> {
-    /// This shard's bytes per second; `None` while it is to verify nothing.
+    /// Bytes per second of all shards together; `None` while this one is to verify nothing.
     fn rate(&self) -> Option<u64> {
         let of_node = self.context.settings().log_scrubber_io_max_bytes_per_second.0;
-        (of_node > 0 && !self.context.is_stopping()).then(|| of_node.div_ceil(self.context.shared.shards as u64))
+        (of_node > 0 && !self.context.is_stopping()).then_some(of_node)
     }
 
     fn time_to_pass(&self, since_start: Duration) -> Duration {
@@ -165,11 +166,14 @@ impl Passes<'_> {
     async fn pace(&self, bytes: u64) -> bool {
         count(self.context, |stats| stats.verified_bytes += bytes);
         let Some(rate) = self.rate() else { return false };
-        let now = self.context.host.uptime();
-        let time = Duration::from_nanos(bytes.max(READ_BYTES_MIN) * 1_000_000_000 / rate);
-        let until = self.paced_until.get().max(now.saturating_sub(BURST)) + time;
-        let is_cut_short = until > now && self.pause(until - now).await;
-        self.paced_until.set(if is_cut_short { now } else { until });
-        true
+        let host = &self.context.host;
+        self.pacer.charge(host.uptime(), bytes.max(READ_BYTES_MIN), rate);
+        while let Some(rate) = self.rate() {
+            match self.pacer.wait(host.uptime(), rate) {
+                Some(time) => _ = self.pause(time.min(SLEEP_MAX)).await,
+                None => return true,
+            }
+        }
+        false
     }
 }

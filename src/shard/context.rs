@@ -6,7 +6,7 @@ use std::{
     path::PathBuf,
     rc::Rc,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -20,7 +20,8 @@ use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::Wa
 use uuid::Uuid;
 
 use super::{
-    cleaner_stats::CleanerStats, durability, scrubber_stats::ScrubberStats, settings::KnownGroups, view::View,
+    cleaner_stats::CleanerStats, durability, pools::Pools, scrubber_stats::ScrubberStats, settings::KnownGroups,
+    view::View,
 };
 use crate::config::{BrokerSettings, StaticSettings, TopicSettings};
 
@@ -59,6 +60,21 @@ pub struct Shared {
     pub is_offline: Box<[AtomicBool]>,
 }
 
+/// The pools of the node that `shared` belongs to. They are no field of [`Shared`], which other crates
+/// construct.
+fn pools_of(shared: &Arc<Shared>) -> Pools {
+    static OF_NODES: Mutex<Vec<(Weak<Shared>, Pools)>> = Mutex::new(Vec::new());
+    let mut of_nodes = OF_NODES.lock().unwrap_or_else(PoisonError::into_inner);
+    of_nodes.retain(|(node, _)| node.strong_count() > 0);
+    let node = Arc::downgrade(shared);
+    if let Some((_, pools)) = of_nodes.iter().find(|(known, _)| known.ptr_eq(&node)) {
+        return pools.clone();
+    }
+    let pools = Pools::new(shared.shards);
+    of_nodes.push((node, pools.clone()));
+    pools
+}
+
 /// Called with the view before and the new one.
 type ViewListener = Box<dyn Fn(&View, &View)>;
 
@@ -68,6 +84,8 @@ pub struct Context<H: Host = LinuxHost> {
     pub shard: usize,
     /// What all shards share.
     pub shared: Arc<Shared>,
+    /// The limits and rates that all shards share.
+    pub(crate) pools: Pools,
     /// Storage.
     pub engine: Shard<H>,
     /// Files, time and tasks.
@@ -109,9 +127,12 @@ impl<H: Host> Context<H> {
         if let Some(config) = durability::memory_journal(&settings, shared.shards) {
             engine.configure_memory_journal(config);
         }
+        let pools = pools_of(&shared);
+        engine.share_producer_limits(&pools.producers, &pools.open_transactions);
         Rc::new(Self {
             shard,
             shared,
+            pools,
             engine,
             host,
             start,

@@ -13,6 +13,7 @@ pub mod durability;
 pub mod install;
 mod lease;
 pub mod levels;
+pub(crate) mod pools;
 mod recovered;
 pub mod scrubber_stats;
 pub mod settings;

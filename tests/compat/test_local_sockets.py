@@ -274,6 +274,12 @@ def test_the_folder_may_have_a_group_for_clients_but_no_other_owner(make_broker,
         assert "another user, who owns the folder" in refusal(folder, {"local.socket.dir": below})
 
 
+def test_the_clients_of_one_shard_can_have_all_rings_of_the_node(make_broker, folder):
+    broker = make_broker(settings={"local.socket.dir": folder, "local.rings": "true", "cores": 8, "memory": "64MiB"})
+    clients = [go_local(broker.port, ring=True, core=core) for core in (0, 0, 0, 1)]
+    assert [isinstance(client, Ring) for client in clients] == [True, True, True, False], "2 MiB hold three rings"
+
+
 @pytest.mark.parametrize("more", [{}, {"spin.us": 200}, {"runtime": "glommio", "spin.us": 200}], ids=str)
 def test_a_client_that_breaks_its_ring_or_dies_loses_only_its_own_connection(make_broker, folder, more):
     admin = free_port()

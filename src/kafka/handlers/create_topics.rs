@@ -73,7 +73,7 @@ pub async fn handle(
         true => with_settings(&view.image, new.iter().zip(&results)),
         false => view.image.clone(),
     };
-    let mut room = service.settings_told_max;
+    let room = service.settings_room();
     let made = (request.topics.into_iter())
         .zip(new.iter().zip(results))
         .filter(|(_, (new, _))| repeats.next(&&new.name) != Named::Again);
@@ -104,12 +104,11 @@ pub async fn handle(
                     let (shared, resource) = (&service.context.shared, ConfigResource::Topic(new.name.clone()));
                     let entries =
                         configs::topic_entries_on(&shared.static_settings, &image, &resource, Some(shared.node_id));
-                    let Some(left) = room.checked_sub(entries.len()) else {
+                    if !room.try_use_more(entries.len() as u64) {
                         topic.configs = None;
                         topic.topic_config_error_code = ResponseError::PolicyViolation.code();
                         return topic;
-                    };
-                    room = left;
+                    }
                     topic.configs = Some(
                         entries
                             .into_iter()

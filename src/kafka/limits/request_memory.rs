@@ -9,7 +9,10 @@
 use std::rc::Rc;
 
 use futures_lite::future;
-use millrace_engine::sync::{Budget, Permit, Usage};
+use millrace_engine::{
+    pool::{Allowance, Pool},
+    sync::{Budget, Permit, Usage},
+};
 
 /// Largest request of each budget, bytes, and its share of the memory in quarters: single records,
 /// batches, and larger requests.
@@ -29,9 +32,9 @@ struct Lane {
 }
 
 impl Lane {
-    fn new(bytes: u64) -> Rc<Self> {
+    fn new(bytes: Allowance) -> Rc<Self> {
         Rc::new(Self {
-            budget: Budget::new(bytes),
+            budget: Budget::of(bytes),
             beyond: Budget::new(1),
         })
     }
@@ -54,8 +57,13 @@ impl RequestMemory {
     /// A share of `bytes`.
     #[must_use]
     pub fn new(bytes: u64) -> Self {
+        Self::shared(&SIZES.map(|_| Pool::new(1)), bytes)
+    }
+
+    /// One shard's memory of the node's `bytes`, with a pool for each budget.
+    pub(crate) fn shared(pools: &[Pool; SIZES.len()], bytes: u64) -> Self {
         Self {
-            lanes: SIZES.map(|(_, quarters)| Lane::new(bytes / 4 * quarters)),
+            lanes: std::array::from_fn(|size| Lane::new(pools[size].coarse_allowance(bytes / 4 * SIZES[size].1))),
         }
     }
 

@@ -5,7 +5,10 @@
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 use futures_lite::future;
-use millrace_engine::sync::{Budget, Permit, Usage, WaitList};
+use millrace_engine::{
+    pool::Allowance,
+    sync::{Budget, Permit, Usage, WaitList},
+};
 use millrace_net::traffic::Traffic;
 
 /// Bytes that a response waits for when the memory is used up.
@@ -14,7 +17,7 @@ const LEAST: u64 = 64 << 10;
 const PATIENCE: Duration = Duration::from_millis(200);
 
 /// From so many times the limit of unread responses on, long ones wait until clients have read some.
-const CROWDED: usize = 3;
+const CROWDED: u64 = 3;
 
 /// Takes memory for a response of up to `wanted` bytes. `pause` sleeps.
 pub async fn take<F: Future<Output = ()>>(
@@ -35,7 +38,7 @@ pub async fn take<F: Future<Output = ()>>(
 /// that ([`long_responses`](super::long_responses)).
 pub struct UnreadResponses {
     bytes: Cell<usize>,
-    bytes_max: usize,
+    bytes_max: Allowance,
     changed: WaitList,
 }
 
@@ -43,6 +46,11 @@ impl UnreadResponses {
     /// A limit of `bytes_max` bytes.
     #[must_use]
     pub fn new(bytes_max: usize) -> Rc<Self> {
+        Self::of(Allowance::fixed(bytes_max as u64))
+    }
+
+    /// A limit that may be shared with other shards.
+    pub(crate) fn of(bytes_max: Allowance) -> Rc<Self> {
         Rc::new(Self {
             bytes: Cell::new(0),
             bytes_max,
@@ -55,14 +63,14 @@ impl UnreadResponses {
     pub fn usage(&self) -> Usage {
         Usage {
             used: self.bytes.get() as u64,
-            limit: self.bytes_max as u64,
+            limit: self.bytes_max.limit(),
         }
     }
 
     /// Bytes beyond the limit.
     #[must_use]
     pub fn excess(&self) -> usize {
-        self.bytes.get().saturating_sub(self.bytes_max)
+        self.bytes.get().saturating_sub(self.bytes_max.limit() as usize)
     }
 
     /// Waits until the limit is exceeded.
@@ -76,13 +84,14 @@ impl UnreadResponses {
     }
 
     fn is_crowded(&self) -> bool {
-        self.bytes.get() > CROWDED * self.bytes_max
+        self.bytes.get() as u64 > self.bytes_max.scaled_limit(|limit| CROWDED * limit)
     }
 
     fn set(&self, bytes: usize) {
         let state = || (self.excess() > 0, self.is_crowded());
         let before = state();
         self.bytes.set(bytes);
+        self.bytes_max.set_used(bytes as u64);
         if before != state() {
             self.changed.wake_all();
         }

@@ -146,7 +146,7 @@ impl Local {
     pub(super) fn new(context: &Context) -> Self {
         Self {
             offer: OnceCell::new(),
-            rings: Budget::new(context.settings().memory.0 / context.shared.shards as u64 / RING_SHARE),
+            rings: Budget::of(context.pools.rings.allowance(context.settings().memory.0 / RING_SHARE)),
             connections: Cell::new(0),
         }
     }

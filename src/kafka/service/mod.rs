@@ -26,7 +26,7 @@ use std::{
     time::Instant,
 };
 
-use millrace_engine::{delays::Delays, sync::Budget};
+use millrace_engine::{delays::Delays, pool::Allowance, sync::Budget};
 
 use self::{
     api_stats::ApiStats,
@@ -80,7 +80,7 @@ impl Clients {
     }
 }
 
-/// Memory of one shard for clients, bytes.
+/// One shard's own part of the memory for clients, bytes. It may borrow the other shards' parts.
 #[derive(Clone, Copy, Debug)]
 pub struct Buffers {
     /// Requests that are received or handled.
@@ -129,7 +129,7 @@ pub struct Service {
     pub(crate) share_promises: Rc<Budget>,
     /// Memory for other responses, until clients have read them.
     pub unread: Rc<UnreadResponses>,
-    /// Settings of topics and brokers that one response may hold.
+    /// Settings of topics and brokers that one response may hold without borrowing from other shards.
     pub settings_told_max: usize,
     /// Builds long responses one at a time.
     pub long_responses: LongResponses,
@@ -161,11 +161,17 @@ impl Service {
     /// A shard without connections.
     #[must_use]
     pub fn new(node: Rc<Node>, router: Router<Self>, clients: Arc<Clients>, buffers: Buffers) -> Rc<Self> {
-        let slots = node.context.settings().max_incremental_fetch_session_cache_slots;
-        let sessions = Sessions::new(slots.div_ceil(node.context.shared.shards), buffers.sessions);
+        let context = Rc::clone(&node.context);
+        let (pools, shards) = (&context.pools, context.shared.shards as u64);
+        let slots = context.settings().max_incremental_fetch_session_cache_slots;
+        let sessions = Sessions::of(
+            pools.fetch_session_slots.allowance(slots as u64),
+            pools.fetch_session_bytes.allowance(buffers.sessions as u64 * shards),
+        );
+        let response_bytes = buffers.answers * shards;
         let departures = Rc::new(RefCell::new(Departures::default()));
         let noting = Rc::clone(&departures);
-        let unread = UnreadResponses::new(buffers.unread);
+        let unread = UnreadResponses::of(pools.other_responses.coarse_allowance(buffers.unread as u64 * shards));
         node.context
             .on_new_view(move |before, after| noting.borrow_mut().note(&before.image, &after.image, Instant::now()));
         Rc::new(Self {
@@ -180,10 +186,10 @@ impl Service {
             handshakes: Budget::new(HANDSHAKES_MAX),
             buckets: Buckets::default(),
             sessions: RefCell::new(sessions),
-            subscriptions: Rc::default(),
-            requests: RequestMemory::new(buffers.requests),
-            answers: Budget::new(buffers.answers),
-            share_promises: Budget::new(buffers.answers / 2),
+            subscriptions: Subscriptions::new(&pools.subscriptions, response_bytes),
+            requests: RequestMemory::shared(&pools.requests, buffers.requests * shards),
+            answers: Budget::of(pools.fetch_responses.coarse_allowance(response_bytes)),
+            share_promises: Budget::of(pools.share_promises.coarse_allowance(response_bytes / 2)),
             unread: Rc::clone(&unread),
             settings_told_max: buffers.settings_told,
             long_responses: LongResponses::new(unread),
@@ -199,6 +205,12 @@ impl Service {
             refused_creations: LogRateLimiter::default(),
             slow_requests: LogRateLimiter::default(),
         })
+    }
+
+    /// Room for the settings of topics and brokers in one response, until that is built.
+    pub(crate) fn settings_room(&self) -> Allowance {
+        let pool = &self.context.pools.settings;
+        pool.allowance(self.settings_told_max as u64 * pool.shards())
     }
 
     /// Addresses that clients of the first listener are told.

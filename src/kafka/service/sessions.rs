@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_engine::{LeaderEpoch, Offset};
+use millrace_engine::{LeaderEpoch, Offset, pool::Allowance};
 use uuid::Uuid;
 
 use super::Owner;
@@ -89,8 +89,8 @@ pub enum SessionError {
 /// The sessions of one shard.
 #[derive(Debug)]
 pub struct Sessions {
-    slots: usize,
-    bytes_max: usize,
+    slots: Allowance,
+    bytes_max: Allowance,
     bytes: usize,
     clock: u64,
     by_id: HashMap<i32, Session>,
@@ -101,6 +101,11 @@ impl Sessions {
     /// a new one, unless it is in use.
     #[must_use]
     pub fn new(slots: usize, bytes_max: usize) -> Self {
+        Self::of(Allowance::fixed(slots as u64), Allowance::fixed(bytes_max as u64))
+    }
+
+    /// As [`new`](Self::new), with limits that may be shared with other shards.
+    pub(crate) fn of(slots: Allowance, bytes_max: Allowance) -> Self {
         Self {
             slots,
             bytes_max,
@@ -114,10 +119,11 @@ impl Sessions {
     /// requests.
     pub fn create(&mut self, owner: Owner, partitions: Partitions, now: Instant) -> i32 {
         let bytes = bytes_of(&partitions);
-        if self.slots == 0 || bytes > self.bytes_max {
+        let (slots, bytes_max) = (self.slots.limit() as usize, self.bytes_max.limit() as usize);
+        if slots == 0 || bytes > bytes_max {
             return 0;
         }
-        while self.by_id.len() >= self.slots || self.bytes + bytes > self.bytes_max {
+        while self.by_id.len() >= slots || self.bytes + bytes > bytes_max {
             match self.oldest() {
                 Some((id, used_at)) if now.saturating_duration_since(used_at) >= IN_USE => self.remove(id),
                 _ => return 0,
@@ -143,7 +149,23 @@ impl Sessions {
             },
         );
         self.bytes += bytes;
+        self.report_use();
         id
+    }
+
+    fn report_use(&self) {
+        self.slots.set_used(self.by_id.len() as u64);
+        self.bytes_max.set_used(self.bytes as u64);
+    }
+
+    /// Ends the sessions that are not in use, once the node has used half of a limit. A shard cannot
+    /// evict those of another, which would otherwise keep it from borrowing for ever.
+    pub(crate) fn release_unused(&mut self, now: Instant) {
+        if self.slots.is_scarce() || self.bytes_max.is_scarce() {
+            (self.by_id).retain(|_, session| now.saturating_duration_since(session.used_at) < IN_USE);
+            self.bytes = self.by_id.values().map(|session| session.bytes).sum();
+            self.report_use();
+        }
     }
 
     /// The least recently used session, and when it was used.
@@ -156,6 +178,7 @@ impl Sessions {
     pub fn remove(&mut self, id: i32) {
         if let Some(session) = self.by_id.remove(&id) {
             self.bytes -= session.bytes;
+            self.report_use();
         }
     }
 
@@ -203,15 +226,18 @@ impl Sessions {
                 }
             }
         }
+        // Sessions in use are not evicted only because the limit has fallen.
+        let bytes_max = self.bytes.max(self.bytes_max.limit() as usize);
         if !is_same {
             let bytes = bytes_of(&session.partitions);
             self.bytes = self.bytes - session.bytes + bytes;
             session.bytes = bytes;
+            self.bytes_max.set_used(self.bytes as u64);
         }
         let partitions = Rc::clone(&session.partitions);
         // This session is the most recently used one, and is evicted only if it alone is too large.
         // The client learns it with its next request.
-        while self.bytes > self.bytes_max
+        while self.bytes > bytes_max
             && let Some((id, _)) = self.oldest()
         {
             self.remove(id);
@@ -251,6 +277,8 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
+    use millrace_engine::pool::Pool;
+
     use super::*;
 
     const BYTES: usize = 1 << 20;
@@ -271,6 +299,22 @@ mod tests {
         told_high_watermark: Offset(-1),
         told_log_start: Offset(-1),
     };
+
+    #[test]
+    fn a_shard_borrows_the_slots_that_other_shards_do_not_use() {
+        let (slots, bytes) = (Pool::new(8), Pool::new(8));
+        let [mut first, mut second] = [(); 2].map(|()| Sessions::of(slots.allowance(16), bytes.allowance(1 << 20)));
+        let began = Instant::now();
+        let fill = |sessions: &mut Sessions| {
+            let mut create = || sessions.create(Owner::default(), Rc::new(vec![(partition(0), WANTED)]), began);
+            (0..100).take_while(|_| create() != 0).count()
+        };
+        assert_eq!((fill(&mut first), fill(&mut second)), (16, 2));
+        first.release_unused(began + IN_USE / 2);
+        assert_eq!(fill(&mut second), 0);
+        first.release_unused(began + IN_USE);
+        assert_eq!(fill(&mut second), 14);
+    }
 
     #[test]
     fn a_session_remembers_and_forgets() {

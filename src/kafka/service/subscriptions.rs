@@ -2,7 +2,10 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use millrace_engine::sync::{Budget, Permit};
+use millrace_engine::{
+    pool::{Allowance, Pool},
+    sync::{Budget, Permit},
+};
 
 /// Memory of a subscription without partitions, bytes: its future, on up to a few shards.
 const SUBSCRIPTION_BYTES: u64 = 8 << 10;
@@ -26,8 +29,10 @@ pub(crate) struct SubscriptionCounts {
 }
 
 /// The subscriptions of one shard.
-#[derive(Default)]
-pub(crate) struct Subscriptions(Cell<SubscriptionCounts>);
+pub(crate) struct Subscriptions {
+    counts: Cell<SubscriptionCounts>,
+    memory_max: Allowance,
+}
 
 /// A subscription's place among those of its shard; given up on drop.
 pub(crate) struct Admitted {
@@ -36,11 +41,19 @@ pub(crate) struct Admitted {
 }
 
 impl Subscriptions {
+    /// A shard without subscriptions, on a node with `response_bytes` for Fetch responses.
+    pub(crate) fn new(pool: &Pool, response_bytes: u64) -> Rc<Self> {
+        Rc::new(Self {
+            counts: Cell::default(),
+            memory_max: pool.allowance(response_bytes / SHARE),
+        })
+    }
+
     /// Takes memory for a subscription of so many partitions from `responses`. `None` if that would
     /// exceed the subscriptions' share.
     pub(crate) fn admit(self: &Rc<Self>, responses: &Rc<Budget>, partitions: usize) -> Option<Admitted> {
         let bytes = SUBSCRIPTION_BYTES + PARTITION_BYTES * partitions as u64;
-        if self.counts().memory_bytes + bytes > responses.usage().limit / SHARE {
+        if self.counts().memory_bytes + bytes > self.memory_max.limit() {
             return None;
         }
         self.change(|counts| {
@@ -64,13 +77,14 @@ impl Subscriptions {
     }
 
     pub(crate) fn counts(&self) -> SubscriptionCounts {
-        self.0.get()
+        self.counts.get()
     }
 
     fn change(&self, change: impl FnOnce(&mut SubscriptionCounts)) {
         let mut counts = self.counts();
         change(&mut counts);
-        self.0.set(counts);
+        self.counts.set(counts);
+        self.memory_max.set_used(counts.memory_bytes);
     }
 }
 
@@ -89,7 +103,7 @@ mod tests {
 
     #[test]
     fn subscriptions_get_a_quarter_of_the_response_memory_and_give_it_back() {
-        let (all, responses) = (Rc::new(Subscriptions::default()), Budget::new(4 << 20));
+        let (all, responses) = (Subscriptions::new(&Pool::new(63), 4 << 20), Budget::new(4 << 20));
         assert!(all.admit(&responses, 5_000).is_none());
         let large = all.admit(&responses, 3_000).expect("it fits");
         assert!(all.admit(&responses, 1_100).is_none());

@@ -1,0 +1,43 @@
+//! The limits and rates that the shards of a node share. The size of each is given where it is used.
+
+use millrace_engine::{pacer::SharedRate, pool::Pool};
+
+/// One pool or rate for each limit of the node. Clones share them.
+#[derive(Clone, Debug)]
+pub(crate) struct Pools {
+    /// Memory of requests, for each class of sizes.
+    pub(crate) requests: [Pool; 3],
+    pub(crate) fetch_responses: Pool,
+    pub(crate) other_responses: Pool,
+    /// Memory that waiting share fetches may need for their responses.
+    pub(crate) share_promises: Pool,
+    pub(crate) subscriptions: Pool,
+    /// Settings in the responses that are being built.
+    pub(crate) settings: Pool,
+    pub(crate) fetch_session_slots: Pool,
+    pub(crate) fetch_session_bytes: Pool,
+    pub(crate) rings: Pool,
+    pub(crate) producers: Pool,
+    pub(crate) open_transactions: Pool,
+    pub(crate) scrubber_rate: SharedRate,
+}
+
+impl Pools {
+    pub(crate) fn new(shards: usize) -> Self {
+        let pool = || Pool::new(shards);
+        Self {
+            requests: [pool(), pool(), pool()],
+            fetch_responses: pool(),
+            other_responses: pool(),
+            share_promises: pool(),
+            subscriptions: pool(),
+            settings: pool(),
+            fetch_session_slots: pool(),
+            fetch_session_bytes: pool(),
+            rings: pool(),
+            producers: pool(),
+            open_transactions: pool(),
+            scrubber_rate: SharedRate::default(),
+        }
+    }
+}
