@@ -1,11 +1,18 @@
 //! What of a broker is open to whom, by its settings: a part of `millrace doctor`.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::{
+    net::{SocketAddr, ToSocketAddrs},
+    path::Path,
+};
 
 use crate::{
     config::{AdminProtocol, AuthorizerClass, BrokerSettings, SecurityProtocol, SslClientAuth, StaticSettings},
-    host::doctor::{Finding, Level, finding},
-    kafka::{auth::security::Security, listen},
+    host::{
+        container,
+        doctor::{Finding, Level, finding},
+        sizing::Sizing,
+    },
+    kafka::{auth::security::Security, core_ports, listen},
 };
 
 /// Says for each address who can connect, and what they may do.
@@ -27,7 +34,9 @@ pub fn find_unusable(settings: &StaticSettings) -> Vec<Finding> {
         let reason = usable.err()?;
         Some(finding("clients", Level::Fatal, format!("{name}: {reason}")))
     });
-    unusable.collect()
+    let shards = Sizing::of(settings, container::memory(Path::new("/")).as_ref()).shards;
+    let overlap = core_ports::check(settings, shards).err();
+    (unusable.chain(overlap.map(|error| finding("clients", Level::Fatal, error.to_string())))).collect()
 }
 
 /// Whether other hosts can connect. A name without an address counts as reachable.

@@ -9,8 +9,8 @@ use std::{
 
 pub use crate::config::MEMORY_MIN;
 
-/// Default of the setting `memory` on a host with enough, bytes.
-const MEMORY_DEFAULT: u64 = 1 << 30;
+/// Default of the setting `memory` for a few shards on a host with enough, bytes.
+pub(super) const MEMORY_DEFAULT: u64 = 1 << 30;
 
 /// A limit of memory.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,12 +28,16 @@ impl fmt::Display for Limit {
 }
 
 impl Limit {
-    /// Default of the setting `memory`: at most half of the limit. The rest is for the program, the
-    /// kernel's memory for its sockets and files, and free memory of the allocator, which the
-    /// setting does not count.
+    /// Default of the setting `memory` for up to four shards: at most half of the limit.
     #[must_use]
     pub fn default_memory(&self) -> u64 {
-        (self.bytes / 2).clamp(MEMORY_MIN, MEMORY_DEFAULT)
+        self.safe_memory().min(MEMORY_DEFAULT)
+    }
+
+    /// Half of the limit, in whole MiB. The rest is for the program, the kernel's memory for its
+    /// sockets and files, and free memory of the allocator, which the setting `memory` does not count.
+    pub(crate) fn safe_memory(&self) -> u64 {
+        (((self.bytes / 2) >> 20) << 20).max(MEMORY_MIN)
     }
 
     /// Whether a broker with this value of `memory` would be killed when it uses all of it.

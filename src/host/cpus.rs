@@ -42,10 +42,24 @@ pub fn of_shards(allowed: &[usize], count: usize, node_id: NodeId) -> Vec<usize>
     allowed.iter().copied().cycle().skip(first).take(count).collect()
 }
 
-/// Cores for helper threads and the kernel's workers: those `allowed` without a shard, or all.
+/// Most shards whose helper threads one free core serves. Helper threads compact, recompress and
+/// check passwords, so those of many shards would wait for each other while shards' cores are idle.
+const SHARDS_PER_FREE_CORE: usize = 4;
+
+/// Cores for helper threads and the kernel's workers: those `allowed` without a shard if there are
+/// enough of them, or else all.
 pub fn of_helpers(allowed: &[usize], shards: &[usize]) -> Vec<usize> {
     let free: Vec<usize> = allowed.iter().copied().filter(|c| !shards.contains(c)).collect();
-    if free.is_empty() { allowed.to_vec() } else { free }
+    let are_enough = free.len() * SHARDS_PER_FREE_CORE >= allowed.len() - free.len();
+    if are_enough { free } else { allowed.to_vec() }
+}
+
+/// Those of the `helpers`' cores that the helper threads of the shard on core `own` use. They avoid
+/// that core, since their shard is busy when they are (kernel-notes.md#worker-threads), unless only
+/// one other would be left.
+pub(crate) fn of_own_helpers(helpers: &[usize], own: usize) -> Vec<usize> {
+    let others: Vec<usize> = helpers.iter().copied().filter(|core| *core != own).collect();
+    if others.len() > 1 { others } else { helpers.to_vec() }
 }
 
 /// Cores above this number do not exist: the kernel's own limit (`NR_CPUS`).
@@ -73,7 +87,7 @@ pub fn format_list(cores: &[usize]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{NodeId, format_list, of_helpers, of_shards, parse_list, shards};
+    use super::{NodeId, format_list, of_helpers, of_own_helpers, of_shards, parse_list, shards};
 
     #[test]
     fn lists_of_cores_are_those_of_the_kernel() {
@@ -88,6 +102,19 @@ mod tests {
     fn what_takes_long_is_beside_the_shards_where_it_can_be() {
         assert_eq!(of_helpers(&[0, 1, 4], &[0, 4]), [1]);
         assert_eq!(of_helpers(&[0, 1], &[1, 0, 1]), [0, 1]);
+    }
+
+    #[test]
+    fn the_helper_threads_of_many_shards_do_not_share_one_core() {
+        let of_first_shard = |cores: usize, shards: usize| {
+            let all: Vec<usize> = (0..cores).collect();
+            format_list(&of_own_helpers(&of_helpers(&all, &all[..shards]), 0))
+        };
+        assert_eq!(of_first_shard(64, 63), "1-63");
+        assert_eq!(of_first_shard(6, 5), "1-5");
+        assert_eq!(of_first_shard(64, 48), "48-63");
+        assert_eq!(of_first_shard(4, 3), "3");
+        assert_eq!(of_first_shard(2, 2), "0-1");
     }
 
     #[test]

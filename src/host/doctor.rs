@@ -14,12 +14,18 @@ use rustix::io::Errno;
 use serde::Serialize;
 
 use crate::{
-    config::MEMORY_MIN,
-    host::{container, cpus},
+    config::{MEMORY_MIN, StaticSettings},
+    host::{
+        container::{self, Limit},
+        cpus,
+        sizing::Sizing,
+    },
 };
 
 /// Locked memory that glommio needs at least, bytes.
 const MEMLOCK_MIN: u64 = 512 << 10;
+/// What to do about too little locked memory.
+const RAISE_MEMLOCK: &str = "raise it with `ulimit -l 65536`, or LimitMEMLOCK=64M in the unit file";
 /// Open files that are enough for many partitions and clients.
 pub(crate) const OPEN_FILES_WANTED: u64 = 16_384;
 
@@ -74,17 +80,32 @@ pub(crate) fn finding(what: &'static str, level: Level, text: impl Into<String>)
 
 /// Runs all checks, the most important ones first. `dir` is the data folder; if it does not exist,
 /// the nearest parent that does is checked.
+///
+/// It tries only one io_uring, so a broker may start right after it: the kernel releases the locked
+/// memory of closed ones late.
 #[must_use]
 pub fn examine(dir: &Path) -> Vec<Finding> {
+    run_checks(dir, &StaticSettings::default(), |_| 1)
+}
+
+/// As [`examine`], for a broker with these settings. It tries an io_uring for each shard.
+#[must_use]
+pub fn examine_for(dir: &Path, settings: &StaticSettings) -> Vec<Finding> {
+    run_checks(dir, settings, |shards| shards)
+}
+
+fn run_checks(dir: &Path, settings: &StaticSettings, rings_for: fn(usize) -> usize) -> Vec<Finding> {
+    let limit = container::memory(Path::new("/"));
+    let sizing = Sizing::of(settings, limit.as_ref());
     vec![
         kernel(),
         io_uring(),
-        memlock(),
+        memlock(rings_for(sizing.shards)),
         open_files(),
         direct_io(dir),
         pinning(),
-        cores(),
-        memory(),
+        cores(&sizing),
+        memory(&sizing, limit.as_ref()),
     ]
 }
 
@@ -164,19 +185,42 @@ fn why_no_io_uring(call: &str, error: &io::Error, disabled: Option<&str>, has_fi
     }
 }
 
-fn memlock() -> Finding {
-    match rustix::process::getrlimit(rustix::process::Resource::Memlock).current {
-        _ if Reactor::best() == Reactor::Ring => finding("memlock", Level::Good, "this kernel needs no locked memory"),
-        Some(limit) if limit < MEMLOCK_MIN => finding(
-            "memlock",
+/// Whether a kernel charges io_urings to RLIMIT_MEMLOCK depends on its backports, so the rings are
+/// tried (kernel-notes.md#locked-memory).
+fn memlock(rings: usize) -> Finding {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Memlock).current;
+    let reactor = Reactor::best();
+    judge_memlock(reactor, limit, rings, reactor.try_rings(rings))
+}
+
+fn judge_memlock(reactor: Reactor, limit: Option<u64>, rings: usize, tried: Result<(), (usize, io::Error)>) -> Finding {
+    let shown = limit.map_or("unlimited".into(), |bytes| format!("limit {} KiB", bytes >> 10));
+    let (level, text) = match (limit, tried) {
+        (Some(limit), _) if reactor == Reactor::Glommio && limit < MEMLOCK_MIN => (
+            Level::Fatal,
+            format!("the limit of locked memory is {limit} bytes, and {MEMLOCK_MIN} are needed: {RAISE_MEMLOCK}"),
+        ),
+        (Some(_), Err((made, error))) if error.kind() == ErrorKind::OutOfMemory => (
             Level::Fatal,
             format!(
-                "the limit of locked memory is {limit} bytes, and {MEMLOCK_MIN} are needed: raise it with `ulimit -l \
-                 65536`, or LimitMEMLOCK=64M in the unit file"
+                "{shown}, which all processes of this user share, has room for {made} of {rings} io_urings (one for \
+                 each shard): {RAISE_MEMLOCK}"
             ),
         ),
-        Some(limit) => finding("memlock", Level::Good, format!("limit {} KiB", limit >> 10)),
-        None => finding("memlock", Level::Good, "unlimited"),
+        (_, Err((made, error))) => (
+            Level::Warning,
+            format!("{shown}; only {made} of {rings} io_urings (one for each shard) could be tried: {error}"),
+        ),
+        (_, Ok(())) => (Level::Good, format!("{shown}; io_urings that were tried: {rings}")),
+    };
+    finding("memlock", level, text)
+}
+
+/// Why a shard's executor did not start, and what to do if locked memory may be the cause.
+pub(crate) fn why_no_executor(error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::OutOfMemory => format!("{error}; the limit of locked memory may be too low: {RAISE_MEMLOCK}"),
+        _ => error.to_string(),
     }
 }
 
@@ -269,24 +313,25 @@ fn pinning() -> Finding {
     }
 }
 
-fn cores() -> Finding {
+fn cores(sizing: &Sizing) -> Finding {
     let (allowed, usable) = (cpus::allowed().len(), cpus::usable());
     let of = match usable < allowed {
         true => format!("{usable} available by CPU quota, {allowed} by affinity"),
         false => format!("{usable} available"),
     };
-    let text = match usable {
-        1 => format!("{of}; a broker runs one shard by default"),
-        _ => format!(
-            "{of}; a broker runs {} shards by default (--cores)",
-            cpus::shards(usable, 0)
+    match (sizing.warning(), sizing.shards) {
+        (Some(warning), _) => finding("cores", Level::Warning, format!("{of}; {warning}")),
+        (None, 1) => finding("cores", Level::Good, format!("{of}; a broker runs one shard (--cores)")),
+        (None, shards) => finding(
+            "cores",
+            Level::Good,
+            format!("{of}; a broker runs {shards} shards (--cores)"),
         ),
-    };
-    finding("cores", Level::Good, text)
+    }
 }
 
-fn memory() -> Finding {
-    let Some(limit) = container::memory(Path::new("/")) else {
+fn memory(sizing: &Sizing, limit: Option<&Limit>) -> Finding {
+    let Some(limit) = limit else {
         return finding("memory", Level::Good, "unknown");
     };
     if limit.is_exceeded_by(MEMORY_MIN) {
@@ -296,11 +341,18 @@ fn memory() -> Finding {
         );
         return finding("memory", Level::Fatal, text);
     }
-    let taken = limit.default_memory();
+    let taken = sizing.memory;
     let text = format!(
-        "the limit is {limit}; a broker uses {} MiB for batches, caches and requests by default (--memory)",
+        "the limit is {limit}; a broker uses {} MiB for batches, caches and requests (--memory)",
         taken >> 20
     );
+    if limit.is_exceeded_by(taken) {
+        return finding(
+            "memory",
+            Level::Fatal,
+            format!("{text}: lower `memory`, or raise the limit"),
+        );
+    }
     match limit.is_tight_for(taken) {
         true => finding(
             "memory",
@@ -334,6 +386,21 @@ mod tests {
             let named = (text.contains("seccomp profile"), text.contains("kernel"));
             assert_eq!(named, (names_profile, names_kernel), "{text}");
         }
+    }
+
+    #[test]
+    fn locked_memory_is_judged_by_the_rings_that_the_kernel_grants() {
+        let judge = |reactor, limit, tried| judge_memlock(reactor, limit, 63, tried);
+        let short = judge(Reactor::Ring, Some(1 << 20), Err((30, Errno::NOMEM.into())));
+        assert_eq!(short.level, Level::Fatal);
+        assert!(
+            short.text.contains("30 of 63") && short.text.contains("ulimit -l"),
+            "{short}"
+        );
+        let unknown = judge(Reactor::Ring, None, Err((30, Errno::MFILE.into())));
+        assert_eq!(unknown.level, Level::Warning);
+        assert_eq!(judge(Reactor::Ring, Some(0), Ok(())).level, Level::Good);
+        assert_eq!(judge(Reactor::Glommio, Some(0), Ok(())).level, Level::Fatal);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The host that a broker runs on: its cores ([`cpus`], [`placement`]), its [`memory`], the limits
-//! of a [`container`], and what a killed process still holds ([`leftovers`]). [`doctor`] checks
-//! whether it has what a broker needs, and [`priority`] keeps side work from delaying requests.
+//! of a [`container`], and what a killed process still holds ([`leftovers`]). [`sizing`] chooses
+//! the defaults of `cores` and `memory`, [`doctor`] checks whether the host has what a broker
+//! needs, and [`priority`] keeps side work from delaying requests.
 
 pub(crate) mod clock;
 pub mod container;
@@ -10,3 +11,4 @@ pub(crate) mod leftovers;
 pub mod memory;
 pub mod placement;
 pub(crate) mod priority;
+pub(crate) mod sizing;

@@ -17,6 +17,7 @@ pub mod auth;
 pub mod browse;
 pub mod common;
 pub mod connection;
+pub(crate) mod core_ports;
 pub mod errors;
 pub mod fetch;
 pub mod handlers;

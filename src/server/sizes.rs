@@ -40,7 +40,7 @@ fn files_allowed() -> u64 {
 
 /// Checks that this process can use the memory that the settings give it.
 pub(super) fn check_memory(memory: ByteSize, limit: &Limit) -> Result<(), ConfigError> {
-    let (mib, fits) = (memory.0 >> 20, limit.default_memory() >> 20);
+    let (mib, fits) = (memory.0 >> 20, limit.safe_memory() >> 20);
     if limit.is_exceeded_by(memory.0) {
         return Err(ConfigError::Host {
             setting: "memory",

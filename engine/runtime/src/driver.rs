@@ -81,6 +81,14 @@ pub(crate) fn deferred_ring() -> io::Result<IoUring> {
         .build(ENTRIES)
 }
 
+/// The ring of an executor.
+pub(crate) fn ring(reactor: Reactor) -> io::Result<IoUring> {
+    match reactor {
+        Reactor::Ring => deferred_ring(),
+        Reactor::Glommio => IoUring::new(ENTRIES),
+    }
+}
+
 /// Lets the kernel's workers of this thread run on these cores. By default they share the thread's
 /// own, where one that creates a file can keep it waiting for as long as the file system takes
 /// (kernel-notes.md#worker-threads).
@@ -98,10 +106,7 @@ impl Driver {
     /// Makes the ring of the calling thread. When it sleeps in this ring, `signal` wakes it. When it
     /// sleeps elsewhere, completions write to `signal`. Kernel workers run on the cores `workers`.
     pub(crate) fn new(reactor: Reactor, signal: BorrowedFd<'_>, workers: &[usize]) -> io::Result<Self> {
-        let ring = match reactor {
-            Reactor::Ring => deferred_ring()?,
-            Reactor::Glommio => IoUring::new(ENTRIES)?,
-        };
+        let ring = ring(reactor)?;
         if !workers.is_empty() {
             // It needs Linux 5.14; without it they share the thread's core.
             let _ = place_workers(&ring, workers);

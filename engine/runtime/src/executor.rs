@@ -132,6 +132,15 @@ impl Reactor {
             Err(_) => Self::Glommio,
         }
     }
+
+    /// Makes the io_urings of `count` executors at once, without glommio's own, and closes them.
+    ///
+    /// # Errors
+    /// The number that were made, and why the kernel refused the next.
+    pub fn try_rings(self, count: usize) -> Result<(), (usize, io::Error)> {
+        let rings = (0..count).map(|made| driver::ring(self).map_err(|error| (made, error)));
+        rings.collect::<Result<Vec<_>, _>>().map(drop)
+    }
 }
 
 /// Settings of an executor and its thread.
