@@ -1,5 +1,7 @@
 //! The transactional ids of one partition of `__transaction_state`.
 
+mod eviction;
+
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -9,21 +11,21 @@ use std::{
 };
 
 use bytes::Bytes;
-use millrace_engine::{ProducerId, kafka_batch::Outcome};
+use millrace_engine::{ProducerId, kafka_batch::Outcome, sync::Usage};
 
 use super::{
     PARTITIONS_MAX, Partitions, Producer, Request, Totals, Transaction, TransactionConfig, TransactionError,
     TransactionState::{Complete, Empty, Ongoing, Prepare},
     records,
-    totals::{Accounts, Charge},
+    totals::{Accounts, Charge, User},
     transitions::{self, Given, Transition},
 };
 
 /// Memory of an id without its text and partitions, including its deadline, bytes.
 const ENTRY_BYTES: usize = 512;
-/// Alone, a user gets 3/4 of the memory for new ids, and 15/16 for their partitions.
-const NEW_MULTIPLE: usize = 3;
-const GROWTH_MULTIPLE: usize = 15;
+/// Memory of partitions that the transaction of an admitted id is never refused, bytes. It is enough
+/// for two topics with 25 partitions in all.
+const ADMITTED_PARTITION_BYTES: usize = 1024;
 /// Time after which `Complete` is written, ms. The record of a next transaction replaces it, and a
 /// coordinator that loads `Prepare` only writes the markers again, so nothing waits for this one.
 const COMPLETE_DELAY_MS: i64 = 100;
@@ -57,7 +59,9 @@ struct Entry {
     wanted: Partitions,
     /// `current` is `Complete`, and the log has only `Prepare`.
     is_ahead: bool,
-    user: Option<Arc<str>>,
+    /// This coordinator has seen a second transaction of the id.
+    is_reused: bool,
+    user: User,
 }
 
 impl Entry {
@@ -75,16 +79,19 @@ impl Entry {
         }
     }
 
-    fn charge(&self, id: &str) -> Charge {
+    fn charge(&self, id: &Rc<str>, config: &TransactionConfig) -> Charge {
         let partitions = self
             .current
             .iter()
             .chain(self.writing.iter().flatten().map(AsRef::as_ref));
         let partitions = partitions.map(|t| t.partitions.memory_bytes()).max().unwrap_or(0);
+        let partition_bytes = partitions + self.wanted.memory_bytes();
         Charge {
             user: self.user.clone(),
             state: self.current.as_ref().map(|t| t.state),
-            bytes: ENTRY_BYTES + id.len() + partitions + self.wanted.memory_bytes(),
+            bytes: ENTRY_BYTES + id.len() + partition_bytes,
+            partition_bytes,
+            rank: self.spare_from_ms(config).map(|from_ms| (from_ms, Rc::clone(id))),
         }
     }
 }
@@ -101,6 +108,8 @@ pub struct Coordinator {
     config: TransactionConfig,
     entries: BTreeMap<Rc<str>, Entry>,
     deadlines: BTreeSet<(i64, Rc<str>)>,
+    /// When an id of this partition was last evicted.
+    evicted_ms: Option<i64>,
     /// Shared with the siblings.
     accounts: Rc<RefCell<Accounts>>,
 }
@@ -113,7 +122,8 @@ impl Coordinator {
             config,
             entries: BTreeMap::new(),
             deadlines: BTreeSet::new(),
-            accounts: Rc::default(),
+            evicted_ms: None,
+            accounts: Rc::new(RefCell::new(Accounts::new(config.memory_max_bytes))),
         }
     }
 
@@ -133,14 +143,17 @@ impl Coordinator {
             transaction.started_ms = transaction.started_ms.min(now);
             transaction.updated_ms = transaction.updated_ms.min(now);
         }
-        self.update(id, |entry| entry.current = transaction);
+        match id {
+            records::EVICTIONS_ID => self.evicted_ms = transaction.map(|t| t.updated_ms),
+            _ => self.update(id, |entry| entry.current = transaction),
+        }
     }
 
     /// Drops all ids, since another coordinator has them now.
     pub fn unload(&mut self) {
         self.deadlines.clear();
         for (id, entry) in std::mem::take(&mut self.entries) {
-            (self.accounts.borrow_mut()).replace(&entry.charge(&id), &Charge::default());
+            (self.accounts.borrow_mut()).replace(&entry.charge(&id, &self.config), &Charge::default());
         }
     }
 
@@ -162,6 +175,18 @@ impl Coordinator {
         self.accounts.borrow().totals
     }
 
+    /// Replaces [`TransactionConfig::memory_max_bytes`], also for the siblings.
+    pub fn set_memory_max(&self, bytes: usize) {
+        self.accounts.borrow_mut().bytes_max = bytes;
+    }
+
+    /// The memory of the partitions in the transactions of all siblings, and the amount of it from
+    /// which further partitions may be refused.
+    #[must_use]
+    pub fn partition_usage(&self) -> Usage {
+        self.accounts.borrow().partition_usage()
+    }
+
     /// Whether a request about the id has nothing to [wait](Step::Wait) for.
     #[must_use]
     pub fn is_idle(&self, id: &str) -> bool {
@@ -180,6 +205,7 @@ impl Coordinator {
         now: i64,
     ) -> Result<Step, TransactionError> {
         self.check(id, request)?;
+        self.check_not_evicted(id, request, now)?;
         let transition = transitions::decide(self.get(id), request, Given { now, unused_id });
         // A marker that follows from a record in flight reaches the partition, too, which then
         // knows that this answer is stale.
@@ -279,22 +305,23 @@ impl Coordinator {
     }
 
     fn check_room(&self, id: &str, request: &Request, next: &Transaction) -> Result<(), TransactionError> {
-        let (user, more, multiple) = match (request, self.entries.get(id)) {
-            (Request::Init { user, .. }, None) => (Some(&**user), ENTRY_BYTES + id.len(), NEW_MULTIPLE),
+        let has_room = match (request, self.entries.get(id)) {
+            (Request::Init { user, .. }, None) => self.has_room_for_id(id, user),
             (Request::Enlist { .. }, Some(entry)) => {
                 let before = entry.current.as_ref().map_or(0, |t| t.partitions.memory_bytes());
-                let more = next.partitions.memory_bytes() - before;
-                (entry.user.as_deref(), more, GROWTH_MULTIPLE)
+                let after = next.partitions.memory_bytes();
+                after <= ADMITTED_PARTITION_BYTES
+                    || (self.accounts.borrow()).has_room_for_partitions(&entry.user, after - before)
             }
-            _ => return Ok(()),
+            _ => true,
         };
-        self.has_room(user, more, multiple)
-            .then_some(())
-            .ok_or(TransactionError::NoRoom)
+        has_room.then_some(()).ok_or(TransactionError::NoRoom)
     }
 
-    fn has_room(&self, user: Option<&str>, more: usize, multiple: usize) -> bool {
-        (self.accounts.borrow()).has_room(user, more, multiple, self.config.memory_max_bytes)
+    /// Whether there is memory for a new id of `user`.
+    #[must_use]
+    pub fn has_room_for_id(&self, id: &str, user: &Arc<str>) -> bool {
+        (self.accounts.borrow()).has_room_for_id(&Some(Arc::clone(user)), ENTRY_BYTES + id.len())
     }
 
     fn note_wanted(&mut self, id: &str, request: &Request) {
@@ -304,7 +331,7 @@ impl Coordinator {
             && let Some(entry) = self.entries.get(id)
             && entry.current.as_ref().map(Transaction::next_producer) == Some(*producer)
             && entry.wanted.count() < PARTITIONS_MAX
-            && self.has_room(entry.user.as_deref(), partitions.memory_bytes(), GROWTH_MULTIPLE)
+            && (self.accounts.borrow()).has_room_for_partitions(&entry.user, partitions.memory_bytes())
         {
             self.update(id, |entry| entry.wanted.extend(partitions));
         }
@@ -341,7 +368,7 @@ impl Coordinator {
     fn update(&mut self, id: &str, change: impl FnOnce(&mut Entry)) {
         let (id, mut entry, before) = match self.entries.remove_entry(id) {
             Some((id, entry)) => {
-                let charge = entry.charge(&id);
+                let charge = entry.charge(&id, &self.config);
                 (id, entry, charge)
             }
             None => (id.into(), Entry::default(), Charge::default()),
@@ -349,11 +376,16 @@ impl Coordinator {
         if let Some(deadline) = entry.deadline(&self.config) {
             self.deadlines.remove(&(deadline, Rc::clone(&id)));
         }
+        let state = |entry: &Entry| entry.current.as_ref().map(|t| t.state);
+        let had_ended = matches!(state(&entry), Some(Prepare(_) | Complete(_)));
         change(&mut entry);
+        entry.is_reused |= had_ended && state(&entry) == Some(Ongoing);
         if entry.current.is_none() && entry.writing.is_none() {
             return self.accounts.borrow_mut().replace(&before, &Charge::default());
         }
-        self.accounts.borrow_mut().replace(&before, &entry.charge(&id));
+        self.accounts
+            .borrow_mut()
+            .replace(&before, &entry.charge(&id, &self.config));
         if let Some(deadline) = entry.deadline(&self.config) {
             self.deadlines.insert((deadline, Rc::clone(&id)));
         }

@@ -3,8 +3,9 @@
 //!
 //! `state.rs` has what is known of one transactional id, and `transitions.rs` what each request
 //! does to it. The [`Coordinator`] holds the ids of one partition of `__transaction_state`, whose
-//! format is in [`records`]. `totals.rs` counts ids and their memory, and `filter.rs` selects ids
-//! for a list. [`calls`] has what coordinators and partition leaders ask each other.
+//! format is in [`records`]. `totals.rs` counts ids and their memory, `coordinator/eviction.rs` makes
+//! room for new ones, and `filter.rs` selects ids for a list. [`calls`] has what coordinators and
+//! partition leaders ask each other.
 
 pub mod calls;
 mod coordinator;

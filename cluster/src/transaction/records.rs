@@ -14,6 +14,10 @@ use uuid::Uuid;
 use super::{Partitions, Producer, Transaction, TransactionState};
 use crate::record_fields::{for_each_tagged, put_tagged, put_varint, varint};
 
+/// The id, which no client may use, of the record that says when an id was last evicted. It is written
+/// from feature level 9.
+pub const EVICTIONS_ID: &str = "";
+
 const KEY_VERSION: i16 = 0;
 const VALUE_VERSION: i16 = 1;
 
@@ -70,6 +74,22 @@ pub fn value(transaction: &Transaction) -> Bytes {
     ];
     put_tagged(&mut out, &tagged);
     out.into()
+}
+
+/// The value of the record of [`EVICTIONS_ID`]: an id without a producer that changed at that time.
+#[must_use]
+pub fn evictions_value(evicted_ms: i64) -> Bytes {
+    value(&Transaction {
+        producer: Producer { id: -1, epoch: -1 },
+        previous: None,
+        next_producer_id: None,
+        timeout_ms: 0,
+        state: TransactionState::Empty,
+        partitions: Partitions::default(),
+        started_ms: -1,
+        updated_ms: evicted_ms,
+        bumps_epoch: false,
+    })
 }
 
 /// The transactional id of a record and its state, or no state if the record removes it. `None` if
