@@ -31,7 +31,7 @@ use uuid::Uuid;
 
 use self::{jobs::Jobs, machine::Response};
 pub use self::{offsets::RequestedOffset, transactions::TransactionalCommit};
-use super::runtime::{Instance, Runtime};
+use super::runtime::{Instance, Runtime, memory_of_shard};
 use crate::{
     config::BrokerSettings,
     error::BrokerError,
@@ -69,6 +69,8 @@ pub struct GroupsDriver<P: Platform = LinuxQuic> {
     runtime: Runtime<Coordinator, P>,
     /// Has no groups. The states of all partitions are its siblings, and share its memory.
     empty: Coordinator,
+    /// Memory of the groups while this node stands in for no other.
+    memory_max: GroupMemory,
     metadata: OnceCell<Rc<dyn Metadata>>,
     jobs: Rc<Jobs<P>>,
     creating: Rc<Budget>,
@@ -117,6 +119,7 @@ impl<P: Platform> GroupsDriver<P> {
         Self {
             runtime: Runtime::default(),
             empty: Coordinator::new(config(settings, memory_max)),
+            memory_max,
             metadata: OnceCell::new(),
             jobs: Jobs::new(),
             creating: Budget::new(1),
@@ -144,6 +147,11 @@ impl<P: Platform> GroupsDriver<P> {
     /// given by name and id. Assignments follow at the next heartbeat.
     pub fn metadata_changed(&self, replication: &Rc<Replication<P>>, image: &Image, removed: HashSet<(String, Uuid)>) {
         let context = &replication.context;
+        let of_shard = |of_node| memory_of_shard(&context.view(), context.shard, OFFSETS_TOPIC, of_node);
+        self.empty.set_memory_max(GroupMemory {
+            members: of_shard(self.memory_max.members).min(MEMBERS_BYTES_MAX),
+            offsets: of_shard(self.memory_max.offsets),
+        });
         for groups in self.runtime.follow(replication, || self.empty.sibling()) {
             // Topics as they are now: the log may have offsets of those that are deleted meanwhile.
             let (shard, metadata, before) = (Rc::clone(context), Rc::clone(self.metadata()), context.view());
@@ -163,6 +171,11 @@ impl<P: Platform> GroupsDriver<P> {
         if !removed.is_empty() {
             self.topics_deleted(context, removed);
         }
+    }
+
+    /// The memory of all groups, and the amounts from which something new may be refused.
+    pub(crate) fn memory(&self) -> (GroupMemory, GroupMemory) {
+        (self.empty.taken(), self.empty.memory_max_for_new())
     }
 
     /// Creates `__consumer_offsets` unless it exists.

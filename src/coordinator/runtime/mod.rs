@@ -9,6 +9,7 @@
 mod instance;
 mod log;
 mod machine;
+mod memory;
 mod outputs;
 mod replies;
 mod snapshot;
@@ -20,6 +21,7 @@ use futures_lite::future;
 use millrace_engine::sync::WaitList;
 use thiserror::Error;
 
+pub(crate) use self::memory::memory_of_shard;
 pub use self::{
     instance::Instance,
     machine::{Output, Producer, Record, ReplyId, StateMachine},

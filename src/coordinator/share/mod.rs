@@ -18,12 +18,12 @@ use millrace_cluster::{
         calls::{Request, Response},
     },
 };
-use millrace_engine::{PartitionKey, host::Host};
+use millrace_engine::{PartitionKey, host::Host, sync::Usage};
 
 use self::machine::Machine;
 use super::{
     groups::Metadata,
-    runtime::{Instance, Runtime},
+    runtime::{Instance, Runtime, StateMachine, memory_of_shard},
 };
 use crate::{
     error::BrokerError,
@@ -36,7 +36,7 @@ use crate::{
     share::store::check_enabled,
 };
 
-/// The state of share partitions may take this part of a shard's memory.
+/// The state of share partitions may take this part of a node's memory.
 const MEMORY_DIVISOR: usize = 16;
 
 /// The states of one partition.
@@ -59,10 +59,11 @@ impl<P: Platform> ShareCoordinator<P> {
     #[must_use]
     pub fn new(replication: &Rc<Replication<P>>, metadata: impl Metadata + 'static) -> Rc<Self> {
         let context = &replication.context;
+        let of_node = context.settings().memory.as_usize() / MEMORY_DIVISOR;
         let coordinator = Rc::new(Self {
             replication: Rc::clone(replication),
             runtime: Runtime::default(),
-            empty: Coordinator::new(context.settings().memory.as_usize() / context.shared.shards / MEMORY_DIVISOR),
+            empty: Coordinator::new(of_node),
             metadata: Box::new(metadata),
             is_sweep_due: Cell::new(false),
             no_room: LogRateLimiter::default(),
@@ -70,6 +71,8 @@ impl<P: Platform> ShareCoordinator<P> {
         let weak = Rc::downgrade(&coordinator);
         context.on_new_view(move |_, view| {
             if let (Some(coordinator), Ok(())) = (weak.upgrade(), check_enabled(&view.image)) {
+                let shard = coordinator.replication.context.shard;
+                (coordinator.empty).set_bytes_max(memory_of_shard(view, shard, Machine::TOPIC, of_node));
                 coordinator.follow();
                 coordinator.sweep_soon();
             }
@@ -146,6 +149,11 @@ impl<P: Platform> ShareCoordinator<P> {
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.empty.bytes()
+    }
+
+    /// The same memory, and the amount of it from which new states are refused.
+    pub(crate) fn usage(&self) -> Usage {
+        self.empty.usage()
     }
 
     /// Replaces the logs of all partitions that this shard leads by snapshots.

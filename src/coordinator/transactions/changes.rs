@@ -21,10 +21,10 @@ const DUE_RETRY: Duration = Duration::from_millis(500);
 const SLEEP_MS_MAX: i64 = 60_000;
 
 /// A record in flight. Unless it is committed the state is told so, also if the request is dropped.
-struct Writing<'a, P: Platform> {
-    ids: &'a Ids<P>,
-    id: &'a str,
-    is_written: Cell<bool>,
+pub(super) struct Writing<'a, P: Platform> {
+    pub(super) ids: &'a Ids<P>,
+    pub(super) id: &'a str,
+    pub(super) is_written: Cell<bool>,
 }
 
 impl<P: Platform> Drop for Writing<'_, P> {
@@ -43,7 +43,14 @@ impl<P: Platform> Transactions<P> {
         loop {
             // Each step needs a leadership that still lasts.
             let ids = self.find(id).await?;
-            match ids.with(|machine, now| machine.state.handle(id, request, unused_id.take(), now))? {
+            let given = unused_id.take();
+            let step = ids.with(|machine, now| machine.state.handle(id, request, given, now));
+            if let (Err(TransactionError::NoRoom), Request::Init { user, .. }) = (&step, request) {
+                self.make_room(id, user, until).await?;
+                unused_id = given;
+                continue;
+            }
+            match step? {
                 Step::Respond(producer) => return Ok(producer),
                 Step::NeedsProducerId => unused_id = Some(self.unused_producer_id().await?),
                 Step::Wait => self.wait_idle(&ids, id, until).await?,

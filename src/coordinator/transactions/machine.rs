@@ -98,11 +98,40 @@ impl StateMachine for Machine {
     }
 
     fn entries(&self) -> Vec<String> {
-        self.state.starting_at("").map(|(id, _)| id.to_owned()).collect()
+        let ids = self.state.starting_at("").map(|(id, _)| id);
+        [records::EVICTIONS_ID]
+            .into_iter()
+            .chain(ids)
+            .map(str::to_owned)
+            .collect()
     }
 
     fn snapshot(&self, entries: &[String]) -> Vec<Record> {
-        let record = |id: &String| Some((records::key(id), Some(records::value(self.state.get(id)?))));
+        let value = |id: &str| match id {
+            records::EVICTIONS_ID => self.state.evicted_ms().map(records::evictions_value),
+            _ => self.state.get(id).map(records::value),
+        };
+        let record = |id: &String| Some((records::key(id), Some(value(id)?)));
         entries.iter().filter_map(record).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_cluster::transaction::TransactionConfig;
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_keeps_the_time_of_the_last_eviction() {
+        let mut machine = Machine::new(Coordinator::new(TransactionConfig {
+            timeout_max_ms: 1,
+            expiration_ms: 1,
+            memory_max_bytes: 1,
+        }));
+        assert_eq!(machine.snapshot(&machine.entries()), []);
+        let (key, value) = (records::key(records::EVICTIONS_ID), records::evictions_value(5));
+        machine.load(&key, Some(&value), 9);
+        assert_eq!(machine.snapshot(&machine.entries()), [(key, Some(value))]);
     }
 }

@@ -2,11 +2,13 @@
 //! shard leads, and the checks of transactional writes to the other partitions that it leads.
 //!
 //! `machine.rs` adapts `cluster::transaction` to the [`runtime`](super::runtime), and `changes.rs`
-//! carries out its steps for requests and deadlines. `markers.rs` has both ends of the call that
-//! writes a marker, and `admission.rs` both ends of the call that enlists a partition.
+//! carries out its steps for requests and deadlines. `eviction.rs` removes finished ids for new ones.
+//! `markers.rs` has both ends of the call that writes a marker, and `admission.rs` both ends of the
+//! call that enlists a partition.
 
 mod admission;
 mod changes;
+mod eviction;
 mod machine;
 mod markers;
 
@@ -20,10 +22,10 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, PartitionKey, ProducerId, host::Host, kafka_batch::Marker};
 
 pub use self::admission::{Admission, Writer};
-use self::{admission::Gates, machine::Machine};
+use self::{admission::Gates, eviction::Evictions, machine::Machine};
 use super::{
     groups::partition_of,
-    runtime::{Instance, Runtime},
+    runtime::{Instance, Runtime, memory_of_shard},
 };
 use crate::{
     error::BrokerError,
@@ -36,7 +38,7 @@ use crate::{
     shard::topics::TRANSACTIONS_TOPIC,
 };
 
-/// Transactional ids may take this part of a shard's memory.
+/// Transactional ids may take this part of a node's memory.
 const MEMORY_DIVISOR: usize = 8;
 /// Ids that are listed before other tasks run: each takes some 100 ns.
 const LISTED_AT_ONCE: usize = 256;
@@ -65,6 +67,7 @@ pub struct Transactions<P: Platform = LinuxQuic> {
     empty: Coordinator,
     first_shard: OnceCell<Box<dyn FirstShard>>,
     gates: Rc<Gates>,
+    evictions: Evictions,
     no_room: LogRateLimiter,
     late_markers: LogRateLimiter,
 }
@@ -94,10 +97,11 @@ impl<P: Platform> Transactions<P> {
     #[must_use]
     pub fn new(replication: &Rc<Replication<P>>) -> Rc<Self> {
         let (context, settings) = (&replication.context, replication.context.settings());
+        let of_node = settings.memory.as_usize() / MEMORY_DIVISOR;
         let config = TransactionConfig {
             timeout_max_ms: i32::try_from(settings.transaction_max_timeout.as_millis()).unwrap_or(i32::MAX),
             expiration_ms: i64::try_from(settings.transactional_id_expiration.as_millis()).unwrap_or(i64::MAX),
-            memory_max_bytes: settings.memory.as_usize() / context.shared.shards / MEMORY_DIVISOR,
+            memory_max_bytes: of_node,
         };
         let transactions = Rc::new(Self {
             replication: Rc::clone(replication),
@@ -105,12 +109,15 @@ impl<P: Platform> Transactions<P> {
             empty: Coordinator::new(config),
             first_shard: OnceCell::new(),
             gates: Rc::default(),
+            evictions: Evictions::default(),
             no_room: LogRateLimiter::default(),
             late_markers: LogRateLimiter::default(),
         });
         let weak = Rc::downgrade(&transactions);
         context.on_new_view(move |_, view| {
             if let (Some(transactions), Ok(())) = (weak.upgrade(), check_enabled(&view.image)) {
+                let shard = transactions.replication.context.shard;
+                (transactions.empty).set_memory_max(memory_of_shard(view, shard, TRANSACTIONS_TOPIC, of_node));
                 transactions.follow();
             }
         });

@@ -31,6 +31,8 @@ struct Charge {
 #[derive(Default)]
 struct Totals {
     taken: GroupMemory,
+    /// Replaces the limits in the settings of all siblings.
+    max: Option<GroupMemory>,
     by_user: HashMap<Arc<str>, GroupMemory>,
 }
 
@@ -74,6 +76,19 @@ impl Accounts {
 
     pub(super) fn taken(&self) -> GroupMemory {
         self.totals().taken
+    }
+
+    pub(super) fn set_max(&self, max: GroupMemory) {
+        self.totals().max = Some(max);
+    }
+
+    /// The memory from which something new may be refused, given the limits of the settings.
+    pub(super) fn max_for_new(&self, max: GroupMemory) -> GroupMemory {
+        let max = self.totals().max.unwrap_or(max);
+        GroupMemory {
+            members: max.members / 4 * 3,
+            offsets: max.offsets / 4 * 3,
+        }
     }
 
     pub(super) fn of_group(&self, id: &str) -> Option<GroupMemory> {
@@ -131,6 +146,7 @@ impl Accounts {
             return true;
         }
         let totals = self.totals();
+        let max = totals.max.unwrap_or(max);
         let Some(free) = kind(max).checked_sub(kind(totals.taken) + more) else {
             return false;
         };

@@ -241,6 +241,18 @@ impl Coordinator {
         self.accounts.taken()
     }
 
+    /// Overrides [`GroupConfig::memory_max`] from now on, also for the siblings.
+    pub fn set_memory_max(&self, max: GroupMemory) {
+        self.accounts.set_max(max);
+    }
+
+    /// The [taken](Self::taken) memory from which new members, or the offsets of new groups, may be
+    /// refused.
+    #[must_use]
+    pub fn memory_max_for_new(&self) -> GroupMemory {
+        self.accounts.max_for_new(self.config.memory_max)
+    }
+
     /// Has the memory of a group count for `user`, if the group exists.
     pub fn charge(&mut self, id: &str, user: &Arc<str>) {
         if self.groups.contains_key(id) {

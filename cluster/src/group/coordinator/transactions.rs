@@ -75,6 +75,7 @@ impl Coordinator {
     }
 
     /// Whether there is memory for offsets of a producer's transaction, within the share of `user`.
+    /// One transaction at a time may always replace a committed offset, as a plain commit may.
     ///
     /// # Errors
     /// [`GroupError::NoRoomForOffsets`].
@@ -85,7 +86,16 @@ impl Coordinator {
         producer_id: i64,
         offsets: &[(String, i32, Committed)],
     ) -> Result<(), GroupError> {
-        let pending = self.groups.get(id).map(|group| &group.pending_offsets);
+        let group = self.groups.get(id);
+        let replaces = |(topic, partition, offset): &(String, i32, Committed)| {
+            let group = group.filter(|group| !group.pending_offsets.contains(topic, *partition));
+            let before = group.and_then(|group| group.offsets.get(topic, *partition));
+            before.is_some_and(|before| offset.bytes() <= before.bytes())
+        };
+        if !offsets.is_empty() && offsets.iter().all(replaces) {
+            return Ok(());
+        }
+        let pending = group.map(|group| &group.pending_offsets);
         let growth = |(topic, partition, offset): &(String, i32, Committed)| {
             let before = pending.and_then(|pending| pending.get(producer_id, topic, *partition));
             2 * offset.bytes().saturating_sub(before.map_or(0, Committed::bytes))

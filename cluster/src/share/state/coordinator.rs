@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc};
 
-use millrace_engine::{Offset, PartitionKey};
+use millrace_engine::{Offset, PartitionKey, sync::Usage};
 use uuid::Uuid;
 
 use super::{
@@ -41,7 +41,7 @@ pub struct Coordinator {
     states: BTreeMap<ShareKey, State>,
     /// Memory of the states of this coordinator and its siblings.
     bytes: Rc<Cell<usize>>,
-    bytes_max: usize,
+    bytes_max: Rc<Cell<usize>>,
 }
 
 fn bytes_of(key: &ShareKey, batches: &[StateBatch]) -> usize {
@@ -80,7 +80,7 @@ impl Coordinator {
         Self {
             states: BTreeMap::new(),
             bytes: Rc::default(),
-            bytes_max,
+            bytes_max: Rc::new(Cell::new(bytes_max)),
         }
     }
 
@@ -90,7 +90,7 @@ impl Coordinator {
         Self {
             states: BTreeMap::new(),
             bytes: Rc::clone(&self.bytes),
-            bytes_max: self.bytes_max,
+            bytes_max: Rc::clone(&self.bytes_max),
         }
     }
 
@@ -98,6 +98,20 @@ impl Coordinator {
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes.get()
+    }
+
+    /// Replaces the memory that all siblings may take.
+    pub fn set_bytes_max(&self, bytes_max: usize) {
+        self.bytes_max.set(bytes_max);
+    }
+
+    /// Memory of the states of all siblings, and the amount of it from which new states are refused.
+    #[must_use]
+    pub fn usage(&self) -> Usage {
+        Usage {
+            used: self.bytes() as u64,
+            limit: self.bytes_max.get() as u64 / 2,
+        }
     }
 
     /// Drops all states.
@@ -207,7 +221,7 @@ impl Coordinator {
         let state = self.state_of(key, update)?;
         let (_, merged) = state.merged(Some(update.start_offset), &update.batches);
         let growth = size_of_val(&merged[..]).saturating_sub(size_of_val(&*state.batches));
-        if growth > 0 && (merged.len() > BATCHES_MAX || self.bytes() + growth > self.bytes_max) {
+        if growth > 0 && (merged.len() > BATCHES_MAX || self.bytes() + growth > self.bytes_max.get()) {
             return Err(StateError::NoRoom);
         }
         Ok(Change::Update(Fields {
@@ -231,7 +245,7 @@ impl Coordinator {
         }
         let leader_epoch = match self.states.get(key) {
             Some(state) => state.leader_epoch,
-            None if self.bytes() + bytes_of(key, &[]) > self.bytes_max / 2 => return Err(StateError::NoRoom),
+            None if self.bytes() + bytes_of(key, &[]) > self.bytes_max.get() / 2 => return Err(StateError::NoRoom),
             None => -1,
         };
         let fields = Fields {
