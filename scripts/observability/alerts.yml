@@ -67,6 +67,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "less than a tenth of the disk of {{ $labels.instance }} is free"
+      # MillraceFullDisk warns of the disk earlier.
+      - alert: MillraceNearLimit
+        expr: millrace_limit_used{limit!="disk_bytes"} >= millrace_limit_warning
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is near its limit {{ $labels.limit }}: `millrace cluster status` says what to do"
       - alert: MillraceUnderReplicatedPartitions
         expr: max(millrace_cluster_under_replicated_partitions) > 0
         for: 10m

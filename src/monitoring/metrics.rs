@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::{
     cleaner_metrics, group_metrics,
     group_report::Groups,
+    limit_metrics,
     page::{Labels, Page},
     process,
     report::{CoordinatorReport, PartitionReport, ShardReport},
@@ -118,6 +119,7 @@ pub(super) fn broker(
         refused.map(|(reason, count)| (vec![("reason", reason.to_owned())], count as f64)),
     );
     shard_metrics::add(&mut page, reports);
+    limit_metrics::add(&mut page, reports);
     let coordinator = coordinator(reports);
     if let Some(coordinator) = coordinator {
         cluster(&mut page, coordinator);
@@ -480,6 +482,8 @@ mod tests {
             delays: [("journal write", Vec::new()), ("pause", Vec::new())],
             offline: None,
             transactions: Default::default(),
+            evicted_ids: 0,
+            limits: Vec::new(),
             shares: Default::default(),
             share_sessions: 0,
             cleaner: Default::default(),

@@ -11,6 +11,7 @@ mod cleaner_metrics;
 mod console;
 mod group_metrics;
 mod group_report;
+mod limit_metrics;
 mod metrics;
 mod monitor;
 mod page;

@@ -17,7 +17,10 @@ use millrace_net::quic::PathStats;
 use super::scrubber_metrics::ScrubberReport;
 use crate::{
     coordinator::node::Node,
-    kafka::service::{Service, api_stats::RequestReport, subscriptions::SubscriptionCounts},
+    kafka::{
+        limits::usage::{self, LimitUsage},
+        service::{Service, api_stats::RequestReport, subscriptions::SubscriptionCounts},
+    },
     replication::Replication,
     shard::{cleaner_stats::CleanerStats, topics::METADATA_KEY, view::View},
     share::partitions,
@@ -60,6 +63,10 @@ pub(super) struct ShardReport {
     pub offline: Option<String>,
     /// What its transaction coordinators hold and have done.
     pub transactions: Totals,
+    /// Transactional ids that it has evicted.
+    pub evicted_ids: u64,
+    /// How full its limits are.
+    pub limits: Vec<LimitUsage>,
     /// What its share partitions hold and have done.
     pub shares: partitions::Totals,
     /// Share sessions of the whole node.
@@ -183,6 +190,8 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         ],
         offline: engine.offline_cause(),
         transactions: service.node.transactions.totals(),
+        evicted_ids: service.node.transactions.evicted(),
+        limits: usage::of_shard(&service),
         shares: service.node.shares.totals(),
         share_sessions: service.clients.share_sessions.count(),
         cleaner: service.context.cleaner_stats.get(),

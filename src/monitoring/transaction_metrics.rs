@@ -47,6 +47,12 @@ pub(super) fn add(page: &mut Page, reports: &Reports) {
         None,
         sum(|t| t.timeouts),
     );
+    page.counters(
+        "millrace_transactional_id_evictions",
+        "Finished transactional ids that this broker has removed early, to make room for new ones.",
+        None,
+        one(reports.iter().flatten().map(|report| report.evicted_ids).sum::<u64>() as f64),
+    );
     let max = |value: fn(&PartitionReport) -> f64| one(partitions(reports).map(value).fold(0.0, f64::max));
     page.gauges(
         "millrace_oldest_open_transaction_age",

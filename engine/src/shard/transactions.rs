@@ -17,7 +17,7 @@ use crate::{
         append::{Source, kafka_batches},
         read::out_of_range,
     },
-    sync::Permit,
+    sync::{Permit, Usage},
     types::{LeaderEpoch, Offset, PartitionKey, ProducerEpoch, ProducerId},
 };
 
@@ -64,6 +64,22 @@ impl<H: Host> Shard<H> {
         self.check_appendable(&partition, &batches)?;
         partition.with_state(|s| batches.iter().try_for_each(|b| s.producers.check_epoch(&b.header)))?;
         self.append_checked(&partition, None, batches, permit)
+    }
+
+    /// The open transactions of the shard and those of the partition that has most, with their limits.
+    #[must_use]
+    pub fn open_transactions(&self) -> [Usage; 2] {
+        let on_shard = self.0.producers.borrow().held();
+        let of_partition = |partition: &Rc<Partition>| partition.with_state(|s| s.transactions.open().len());
+        let most = (on_shard > 0).then(|| self.partitions().iter().map(of_partition).max());
+        let limits = [
+            (on_shard, self.0.config.producers_max),
+            (most.flatten().unwrap_or(0), OPEN_TRANSACTIONS_MAX),
+        ];
+        limits.map(|(used, limit)| Usage {
+            used: used as u64,
+            limit: limit as u64,
+        })
     }
 
     /// Fails if a batch does not belong to its producer's open transaction, or opens one too many.

@@ -1,6 +1,6 @@
 //! What `millrace cluster status` shows.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, thread};
 
 use millrace_cluster::controller::racks::Racks;
 use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::{
     damage::{self, Damage, UncheckedNode},
+    limits::{self, Limits},
     replicas::ids,
     snapshot::{self, Snapshot},
     upgrade::Step,
@@ -36,6 +37,8 @@ pub struct Status {
     too_few_racks: Vec<NarrowPartition>,
     #[serde(flatten)]
     damage: Damage,
+    #[serde(flatten)]
+    limits: Limits,
     /// The feature level, and what waits for a higher one. `None` for Apache Kafka.
     features: Option<Step>,
 }
@@ -142,7 +145,12 @@ impl Status {
         }
         let Snapshot { quorum, mut metadata } = snapshot;
         (metadata.brokers).retain(|broker| places.iter().any(|p| p.active && p.node.0 == broker.node_id));
-        let damage = damage::find(target, &metadata.brokers);
+        // A node that does not respond costs its timeout only once.
+        let (damage, limits) = thread::scope(|scope| {
+            let limits = scope.spawn(|| limits::find(target, &metadata.brokers));
+            let damage = damage::find(target, &metadata.brokers);
+            (damage, limits.join().expect("asking does not panic"))
+        });
         let mut nodes: Vec<i32> = quorum.voters.iter().chain(&quorum.learners).copied().collect();
         nodes.sort_unstable();
         let status_of = |node: i32| {
@@ -172,6 +180,7 @@ impl Status {
             degraded,
             too_few_racks,
             damage,
+            limits,
             features,
         })
     }
@@ -246,6 +255,7 @@ impl fmt::Display for Status {
         for UncheckedNode { node, reason } in &self.damage.unchecked {
             writeln!(f, "node {node} was not checked for damaged replicas: {reason}")?;
         }
+        write!(f, "{}", self.limits)?;
         self.features.as_ref().map_or(Ok(()), |step| step.write_waiting(f))
     }
 }

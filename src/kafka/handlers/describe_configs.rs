@@ -1,4 +1,5 @@
 //! DescribeConfigs, versions 1 to 4, for topics, brokers and groups. A group need not exist.
+//! A request for this broker that names the key `millrace.limits` also gets how full its limits are.
 
 use std::{collections::HashSet, rc::Rc};
 
@@ -19,12 +20,13 @@ use crate::{
     kafka::{
         common::{
             configs::{
-                self, BROKER_LOGGER, CLIENT_METRICS, Effective, SETTINGS_OF_ONE, SOURCE_DEFAULT, SOURCE_DYNAMIC_BROKER,
-                SOURCE_DYNAMIC_DEFAULT,
+                self, BROKER, BROKER_LOGGER, CLIENT_METRICS, Effective, SETTINGS_OF_ONE, SOURCE_DEFAULT,
+                SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT,
             },
             repeats,
         },
         errors::Failure,
+        limits::usage,
         service::Service,
     },
 };
@@ -35,6 +37,7 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: &DescribeConfi
     repeats::leave_out(&mut resources, |r| (r.resource_type, &r.resource_name));
     let mut room = service.settings_told_max;
     let elements = resources.len() * SETTINGS_OF_ONE;
+    let limits_asked_in = resources.iter().position(|resource| asks_for_limits(service, resource));
     let describe = |resource: &DescribeConfigsResource| {
         let result = DescribeConfigsResult {
             resource_type: resource.resource_type,
@@ -69,10 +72,36 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: &DescribeConfi
             },
         }
     };
-    let results = service.long_responses.build(elements, resources, describe).await;
+    let mut results = service.long_responses.build(elements, resources, describe).await;
+    if let Some(result) = limits_asked_in.and_then(|place| results.get_mut(place)) {
+        add_limits(service, result).await;
+    }
     DescribeConfigsResponse {
         results,
         ..Default::default()
+    }
+}
+
+fn asks_for_limits(service: &Service, resource: &DescribeConfigsResource) -> bool {
+    let me = ConfigResource::Broker(Some(service.context.shared.node_id));
+    resource.resource_type == BROKER
+        && (resource.configuration_keys.iter().flatten()).any(|key| key.as_str() == usage::CONFIG_KEY)
+        && configs::resource(BROKER, &resource.resource_name, service).is_ok_and(|named| named == me)
+}
+
+async fn add_limits(service: &Rc<Service>, result: &mut DescribeConfigsResult) {
+    match usage::of_node(service).await {
+        Ok(table) => result.configs.push(DescribeConfigsResourceResult {
+            name: ByteString::from_static(usage::CONFIG_KEY),
+            value: Some(serde_json::to_string(&table).expect("a table is JSON").into()),
+            read_only: true,
+            config_source: SOURCE_DEFAULT,
+            ..Default::default()
+        }),
+        Err(stopping) => {
+            result.error_code = ResponseError::BrokerNotAvailable.code();
+            result.error_message = Some(stopping.to_string().into());
+        }
     }
 }
 

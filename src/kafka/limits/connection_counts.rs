@@ -12,6 +12,7 @@ use std::{
 };
 
 use millrace_cluster::access::quota::Quotas;
+use millrace_engine::sync::Usage;
 use thiserror::Error;
 
 use super::buckets::{Bucket, Tolerance};
@@ -128,6 +129,17 @@ impl ConnectionCounts {
     #[must_use]
     pub fn open(&self) -> usize {
         self.lock().all
+    }
+
+    /// The connections of all clients, and those of the address that is nearest to its limit.
+    pub(crate) fn usage(&self) -> [Usage; 2] {
+        let open = self.lock();
+        let by_ip = open.by_ip.iter().map(|(ip, count)| (*count, self.by_ip.of(*ip)));
+        let fullest = by_ip.max_by_key(|(count, max)| (*count as u64 * 1_000 / (*max as u64).max(1), *count));
+        [(open.all, self.max), fullest.unwrap_or((0, self.by_ip.max))].map(|(used, limit)| Usage {
+            used: used as u64,
+            limit: limit as u64,
+        })
     }
 
     /// Counts a refused connection.

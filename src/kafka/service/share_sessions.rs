@@ -9,7 +9,7 @@ use std::{
 };
 
 use millrace_cluster::share::partition::Holder;
-use millrace_engine::PartitionKey;
+use millrace_engine::{PartitionKey, sync::Usage};
 use millrace_net::kafka::errors::ResponseError;
 use thiserror::Error;
 
@@ -184,6 +184,14 @@ impl ShareSessions {
     #[must_use]
     pub fn count(&self) -> usize {
         self.table().entries.len()
+    }
+
+    /// The memory of the sessions.
+    pub(crate) fn usage(&self) -> Usage {
+        Usage {
+            used: self.table().bytes as u64,
+            limit: self.bytes_max as u64,
+        }
     }
 
     /// Opens a session. If it replaces one, it takes over its locks: the member may still be working

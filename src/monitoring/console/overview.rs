@@ -19,7 +19,14 @@ use super::{
     replicas,
     viewer::Viewer,
 };
-use crate::{kafka::service::Service, monitoring::process, replication::calls::CallKind};
+use crate::{
+    kafka::{
+        limits::usage::{self, LimitUsage, NearLimit},
+        service::Service,
+    },
+    monitoring::process,
+    replication::calls::CallKind,
+};
 
 /// What a node says about its process.
 #[derive(Serialize, Deserialize)]
@@ -50,29 +57,37 @@ pub(super) struct NodeSummary {
     offline_replicas: usize,
     bytes: u64,
     load: Option<Load>,
+    /// The limits that are nearly reached.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    near_limits: Vec<LimitUsage>,
 }
 
 pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
     let baseline = console.history.baseline();
-    let causes = console.on_shards(|service: Rc<Service>| async move { service.context.engine.offline_cause() });
-    let (all, (sample, causes)) = futures_lite::future::zip(
+    let of_shards = console.on_shards(|service: Rc<Service>| async move {
+        (service.context.engine.offline_cause(), usage::of_shard(&service))
+    });
+    let (all, (sample, of_shards)) = futures_lite::future::zip(
         replicas::all(console, &viewer.view),
-        futures_lite::future::zip(load::sample(console), causes),
+        futures_lite::future::zip(load::sample(console), of_shards),
     )
     .await;
     let all = all?;
+    let limits = of_shards.iter().flatten().flat_map(|(_, limits)| limits);
+    let near_limits = usage::fullest(limits.filter(|row| row.is_near()).cloned());
     let visible = || all.logs().filter(|(replica, _)| viewer.sees(&replica.key));
     all.answer(NodeSummary {
         process: Process::of(console),
         cores: sample.len(),
-        offline_cores: (causes
+        offline_cores: (of_shards
             .into_iter()
             .enumerate()
-            .filter_map(|(core, cause)| Some((core, cause??))))
+            .filter_map(|(core, found)| Some((core, found?.0?))))
         .collect(),
         offline_replicas: visible().filter(|(_, log)| log.is_offline).count(),
         bytes: visible().map(|(_, log)| log.bytes).sum(),
         load: Load::between(&baseline, &sample),
+        near_limits,
     })
 }
 
@@ -253,6 +268,10 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
             .then(|| "the metadata quorum has no leader, so this page may be out of date".to_owned()),
     );
     problems.extend(storage_problems(&census, &summaries));
+    let tables = summaries
+        .iter()
+        .map(|(node, summary)| (node.0, &summary.near_limits[..]));
+    problems.extend(NearLimit::among(tables).iter().map(ToString::to_string));
     let principal = viewer.principal();
     json(&Overview {
         at_ms: gathered.at_ms,
