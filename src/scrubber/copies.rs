@@ -1,6 +1,6 @@
 //! Gets sound batches from the other replicas of a partition, and serves theirs.
 
-use std::{ops::Range, rc::Rc};
+use std::{cell::RefCell, ops::Range, rc::Rc};
 
 use bytes::Bytes;
 use millrace_cluster::{
@@ -9,9 +9,11 @@ use millrace_cluster::{
 };
 use millrace_engine::{
     Offset, PartitionKey,
+    host::Host,
     scrub::{Replicas, SoundBatches},
 };
 
+use super::proofs::{self, Proofs, Scope};
 use crate::{
     coordinator::node::Node,
     replication::{Replication, calls::CallKind, node_calls::call_node},
@@ -19,11 +21,11 @@ use crate::{
 
 /// Responds to other nodes, on the first shard.
 pub(super) fn serve(node: &Rc<Node>) {
-    let weak = Rc::downgrade(node);
+    let (weak, proofs) = (Rc::downgrade(node), Rc::<RefCell<Proofs>>::default());
     let handler = move |request: Bytes| {
-        let node = weak.upgrade();
+        let (node, proofs) = (weak.upgrade(), Rc::clone(&proofs));
         async move {
-            let response = async { respond(&node?, &request).await }.await;
+            let response = async { respond(&node?, &proofs, &request).await }.await;
             Bytes::from(response.unwrap_or_else(|| repair_call::encode_response(&SoundBatches::default(), 0)))
         }
     };
@@ -31,28 +33,51 @@ pub(super) fn serve(node: &Rc<Node>) {
 }
 
 /// `None` if this node has no such replica, or cannot tell yet.
-async fn respond(node: &Rc<Node>, request: &[u8]) -> Option<Vec<u8>> {
+async fn respond(node: &Rc<Node>, proofs: &Rc<RefCell<Proofs>>, request: &[u8]) -> Option<Vec<u8>> {
     let request: RepairRequest = record::decode(request)
         .inspect_err(|error| tracing::warn!(%error, "another node's request for sound batches is invalid"))
         .ok()?;
-    let (RepairRequest::Batches { key, .. } | RepairRequest::Damage { key, .. }) = request;
-    let key = PartitionKey::from(key);
+    match request {
+        RepairRequest::Batches { key, from, until, skip } => batches(node, key.into(), from..until, skip).await,
+        RepairRequest::Damage { key, until } => damage(node, proofs, key.into(), until).await.map(<[u8]>::to_vec),
+    }
+}
+
+async fn batches(node: &Rc<Node>, key: PartitionKey, offsets: Range<Offset>, skip: u64) -> Option<Vec<u8>> {
     let shard = node.context.view().placement.get(&key)?.index();
     let read = node.router.call(node, shard, move |node| async move {
         let engine = &node.context.engine;
         let partition = engine.partition(&key)?;
-        match request {
-            RepairRequest::Batches { from, until, skip, .. } => {
-                let sound = engine.sound_batches(&partition, from..until, repair_call::BATCH_BYTES);
-                Some(repair_call::encode_response(&sound.await, skip))
-            }
-            RepairRequest::Damage { until, .. } => match partition.is_damaged_below(until) {
-                true => Some(repair_call::DAMAGED.to_vec()),
-                false => (node.context.scrubber_stats.get().has_recalled_damage).then(|| repair_call::SOUND.to_vec()),
-            },
-        }
+        let sound = engine.sound_batches(&partition, offsets, repair_call::BATCH_BYTES);
+        Some(repair_call::encode_response(&sound.await, skip))
     });
     read.await.ok()?
+}
+
+/// Whether the log is damaged below `until`. It counts as sound only after it has been verified.
+async fn damage(
+    node: &Rc<Node>,
+    proofs: &Rc<RefCell<Proofs>>,
+    key: PartitionKey,
+    until: Offset,
+) -> Option<&'static [u8]> {
+    let view = node.context.view();
+    let shard = view.placement.get(&key)?.index();
+    let epoch = view.image.partition(&key.topic, key.partition)?.leader_epoch;
+    let scope = Scope { epoch, until };
+    // Checked first, so that the marks below include all that the verification has found.
+    let is_verified = proofs.borrow().covers(key, scope, node.context.host.uptime());
+    let is_damaged = node.router.call(node, shard, move |node| async move {
+        let is_damaged = node.context.engine.partition(&key)?.is_damaged_below(until);
+        (is_damaged || node.context.scrubber_stats.get().has_recalled_damage).then_some(is_damaged)
+    });
+    if is_damaged.await.ok()?? {
+        return Some(repair_call::DAMAGED);
+    }
+    if !is_verified {
+        proofs::request(node, proofs, shard, key, scope);
+    }
+    is_verified.then_some(repair_call::SOUND)
 }
 
 /// The other replicas of a partition. Those outside the ISR count, too: the repair compares epochs.

@@ -9,6 +9,7 @@
 mod bookmark;
 mod copies;
 mod passes;
+mod proofs;
 mod recall;
 mod repairs;
 
