@@ -26,7 +26,8 @@ pub enum StreamKind {
     Quorum,
     /// Requests of a leader and answers of a follower.
     Replica,
-    /// One [`Introduction`], sent to a node with a new data folder.
+    /// One [`Introduction`], sent to a node with a new data folder. A node that names its cluster in
+    /// [`Hello`] has lost only its metadata log.
     Introduce,
     /// [Calls](crate::replica::call) to the leaders of partitions, and their replies.
     Calls,

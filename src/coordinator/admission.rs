@@ -1,7 +1,8 @@
-//! Admission of nodes with a new data folder to this cluster.
+//! Admission of nodes with a new data folder, or with a damaged metadata log, to this cluster.
 
 use millrace_cluster::{
     controller::members::{self, Joining},
+    metadata::Image,
     peer::{Hello, Introduction},
 };
 
@@ -27,7 +28,13 @@ pub async fn admit(node: &Node, hello: &Hello) -> Introduction {
     if let Some(address) = members::may_live(&image, &joining) {
         joining.old_is_gone = is_refused(&node.peers, address).await;
     }
-    let joined = quorum.change(&node.context.host, |image| match members::join(image, &joining) {
+    let generation = image.member(hello.node).map(|member| member.generation);
+    // A new data folder belongs to no cluster.
+    let decide = |image: &Image| match hello.cluster_id.is_empty() {
+        true => members::join(image, &joining),
+        false => members::rejoin(image, &joining, generation).map(|record| vec![record]),
+    };
+    let joined = quorum.change(&node.context.host, |image| match decide(image) {
         Ok(records) => (records, Ok(())),
         Err(error) => (Vec::new(), Err(error)),
     });

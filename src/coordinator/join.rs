@@ -17,7 +17,7 @@ use millrace_cluster::{
     peer::Arrival,
     raft,
 };
-use millrace_engine::{host::Host, log::LogState};
+use millrace_engine::{ReadError, host::Host, log::LogState};
 use thiserror::Error;
 
 use super::{
@@ -38,6 +38,7 @@ use crate::{
         credentials::NodeCredentials,
         introduce,
         ports::{self, Ports, PortsError},
+        rejoin,
     },
     shard::{context::Context, view::View},
 };
@@ -63,7 +64,7 @@ pub enum JoinError {
          and --peers, so that the others send it"
     )]
     NoMetadata(String),
-    /// The node has a cluster, and its new data folder does not say how to reach it.
+    /// The data folder is new or its metadata log is damaged, and no other node of its cluster is known.
     #[error("{0}")]
     MustNotFound(String),
     /// The cluster refuses the registration.
@@ -103,7 +104,7 @@ pub async fn join(node: &Rc<Node>, joining: Joining<'_>) -> Result<bool, JoinErr
     } = joining;
     let shared = Arc::clone(&node.context.shared);
     let me = shared.node_id;
-    let mut stored = quorum::open_log(&node.context.engine, recovered).await?;
+    let (mut stored, damage) = quorum::read_log(&node.context.engine, recovered).await?;
     if node.peers.members.is_cluster() {
         let (addresses, known) = nodes_in(&stored);
         node.peers.contacts.borrow_mut().tell(addresses);
@@ -117,6 +118,12 @@ pub async fn join(node: &Rc<Node>, joining: Joining<'_>) -> Result<bool, JoinErr
         node.peers.stored_registrations.replace(known);
     }
     ports::open(&node.peers, ports, credentials)?;
+    if let Some(damage) = damage {
+        if !replace_member(node, identity, &damage).await? {
+            return Ok(false);
+        }
+        stored.clear();
+    }
     if identity.is_new {
         match become_member(node, identity, stored, first_user).await? {
             Some(records) => stored = records,
@@ -245,6 +252,33 @@ fn nodes_in(stored: &[Bytes]) -> (Vec<(NodeId, String)>, BTreeMap<NodeId, Regist
         }
     }
     (addresses, registrations)
+}
+
+/// Gives up a damaged metadata log, once the other voters have made this node a new member. Their leader
+/// then sends the metadata. False if the broker is told to stop.
+async fn replace_member(node: &Rc<Node>, identity: &mut Identity, damage: &ReadError) -> Result<bool, JoinError> {
+    const REMEDY: &str = "save the records with `millrace log export`, and start with an empty data folder";
+    let me = node.context.shared.node_id;
+    let others: Vec<NodeId> = node.peers.contacts.borrow().nodes().filter(|n| *n != me).collect();
+    if others.is_empty() || identity.is_new {
+        return Err(JoinError::MustNotFound(format!(
+            "the metadata log is damaged: {damage}. If this node has a cluster, name another of its nodes in --peers, \
+             which sends the metadata. Otherwise restore a backup, or {REMEDY}"
+        )));
+    }
+    tracing::error!(error = %damage, "the metadata log is damaged; check the disk. Asking the other voters for theirs");
+    let generation = rejoin::new_generation(&node.peers, &others, identity.generation, REMEDY).await;
+    let Some(generation) = generation.map_err(|error| JoinError::Refused(error.to_string()))? else {
+        return Ok(false);
+    };
+    // In this order, because the old member must never start with an empty log: it could vote twice.
+    identity.join(&identity.cluster_id.clone(), generation)?;
+    quorum::clear_log(&node.context.engine).await?;
+    tracing::info!(
+        generation,
+        "deleted the damaged metadata log: this node is a new member of the quorum"
+    );
+    Ok(true)
 }
 
 /// Finds the cluster of a new data folder, or founds one. Returns the records of the metadata log;

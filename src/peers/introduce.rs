@@ -120,7 +120,7 @@ pub async fn find_cluster(peers: &Rc<Peers>) -> Option<Arrival> {
     arrival
 }
 
-async fn ask(peers: &Rc<Peers>, peer: NodeId) -> Result<Introduction, LinkError> {
+pub(super) async fn ask(peers: &Rc<Peers>, peer: NodeId) -> Result<Introduction, LinkError> {
     let asked = async {
         let mut stream = dial::open(peers, peer, ShardId::FIRST, StreamKind::Introduce).await?;
         let garbage = || LinkError::Garbage("no introduction".into());

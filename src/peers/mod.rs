@@ -9,6 +9,7 @@ pub mod credentials;
 pub mod dial;
 pub mod introduce;
 pub mod ports;
+pub(crate) mod rejoin;
 pub mod serve;
 
 use std::{

@@ -4,10 +4,12 @@
 //! `passes.rs` verifies all replicas at the set rate. `repairs.rs` repairs what passes and readers have
 //! found, with batches that `copies.rs` gets from other nodes. `bookmark.rs` keeps the place of both
 //! over a restart, after which `recall.rs` marks the damaged segments again. Nothing is repaired below
-//! the scrubber's feature level.
+//! the scrubber's feature level. `proofs.rs` verifies a leader's log before a failed follower is emptied,
+//! and `metadata_log.rs` looks after the metadata log.
 
 mod bookmark;
 mod copies;
+mod metadata_log;
 mod passes;
 mod proofs;
 mod recall;
@@ -37,6 +39,10 @@ pub fn start(node: &Rc<Node>) {
         engine.set_repairing(may_repair(view));
         woken.wake_all();
     });
+    if context.shard == 0 {
+        let (node, views) = (Rc::clone(node), Rc::clone(&views));
+        (context.host).spawn_background(async move { metadata_log::run(&node, &views).await });
+    }
     let node = Rc::clone(node);
     context.host.spawn_background(async move {
         let keeper = Keeper::load(Rc::clone(&node.context)).await;

@@ -11,7 +11,7 @@ use super::{
     copies::OtherNodes,
     count, may_repair,
 };
-use crate::{coordinator::node::Node, replication::leading};
+use crate::{coordinator::node::Node, replication::leading, shard::topics::METADATA_KEY};
 
 /// The pause after a failed repair doubles from the first of these to the second.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
@@ -78,7 +78,11 @@ pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
         handovers.retain(|_, at| context.host.uptime() - *at < HANDOVER_PAUSE);
         let seen = engine.damage_count();
         let mut left = BTreeMap::new();
-        for partition in engine.damaged_partitions() {
+        for partition in engine
+            .damaged_partitions()
+            .into_iter()
+            .filter(|p| p.key != METADATA_KEY)
+        {
             if !may_repair(&context.view()) {
                 partition.forget_deleted_damage();
             }

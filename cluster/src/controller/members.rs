@@ -105,6 +105,33 @@ pub fn join(image: &Image, joining: &Joining) -> Result<Vec<MetadataRecord>, Con
     Ok(records)
 }
 
+/// A node that has lost its metadata log becomes a new member of the quorum, and keeps its data folder
+/// and its replicas. `generation` is the member's when the request arrived, so that a request that is
+/// decided late cannot replace the member that a later request has made.
+///
+/// # Errors
+/// [`ControllerError::DuplicateBroker`] unless that member is on this folder and its broker is fenced.
+pub fn rejoin(image: &Image, joining: &Joining, generation: Option<u32>) -> Result<MetadataRecord, ControllerError> {
+    let node = joining.node;
+    let refused = |reason: String| Err(ControllerError::DuplicateBroker { reason });
+    let Some(known) = image.member(node).filter(|m| m.directory == joining.directory) else {
+        return refused(format!(
+            "node {node} is not a member with this data folder: empty the folder, and the node can join again"
+        ));
+    };
+    if Some(known.generation) != generation {
+        return refused(format!("another request has just replaced the member of node {node}"));
+    }
+    if image.is_active(node) {
+        return refused(format!("broker {node} is not fenced yet, and may still run"));
+    }
+    Ok(MetadataRecord::Member(Member {
+        generation: image.version as u32,
+        address: joining.address.clone(),
+        ..known.clone()
+    }))
+}
+
 /// A member is to vote, or not any more (KIP-853). `directory` is nil if whoever asks does not know
 /// it.
 ///
@@ -214,6 +241,24 @@ mod tests {
             set_voter(&image, NodeId(4), Uuid::nil(), false).is_err(),
             "the last one"
         );
+    }
+
+    #[test]
+    fn a_node_without_its_metadata_log_is_another_member_once_and_keeps_its_replicas() {
+        let (node, image) = (NodeId(1), cluster(&[1]));
+        let image = apply(&image, join(&image, &joining(1, 1)));
+        let image = apply(&image, set_voter(&image, node, Uuid::nil(), true));
+        let old = image.member(node).map(|m| m.generation);
+        assert!(rejoin(&image, &joining(1, 1), old).is_err(), "it may still run");
+        let fenced = apply(&image, Ok(brokers::fence(&image, node)));
+        assert!(rejoin(&fenced, &joining(1, 77), old).is_err(), "another folder");
+        assert!(rejoin(&fenced, &joining(4, 4), None).is_err(), "no member");
+
+        let after = apply(&fenced, rejoin(&fenced, &joining(1, 1), old).map(|record| vec![record]));
+        let member = after.member(node).expect("there");
+        assert!(Some(member.generation) > old && member.voter, "{member:?}");
+        assert_eq!(partition(&after).isr, [node]);
+        assert!(rejoin(&after, &joining(1, 1), old).is_err(), "a late request");
     }
 
     #[test]

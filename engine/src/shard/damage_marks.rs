@@ -165,6 +165,14 @@ impl<H: Host> Shard<H> {
         }
     }
 
+    /// Closes the active segment if it is damaged, so that it can be deleted without later appends.
+    pub fn close_damaged_segment(&self, partition: &Partition) {
+        let active = partition.with_state(|state| state.segments().last().map(|segment| segment.base));
+        if active.is_some_and(|base| partition.damaged_segment(base).is_some()) {
+            partition.state.borrow_mut().roll(self.0.host.now_ms());
+        }
+    }
+
     /// Marks a segment, or adds to its mark.
     pub(super) fn mark_damaged(
         &self,

@@ -2,6 +2,7 @@
 //! its clock, and announces new images. The state machine is `cluster::raft`.
 
 mod link;
+mod log;
 mod steps;
 
 use std::{
@@ -17,18 +18,14 @@ use millrace_cluster::{
     metadata::{Delta, Image, MetadataRecord, NodeId},
     raft::{Quorum, QuorumConfig, QuorumError},
 };
-use millrace_engine::{
-    StorageError,
-    format::batch::PayloadFormat,
-    host::Host,
-    log::{LogConfig, LogState},
-    shard::Shard,
-    sync::WaitList,
-};
+use millrace_engine::{StorageError, host::Host, sync::WaitList};
 
-pub use self::link::QuorumLink;
-use self::steps::persist;
-use crate::{error::MetadataError, shard::topics::METADATA_KEY};
+pub(super) use self::log::{clear_log, read_log};
+pub use self::{
+    link::QuorumLink,
+    log::{begin_log, open_log},
+};
+use crate::error::MetadataError;
 
 /// Interval of the Raft clock.
 const TICK: Duration = Duration::from_millis(20);
@@ -89,41 +86,6 @@ pub struct QuorumDriver {
     led_before: Cell<Option<NodeId>>,
     /// Members whose liveness connection was closed, and when.
     suspected: RefCell<HashMap<NodeId, Duration>>,
-}
-
-/// Opens the metadata log and reads its records.
-///
-/// # Errors
-/// [`MetadataError`].
-pub async fn open_log<H: Host>(engine: &Shard<H>, recovered: Option<LogState>) -> Result<Vec<Bytes>, MetadataError> {
-    let config = LogConfig {
-        segment_bytes: 4 << 20,
-        retention_ms: -1,
-        ..LogConfig::default()
-    };
-    engine.add_partition(recovered.unwrap_or_else(|| LogState::new(METADATA_KEY)), config);
-    let mut stored = Vec::new();
-    if let Some(log) = engine.partition(&METADATA_KEY) {
-        engine
-            .visit(METADATA_KEY, log.status().log_start, |batch| {
-                if batch.header.format == PayloadFormat::Metadata {
-                    stored.push(batch.payload.clone());
-                }
-                true
-            })
-            .await?;
-    }
-    Ok(stored)
-}
-
-/// Writes the first record of a new cluster's metadata log.
-///
-/// # Errors
-/// [`MetadataError`].
-pub async fn begin_log<H: Host>(engine: &Shard<H>, founding: Vec<u8>) -> Result<Vec<Bytes>, MetadataError> {
-    let bytes = Bytes::from(founding);
-    persist(engine, bytes.clone()).await?;
-    Ok(vec![bytes])
 }
 
 impl QuorumDriver {

@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_cluster::raft::Outgoing;
-use millrace_engine::{LeaderEpoch, Offset, host::Host, shard::Shard};
+use millrace_engine::{host::Host, shard::Shard};
 
-use super::{QuorumDriver, TICK};
+use super::{
+    QuorumDriver, TICK,
+    log::{delete_before, persist},
+};
 use crate::{error::MetadataError, shard::topics::METADATA_KEY};
 
 impl QuorumDriver {
@@ -45,7 +48,7 @@ impl QuorumDriver {
     async fn steps<H: Host>(&self, host: &H, engine: &Shard<H>) -> Result<(), MetadataError> {
         loop {
             let Some(begun) = self.quorum.borrow_mut().begin() else {
-                return Ok(());
+                return self.compact(host, engine).await;
             };
             self.send(begun.send);
             let is_snapshot = self.quorum.borrow().is_persisting_snapshot();
@@ -58,14 +61,28 @@ impl QuorumDriver {
                 // The leader's snapshot replaces all that was here.
                 delete_before(engine, start).await?;
             }
-            let due = self.quorum.borrow_mut().snapshot_due(!engine.is_disk_full());
-            if let Some(due) = due {
-                let snapshot = host.spawn_blocking(move || due.write()).await;
-                let bytes = self.quorum.borrow_mut().compact(snapshot);
-                let start = persist(engine, bytes.into()).await?;
-                delete_before(engine, start).await?;
-            }
+            self.compact(host, engine).await?;
         }
+    }
+
+    /// Has the metadata log replaced by what this member has in memory. That deletes damaged segments.
+    pub(crate) fn rewrite_log(&self) {
+        self.quorum.borrow_mut().request_snapshot();
+        self.wake();
+    }
+
+    /// Replaces the log by a snapshot, if one is due.
+    async fn compact<H: Host>(&self, host: &H, engine: &Shard<H>) -> Result<(), MetadataError> {
+        let Some(due) = self.quorum.borrow_mut().snapshot_due(!engine.is_disk_full()) else {
+            return Ok(());
+        };
+        let snapshot = host.spawn_blocking(move || due.write()).await;
+        let bytes = self.quorum.borrow_mut().compact(snapshot);
+        if let Some(log) = engine.partition(&METADATA_KEY) {
+            engine.close_damaged_segment(&log);
+        }
+        let start = persist(engine, bytes.into()).await?;
+        delete_before(engine, start).await
     }
 
     /// Ends a step whose entries are durable, and announces what came of it.
@@ -123,20 +140,4 @@ impl QuorumDriver {
             }
         }
     }
-}
-
-/// Appends bytes to the metadata log, durably. Returns their offset.
-pub(super) async fn persist<H: Host>(engine: &Shard<H>, bytes: Bytes) -> Result<Offset, MetadataError> {
-    let appended = engine.append_metadata(METADATA_KEY, LeaderEpoch(0), bytes)?;
-    if let Some(log) = engine.partition(&METADATA_KEY) {
-        log.wait_durable(appended.end_offset).await?;
-    }
-    Ok(appended.base_offset)
-}
-
-async fn delete_before<H: Host>(engine: &Shard<H>, start: Offset) -> Result<(), MetadataError> {
-    if let Some(log) = engine.partition(&METADATA_KEY) {
-        engine.delete_records(&log, start).await?;
-    }
-    Ok(())
 }

@@ -127,8 +127,8 @@ pub struct Quorum {
     /// Members that were sent a snapshot, and ticks until it is sent again.
     snapshots_sent: BTreeMap<u64, usize>,
     snapshot_bytes: usize,
-    /// A member has joined since the last snapshot. Only a newer one names it.
-    members_changed: bool,
+    /// A snapshot was requested, or a member has joined since the last one, which does not name it.
+    needs_snapshot: bool,
     seed: u64,
     election_ticks: usize,
     /// Ticks since [`begin`](Self::begin) was called last.
@@ -194,7 +194,7 @@ impl Quorum {
             snapshots_sent: BTreeMap::new(),
             snapshot_bytes: SNAPSHOT_BYTES,
             seed: config.seed ^ id.rotate_left(32),
-            members_changed: false,
+            needs_snapshot: false,
             election_ticks: election,
             ticks_away: 0,
         };

@@ -165,14 +165,21 @@ impl Quorum {
         self.pending.as_ref().is_some_and(|step| step.snapshot.is_some())
     }
 
+    /// Makes a snapshot [due](Self::snapshot_due), however short the log is: its persisted records are
+    /// damaged.
+    pub fn request_snapshot(&mut self) {
+        // A new member has nothing to replace before it has the leader's snapshot.
+        self.needs_snapshot |= self.applied > 0;
+    }
+
     /// The image to make a snapshot of, if the log is long enough and there `is_room` for a snapshot
     /// on the disk, or if the members have changed: they must be on the disk before the next start.
     pub fn snapshot_due(&mut self, is_room: bool) -> Option<DueSnapshot> {
-        let due = self.members_changed || is_room && self.storage.is_long(self.snapshot_bytes);
+        let due = self.needs_snapshot || is_room && self.storage.is_long(self.snapshot_bytes);
         if !due || self.pending.is_some() {
             return None;
         }
-        self.members_changed = false;
+        self.needs_snapshot = false;
         Some(DueSnapshot {
             index: self.applied,
             image: self.image.clone(),
@@ -207,12 +214,12 @@ impl Quorum {
                 EntryType::EntryConfChange => {
                     let change = ConfChange::decode(&*entry.data).map_err(|_| unknown(kind, index))?;
                     self.storage.set_members(self.raft.apply_conf_change(&change)?);
-                    self.members_changed = true;
+                    self.needs_snapshot = true;
                 }
                 EntryType::EntryConfChangeV2 => {
                     let change = ConfChangeV2::decode(&*entry.data).map_err(|_| unknown(kind, index))?;
                     self.storage.set_members(self.raft.apply_conf_change(&change)?);
-                    self.members_changed = true;
+                    self.needs_snapshot = true;
                 }
             }
             self.applied = index;
