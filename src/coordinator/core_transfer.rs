@@ -2,7 +2,7 @@
 //! on the two shards are the engine's (`millrace_engine::shard`). Producers that send to a
 //! partition during its transfer get NOT_LEADER_OR_FOLLOWER and retry.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, ops::Bound, rc::Rc, time::Duration};
 
 use millrace_engine::{PartitionKey, ShardId, StorageError, log::LogState, sync::WaitList};
 
@@ -43,10 +43,18 @@ impl CoreTransfers {
         self.wanted.borrow().is_empty()
     }
 
+    /// Transfers take turns, so that one that is retried does not block the others.
+    fn next_after(&self, last: Option<PartitionKey>) -> Option<(PartitionKey, usize)> {
+        let wanted = self.wanted.borrow();
+        let mut later = wanted.range((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        later.next().or(wanted.first_key_value()).map(|(key, to)| (*key, *to))
+    }
+
     /// Carries out the requested transfers while the broker runs.
     pub async fn run(&self, node: &Rc<Node>) {
+        let mut last = None;
         loop {
-            let next = || self.wanted.borrow().first_key_value().map(|(k, to)| (*k, *to));
+            let next = move || self.next_after(last);
             let stop = async {
                 node.context
                     .stop
@@ -56,6 +64,7 @@ impl CoreTransfers {
             };
             let next = futures_lite::future::or(stop, async { Some(self.wake.wait(next).await) }).await;
             let Some((key, to)) = next else { return };
+            last = Some(key);
             if node.coordinator().controller.quorum.is_lost() {
                 // The transfer needs it, and would keep producers waiting in vain.
                 node.context.sleep(RETRY).await;
@@ -271,5 +280,16 @@ mod tests {
         assert!(is_passing(&BrokerError::Metadata(MetadataError::NoQuorum)));
         assert!(!is_passing(&BrokerError::PinnedToFirstCore));
         assert!(!is_passing(&BrokerError::UnknownPartition));
+    }
+
+    #[test]
+    fn a_transfer_that_is_retried_lets_the_others_go_first() {
+        let (transfers, topic) = (CoreTransfers::default(), uuid::Uuid::nil());
+        let key = |partition| PartitionKey { topic, partition };
+        assert_eq!(transfers.next_after(Some(key(0))), None);
+        transfers.want(key(0), 5);
+        transfers.want(key(1), 6);
+        let next = [None, Some(key(0)), Some(key(1))].map(|last| transfers.next_after(last));
+        assert_eq!(next, [Some((key(0), 5)), Some((key(1), 6)), Some((key(0), 5))]);
     }
 }
