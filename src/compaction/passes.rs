@@ -19,11 +19,13 @@ use crate::{config::TopicSettings, replication::services::Platform, shard::clean
 const LOOKED_AT_ONCE: usize = 128;
 /// Time after a storage error before the partition is tried again.
 const RETRY_MS: i64 = 60_000;
+/// Futile passes in a row from which a replica counts as stalled. One or two are normal at a failover.
+const STALLED_PASSES: u32 = 3;
 
 /// Gives each partition that needs it one pass. Returns whether any has made progress.
 pub(super) async fn round<P: Platform>(replicas: &Replicas<P>) -> bool {
     let context = &replicas.replication.context;
-    let mut round = Round::default();
+    let (mut round, mut stalled) = (Round::default(), 0);
     for some in replicas.all().await.chunks(LOOKED_AT_ONCE) {
         for (slot, topic) in some.iter().filter_map(|key| replicas.compacted(key)) {
             let horizon = replicas.horizon(&slot);
@@ -35,6 +37,10 @@ pub(super) async fn round<P: Platform>(replicas: &Replicas<P>) -> bool {
             let need = (context.engine).cleaning_need(&slot.partition, &config, horizon.removable_below);
             let has_failed = replicas.with_notes(slot.key, |notes| {
                 notes.is_held_back = need.is_held_back;
+                if !schedule::is_due(&need, horizon) {
+                    notes.futile_passes = 0;
+                }
+                stalled += u64::from(notes.futile_passes >= STALLED_PASSES);
                 notes.retry_at_ms.is_some()
             });
             round.add(slot.key, &need, horizon, has_failed);
@@ -42,13 +48,19 @@ pub(super) async fn round<P: Platform>(replicas: &Replicas<P>) -> bool {
         context.host.yield_now().await;
     }
     let (due, backlog) = round.finish();
-    count(replicas, |stats| stats.backlog = backlog);
+    count(replicas, |stats| {
+        stats.backlog = backlog;
+        stats.stalled_partitions = stalled;
+    });
     let mut has_progressed = false;
     for key in due {
-        match clean(replicas, key).await {
-            Some(Ok(has_moved)) => has_progressed |= has_moved,
-            Some(Err(error)) => note_failure(replicas, key, &error),
-            None => {}
+        let Some(result) = clean(replicas, key).await else {
+            continue;
+        };
+        note_progress(replicas, key, &result);
+        match result {
+            Ok(has_moved) => has_progressed |= has_moved,
+            Err(error) => note_failure(replicas, key, &error),
         }
     }
     has_progressed
@@ -124,6 +136,21 @@ fn note_pass<P: Platform>(replicas: &Replicas<P>, key: PartitionKey, report: &Pa
             );
         }
     });
+}
+
+/// Counts the passes in a row that made no progress, and logs once that the replica has stalled.
+fn note_progress<P: Platform>(replicas: &Replicas<P>, key: PartitionKey, result: &Result<bool, CleanError>) {
+    let passes = replicas.with_notes(key, |notes| {
+        notes.futile_passes = match result {
+            Ok(true) => 0,
+            _ => notes.futile_passes.saturating_add(1),
+        };
+        notes.futile_passes
+    });
+    if passes == STALLED_PASSES {
+        let cause = (result.as_ref().err()).map_or("the pass changed nothing".to_owned(), ToString::to_string);
+        tracing::warn!(partition = %key, passes, cause, "the compaction of a log makes no progress; it is tried again");
+    }
 }
 
 fn note_failure<P: Platform>(replicas: &Replicas<P>, key: PartitionKey, error: &CleanError) {

@@ -23,6 +23,8 @@ pub(super) struct Notes {
     pub(super) is_held_back: bool,
     /// If the last pass has failed: when to try again, by the monotonic clock.
     pub(super) retry_at_ms: Option<i64>,
+    /// Passes in a row that ended early or changed nothing, since the replica last needed none.
+    pub(super) futile_passes: u32,
     pub(super) has_logged_keyless: bool,
     pub(super) has_logged_unopened: bool,
 }

@@ -5,7 +5,8 @@
 //! therefore share no counters, and a shard that hangs is seen by its silence. The lag of
 //! consumer groups takes a second message ([`group_report`], [`group_metrics`]).
 //!
-//! The thread also runs without `admin.listen`, because the [`console`] of another node asks it.
+//! The thread also runs without `admin.listen`, because the [`console`] of another node asks it,
+//! and to log [`stalls`].
 
 mod cleaner_metrics;
 mod console;
@@ -21,6 +22,7 @@ mod report;
 mod scrubber_metrics;
 mod shard_metrics;
 mod share_metrics;
+mod stalls;
 mod transaction_metrics;
 
 use std::{
@@ -56,6 +58,7 @@ use self::{
     metrics::{Reports, TopicTotals},
     monitor::{PATIENCE, Unavailable},
     protection::{Protection, Refused},
+    stalls::Stalls,
 };
 use crate::{
     address,
@@ -165,8 +168,9 @@ pub fn start(bound: Option<Bound>, monitor: Monitor, cores: &[usize]) -> io::Res
         }
         tokio::task::LocalSet::new().block_on(&runtime, async {
             let console = console::start(monitor.clone());
+            let stalls = Stalls::start(monitor.clone());
             if let Some(Bound { listener, protection }) = bound {
-                run(listener, Rc::new(Server::new(monitor, protection, console))).await;
+                run(listener, Rc::new(Server::new(monitor, protection, console, stalls))).await;
             }
             std::future::pending::<()>().await;
         });
@@ -233,10 +237,11 @@ struct Server {
     refusals: LogRateLimiter,
     totals: std::cell::RefCell<TopicTotals>,
     console: Rc<Console>,
+    stalls: Rc<Stalls>,
 }
 
 impl Server {
-    fn new(monitor: Monitor, protection: Protection, console: Rc<Console>) -> Self {
+    fn new(monitor: Monitor, protection: Protection, console: Rc<Console>, stalls: Rc<Stalls>) -> Self {
         let by_address = LimitsByAddress::parse(CONNECTIONS_MAX_PER_ADDRESS, &[]);
         Self {
             monitor,
@@ -245,6 +250,7 @@ impl Server {
             refusals: LogRateLimiter::default(),
             totals: std::cell::RefCell::default(),
             console,
+            stalls,
         }
     }
 
@@ -297,7 +303,9 @@ impl Server {
                 let connections = &self.monitor.clients.connections;
                 let data_dir = &self.monitor.shared.data_dir;
                 let totals = &mut self.totals.borrow_mut();
-                metrics_text(metrics::broker(&reports, totals, connections, data_dir))
+                let mut page = metrics::broker(&reports, totals, connections, data_dir);
+                self.stalls.add_to(&mut page);
+                metrics_text(page)
             }
             "/metrics/partitions" => {
                 let _turn = self.console.scraping.acquire(1).await;

@@ -16,6 +16,8 @@ pub struct CleanerStats {
     pub removed_records: u64,
     /// Records without a key that they have kept, counted in each pass that meets them.
     pub keyless_records: u64,
+    /// Replicas that need a pass, and whose last passes all ended early or changed nothing.
+    pub stalled_partitions: u64,
     /// What is left to do.
     pub backlog: Backlog,
 }
