@@ -274,8 +274,8 @@ impl<H: Host> Shard<H> {
         self.0.recent.add(partition, batch.clone());
         // A follower reports gaps and empty batches as durable, too.
         let records = batch.header.record_count.max(1);
-        // The coordinator never repeats what it has seen committed, so a power cut must not take it.
-        let is_decisive = batch.header.is_marker() || config.is_internal && batch.header.is_transactional();
+        // Nobody repeats an acknowledged batch or marker, so the loss of one would tear its transaction.
+        let is_decisive = batch.header.is_marker() || batch.header.is_transactional();
         let must_flush = partition.unpersisted.borrow_mut().count_records(records, config) || is_decisive;
         if !must_flush {
             self.arm_flush_timer(config.flush_ms);

@@ -3,7 +3,7 @@
 //!
 //! A staged batch is durable as soon as all earlier ones of its partition are. A batch that cannot be
 //! staged, for whatever reason, is durable once the journal has written it. Batches that must be
-//! flushed, such as transaction markers, and those that go straight to their segments are never staged.
+//! flushed, such as those of transactions, and those that go straight to their segments are never staged.
 
 use std::{
     cell::{Cell, OnceCell, RefCell},

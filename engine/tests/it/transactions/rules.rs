@@ -10,7 +10,7 @@ use millrace_engine::{
 };
 
 use super::*;
-use crate::common::{Plain, open_shards};
+use crate::common::{Plain, open_shards, stage_all};
 
 const NOBODY: (i64, i16, i32) = (-1, -1, -1);
 
@@ -212,6 +212,37 @@ fn a_marker_is_flushed_and_may_use_the_disk_reserve() {
     for seed in 0..8 {
         let after = host.after_power_cut(&mut SimRng::new(seed));
         assert_eq!(after.run(async { Log::sole(&after).await.stable().await }), Some(2));
+    }
+}
+
+#[test]
+fn an_acknowledged_batch_of_an_open_transaction_survives_a_power_cut_at_any_durability() {
+    let relaxed = LogConfig {
+        flush_messages: i64::MAX,
+        ..LOG
+    };
+    // A batch of 100 KiB may go straight to its segment.
+    for (is_staging, len) in [(false, 10), (true, 10), (false, 100 << 10), (true, 100 << 10)] {
+        let host = run(async |host| {
+            let log = Log::open(host, config(0, 0), relaxed, false).await.expect("opens");
+            if is_staging {
+                stage_all(&log.shard);
+                host.sleep(Duration::from_millis(100)).await;
+            }
+            log.append(plain(NOBODY, 1)).await.expect("offset 0");
+            log.append(transactional((1, 0, 0), len)).await.expect("offset 1");
+            assert_eq!(log.stable().await, 1);
+        });
+        for seed in 0..8 {
+            let after = host.after_power_cut(&mut SimRng::new(seed));
+            let read = after.run(async {
+                let log = Log::sole(&after).await;
+                log.end(marker(1, 0, Commit)).await.expect("appended");
+                log.stable().await;
+                log.consume(Offset(0), 1 << 20).await
+            });
+            assert_eq!(read, Some(vec![0, 1]), "{is_staging}, {len} bytes, seed {seed}");
+        }
     }
 }
 
