@@ -211,8 +211,9 @@ impl Slot {
     /// # Errors
     /// [`AppendError::OutOfOrderSequence`].
     pub fn check_first_sequence(&self, batches: &[(BatchInfo, Bytes)]) -> Result<(), AppendError> {
+        let is_known = |id| self.partition.with_state(|log| log.producers.knows_last_batch(id));
         match batches.first() {
-            Some((info, _)) if info.base_sequence > 0 && self.partition.producer_epoch(info.producer_id).is_none() => {
+            Some((info, _)) if info.base_sequence > 0 && !is_known(info.producer_id) => {
                 Err(AppendError::OutOfOrderSequence {
                     producer_id: info.producer_id,
                     expected: 0,

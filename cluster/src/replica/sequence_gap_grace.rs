@@ -78,7 +78,7 @@ impl SequenceGapGrace {
         }
         let is_over = now >= self.until;
         let producer = (batch.producer_id, batch.producer_epoch);
-        let (base, is_known) = (batch.base_sequence, producers.knows(batch.producer_id));
+        let (base, is_known) = (batch.base_sequence, producers.knows_last_batch(batch.producer_id));
         let has_room = self.unknown.len() < UNKNOWN_MAX;
         let next = self.unknown.get_mut(&producer);
         let keeps_out = match &next {

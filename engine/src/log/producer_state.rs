@@ -1,6 +1,10 @@
 //! Idempotent producers (KIP-98): the last batches of each are remembered, so that a retry is
 //! answered with the offset of the first attempt instead of being appended again, and a gap is
 //! refused. A producer with an open transaction is *held*: it is never forgotten.
+//!
+//! The cleaner keeps a producer's last batch only while its own replica remembers the producer. So a
+//! replica that copies a cleaned log may find an earlier batch of an expired producer and not the last
+//! one. Such a producer may skip sequence numbers, as an unknown one may.
 
 use std::{
     cmp::Reverse,
@@ -139,6 +143,8 @@ pub struct ProducerStates {
     held: usize,
     /// None is empty. Producers that are not [claimed](Self::claim) are under `None`.
     shares: BTreeMap<Option<User>, Share>,
+    /// Below this offset, compaction may have removed batches that were never noted here.
+    unseen_below: Offset,
 }
 
 impl PartialEq for ProducerStates {
@@ -164,6 +170,11 @@ impl FromIterator<(ProducerId, ProducerEntry)> for ProducerStates {
 /// Sequence numbers wrap from `i32::MAX` to 0.
 fn add_sequence(sequence: i32, n: i32) -> i32 {
     ((i64::from(sequence) + i64::from(n)) % (i64::from(i32::MAX) + 1)) as i32
+}
+
+/// Whether `sequence` comes after `next`, by less than half of the range in which they wrap.
+fn skips(next: i32, sequence: i32) -> bool {
+    (1..1 << 30).contains(&(sequence.wrapping_sub(next) & i32::MAX))
 }
 
 /// Taken from the offsets, because compaction removes records and leaves the offsets.
@@ -203,7 +214,7 @@ impl ProducerStates {
         };
         check_epoch(entry, header)?;
         if header.producer_epoch > entry.epoch {
-            return if header.base_sequence == 0 {
+            return if header.base_sequence == 0 || !self.knows_last_batch(header.producer_id) {
                 Ok(SequenceCheck::New)
             } else {
                 Err(out_of_order(0))
@@ -222,6 +233,9 @@ impl ProducerStates {
         }
         match add_sequence(entry.last_sequence(), 1) {
             next if next == header.base_sequence => Ok(SequenceCheck::New),
+            next if skips(next, header.base_sequence) && !self.knows_last_batch(header.producer_id) => {
+                Ok(SequenceCheck::New)
+            }
             next => Err(out_of_order(next)),
         }
     }
@@ -290,8 +304,14 @@ impl ProducerStates {
         entry.last_written_ms = now_ms;
     }
 
+    /// Notes that compaction may have removed batches below an offset before they could be noted.
+    pub(crate) fn note_unseen(&mut self, below: Offset) {
+        self.unseen_below = self.unseen_below.max(below);
+    }
+
     /// Forgets batches at or after `log_end`, and producers of which no batch or marker is left.
     pub fn truncate(&mut self, log_end: Offset) {
+        self.unseen_below = self.unseen_below.min(log_end);
         let truncated = |entry: &ProducerEntry| entry.window.iter().any(|b| b.first_offset >= log_end);
         let concerned: Vec<ProducerId> = self.iter().filter(|(_, e)| truncated(e)).map(|(id, _)| id).collect();
         let mut gone = Vec::new();
@@ -445,6 +465,18 @@ impl ProducerStates {
     #[must_use]
     pub fn knows(&self, id: ProducerId) -> bool {
         self.places.contains_key(&id)
+    }
+
+    /// Whether this producer is remembered, and compaction cannot have hidden a later batch of it.
+    #[must_use]
+    pub fn knows_last_batch(&self, id: ProducerId) -> bool {
+        self.places.get(&id).is_some_and(|place| {
+            let last_noted = || {
+                let batch = self.get(id)?.window.back().map(|batch| batch.last_offset);
+                batch.or_else(|| Some(self.last_marker(id)?.offset))
+            };
+            place.is_held || last_noted().unwrap_or_default() >= self.unseen_below
+        })
     }
 
     /// Number of producers.

@@ -384,6 +384,9 @@ impl LogState {
         if let Some(offset) = header.replaced_below() {
             self.cleaning.note_replaced(offset);
         }
+        if header.is_gap() {
+            self.producers.note_unseen(header.last_offset + 1);
+        }
         self.epochs.note(header.leader_epoch, header.base_offset);
         if header.is_transactional() {
             self.transactions.note(header, &mut self.producers, now_ms);

@@ -154,7 +154,12 @@ impl Extension {
                 }
                 log.transactions = Transactions::restore(transactions, &mut log.producers);
             }
-            Self::Cleaning(cleaning) => log.cleaning = *cleaning,
+            Self::Cleaning(cleaning) => {
+                // A checkpoint does not say which gaps were copied from another replica, so all count.
+                let cleaned_end = cleaning.replaced_below().min(log.log_end());
+                log.producers.note_unseen(cleaned_end);
+                log.cleaning = *cleaning;
+            }
         }
     }
 }

@@ -5,6 +5,7 @@
 //! three use [`replicas`].
 
 mod damaged_truncations;
+mod expired_producers;
 mod formats;
 mod histories;
 mod model;
