@@ -49,6 +49,14 @@ impl EpochCache {
         Some((self.entries[index].epoch, end))
     }
 
+    /// As [`end_offset`](Self::end_offset), also if the log has only later epochs or none. Then `epoch`
+    /// itself ends where the log begins, as in Kafka's `LeaderEpochFileCache.endOffsetFor`.
+    #[must_use]
+    pub fn common_end(&self, epoch: LeaderEpoch, log_end: Offset) -> (LeaderEpoch, Offset) {
+        let first_start = self.first().map_or(log_end, |first| first.start);
+        self.end_offset(epoch, log_end).unwrap_or((epoch, first_start))
+    }
+
     /// The epoch that `offset` was written under.
     #[must_use]
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {

@@ -37,10 +37,7 @@ fn end_of_epoch(
     if epoch <= LeaderEpoch::NONE || epoch > current {
         return None;
     }
-    // Without records of this epoch or an earlier one, it ended where the first later one began.
-    // That is the log end if the current epoch has no records yet.
-    let first_start = epochs.first().map_or(log_end, |first| first.start);
-    Some(epochs.end_offset(epoch, log_end).unwrap_or((epoch, first_start)))
+    Some(epochs.common_end(epoch, log_end))
 }
 
 /// Handles a request.

@@ -165,20 +165,17 @@ pub(crate) async fn read_one<P: Platform>(
     slot.check_not_deposed(replication)?;
     let leads = slot.check_leads(read.epoch).is_ok();
     if read.last_fetched_epoch > LeaderEpoch::NONE {
-        let end = partition.with_state(|s| s.epochs.end_offset(read.last_fetched_epoch, s.log_end()));
-        match end {
+        let (epoch, end) = partition.with_state(|s| s.epochs.common_end(read.last_fetched_epoch, s.log_end()));
+        if epoch < read.last_fetched_epoch || end < read.offset {
             // Only the leader can tell that the logs diverge: a follower may lack records that it
             // has not received yet.
-            Some((epoch, end)) if !leads && (epoch < read.last_fetched_epoch || end < read.offset) => {
+            if !leads {
                 return Err(BrokerError::NotReplicated);
             }
-            Some((epoch, end)) if epoch < read.last_fetched_epoch || end < read.offset => {
-                return Ok(Given {
-                    diverging: Some((epoch, end)),
-                    ..Given::nothing(&partition)
-                });
-            }
-            _ => {}
+            return Ok(Given {
+                diverging: Some((epoch, end)),
+                ..Given::nothing(&partition)
+            });
         }
     }
     // Only the leader says that a position does not exist: followers send the consumer back to it.
