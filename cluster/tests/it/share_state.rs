@@ -400,3 +400,28 @@ fn a_batch_of_dead_letters_stays_within_its_limit() {
             .eq([content(300), (None, None)])
     );
 }
+
+#[test]
+fn a_truncated_state_says_nothing_of_the_offsets_from_the_end_on() {
+    let stored = |start_offset, runs: &[(i64, i64)]| {
+        let accepted = |&(first, last): &(i64, i64)| batch(first, last, Acknowledged, 1);
+        Stored {
+            state_epoch: 7,
+            start_offset,
+            batches: runs.iter().map(accepted).collect(),
+        }
+    };
+    let before = stored(Some(10), &[(12, 15), (20, 20)]);
+    for (end, kept) in [
+        (21, None),
+        (20, Some(stored(Some(10), &[(12, 15)]))),
+        (14, Some(stored(Some(10), &[(12, 13)]))),
+        (12, Some(stored(Some(10), &[]))),
+        (3, Some(stored(Some(3), &[]))),
+    ] {
+        assert_eq!(before.truncated(end), kept, "at {end}");
+    }
+    assert_eq!(stored(Some(10), &[]).truncated(10), None);
+    assert_eq!(stored(Some(10), &[]).truncated(9), Some(stored(Some(9), &[])));
+    assert_eq!(stored(None, &[]).truncated(0), None);
+}

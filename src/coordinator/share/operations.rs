@@ -7,7 +7,7 @@ use futures_lite::future;
 use millrace_cluster::share::state::{
     ShareKey, StateError, Step,
     calls::{Operation, Response},
-    records,
+    records::{self, Change},
 };
 use millrace_engine::{host::Host, kafka_batch::NewRecord, sync::Permit};
 
@@ -49,7 +49,10 @@ impl<P: Platform> ShareCoordinator<P> {
             answers.push(
                 match states.look(|machine| machine.state.decide(&key, &operation, log_end, now_ms)) {
                     Ok(Step::Respond(answer)) => Some(Ok(answer)),
-                    Ok(Step::Write(change)) => {
+                    Ok(Step::Write(mut change)) => {
+                        if let (Operation::Reset { .. }, Change::Snapshot { fields, .. }) = (&operation, &mut change) {
+                            fields.leader_epoch = fields.leader_epoch.max(self.leader_epoch_of(&key));
+                        }
                         decided.push((key, operation, change));
                         None
                     }
@@ -63,6 +66,14 @@ impl<P: Platform> ShareCoordinator<P> {
         };
         let answer = |known: Option<_>| known.or_else(|| written.next()).expect("each record has an answer");
         Ok(answers.into_iter().map(answer).collect())
+    }
+
+    /// The current leader epoch of a consumed partition, or -1. A reset stores it, because the new start
+    /// offset may be among its records, and a leader moves back a state that is beyond its epoch's end.
+    fn leader_epoch_of(&self, key: &ShareKey) -> i32 {
+        let view = self.replication.context.view();
+        let partition = view.image.partition(&key.partition.topic, key.partition.partition);
+        partition.map_or(-1, |partition| partition.leader_epoch.0)
     }
 
     async fn exclude_others(&self, states: &States<P>) -> Result<Permit, Unavailable> {

@@ -3,13 +3,14 @@
 //!
 //! A share partition is loaded by its first fetch, and lives for one leader epoch or until it is idle.
 //! `instance.rs` has its state and its line of waiting fetches, `upkeep.rs` the task that loads and
-//! writes it, `start.rs` the offset at which a new group begins, `fetch.rs` what a fetch does here,
-//! and `batches.rs` the records that it sends.
+//! writes it, `start.rs` the offset at which a new group begins, `truncation.rs` the check of a stored
+//! state against the log, `fetch.rs` what a fetch does here, and `batches.rs` the records that it sends.
 
 mod batches;
 mod fetch;
 mod instance;
 mod start;
+mod truncation;
 mod upkeep;
 
 use std::{

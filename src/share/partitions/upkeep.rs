@@ -13,7 +13,7 @@ use millrace_engine::{Offset, host::Host};
 use super::{
     ShareError, SharePartitions,
     instance::{End, Instance},
-    start,
+    start, truncation,
 };
 use crate::replication::services::Platform;
 
@@ -80,7 +80,7 @@ async fn load<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) 
     }
     let mut first_end = None;
     loop {
-        let failure = match shares.store.read(group, key, instance.epoch).await {
+        let failure = match truncation::read_checked(shares, instance).await {
             Ok(stored) => {
                 let counts = Rc::clone(&shares.counts);
                 let state = match stored.start_offset.map(Offset) {
@@ -128,8 +128,8 @@ fn warn_if_beyond_log<P: Platform>(instance: &Instance<P>, start: Offset) {
     if start > log_end {
         tracing::warn!(
             group = ?instance.group, partition = %instance.slot.key, %start, %log_end,
-            "a share group starts beyond the end of the log, and gets no records below its start offset: if the log \
-             has lost records, move the group back with `millrace group seek`"
+            "a share group starts beyond the end of the log, and gets no records below its start offset: move \
+             the group back with `millrace group seek`"
         );
     }
 }

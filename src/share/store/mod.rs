@@ -206,6 +206,35 @@ impl<P: Platform> Store<P> {
         self.replace(group, &keys, reset).await
     }
 
+    /// Replaces the state that has the state epoch of `kept` by `kept`, for the partition's leader.
+    /// Returns it with its new state epoch. After an error it may have only the start offset.
+    pub(super) async fn rewind(
+        &self,
+        group: &str,
+        key: PartitionKey,
+        leader_epoch: LeaderEpoch,
+        kept: Stored,
+    ) -> Result<Stored, StateError> {
+        let start_offset = kept.start_offset.ok_or_else(unexpected)?;
+        let reset = Operation::Reset {
+            state_epoch: Some(kept.state_epoch),
+            start_offset,
+        };
+        self.run_one(group, key, reset).await?;
+        let reset = self.read(group, key, leader_epoch).await?;
+        if kept.batches.is_empty() || reset.start_offset != kept.start_offset {
+            return Ok(reset);
+        }
+        let update = Update {
+            state_epoch: reset.state_epoch,
+            leader_epoch: leader_epoch.0,
+            start_offset,
+            batches: kept.batches,
+        };
+        self.write(group, key, update).await?;
+        self.read(group, key, leader_epoch).await
+    }
+
     /// Removes the states that exist.
     pub async fn delete(&self, group: &str, partitions: &[PartitionKey]) -> Vec<Result<(), StateError>> {
         let deleted = (self.replace(group, partitions, |_, state_epoch| Operation::Delete { state_epoch })).await;

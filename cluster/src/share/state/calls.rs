@@ -72,6 +72,24 @@ pub struct Stored {
     pub batches: Vec<StateBatch>,
 }
 
+impl Stored {
+    /// The state without what it says of the offsets from `end` on; `None` if it says nothing of them.
+    #[must_use]
+    pub fn truncated(&self, end: i64) -> Option<Self> {
+        let reaches_end = self.batches.last().is_some_and(|batch| batch.last_offset >= end);
+        let below = self.batches.iter().filter(|batch| batch.first_offset < end);
+        let shortened = below.map(|batch| StateBatch {
+            last_offset: batch.last_offset.min(end - 1),
+            ..*batch
+        });
+        (reaches_end || self.start_offset > Some(end)).then(|| Self {
+            state_epoch: self.state_epoch,
+            start_offset: self.start_offset.min(Some(end)),
+            batches: shortened.collect(),
+        })
+    }
+}
+
 /// What has changed in a share partition since its leader's last write.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Update {
@@ -90,7 +108,7 @@ pub struct Update {
 pub struct Summary {
     /// As in [`Stored`].
     pub state_epoch: i32,
-    /// Epoch of the latest leader that has read the state; -1 before the first.
+    /// Epoch of the latest leader that has read the state, or under which it was reset; else -1.
     pub leader_epoch: i32,
     /// As in [`Stored`].
     pub start_offset: Option<i64>,

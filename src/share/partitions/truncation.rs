@@ -1,0 +1,43 @@
+//! Checks a stored state against the log, as a consumer checks its position (KIP-320).
+//!
+//! A state names the last leader epoch in which it was used, and so describes only records of that
+//! epoch and earlier ones. If it reaches beyond their end, the log has lost records, and the group
+//! would skip the new records that take their offsets.
+
+use millrace_cluster::share::state::{StateError, Stored};
+use millrace_engine::LeaderEpoch;
+
+use super::{SharePartitions, instance::Instance};
+use crate::replication::services::Platform;
+
+/// Reads the stored state and fences earlier leaders. What it says of lost records is removed first.
+pub(super) async fn read_checked<P: Platform>(
+    shares: &SharePartitions<P>,
+    of: &Instance<P>,
+) -> Result<Stored, StateError> {
+    let (store, group, key) = (&shares.store, &*of.group, of.slot.key);
+    let summary = store.summaries(group, &[key]).await.pop().transpose()?.flatten();
+    let Some(summary) = summary.filter(|summary| (0..of.epoch.0).contains(&summary.leader_epoch)) else {
+        return store.read(group, key, of.epoch).await;
+    };
+    let last_used = LeaderEpoch(summary.leader_epoch);
+    let (_, end) = (of.slot.partition).with_state(|log| log.epochs.common_end(last_used, log.log_end()));
+    // Another state epoch means that an operator has just reset the state.
+    let truncated = |stored: &Stored| (stored.truncated(end.0)).filter(|_| stored.state_epoch == summary.state_epoch);
+    // A read in this leader's epoch overwrites `last_used`, which the next leader needs if this one dies.
+    let mut stored = store.read(group, key, last_used).await?;
+    if truncated(&stored).is_none() {
+        // The previous leader can write until this read has fenced it.
+        stored = store.read(group, key, of.epoch).await?;
+    }
+    let Some(kept) = truncated(&stored) else {
+        return Ok(stored);
+    };
+    // A replica that follows by now may have truncated its log for another reason.
+    of.check_alive().map_err(|_| StateError::FencedLeaderEpoch)?;
+    tracing::warn!(
+        ?group, partition = %key, offset = %end,
+        "a share group has gone beyond the records that the log has kept: it gets the records from this offset on"
+    );
+    store.rewind(group, key, of.epoch, kept).await
+}
