@@ -196,6 +196,20 @@ fn pending_offsets_are_refused_when_their_memory_is_taken_and_an_abort_frees_it(
 }
 
 #[test]
+fn a_transaction_replaces_committed_offsets_in_memory_that_a_failover_has_overfilled() {
+    let mut story = Story::loaded(&[]);
+    story.write(None, "g", 0, at(1));
+    let has_room = |story: &Story, producer_id, partition| {
+        (story.groups).check_room_to_pend(None, "g", producer_id, &[("t".into(), partition, at(2))])
+    };
+    story.groups.sibling().set_memory_max(GroupMemory::default());
+    assert_eq!(has_room(&story, 7, 0), Ok(()));
+    assert_eq!(has_room(&story, 7, 1), Err(GroupError::NoRoomForOffsets));
+    story.write(Some(7), "g", 0, at(2));
+    assert_eq!(has_room(&story, 8, 0), Err(GroupError::NoRoomForOffsets));
+}
+
+#[test]
 fn a_producer_that_names_a_member_commits_only_in_its_generation() {
     let mut groups = empty();
     let caller = |member_id, instance_id, generation| Caller {

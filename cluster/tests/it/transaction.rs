@@ -1,5 +1,7 @@
 //! The transaction coordinator, driven as a broker would, with a log that can be loaded again.
 
+mod eviction;
+
 use bytes::Bytes;
 use millrace_cluster::transaction::{
     Coordinator, Filter, IdPattern, PARTITIONS_MAX, Partitions, Producer, Request, Step, TransactionConfig,

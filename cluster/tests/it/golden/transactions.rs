@@ -79,6 +79,19 @@ fn transaction_1() {
 }
 
 #[test]
+fn evictions_9() {
+    let evicted_ms = 1_700_000_000_999;
+    let written = vec![
+        ("key".to_owned(), records::key(records::EVICTIONS_ID).to_vec()),
+        ("value".to_owned(), records::evictions_value(evicted_ms).to_vec()),
+    ];
+    let samples = stored("evictions-9", || written.clone());
+    assert_eq!(written, samples);
+    let (id, state) = records::decode(&samples[0].1, Some(&samples[1].1)).expect("a record");
+    assert_eq!((id, state.map(|state| state.updated_ms)), ("", Some(evicted_ms)));
+}
+
+#[test]
 fn enlist_3() {
     let enlist = |adds| Enlist {
         transactional_id: "billing-1".into(),
