@@ -1,5 +1,6 @@
 """docs/migration.md: a topic moves from Apache Kafka to a broker of this checkout."""
 
+import json
 import os
 import re
 import subprocess
@@ -20,12 +21,14 @@ COUNT = 500
 # Timestamp of the first record, ms: recent, or retention would delete records while they are
 # copied.
 START = int(time.time() * 1000) - 3_600_000
+GUIDE = (ROOT / "docs/migration.md").read_text()
+ACLS = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
 
 
 @pytest.fixture
 def kafka(tmp_path):
     """The address of an Apache Kafka of one node."""
-    with apache_kafka(tmp_path) as address:
+    with apache_kafka(tmp_path, ACLS) as address:
         yield address
 
 
@@ -61,7 +64,7 @@ def copied(bootstrap, count):
 
 def mirror(folder, source, target):
     """Starts the connector with the files that the guide shows."""
-    worker, connector = re.findall(r"```properties\n(.*?)```", (ROOT / "docs/migration.md").read_text(), re.DOTALL)
+    worker, connector = re.findall(r"```properties\n(.*?)```", GUIDE, re.DOTALL)
     folder.mkdir()
     (folder / "worker").write_text(worker.replace("millrace:9092", target).replace("=mirror.offsets", f"={folder}/offsets")
                                    + "listeners=http://127.0.0.1:0\noffset.flush.interval.ms=500\n")
@@ -71,11 +74,27 @@ def mirror(folder, source, target):
                                 stdout=log, stderr=log)
 
 
+def has_caught_up(folder, source, target):
+    """Runs the guide's comparison of the two clusters."""
+    (script,) = [block for block in re.findall(r"```sh\n(.*?)```", GUIDE, re.DOTALL) if "diff" in block]
+    script = f'millrace() {{ "{BINARY}" "$@"; }}\n' + script.replace("millrace:9092", target).replace("kafka:9092", source)
+    done = subprocess.run(["sh", "-c", script], cwd=folder, env=clean_environment(), capture_output=True, text=True)
+    assert done.stderr == ""
+    return done.returncode == 0
+
+
+def acl(bootstrap, *arguments):
+    command = [BINARY, "acl", *arguments, "--output", "json", "--bootstrap", bootstrap]
+    return json.loads(subprocess.run(command, check=True, capture_output=True, env=clean_environment()).stdout)
+
+
 def test_a_topic_moves_from_kafka(kafka, make_broker, tmp_path):
     admin = AdminClient({"bootstrap.servers": kafka})
     admin.create_topics([NewTopic("orders", 3, 1)])["orders"].result(60)
     partitions = produce(kafka, 0, COUNT)
-    broker = make_broker()
+    acl(kafka, "add", "--user", "*", "--topic", "orders", "--operation", "read")
+    acl(kafka, "add", "--user", "guest", "--topic", "ord*", "--operation", "read", "--deny")
+    broker = make_broker(settings=ACLS)
     connector = mirror(tmp_path / "to", kafka, broker.bootstrap)
     try:
         assert len(copied(broker.bootstrap, COUNT)) == COUNT
@@ -87,6 +106,10 @@ def test_a_topic_moves_from_kafka(kafka, make_broker, tmp_path):
     finally:
         connector.kill()
         connector.wait(30)
+    assert acl(broker.bootstrap, "list") == [], "the permission is not copied without the denial"
+    assert has_caught_up(tmp_path, kafka, broker.bootstrap)
+    produce(kafka, 2 * COUNT, 2 * COUNT + 1)
+    assert not has_caught_up(tmp_path, kafka, broker.bootstrap)
     # A group goes on by time: from the record with that timestamp.
     at = datetime.fromtimestamp((START + 500) / 1000, UTC).isoformat(timespec="milliseconds")
     seek = ["group", "seek", "billing", "--topic", "orders", "--to", at, "--bootstrap", broker.bootstrap]
@@ -125,3 +148,4 @@ def test_large_records_are_copied_and_aborted_ones_are_not(kafka, make_broker, t
         connector.wait(30)
     assert [len(value) for value in found] == [len(value) for value in committed]
     assert found == committed
+    assert has_caught_up(tmp_path, kafka, broker.bootstrap)
