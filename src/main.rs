@@ -18,8 +18,9 @@ use millrace::{
     cli::{
         command_line::{
             BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, acl::Acl, cert::Cert, chosen_cluster, cluster::Cluster,
-            config::Config, consume::Consume, core::Core, group::Group, name_and_value, produce::Produce,
-            profile::Profile, quota::Quota, support_bundle::SupportBundle, topic::Topic, txn::Txn, user::User,
+            cluster_wait::Wait, config::Config, consume::Consume, core::Core, group::Group, name_and_value,
+            produce::Produce, profile::Profile, quota::Quota, support_bundle::SupportBundle, topic::Topic, txn::Txn,
+            user::User,
         },
         exposure,
         offline::{Log, Stored},
@@ -116,7 +117,7 @@ enum Command {
     Config(Config),
     /// Manages the nodes of a cluster and their certificates.
     #[command(subcommand)]
-    Cluster(Cluster),
+    Cluster(ClusterCommand),
     /// Shows which core has which partitions, and moves partitions between cores.
     #[command(subcommand)]
     Core(Core),
@@ -149,6 +150,16 @@ enum Command {
         #[arg(long, value_enum, default_value_t)]
         output: Output,
     },
+}
+
+// `Cluster` is public and exhaustive, so a new variant there would break other crates.
+#[derive(Subcommand)]
+enum ClusterCommand {
+    #[command(flatten)]
+    Manage(Cluster),
+    /// Waits until the metadata quorum has a leader, all nodes are up, and all replicas are in sync,
+    /// for example between the steps of a rolling restart. The exit code is 3 if the time runs out.
+    Wait(Wait),
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -312,7 +323,11 @@ fn main() -> ExitCode {
         },
         Command::Quota(quota) => finish(quota.run()),
         Command::Config(config) => finish(config.run()),
-        Command::Cluster(cluster) => match cluster.run() {
+        Command::Cluster(ClusterCommand::Wait(wait)) => match wait.run() {
+            Ok((text, exit_code)) => print(&text, ExitCode::from(exit_code)),
+            Err(error) => fail(error),
+        },
+        Command::Cluster(ClusterCommand::Manage(cluster)) => match cluster.run() {
             Ok((text, exit_code)) => print(&text, ExitCode::from(exit_code)),
             Err(error) => fail(error),
         },

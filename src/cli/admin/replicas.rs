@@ -1,6 +1,8 @@
 //! Moves replicas between nodes: those of one partition, some to even out the load, or all of a
 //! node.
 
+pub(crate) mod in_sync;
+
 use std::{
     collections::{BTreeMap, HashMap},
     thread,

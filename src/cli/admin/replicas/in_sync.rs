@@ -1,0 +1,71 @@
+//! Whether a cluster is in sync, so that a node can be stopped.
+
+use thiserror::Error;
+
+use super::ids;
+use crate::{
+    address,
+    cli::admin::snapshot::{Snapshot, listed, names},
+    client::{ClientError, Connection, Target},
+};
+
+/// Why a cluster is not known to be in sync.
+#[derive(Debug, Error)]
+pub(crate) enum NotInSync {
+    #[error(transparent)]
+    Connect(ClientError),
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error("node {node} cannot be asked: {source}")]
+    Node { node: i32, source: ClientError },
+    #[error("the metadata quorum has no leader")]
+    NoQuorum,
+    #[error("these nodes are down: {}", ids(.0))]
+    Down(Vec<i32>),
+    #[error("these partitions are offline or under-replicated: {}", listed(.0))]
+    Partitions(Vec<String>),
+}
+
+impl NotInSync {
+    /// Whether waiting cannot help, because an address or the login is wrong.
+    pub(crate) fn is_permanent(&self) -> bool {
+        matches!(
+            self,
+            Self::Connect(ClientError::Address { .. } | ClientError::Refused(_))
+        )
+    }
+}
+
+/// Succeeds if every node reports that the quorum has a leader, all nodes are up, and all replicas
+/// are in sync. One node is not enough: its metadata may be from before another node stopped.
+pub(crate) fn check(target: &Target) -> Result<(), NotInSync> {
+    let snapshot = check_view(&mut Connection::to_any(target).map_err(NotInSync::Connect)?)?;
+    for broker in &snapshot.metadata.brokers {
+        let node = broker.node_id;
+        let address = address::join(&broker.host, u16::try_from(broker.port).unwrap_or_default());
+        let connection = Connection::open(&address, &target.security);
+        check_view(&mut connection.map_err(|source| NotInSync::Node { node, source })?)?;
+    }
+    Ok(())
+}
+
+/// Checks the cluster as one node sees it.
+fn check_view(client: &mut Connection) -> Result<Snapshot, NotInSync> {
+    let snapshot = Snapshot::take(client)?;
+    if snapshot.quorum.leader < 0 {
+        return Err(NotInSync::NoQuorum);
+    }
+    let places = snapshot.places(client)?;
+    let down: Vec<i32> = places.iter().filter(|p| !p.active).map(|p| p.node.0).collect();
+    if !down.is_empty() {
+        return Err(NotInSync::Down(down));
+    }
+    let behind = names(snapshot.partitions().filter(|(_, p)| {
+        let is_in_sync = |node| p.isr_nodes.contains(node) && !p.offline_replicas.contains(node);
+        p.leader_id < 0 || !p.replica_nodes.iter().all(is_in_sync)
+    }));
+    match behind.is_empty() {
+        true => Ok(snapshot),
+        false => Err(NotInSync::Partitions(behind)),
+    }
+}
