@@ -9,6 +9,7 @@ mod group_transactions;
 mod images;
 mod patterns;
 mod quorum;
+mod removed_leader;
 mod replica;
 mod share_partition;
 mod share_state;

@@ -303,9 +303,8 @@ fn a_new_group_gets_the_records_that_arrive_while_its_first_fetch_waits_for_the_
     assert_eq!(script.fetch(node, 2_000), Some(Offset(0)));
 }
 
-/// The limit in docs/groups.md: only its lease stops a leader that has not learnt of its removal.
 #[test]
-fn a_removed_leader_confirms_nothing_and_delivers_nothing_after_its_lease() {
+fn a_leader_that_has_not_learnt_of_its_removal_delivers_nothing_that_its_successor_has_confirmed() {
     let mut script = Script::new(1);
     let (stale, third) = (script.stale, script.third);
     script.set_leader(state_log(0), Some(third));
@@ -323,10 +322,12 @@ fn a_removed_leader_confirms_nothing_and_delivers_nothing_after_its_lease() {
     let record = reassign::alter(&script.stage.world.cluster.image(), &removal).expect("it is valid");
     script.apply(record.into_iter().collect());
     script.wait(20);
+    assert_eq!(script.partition(key(0)).leader, Some(NodeId(third as i32)));
+    assert_eq!(script.fetch(third, 200), None, "the old leader still has its lease");
+    script.wait(2 * SESSION_MS);
+    assert_eq!(script.partition(key(0)).replicas, removal.replicas.expect("given"));
     assert_eq!(script.fetch(third, 1_000), Some(Offset(0)));
     assert!(script.accept(third, Offset(0)));
-    assert_eq!(script.fetch(stale, 0), Some(Offset(0)));
-    script.wait(SESSION_MS);
     assert_eq!(script.fetch(stale, 0), None);
     assert!(!script.accept(stale, Offset(0)));
 }
