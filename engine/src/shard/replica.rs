@@ -28,7 +28,7 @@ use crate::{
 
 /// Payloads from segments are copied below this length, bytes.
 const COPIED_MAX: usize = 64 << 10;
-/// How long a truncation must fail to read the batches before it until they count as lost.
+/// How long a truncation must fail to read the batches before it until the partition goes offline.
 const UNREADABLE_PATIENCE: Duration = Duration::from_secs(60);
 
 impl<H: Host> Shard<H> {
@@ -233,7 +233,8 @@ impl<H: Host> Shard<H> {
 
     /// As [`truncated_segment`](Self::truncated_segment), for a damaged one. It ends with the last sound
     /// header before `to`: behind that, truncated batches cannot be told from others. If a read error
-    /// may be hiding later ones, this fails until it has done so for [`UNREADABLE_PATIENCE`].
+    /// may be hiding later ones, this fails: they may be the last sound copy. After
+    /// [`UNREADABLE_PATIENCE`] the partition goes offline, to be rebuilt from a leader that has them.
     async fn truncated_behind_damage(
         &self,
         partition: &Partition,
@@ -264,8 +265,14 @@ impl<H: Host> Shard<H> {
             let first = earlier.map_or(now, |(first, _)| first);
             if began < first + UNREADABLE_PATIENCE {
                 partition.unreadable_during.set(Some((first, now)));
-                return Err(error);
+            } else {
+                tracing::error!(
+                    partition = %partition.key, %to, %error,
+                    "the batches before a truncation stay unreadable: the partition is offline; check the disk"
+                );
+                partition.take_offline(&error.to_string());
             }
+            return Err(error);
         }
         // The newest record may be in a hole, and retention must not delete it early.
         if lacks_header && meta.max_timestamp > kept.max_timestamp {

@@ -117,16 +117,20 @@ fn a_passing_read_error_cuts_nothing_off() {
 }
 
 #[test]
-fn a_lasting_read_error_is_cut_off_after_a_minute_and_repaired() {
+fn a_lasting_read_error_takes_the_replica_offline_after_a_minute_and_cuts_nothing_off() {
     with_diverged(async |host, logs, path, headers| {
         let log = &logs[0];
         host.spoil_block(path, headers[3]);
-        for _ in 0..3 {
+        for _ in 0..4 {
+            log.partition.check_healthy().expect("online");
             log.shard.truncate(&log.partition, TO).await.expect_err("unreadable");
             host.sleep(Duration::from_secs(25)).await;
         }
-        truncate(log).await;
-        assert_is_repaired(logs).await;
+        log.partition.check_healthy().expect_err("offline");
+        // The error passes after all, and the leader's repair gets the batches.
+        host.mend_blocks();
+        let sound = log.shard.sound_batches(&log.partition, Offset(0)..TO, u64::MAX).await;
+        assert_eq!(sound.batches.len(), 4);
     });
 }
 
