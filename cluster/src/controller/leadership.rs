@@ -6,7 +6,7 @@
 //! can. What a replica holds it holds durably, so that a crash takes nothing from it; topics with a
 //! higher `flush.messages` are an exception after a loss of power ([`doubt`](super::failed_replicas::doubt)).
 
-use crate::metadata::{CLUSTER_WIDE_LEVEL, ConfigResource, Image, NodeId, PartitionImage, TopicImage};
+use crate::metadata::{ConfigResource, Image, NodeId, PartitionImage, RECOVERY_LEVEL, TopicImage};
 
 /// Kafka's name of the setting that says how small an ISR may be.
 pub const MIN_INSYNC: &str = "min.insync.replicas";
@@ -160,7 +160,7 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
     pub fn complete_reassignment(&mut self) {
         let p = &self.next;
         // Leaders of older builds send no confirmation.
-        if self.image.feature_level <= CLUSTER_WIDE_LEVEL || !p.removing.iter().any(|n| p.isr.contains(n)) {
+        if self.image.feature_level < RECOVERY_LEVEL || !p.removing.iter().any(|n| p.isr.contains(n)) {
             return self.end_reassignment();
         }
         if p.leader.is_some_and(|n| p.removing.contains(&n))
