@@ -105,7 +105,19 @@ impl RecordWalk {
     ///
     /// # Errors
     /// [`BatchError::Invalid`] at the first malformed record.
-    pub fn push(&mut self, mut bytes: &[u8], visit: &mut impl FnMut(i32, i64)) -> Result<(), BatchError> {
+    pub fn push(&mut self, bytes: &[u8], visit: &mut impl FnMut(i32, i64)) -> Result<(), BatchError> {
+        self.push_with_keys(bytes, &mut |offset, timestamp, _| visit(offset, timestamp))
+    }
+
+    /// As [`push`](Self::push), but `visit` is also told whether the record has a key.
+    ///
+    /// # Errors
+    /// [`BatchError::Invalid`] at the first malformed record.
+    pub fn push_with_keys(
+        &mut self,
+        mut bytes: &[u8],
+        visit: &mut impl FnMut(i32, i64, bool),
+    ) -> Result<(), BatchError> {
         loop {
             let skipped = self.skip.min(bytes.len());
             self.skip -= skipped;
@@ -168,7 +180,7 @@ impl RecordWalk {
     }
 
     /// Takes a field's number.
-    fn take(&mut self, number: i64, visit: &mut impl FnMut(i32, i64)) -> Result<(), BatchError> {
+    fn take(&mut self, number: i64, visit: &mut impl FnMut(i32, i64, bool)) -> Result<(), BatchError> {
         self.field = match self.field {
             Field::Length => {
                 self.left = usize::try_from(number).map_err(|_| invalid("a record's length is negative"))?;
@@ -188,10 +200,10 @@ impl RecordWalk {
                     None if number == i64::from(self.records) => self.records,
                     None => return Err(invalid("record offsets are not consecutive")),
                 };
-                visit(self.offset_delta, self.timestamp);
                 Field::KeyLength
             }
             Field::KeyLength => {
+                visit(self.offset_delta, self.timestamp, number != -1);
                 if number == -1 {
                     self.first_without_key.get_or_insert(self.offset_delta);
                 }

@@ -33,8 +33,9 @@ pub(in crate::kafka) const TURN: usize = 256 << 10;
 const REPACKED_HERE: usize = 64 << 10;
 /// The same for gzip and the high levels of others, which take up to a hundred times as long.
 const REPACKED_HERE_SLOWLY: usize = 4 << 10;
-/// Most records that one error response names.
-const NAMED_MAX: usize = 100;
+/// Most invalid records of a batch that are named: librdkafka's default `batch.num.messages`. Clients
+/// report the records that are not named as valid.
+pub(in crate::kafka) const NAMED_MAX: usize = 10_000;
 /// Largest batch for a partition with followers, bytes. It must fit one frame between nodes, also
 /// after the cleaner has compressed it less well.
 const REPLICATED_MAX: usize = FRAME_MAX - (16 << 20);
@@ -102,20 +103,17 @@ pub async fn batch(
     now: i64,
 ) -> Result<(BatchInfo, Bytes), Refused> {
     check_header(&info, &batch, topic)?;
-    let mut late = OutOfRange::new(topic, now);
-    let needs_keys = topic.cleanup_policy.contains(&CleanupPolicy::Compact);
-    let mut without_key = None;
+    let mut invalid = InvalidRecords::new(topic, now);
     let (times, unpacked) = if info.compression() == 0 {
         let times = info.times();
-        if needs_keys || late.is_among(times) {
+        if invalid.may_be_among(times) {
             let mut walk = RecordWalk::new(&info);
             for (n, piece) in batch[BATCH_HEADER_LEN..].chunks(TURN).enumerate() {
                 if n > 0 {
                     service.context.host.yield_now().await;
                 }
-                walk.push(piece, &mut |index, timestamp| late.note(index, timestamp))?;
+                walk.push_with_keys(piece, &mut |index, time, has_key| invalid.note(index, time, has_key))?;
             }
-            without_key = walk.first_without_key();
             walk.finish()?;
         }
         (times, batch.len() - BATCH_HEADER_LEN)
@@ -125,20 +123,10 @@ pub async fn batch(
             decompressed_max(&service.context, topic),
         );
         let mut unpacker = service.unpacking.take(info.compression(), &packed, limit).await;
-        let (walk, unpacked) = open(&service.context, topic, &mut unpacker, &info, &batch, &mut late).await?;
-        without_key = walk.first_without_key();
+        let (walk, unpacked) = open(&service.context, topic, &mut unpacker, &info, &batch, &mut invalid).await?;
         (walk.finish()?, unpacked)
     };
-    late.refuse()?;
-    if let (true, Some(index)) = (needs_keys, without_key) {
-        return Err(Refused {
-            failure: Failure::new(
-                ResponseError::InvalidRecord,
-                "a compacted topic takes no records without a key",
-            ),
-            records: vec![(index, "it has no key".to_owned())],
-        });
-    }
+    invalid.refuse()?;
     let batch = match codec(topic).filter(|(codec, _)| *codec != info.compression()) {
         Some(to) => repack(service, info.compression(), batch, to, unpacked, topic).await?,
         None => batch,
@@ -206,16 +194,27 @@ pub(crate) fn fits_followers(len: usize, replicas: usize) -> Result<(), Failure>
     ))
 }
 
-/// Records with timestamps that the topic does not allow.
-struct OutOfRange {
+/// Why a topic does not allow a record.
+#[derive(Clone, Copy)]
+enum Flaw {
+    NoKey,
+    Timestamp(i64),
+}
+
+/// The records of a batch that the topic does not allow.
+struct InvalidRecords {
+    needs_keys: bool,
     now: i64,
     /// What the topic allows, ms. Every record of a compressed batch is compared with it.
     before_max_ms: i64,
     after_max_ms: i64,
-    named: Vec<(i32, i64)>,
+    /// In the order of the batch, which librdkafka relies on.
+    named: Vec<(i32, Flaw)>,
+    count: usize,
+    has_bad_timestamp: bool,
 }
 
-impl OutOfRange {
+impl InvalidRecords {
     fn new(topic: &TopicSettings, now: i64) -> Self {
         // The broker's time, which replaces the records', is always allowed.
         let max_ms = |max: Duration| match sets_append_time(topic) {
@@ -223,10 +222,13 @@ impl OutOfRange {
             false => i64::try_from(max.as_millis()).unwrap_or(i64::MAX),
         };
         Self {
+            needs_keys: topic.cleanup_policy.contains(&CleanupPolicy::Compact),
             now,
             before_max_ms: max_ms(topic.message_timestamp_before_max),
             after_max_ms: max_ms(topic.message_timestamp_after_max),
             named: Vec::new(),
+            count: 0,
+            has_bad_timestamp: false,
         }
     }
 
@@ -236,31 +238,52 @@ impl OutOfRange {
                 || timestamp.saturating_sub(self.now) > self.after_max_ms)
     }
 
-    /// Whether any record is out of range, given the smallest and largest timestamp.
-    fn is_among(&self, times: Times) -> bool {
-        (times.min != i64::MAX && self.is_out(times.min)) || self.is_out(times.max)
+    /// Whether a batch with this smallest and largest timestamp may have an invalid record.
+    fn may_be_among(&self, times: Times) -> bool {
+        self.needs_keys || (times.min != i64::MAX && self.is_out(times.min)) || self.is_out(times.max)
     }
 
-    fn note(&mut self, index: i32, timestamp: i64) {
-        if self.named.len() < NAMED_MAX && self.is_out(timestamp) {
-            self.named.push((index, timestamp));
+    fn note(&mut self, index: i32, timestamp: i64, has_key: bool) {
+        let flaw = if self.needs_keys && !has_key {
+            Flaw::NoKey
+        } else if self.is_out(timestamp) {
+            self.has_bad_timestamp = true;
+            Flaw::Timestamp(timestamp)
+        } else {
+            return;
+        };
+        self.count += 1;
+        if self.named.len() < NAMED_MAX {
+            self.named.push((index, flaw));
         }
     }
 
     fn refuse(self) -> Result<(), Refused> {
-        if self.named.is_empty() {
+        if self.count == 0 {
             return Ok(());
         }
-        let now = self.now;
-        let of_one = |time: i64| format!("timestamp {time} is outside the range that the topic allows around {now}");
-        Err(Refused {
-            failure: Failure::new(
+        // As in Kafka, one bad timestamp decides the error of the whole batch.
+        let (error, reason) = match self.has_bad_timestamp {
+            true => (
                 ResponseError::InvalidTimestamp,
                 "One or more records have been rejected due to invalid timestamp",
             ),
-            records: (self.named.into_iter())
-                .map(|(index, time)| (index, of_one(time)))
-                .collect(),
+            false => (
+                ResponseError::InvalidRecord,
+                "a compacted topic takes no records without a key",
+            ),
+        };
+        let now = self.now;
+        let explain = |(index, flaw)| match flaw {
+            Flaw::NoKey => (index, "a record of a compacted topic needs a key".to_owned()),
+            Flaw::Timestamp(time) => (
+                index,
+                format!("timestamp {time} is outside the range that the topic allows around {now}"),
+            ),
+        };
+        Err(Refused {
+            failure: Failure::new(error, format!("{reason} (invalid records: {})", self.count)),
+            records: self.named.into_iter().map(explain).collect(),
         })
     }
 }
@@ -282,7 +305,7 @@ async fn open(
     unpacker: &mut Unpacker,
     info: &BatchInfo,
     batch: &Bytes,
-    late: &mut OutOfRange,
+    invalid: &mut InvalidRecords,
 ) -> Result<(RecordWalk, usize), Refused> {
     let packed = &batch[BATCH_HEADER_LEN..];
     if info.compression() == LZ4 && compression::has_dependent_lz4_blocks(packed) {
@@ -298,7 +321,7 @@ async fn open(
     while let Some(piece) = pieces.next_piece().map_err(unpack_failure)? {
         bytes += piece.len();
         turn += piece.len();
-        walk.push(piece, &mut |index, timestamp| late.note(index, timestamp))
+        walk.push_with_keys(piece, &mut |index, time, has_key| invalid.note(index, time, has_key))
             .map_err(|error| Refused {
                 records: vec![(walk.records(), error.to_string())],
                 failure: error.into(),

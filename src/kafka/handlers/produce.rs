@@ -43,6 +43,10 @@ use crate::{
     shard::{topics::is_internal, view::View},
 };
 
+/// Invalid records that are named for each batch, even after a response has named
+/// [`check::NAMED_MAX`] in all. An error is many times the size of a small record.
+const NAMED_MIN: usize = 100;
+
 /// Response to a request.
 pub enum Outcome {
     /// A response.
@@ -107,6 +111,7 @@ pub async fn prepare(
     let mut appends = Vec::new();
     let mut responses = Vec::with_capacity(request.topic_data.len());
     let mut places = Vec::new();
+    let mut named_left = check::NAMED_MAX;
     for topic in request.topic_data {
         let found = find(&view, &topic.name, topic.topic_id, version >= 13);
         let found = found.map(|topic| (topic, service.context.topic_settings(topic)));
@@ -141,11 +146,13 @@ pub async fn prepare(
                     let named = refused
                         .records
                         .into_iter()
+                        .take(named_left.max(NAMED_MIN))
                         .map(|(index, message)| BatchIndexAndErrorMessage {
                             batch_index: index,
                             batch_index_error_message: Some(ByteString::from(message)),
                         });
                     response.record_errors = named.collect();
+                    named_left = named_left.saturating_sub(response.record_errors.len());
                     fail(&mut response, refused.failure);
                 }
             }
