@@ -195,6 +195,19 @@ def test_locks_and_bytes_limit_what_is_acquired(broker, make_queue):
         assert waiting.result() == [(120, 159, 1)]
 
 
+@pytest.mark.parametrize("max_bytes", [0, -1])
+def test_a_fetch_of_no_bytes_waits_and_acknowledges_but_acquires_nothing(queue, max_bytes):
+    queue.add(2)
+    worker = queue.worker()
+    assert worker.take(count=1, exact=True) == [(0, 0, 1)]
+    began = time.monotonic()
+    assert worker.take(MaxBytes=max_bytes, **BRIEFLY) == []
+    assert time.monotonic() - began > 0.09
+    assert worker.fetch((0, 0, ACCEPT), MaxBytes=max_bytes, wait_ms=120_000) == OK
+    assert (worker.acquired(), queue.start_offset()) == ([], 1)
+    assert worker.take() == [(1, 1, 1)]
+
+
 def test_a_new_group_begins_where_its_settings_say(broker, make_queue, queue):
     write(broker, queue.topic, versions(10), **{"compression.type": "gzip"})
     for reset, first in [("latest", 10), ("by_duration:PT1H", 0), ("by_duration:PT0S", 10)]:

@@ -3,7 +3,8 @@
 //!
 //! A request with acknowledgements does not wait for records, so that it confirms them at once.
 //! `MinBytes` and `BatchSize` are ignored: the first record ends the wait, and neighbouring records
-//! with the same delivery count are one range.
+//! with the same delivery count are one range. The first batch may exceed `MaxBytes`, but as in
+//! Kafka a request with a `MaxBytes` of 0 or less acquires nothing.
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
@@ -118,6 +119,7 @@ async fn serve(
             Duration::ZERO
         },
     };
+    let has_no_room = request.max_bytes <= 0;
     drop(request);
 
     let mut outcomes: BTreeMap<_, _> = named.into_iter().map(|key| (key, Outcome::default())).collect();
@@ -130,6 +132,9 @@ async fn serve(
     let mut permit = service.answers.nothing();
     if epoch == CLOSING {
         share::release(service, Arc::clone(&id.group), session.holder).await;
+    } else if fetch.max_records > 0 && has_no_room {
+        // Clients repeat an empty fetch at once.
+        future::or(service.context.sleep(fetch.wait), peer.hangup.wait()).await;
     } else if fetch.max_records > 0 && deferred_ms.is_none() && !session.partitions.is_empty() {
         for key in &*session.partitions {
             match refused.failure(*key) {
