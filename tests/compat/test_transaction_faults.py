@@ -124,10 +124,7 @@ def test_a_new_coordinator_aborts_at_the_timeout(make_cluster):
 
 class Transactions:
     """librdkafka writes the number of each transaction to every partition, and aborts some. A
-    consumer reads meanwhile.
-
-    It sends no offsets: `send_offsets_to_transaction` hangs in librdkafka itself once the group's
-    coordinator has left the metadata (confluentinc/librdkafka#5511)."""
+    consumer reads meanwhile."""
 
     def __init__(self, cluster, topic):
         self.bootstrap, self.topic = cluster.bootstrap, topic

@@ -25,6 +25,9 @@ use crate::kafka::{
 /// Bytes of subscribed topic names in one response. A copy of a short name takes many times what the
 /// memory of groups counts for it.
 const SUBSCRIPTION_BYTES_MAX: usize = 64 << 20;
+/// Round trips that must fit in librdkafka's heartbeat interval, which is also its timeout. The rest
+/// is for jitter and the coordinator's flush.
+const ROUND_TRIPS_PER_INTERVAL: u32 = 3;
 
 /// Adds to a heartbeat who has sent it, and hands it to the coordinator.
 pub(in crate::kafka) async fn heartbeat(
@@ -37,13 +40,33 @@ pub(in crate::kafka) async fn heartbeat(
     heartbeat.client_host = format!("/{}", peer.address.ip());
     let user = peer.access.principal();
     let may_describe = peer.access.may_describe_topics(&service.clients.authorizer);
+    let interval_min_ms = interval_min_ms(service, peer, &heartbeat);
     let result = service.router.call(service, 0, move |service| async move {
         (service.node.coordinator().groups)
             .member_heartbeat(&service.replication, &user, &may_describe, heartbeat)
             .await
     });
     let result = result.await.map_err(Failure::coordinator_stopping)?;
-    result.map_err(of_heartbeat)
+    let mut response = result.map_err(of_heartbeat)?;
+    // A member that has left is told 0.
+    if response.interval_ms > 0 {
+        response.interval_ms = response.interval_ms.max(interval_min_ms);
+    }
+    Ok(response)
+}
+
+/// The shortest heartbeat interval that a member's link allows, up to the configured one.
+fn interval_min_ms(service: &Service, peer: &Peer, heartbeat: &Heartbeat) -> i32 {
+    let Some(round_trip) = service.connections.round_trips.borrow().get(&peer.address).copied() else {
+        return 0;
+    };
+    let settings = service.context.group_settings(&heartbeat.group);
+    let configured_ms = match heartbeat.is_share {
+        true => settings.share.heartbeat_interval_ms,
+        false => settings.consumer.heartbeat_interval_ms,
+    };
+    let needed = round_trip * ROUND_TRIPS_PER_INTERVAL;
+    i32::try_from(needed.as_millis()).map_or(configured_ms, |ms| ms.min(configured_ms))
 }
 
 /// Copies topic names: a member must not keep its whole request in memory.

@@ -6,13 +6,14 @@
 //!
 //! [`login`] handles SASL, `pushes` the connection's subscription, [`dispatch`] calls the handler of
 //! every other request, and [`slow_requests`] logs where their time went. `local` begins a
-//! connection over a local socket.
+//! connection over a local socket, and `workarounds` avoids two bugs of librdkafka.
 
 pub mod dispatch;
 pub(crate) mod local;
 pub mod login;
 mod pushes;
 pub mod slow_requests;
+mod workarounds;
 
 use std::{
     cell::{Cell, RefCell},
@@ -43,6 +44,7 @@ use self::{
     login::{Login, Step},
     pushes::Pushes,
     slow_requests::Stages,
+    workarounds::Workarounds,
 };
 pub use super::service::Peer;
 use super::{
@@ -350,6 +352,7 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
     let mut login = Login::new(&service.clients.listeners[peer.listener]);
     let in_flight_max = service.context.settings().max_inflight_requests_per_connection;
     let mut was_answered_here = false;
+    let mut workarounds = Workarounds::new(service, peer.address);
     while !answers.closed.get() {
         if std::mem::replace(&mut was_answered_here, true) && reader.has_more() {
             // A client that does not wait for answers could keep this thread with cheap requests.
@@ -362,7 +365,17 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
             .changed
             .wait(|| (answers.has_room() || answers.closed.get()).then_some(()))
             .await;
-        let Some(length) = reader.next_length().await? else {
+        let next = match workarounds.watch_for_stall() {
+            None => reader.next_length().await,
+            Some(stall) => {
+                let end = async {
+                    stall.await;
+                    Ok(None)
+                };
+                futures_lite::future::or(reader.next_length(), end).await
+            }
+        };
+        let Some(length) = next? else {
             return Ok(());
         };
         if service.context.is_stopping() {
@@ -409,6 +422,7 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
             .decode()
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         stages.receive();
+        workarounds.note(&request.body, peer);
         let below = match request.api {
             ApiKey::Produce => in_flight_max,
             _ => 1,

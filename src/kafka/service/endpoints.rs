@@ -216,22 +216,38 @@ const JUST_LEFT: Duration = Duration::from_millis(120);
 /// It must not stay longer: requests to the dead broker wait in the client until the broker is
 /// dropped (kernel-notes.md#metadata-during-an-election).
 #[derive(Clone, Default, Debug)]
-pub struct Departures(BTreeMap<NodeId, Instant>);
+pub struct Departures {
+    fenced: BTreeMap<NodeId, Instant>,
+    latest: Option<Instant>,
+}
 
 impl Departures {
     /// Follows a change of the metadata.
     pub fn note(&mut self, old: &Image, new: &Image, now: Instant) {
-        self.0
+        self.fenced
             .retain(|id, since| !new.is_active(*id) && now - *since < JUST_LEFT);
         let left = old.active().filter(|id| !new.is_active(*id));
-        self.0.extend(left.map(|id| (id, now)));
+        self.fenced.extend(left.map(|id| (id, now)));
+        let has_left = |before: &Broker| {
+            let after = new.broker(before.registration.node).filter(|after| !after.fenced);
+            after.is_none_or(|after| after.registration.incarnation != before.registration.incarnation)
+        };
+        if self.latest.is_none() || old.brokers().any(|before| !before.fenced && has_left(before)) {
+            self.latest = Some(now);
+        }
+    }
+
+    /// When a broker was last fenced or restarted. This node's own start counts, because it has not
+    /// seen what came before.
+    pub(crate) fn latest(&self) -> Option<Instant> {
+        self.latest
     }
 
     /// Whether clients see a broker: it is alive and not fenced, or was fenced a moment ago.
     #[must_use]
     pub fn tell_of(&self, broker: &Broker, suspects: &BTreeSet<NodeId>, now: Instant) -> bool {
         let id = broker.registration.node;
-        match self.0.get(&id) {
+        match self.fenced.get(&id) {
             Some(since) if broker.fenced => now - *since < JUST_LEFT,
             _ => !broker.fenced && !suspects.contains(&id),
         }
@@ -244,24 +260,25 @@ mod tests {
 
     use super::*;
 
+    fn broker(node: i32, start: u64) -> MetadataRecord {
+        MetadataRecord::Broker(Registration {
+            node: NodeId(node),
+            incarnation: [start as u8; 16],
+            directory: [node as u8; 16],
+            clients: vec![Address {
+                host: "h".into(),
+                port: 9092,
+            }],
+            peers: Vec::new(),
+            rack: None,
+            min_insync: 1,
+            start,
+            levels: (0, 1),
+        })
+    }
+
     #[test]
     fn a_broker_that_has_left_is_told_of_for_a_moment_longer() {
-        let broker = |node: i32, start| {
-            MetadataRecord::Broker(Registration {
-                node: NodeId(node),
-                incarnation: [start as u8; 16],
-                directory: [node as u8; 16],
-                clients: vec![Address {
-                    host: "h".into(),
-                    port: 9092,
-                }],
-                peers: Vec::new(),
-                rack: None,
-                min_insync: 1,
-                start,
-                levels: (0, 1),
-            })
-        };
         let both = Image::default().apply(&[broker(1, 1), broker(2, 1)]);
         let one = both.apply(&[MetadataRecord::Fence { node: NodeId(2) }]);
         let back = one.apply(&[broker(2, 2)]);
@@ -285,6 +302,24 @@ mod tests {
         assert_eq!(told(&back, &departures, &[], now + JUST_LEFT), [1, 2]);
         departures.note(&back, &one, now + JUST_LEFT);
         assert_eq!(told(&one, &departures, &[], now + JUST_LEFT), [1, 2]);
+    }
+
+    #[test]
+    fn the_latest_departure_is_a_start_a_fencing_or_a_restart() {
+        let up = Image::default().apply(&[broker(2, 1)]);
+        let fenced = up.apply(&[MetadataRecord::Fence { node: NodeId(2) }]);
+        let has_left = |old: &Image, new: &Image| {
+            let (mut departures, start) = (Departures::default(), Instant::now());
+            departures.note(&Image::default(), old, start);
+            assert_eq!(departures.latest(), Some(start));
+            departures.note(old, new, start + JUST_LEFT);
+            departures.latest() > Some(start)
+        };
+        assert!(has_left(&up, &fenced));
+        assert!(has_left(&up, &up.apply(&[broker(2, 2)])));
+        assert!(!has_left(&up, &up));
+        assert!(!has_left(&fenced, &fenced));
+        assert!(!has_left(&fenced, &fenced.apply(&[broker(2, 2)])));
     }
 
     #[test]

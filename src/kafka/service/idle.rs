@@ -2,7 +2,9 @@
 //! need their memory and their place among `max.connections`.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
+    collections::{HashMap, HashSet},
+    hash::{BuildHasher, Hash},
     net::SocketAddr,
     rc::{Rc, Weak},
     time::{Duration, Instant},
@@ -31,6 +33,40 @@ const RATE_MIN: u64 = 8 << 10;
 /// Time after which a client that reads nothing is disconnected while unread responses exceed their
 /// memory.
 const READING_PAUSE: Duration = Duration::from_millis(200);
+
+/// Most producers that [`Stalled`] remembers. Others may be disconnected repeatedly.
+const STALLED_MAX: usize = 10_000;
+
+/// The producers that were disconnected since a broker last left, because they seemed to wait for it
+/// (`src/kafka/connection/workarounds.rs`).
+#[derive(Default)]
+pub(crate) struct Stalled {
+    departed: Cell<Option<Instant>>,
+    hashes: RefCell<HashSet<u64>>,
+    /// Limits log lines about them.
+    pub(crate) log_limiter: LogRateLimiter,
+}
+
+impl Stalled {
+    /// Whether to disconnect a silent producer that added offsets to its transaction at `added`. One
+    /// that is only slow must not be disconnected in every transaction, so this is true once for each
+    /// departure.
+    pub(crate) fn claim(&self, producer: impl Hash, added: Instant, departed: Instant) -> bool {
+        if self.departed.replace(Some(departed)) != Some(departed) {
+            self.hashes.take();
+        }
+        // These offsets may have reached the broker before it left, and then the next ones stall.
+        if added < departed {
+            return true;
+        }
+        let mut hashes = self.hashes.borrow_mut();
+        let hash = hashes.hasher().hash_one(producer);
+        match hashes.len() < STALLED_MAX {
+            true => hashes.insert(hash),
+            false => !hashes.contains(&hash),
+        }
+    }
+}
 
 /// Limits for a connection that waits for its client.
 #[derive(Clone, Copy)]
@@ -75,6 +111,10 @@ pub struct Connections {
     closed: LogRateLimiter,
     /// Limits log lines about connections that were closed because of their unread responses.
     crowded: LogRateLimiter,
+    /// The round trip of each open connection that has librdkafka on a slow link.
+    pub(crate) round_trips: RefCell<HashMap<SocketAddr, Duration>>,
+    /// Only the first shard's has producers.
+    pub(crate) stalled: Stalled,
 }
 
 impl Connections {
@@ -220,6 +260,23 @@ mod tests {
         assert_eq!(watched(1_000, None), 1, "there is no limit");
         assert_eq!(watched(9, Some(10)), 1);
         assert_eq!(watched(11, Some(10)), 0);
+    }
+
+    #[test]
+    fn a_producer_is_disconnected_once_for_offsets_that_it_adds_after_a_departure() {
+        let (stalled, start) = (Stalled::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        assert!(stalled.claim("a", at(1), at(0)));
+        assert!(!stalled.claim("a", at(2), at(0)));
+        assert!(stalled.claim("b", at(2), at(0)));
+
+        assert!(stalled.claim("a", at(3), at(4)));
+        assert!(stalled.claim("a", at(5), at(4)));
+        assert!(!stalled.claim("a", at(6), at(4)));
+
+        assert!((0..2 * STALLED_MAX).all(|producer| stalled.claim(producer, at(7), at(4))));
+        assert_eq!(stalled.hashes.borrow().len(), STALLED_MAX);
+        assert!(!stalled.claim("a", at(8), at(4)));
     }
 
     #[test]

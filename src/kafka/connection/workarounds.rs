@@ -1,0 +1,153 @@
+//! Avoids two bugs of librdkafka (kernel-notes.md#librdkafkas-coordinators). Clients that name other
+//! software in ApiVersions are not affected.
+//!
+//! **Heartbeats.** librdkafka takes a response's interval as the timeout of its next heartbeat. After
+//! an interval below the round trip it sees no response again, and so no longer interval. The round
+//! trip is therefore measured before the first heartbeat, from ApiVersions to the next request.
+//!
+//! **Offsets in a transaction.** After AddOffsetsToTxn, librdkafka waits for a connection to the
+//! group's cached coordinator, even if it has dropped that broker because Metadata left it out. It
+//! looks for another coordinator only when one of its connections opens or closes. So the
+//! transaction coordinator closes the connection of a producer that seems to wait.
+
+use std::{
+    net::SocketAddr,
+    rc::Rc,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use millrace_net::kafka::messages::RequestBody;
+
+use crate::{
+    coordinator::groups::partition_of,
+    kafka::service::{Peer, Service},
+    shard::topics::OFFSETS_TOPIC,
+};
+
+/// Silence after which a producer seems to wait. The group must have had a coordinator for as long,
+/// because librdkafka ignores a closed connection within a second of its last FindCoordinator.
+const STALL: Duration = Duration::from_millis(1500);
+/// Time for which librdkafka caches a coordinator that it does not use: its default
+/// `metadata.max.age.ms`.
+const COORDINATOR_CACHED: Duration = Duration::from_secs(15 * 60);
+/// Shorter round trips fit in any interval that a coordinator shortens, and are not stored.
+const ROUND_TRIP_MIN: Duration = Duration::from_millis(100);
+
+/// An AddOffsetsToTxn request whose transaction has not ended.
+#[derive(Clone)]
+struct AddedOffsets {
+    user: Arc<str>,
+    transactional_id: Arc<str>,
+    group: Arc<str>,
+    at: Instant,
+}
+
+/// The workarounds of one connection.
+pub(super) struct Workarounds<'a> {
+    service: &'a Rc<Service>,
+    address: SocketAddr,
+    is_librdkafka: bool,
+    /// When ApiVersions arrived, until the next request does.
+    greeted: Option<Instant>,
+    added: Option<AddedOffsets>,
+}
+
+impl<'a> Workarounds<'a> {
+    pub(super) fn new(service: &'a Rc<Service>, address: SocketAddr) -> Self {
+        Self {
+            service,
+            address,
+            is_librdkafka: false,
+            greeted: None,
+            added: None,
+        }
+    }
+
+    /// Follows the connection's requests.
+    pub(super) fn note(&mut self, request: &RequestBody, peer: &Peer) {
+        if let Some(round_trip) = self.greeted.take().map(|greeted| greeted.elapsed())
+            && round_trip >= ROUND_TRIP_MIN
+        {
+            (self.service.connections.round_trips.borrow_mut()).insert(self.address, round_trip);
+        }
+        match request {
+            RequestBody::ApiVersions(request) if is_librdkafka(&request.client_software_name) => {
+                (self.is_librdkafka, self.greeted) = (true, Some(Instant::now()));
+            }
+            RequestBody::AddOffsetsToTxn(request) if self.is_librdkafka => {
+                self.added = Some(AddedOffsets {
+                    user: peer.access.principal(),
+                    transactional_id: Arc::from(&*request.transactional_id),
+                    group: Arc::from(&*request.group_id),
+                    at: Instant::now(),
+                });
+            }
+            // AddPartitionsToTxn may still follow while the producer waits.
+            RequestBody::EndTxn(_) | RequestBody::InitProducerId(_) => self.added = None,
+            _ => {}
+        }
+    }
+
+    /// If the client may stall, a future that ends when the connection is to be closed. It is to be
+    /// dropped when a request arrives.
+    pub(super) fn watch_for_stall(&self) -> Option<impl Future<Output = ()>> {
+        // In a box, so that the task of a connection stays small.
+        (self.added.as_ref()).map(|added| Box::pin(wait_stalled(self.service, self.address, added)))
+    }
+}
+
+impl Drop for Workarounds<'_> {
+    fn drop(&mut self) {
+        self.service.connections.round_trips.borrow_mut().remove(&self.address);
+    }
+}
+
+/// Whether a `client.software.name` is that of librdkafka or of one of its bindings.
+fn is_librdkafka(software: &str) -> bool {
+    software.contains("rdkafka") || software.starts_with("confluent-kafka")
+}
+
+async fn wait_stalled(service: &Rc<Service>, peer: SocketAddr, added: &AddedOffsets) {
+    loop {
+        let had_coordinator = has_coordinator(service, &added.group);
+        service.context.sleep(STALL).await;
+        let may_be_freed =
+            had_coordinator && has_coordinator(service, &added.group) && recent_departure(service).is_some();
+        if may_be_freed && claim_disconnection(service, added.clone()).await {
+            break;
+        }
+    }
+    if let Some(before) = service.connections.stalled.log_limiter.note() {
+        tracing::info!(
+            %peer, transactional_id = ?added.transactional_id, before,
+            "closed the connection of a librdkafka producer that may be waiting for a group coordinator that has \
+             left: it reconnects and continues its transaction"
+        );
+    }
+}
+
+/// Asks the first shard, because the producer's next connection may go to any shard.
+async fn claim_disconnection(service: &Rc<Service>, added: AddedOffsets) -> bool {
+    let claimed = service.router.call(service, 0, move |service| async move {
+        let producer = (added.user, added.transactional_id, added.group);
+        recent_departure(&service)
+            .is_some_and(|departed| service.connections.stalled.claim(producer, added.at, departed))
+    });
+    claimed.await.unwrap_or(false)
+}
+
+/// When a broker last left, if clients may still have it cached. A single node is always listed.
+fn recent_departure(service: &Service) -> Option<Instant> {
+    let is_cluster = service.context.view().image.brokers().nth(1).is_some();
+    let latest = service.departures.borrow().latest();
+    latest.filter(|departed| is_cluster && departed.elapsed() < COORDINATOR_CACHED)
+}
+
+/// Whether FindCoordinator would succeed for a group.
+fn has_coordinator(service: &Service, group: &str) -> bool {
+    let view = service.context.view();
+    let leader = (view.image.topic(OFFSETS_TOPIC))
+        .and_then(|topic| topic.partitions[partition_of(group, topic.partitions.len()) as usize].leader);
+    leader.is_some_and(|node| view.image.is_active(node) && !service.node.suspects.borrow().contains(&node))
+}
