@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::client::records::Record;
+use crate::client::{records::Record, terminal::escaped};
 
 /// The name of a user. Kafka's tools have `User:` before it.
 pub(super) fn user_name(text: &str) -> Result<String, Infallible> {
@@ -154,6 +154,35 @@ impl FromStr for Format {
     }
 }
 
+/// How the bytes of keys, values and headers are printed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Encoding {
+    /// Unchanged.
+    Raw,
+    /// For a terminal, which would obey control characters. Only line feeds and tabs are kept.
+    Escaped,
+}
+
+impl Encoding {
+    pub(super) fn write(self, out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+        const KEPT: [char; 2] = ['\n', '\t'];
+        if self == Self::Raw {
+            return out.write_all(bytes);
+        }
+        for chunk in bytes.utf8_chunks() {
+            for piece in chunk.valid().split_inclusive(KEPT) {
+                let text = piece.trim_end_matches(KEPT);
+                write!(out, "{}{}", escaped(text), &piece[text.len()..])?;
+            }
+            // Some terminals take the bytes 0x80 to 0x9f for control characters.
+            for byte in chunk.invalid() {
+                write!(out, "\\x{byte:02x}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
 /// What a format can show of a record.
 pub(super) struct Fields<'a, H> {
     pub(super) topic: &'a str,
@@ -188,26 +217,31 @@ impl Format {
             value: record.value.as_deref(),
             headers: (record.headers.iter()).map(|(name, value)| (&name[..], value.as_deref())),
         };
-        self.write_fields(out, &fields)
+        self.write_fields(out, &fields, Encoding::Raw)
     }
 
-    pub(super) fn write_fields<'a, H>(&self, out: &mut impl Write, record: &Fields<'a, H>) -> io::Result<()>
+    pub(super) fn write_fields<'a, H>(
+        &self,
+        out: &mut impl Write,
+        record: &Fields<'a, H>,
+        encoding: Encoding,
+    ) -> io::Result<()>
     where
         H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone,
     {
         for piece in &self.0 {
             match piece {
                 Piece::Literal(bytes) => out.write_all(bytes)?,
-                Piece::Topic => out.write_all(record.topic.as_bytes())?,
+                Piece::Topic => encoding.write(out, record.topic.as_bytes())?,
                 Piece::Partition => write!(out, "{}", record.partition)?,
                 Piece::Offset => write!(out, "{}", record.offset)?,
                 Piece::Timestamp => write!(out, "{}", record.timestamp)?,
-                Piece::Key => out.write_all(record.key.unwrap_or_default())?,
-                Piece::Value => out.write_all(record.value.unwrap_or_default())?,
-                Piece::Headers => write_headers(out, record.headers.clone())?,
+                Piece::Key => encoding.write(out, record.key.unwrap_or_default())?,
+                Piece::Value => encoding.write(out, record.value.unwrap_or_default())?,
+                Piece::Headers => write_headers(out, record.headers.clone(), encoding)?,
                 Piece::Header(wanted) => {
                     let last = record.headers.clone().filter(|(name, _)| name == wanted).last();
-                    out.write_all(last.and_then(|(_, value)| value).unwrap_or_default())?;
+                    encoding.write(out, last.and_then(|(_, value)| value).unwrap_or_default())?;
                 }
             }
         }
@@ -219,15 +253,16 @@ impl Format {
 fn write_headers<'a>(
     out: &mut impl Write,
     headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    encoding: Encoding,
 ) -> io::Result<()> {
     for (index, (name, value)) in headers.enumerate() {
         if index > 0 {
             out.write_all(b",")?;
         }
-        out.write_all(name)?;
+        encoding.write(out, name)?;
         if let Some(value) = value {
             out.write_all(b"=")?;
-            out.write_all(value)?;
+            encoding.write(out, value)?;
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{self, Write},
+    io::{self, IsTerminal, Write},
     os::fd::AsFd,
     time::Duration,
 };
@@ -17,7 +17,7 @@ use crate::{
     cli::command_line::{
         meter::Meter,
         record_json::JsonRecord,
-        text::{Fields, Format},
+        text::{Encoding, Fields, Format},
     },
     client::ClientError,
 };
@@ -32,6 +32,7 @@ pub(super) struct Printer {
     pub(super) ends: Offsets,
     /// `None` for JSON.
     format: Option<Format>,
+    encoding: Encoding,
     /// How many may still be printed.
     pub(super) left: u64,
     /// How many were printed.
@@ -45,6 +46,10 @@ impl Printer {
             out: Vec::new(),
             ends: Offsets::new(),
             format,
+            encoding: match io::stdout().is_terminal() {
+                true => Encoding::Escaped,
+                false => Encoding::Raw,
+            },
             left,
             count: 0,
         })
@@ -94,9 +99,14 @@ impl Printer {
                 value: record.value(),
                 headers: record.headers(),
             };
-            return format.write_fields(&mut self.out, &fields);
+            return format.write_fields(&mut self.out, &fields, self.encoding);
         }
-        serde_json::to_writer(&mut self.out, &JsonRecord::of(record))?;
+        let json = JsonRecord::of(record);
+        match self.encoding {
+            Encoding::Raw => serde_json::to_writer(&mut self.out, &json)?,
+            // JSON escapes only the control characters below U+0020.
+            Encoding::Escaped => self.encoding.write(&mut self.out, &serde_json::to_vec(&json)?)?,
+        }
         self.out.write_all(b"\n")
     }
 }
