@@ -1,7 +1,9 @@
-//! What a topic may refuse.
+//! What a topic may refuse, or delete at once.
 //!
 //! Partitions are written side by side, so lines after a refused one would reach the others. A
 //! record that is near a limit of its topic is therefore acknowledged before the next is sent.
+
+use std::ops::Range;
 
 use crate::{
     cli::command_line::config::{self, Kind},
@@ -14,6 +16,11 @@ const BATCH_OVERHEAD: usize = 96;
 const HEADER_OVERHEAD: usize = 8;
 /// How far the broker's clock may differ, or move on until it sees a record.
 const CLOCK_MARGIN_MS: i64 = 60_000;
+
+/// The years 2001 to 2286 in seconds since 1970. In milliseconds, these are days of 1970.
+const SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
+/// The year 2001 in microseconds since 1970.
+const MICROSECONDS_MIN: i64 = SECONDS.start * 1_000_000;
 
 /// The parts of a record that a broker checks.
 pub(super) struct Shape<'a> {
@@ -30,6 +37,10 @@ pub(super) struct Limits {
     needs_keys: bool,
     past_ms: i64,
     future_ms: i64,
+    /// False if the broker replaces the timestamps of records.
+    keeps_timestamps: bool,
+    /// `None` if records are not deleted by age, or the setting cannot be read.
+    retention_ms: Option<i64>,
 }
 
 impl Limits {
@@ -38,10 +49,12 @@ impl Limits {
         let settings = config::describe(cluster, Kind::Topic, topic).unwrap_or_default();
         let text = |name: &str| settings.iter().find(|it| it.name == name)?.value.as_deref();
         let number = |name: &str| text(name)?.parse::<i64>().ok();
-        let time_ms = |name: &str, default: i64| match text("message.timestamp.type") {
-            Some("LogAppendTime") => i64::MAX,
-            _ => number(name).unwrap_or(default),
+        let keeps_timestamps = text("message.timestamp.type") != Some("LogAppendTime");
+        let time_ms = |name: &str, default: i64| match keeps_timestamps {
+            true => number(name).unwrap_or(default),
+            false => i64::MAX,
         };
+        let deletes = text("cleanup.policy").is_some_and(|policy| policy.contains("delete"));
         let compressed = number("max.message.bytes").unwrap_or(1_048_588);
         let plain = number("max.decompressed.message.bytes").unwrap_or(i64::MAX);
         Self {
@@ -49,6 +62,23 @@ impl Limits {
             needs_keys: text("cleanup.policy").is_some_and(|policy| policy.contains("compact")),
             past_ms: time_ms("message.timestamp.before.max.ms", i64::MAX),
             future_ms: time_ms("message.timestamp.after.max.ms", 3_600_000),
+            keeps_timestamps,
+            retention_ms: number("retention.ms").filter(|ms| deletes && *ms >= 0),
+        }
+    }
+
+    /// What is probably wrong with a timestamp that is `age_ms` before now.
+    pub(super) fn timestamp_warning(&self, timestamp_ms: i64, age_ms: i64) -> Option<&'static str> {
+        if !self.keeps_timestamps {
+            None
+        } else if SECONDS.contains(&timestamp_ms) {
+            Some("looks like seconds: in milliseconds it is a time in 1970, so retention may delete the record at once")
+        } else if timestamp_ms >= MICROSECONDS_MIN {
+            Some("looks like microseconds or nanoseconds: in milliseconds it is so late that the record never expires")
+        } else if self.retention_ms.is_some_and(|retention_ms| age_ms > retention_ms) {
+            Some("is older than the topic's retention.ms, so the record may be deleted at once")
+        } else {
+            None
         }
     }
 

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     cli::command_line::{lines::Block, meter::Meter, record_json},
-    client::{ClientError, Cluster, Target, terminal::escaped},
+    client::{ClientError, Cluster, Target, tell, terminal::escaped},
     host::clock::now_ms,
 };
 
@@ -44,6 +44,7 @@ pub(super) struct Sending<'a> {
     /// When its block was taken.
     now_ms: i64,
     has_keys: bool,
+    has_warned_of_timestamp: bool,
 }
 
 impl<'a> Sending<'a> {
@@ -63,6 +64,7 @@ impl<'a> Sending<'a> {
             line: 0,
             now_ms: 0,
             has_keys: false,
+            has_warned_of_timestamp: false,
         };
         if let Some(topic) = &options.topic {
             sending.add_topic(&mut cluster, topic.as_str().into())?;
@@ -192,9 +194,19 @@ impl<'a> Sending<'a> {
         record = partition.map_or(record, |partition| record.partition(partition));
         let (number, limits) = &self.topics[topic];
         self.writing.write(self.line, *number, record.timestamp_ms(time_ms))?;
-        match limits.may_refuse(shape) {
-            true => self.writing.finish(),
-            false => Ok(()),
+        if limits.may_refuse(shape) {
+            self.writing.finish()?;
         }
+        if !self.has_warned_of_timestamp
+            && let Some(warning) = limits.timestamp_warning(time_ms, shape.age_ms)
+        {
+            self.has_warned_of_timestamp = true;
+            tell(format_args!(
+                "millrace: the timestamp {time_ms} of line {} {warning}. --new-timestamps sets the current time; later \
+                 lines are not checked",
+                self.line
+            ));
+        }
+        Ok(())
     }
 }
