@@ -13,7 +13,10 @@ use std::{
 
 use millrace_net::address;
 
-use super::profile_file::{Profiles, Properties, check_brokers};
+use super::{
+    profile_file::{Profiles, Properties, check_brokers},
+    properties,
+};
 use crate::client::{ClientError, Security, Target, tell, terminal::escaped};
 
 /// The variable that names brokers.
@@ -68,7 +71,7 @@ impl At {
     /// # Errors
     /// [`ClientError::Refused`] if a file, a variable or the profile cannot be used.
     pub fn target(&self) -> Result<Target, ClientError> {
-        let given = self.command_config.as_deref().map(Security::load).transpose()?;
+        let given = self.command_config.as_deref().map(properties::load).transpose()?;
         let brokers_in_file = given.as_ref().and_then(Security::brokers);
         let choice = self.choose(self.command_config.as_deref().zip(brokers_in_file))?;
         let (bootstrap, security) = match choice {

@@ -22,6 +22,7 @@ mod place;
 pub mod produce;
 pub mod profile;
 mod profile_file;
+mod properties;
 pub mod quota;
 mod record_json;
 mod signals;

@@ -16,6 +16,7 @@ use millrace_net::text;
 use thiserror::Error;
 use toml::{Table, Value};
 
+use super::properties;
 use crate::{
     address,
     client::{ClientError, Security, attempts::Attempts, terminal::escaped},
@@ -74,7 +75,7 @@ impl Properties {
 
     /// Loads its certificates and its login. Errors name it as `name`.
     pub(super) fn security(&self, name: &str) -> Result<Security, ClientError> {
-        Security::from_properties(&self.0).map_err(|e| ClientError::Refused(format!("profile {}: {e}", escaped(name))))
+        properties::security(&format!("profile {}", escaped(name)), &self.0)
     }
 }
 
