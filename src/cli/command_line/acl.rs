@@ -12,11 +12,12 @@ use serde::Serialize;
 
 use super::{
     At,
+    names::{warn_of_id, warn_of_user},
     text::{client_address, name_or_prefix, user_name},
 };
 use crate::{
     cli::output::{Output, show, table},
-    client::{ClientError, Cluster},
+    client::{ClientError, Cluster, tell},
 };
 
 /// `millrace acl …`
@@ -82,7 +83,8 @@ pub struct About {
     /// Address that the user's client has.
     #[arg(long, value_name = "ADDRESS", value_parser = client_address)]
     host: Option<String>,
-    /// Name of a topic, the beginning of names with a * at its end, or * for all.
+    /// Name of a topic, the beginning of names with a * at its end, or * for all. Can be given more
+    /// than once.
     #[arg(long, value_name = "NAME", value_parser = name_or_prefix)]
     topic: Vec<String>,
     /// Id of a consumer group, or a beginning of ids as for topics.
@@ -210,6 +212,7 @@ fn add(about: &About, operations: &[Operation], deny: bool, at: &At) -> Result<V
             "name what it is about with --topic, --group, --transactional-id or --cluster".into(),
         ));
     }
+    about.topic.iter().try_for_each(|topic| check_topic(topic))?;
     let permission = if deny { Permission::Deny } else { Permission::Allow };
     let host = about.host.as_deref().unwrap_or(ANY);
     let creation = |(kind, pattern, name): &(ResourceType, PatternType, String), operation: &Operation| AclCreation {
@@ -232,11 +235,49 @@ fn add(about: &About, operations: &[Operation], deny: bool, at: &At) -> Result<V
     for result in &answer.results {
         ClientError::check(result.error_code, result.error_message.as_ref())?;
     }
+    warn_of_slips(about, operations);
     let made = creations.iter().map(|c| {
         let resource = (c.resource_type, c.resource_name.as_str(), c.resource_pattern_type);
         Entry::new(resource, &c.principal, &c.host, c.operation, c.permission_type)
     });
     Ok(made.collect())
+}
+
+/// Refuses a name or prefix that no topic can have. Only `add` checks it, so that such an entry can
+/// still be listed and deleted.
+fn check_topic(topic: &str) -> Result<(), ClientError> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    match topic.strip_suffix('*').unwrap_or(topic).chars().all(is_allowed) {
+        true => Ok(()),
+        false => Err(ClientError::Refused(format!(
+            "--topic {topic:?} can match no topic, whose name has only ASCII letters, digits, '.', '_' and '-': give \
+             --topic once for each topic or prefix"
+        ))),
+    }
+}
+
+/// Warns of new entries that probably match no request.
+fn warn_of_slips(about: &About, operations: &[Operation]) {
+    use Operation::{All, AlterConfigs, Delete, Describe, DescribeConfigs, Read, TwoPhaseCommit, Write};
+    if let Some(user) = &about.user {
+        warn_of_user(user);
+    }
+    for (kind, ids) in [("group", &about.group), ("transactional id", &about.transactional_id)] {
+        for id in ids {
+            warn_of_id(kind, id.strip_suffix('*').unwrap_or(id));
+        }
+    }
+    // One command often names the operations of several resources, so one that applies is enough.
+    let has_any_of = |applying: &[Operation]| operations.iter().any(|operation| applying.contains(operation));
+    if !about.group.is_empty() && !has_any_of(&[All, Read, Delete, Describe, DescribeConfigs, AlterConfigs]) {
+        tell("millrace: none of these operations applies to a group: its consumers need read");
+    }
+    if !about.transactional_id.is_empty() && !has_any_of(&[All, Write, Describe, TwoPhaseCommit]) {
+        tell("millrace: none of these operations applies to a transactional id: its producer needs write");
+    }
+    if about.cluster && operations.iter().all(|operation| matches!(operation, Read | Write)) {
+        tell("millrace: read and write on the cluster do not apply to its topics: --topic '*' names all topics");
+    }
 }
 
 /// Kafka's number for "any".

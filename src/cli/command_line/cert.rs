@@ -1,6 +1,9 @@
 //! `millrace cert`: certificates for the connections of clients.
 
-use std::path::{Path, PathBuf};
+use std::{
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
 
 use clap::Subcommand;
 use millrace_cluster::access::principal::distinguished_name;
@@ -32,7 +35,7 @@ pub enum Cert {
     /// Issues the certificate that a broker shows clients, broker.pem for ssl.keystore.location.
     Broker {
         /// Names and addresses by which clients reach the broker.
-        #[arg(required = true, value_name = "HOST")]
+        #[arg(required = true, value_name = "HOST", value_parser = host)]
         hosts: Vec<String>,
         /// Where it goes.
         #[command(flatten)]
@@ -65,6 +68,15 @@ pub enum Cert {
 
 /// Folder of the CA.
 const DIR: &str = "millrace-clients";
+
+/// Refuses what no client would find in a certificate, such as a list or an address with a port.
+fn host(text: &str) -> Result<String, &'static str> {
+    let is_name = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-*".contains(c));
+    match is_name || text.parse::<IpAddr>().is_ok() {
+        true => Ok(text.to_owned()),
+        false => Err("write a DNS name or an IP address without a port, and separate several with spaces"),
+    }
+}
 
 /// A certificate to be issued.
 #[derive(clap::Args)]

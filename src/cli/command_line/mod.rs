@@ -17,6 +17,7 @@ pub mod core;
 pub mod group;
 mod lines;
 mod meter;
+mod names;
 mod partitions;
 mod place;
 pub mod produce;

@@ -1,12 +1,18 @@
 //! Places in partitions as options name them: words, offsets, times, and durations before now.
 
+use std::time::Duration;
+
+use indicatif::HumanDuration;
 use thiserror::Error;
 
 use crate::{
-    client::offsets::Place,
+    client::{offsets::Place, tell},
     config::units::{UnitError, parse_duration},
     host::clock::now_ms,
 };
+
+/// How far the clock that a time comes from may be ahead of this machine's.
+const CLOCK_MARGIN_MS: i64 = 60_000;
 
 /// Why a text names no place.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -22,6 +28,8 @@ pub(super) enum PlaceError {
         "an offset is not negative: `consume --last N` prints the last records, and a duration has a unit, as in 1h"
     )]
     Negative,
+    #[error("a place is not relative to the current offset: write the offset itself, without a +")]
+    Relative,
     #[error(transparent)]
     Duration(UnitError),
 }
@@ -34,6 +42,10 @@ pub(super) fn place(text: &str) -> Result<Place, PlaceError> {
 
 fn place_at(text: &str, now_ms: i64) -> Result<Place, PlaceError> {
     let text = text.trim();
+    // Rust's parser reads +100 as 100.
+    if text.starts_with('+') {
+        return Err(PlaceError::Relative);
+    }
     let completed = |rest: &str| format!("{text}{rest}").parse::<Place>().ok();
     if let Some(place) = completed("").or_else(|| completed("T00:00:00Z")) {
         return Ok(place);
@@ -58,6 +70,20 @@ fn place_at(text: &str, now_ms: i64) -> Result<Place, PlaceError> {
     Ok(Place::Time((now_ms - duration_ms).max(0)))
 }
 
+/// Warns of a time in the future, which is usually a local time with a Z or a mistyped year.
+/// `effect` says what the command does with such a time.
+pub(super) fn warn_of_future(option: &str, place: Place, effect: &str) {
+    let Place::Time(time_ms) = place else { return };
+    let ahead_ms = time_ms.saturating_sub(now_ms());
+    if ahead_ms > CLOCK_MARGIN_MS {
+        let ahead = HumanDuration(Duration::from_millis(ahead_ms.cast_unsigned()));
+        tell(format_args!(
+            "millrace: the time of {option} is {ahead} in the future by this machine's clock, so {effect}. Check its \
+             time zone (Z is UTC), or write end for the end"
+        ));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -78,6 +104,7 @@ mod tests {
             ("2026-01-31T12:00:00", Err(PlaceError::NoZone)),
             ("2026-01-31 12:00", Err(PlaceError::NoZone)),
             ("-10", Err(PlaceError::Negative)),
+            ("+100", Err(PlaceError::Relative)),
             ("2026-02-30", Err(PlaceError::Unknown)),
             ("99999999999999999999", Err(PlaceError::Unknown)),
             ("1M", Err(PlaceError::Duration(UnitError::Ambiguous))),

@@ -9,7 +9,11 @@ use millrace_net::kafka::messages::{
 };
 use serde::Serialize;
 
-use super::{At, text::user_name};
+use super::{
+    At,
+    names::{warn_of_id, warn_of_user},
+    text::user_name,
+};
 use crate::{
     cli::output::{Output, or_dash, report, show, table},
     client::{ClientError, Cluster},
@@ -167,6 +171,12 @@ impl Quota {
                     })
                 });
                 alter(&at, &entity, ops.collect())?;
+                if let Some(user) = &entity.user {
+                    warn_of_user(user);
+                }
+                if let Some(id) = &entity.client_id {
+                    warn_of_id("client id", id);
+                }
                 let set = Known {
                     user: entity.user,
                     client_id: entity.client_id,

@@ -19,10 +19,10 @@ use millrace_net::text::{FILE_BYTES_MAX, first_line, read_file};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{At, text::user_name};
+use super::{At, names::warn_of_user, text::user_name};
 use crate::{
     cli::output::{Output, report, show, table},
-    client::{ClientError, Cluster},
+    client::{ClientError, Cluster, terminal::escaped},
     random,
 };
 
@@ -132,6 +132,7 @@ impl User {
                     ..Default::default()
                 };
                 alter(&mut cluster, &request)?;
+                warn_of_user(&name);
                 let names: Vec<&str> = mechanisms.into_iter().map(ScramMechanism::name).collect();
                 let text = format!("user {name} can log in by {}\n", names.join(" and "));
                 Ok(report(
@@ -186,7 +187,7 @@ pub(super) fn read_password(file: Option<PathBuf>, user: &str) -> Result<String,
     let password = match file {
         Some(path) => first_line(&read_file(&path).map_err(|e| failed(&path.display().to_string(), e))?),
         None if io::stdin().is_terminal() => {
-            let asked = rpassword::prompt_password(format!("password of {user}: "));
+            let asked = rpassword::prompt_password(format!("password of {}: ", escaped(user)));
             asked.map_err(|e| failed("the terminal", e))?
         }
         None => {

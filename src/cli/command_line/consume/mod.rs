@@ -27,7 +27,13 @@ use self::{
     reading::Reading,
     working::{Working, start_at_beginning},
 };
-use super::{At, client_errors::explained, place::place, signals::stop_on_signals, text::Format};
+use super::{
+    At,
+    client_errors::explained,
+    place::{place, warn_of_future},
+    signals::stop_on_signals,
+    text::Format,
+};
 use crate::{
     cli::output::Output,
     client::{
@@ -35,6 +41,7 @@ use crate::{
         cluster::PATIENCE,
         isolation::Isolation,
         offsets::{self, Place},
+        tell,
     },
 };
 
@@ -97,7 +104,8 @@ pub struct Consume {
     output: Output,
     /// Form of a record as text: %t topic, %p partition, %o offset, %T timestamp in ms, %k key, %v
     /// value, %h all headers as a=1,b=2, %h{NAME} the value of one, %% a percent sign, and \n, \t
-    /// and other escapes. With several topics the default begins with %t\t. [default: %v\n]
+    /// and other escapes. With several topics the default begins with %t\t. A terminal gets the
+    /// control characters of records as escapes, and a pipe or file every byte. [default: %v\n]
     #[arg(long, value_name = "FORMAT")]
     format: Option<Format>,
     /// The cluster.
@@ -137,6 +145,7 @@ impl Consume {
         for (topic, indexes) in &partitions {
             offsets::refuse_time_as_offset(&mut cluster, topic, indexes, self.from)?;
         }
+        warn_of_future("--from", self.from, "the records that exist now are skipped");
         let mut resolve = |place| self.resolve(&mut cluster, &partitions, place);
         let ends = (!self.follow || self.last.is_some())
             .then(|| resolve(Place::End))
@@ -172,6 +181,9 @@ impl Consume {
     }
 
     fn printer(self) -> Result<Printer, ClientError> {
+        if self.format.is_some() && self.output == Output::Json {
+            tell("millrace: --format has no effect with --output json");
+        }
         let default = if self.topics.len() > 1 { r"%t\t%v\n" } else { r"%v\n" };
         let format = (self.format).unwrap_or_else(|| default.parse().expect("the default is valid"));
         let format = (self.output == Output::Text).then_some(format);

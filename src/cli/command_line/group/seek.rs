@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::{ByPartition, Position, committed_positions, describe_classic, list, modern};
 use crate::{
     cli::{
-        command_line::partitions::select,
+        command_line::{names::warn_of_id, partitions::select, place::warn_of_future},
         output::{or_dash, table},
     },
     client::{
@@ -144,7 +144,12 @@ pub(super) fn seek(
         _ => commit(cluster, group, &offsets)?,
     }
     if found.is_none() {
+        warn_of_id("group", group);
         tell_of_new_group(connected, group, dry_run);
+    }
+    if let Destination::Place(_, place) = to {
+        let effect = "the group skips all earlier records; seeking to the old offsets undoes that";
+        warn_of_future("--to", *place, effect);
     }
     if let Destination::Place(topic, Place::Offset(wanted)) = to
         && offsets[topic].values().all(|offset| offset < wanted)
