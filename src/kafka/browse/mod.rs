@@ -3,7 +3,7 @@
 //!
 //! [`partitions`] reads batches, and [`batches`] walks their records. [`sinks`] and [`merge`] keep
 //! some, each as a [`record`] of text. [`messages`] carry them between nodes, and a [`cursor`] says
-//! where the next request goes on.
+//! where the next request goes on. [`outcomes`] tells which records are not committed.
 //!
 //! [`read`] and [`read_isolated`] are for other crates: they return the batches of a local partition.
 
@@ -11,6 +11,7 @@ pub mod batches;
 pub mod cursor;
 pub mod merge;
 pub mod messages;
+pub(crate) mod outcomes;
 pub mod partitions;
 pub mod record;
 pub mod sinks;

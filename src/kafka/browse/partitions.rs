@@ -7,7 +7,7 @@ use millrace_engine::{
     BatchError, LeaderEpoch, Offset, PartitionKey, host::Host, kafka_batch::BatchInfo, shard::RecordTimes,
 };
 
-use super::{batches::Batches, messages::Bounds};
+use super::{batches::Batches, messages::Bounds, outcomes::Uncommitted};
 use crate::{
     error::BrokerError,
     kafka::service::Service,
@@ -115,4 +115,39 @@ pub async fn read(
         bytes: records.bytes.into(),
         aborted,
     })
+}
+
+/// As [`read`] of all records, with the transactions among them that are not committed.
+pub(crate) async fn read_uncommitted(
+    service: Rc<Service>,
+    led: Led,
+    offset: i64,
+    max_bytes: usize,
+) -> Result<(Batches, Uncommitted), BrokerError> {
+    let slot = service.replication.slot(&led.key).ok_or(BrokerError::NotLeader)?;
+    slot.check_leads(led.epoch)?;
+    slot.check_not_deposed(&service.replication)?;
+    let (engine, partition, from) = (&service.context.engine, &slot.partition, Offset(offset));
+    // The cleaner works below the last stable offset. There, only a committed read gets batches and
+    // aborted transactions that belong together.
+    let is_stable = from < partition.last_stable_offset();
+    let (records, aborted, open) =
+        if is_stable && let Ok((records, aborted)) = engine.inspect(led.key, from, max_bytes, true).await {
+            (records, Some(aborted), Vec::new())
+        } else {
+            let (records, _) = engine.inspect(led.key, from, max_bytes, false).await?;
+            // The open transactions come first, so that one that is aborted meanwhile is in a list.
+            let open = partition.open_transactions();
+            let aborted = match is_stable {
+                true => None,
+                false => engine.aborted(partition, from, records.next_offset).await.ok(),
+            };
+            (records, aborted, open)
+        };
+    let batches = Batches {
+        partition: led.key.partition,
+        bytes: records.bytes.into(),
+        aborted: Vec::new(),
+    };
+    Ok((batches, Uncommitted { aborted, open }))
 }

@@ -13,7 +13,7 @@ use super::{
     topic::TopicReplicas,
     topics::TopicSums,
 };
-use crate::kafka::browse::messages;
+use crate::kafka::browse::{messages, outcomes::MarkedAnswer};
 
 /// A kind of question or answer in JSON.
 #[derive(Debug)]
@@ -48,6 +48,8 @@ pub const FORMATS: &[Format] = &[
     format_of!(Partial<TopicReplicas>, "topic"),
     format_of!(messages::Question, "records_question"),
     format_of!(messages::Answer, "records"),
+    format_of!(MarkedAnswer, "records"),
+    format_of!(MarkedAnswer, "marked_records"),
 ];
 
 /// Decodes the payload of a call as a request and as a response, and encodes each again.
@@ -62,6 +64,13 @@ pub fn rewrite_payload(payload: &Bytes) -> [Option<Bytes>; 2] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reader_that_knows_no_marks_gets_the_records() {
+        let marked = include_str!("golden/marked_records.jsonl").trim_end();
+        let plain = include_str!("golden/records.jsonl").trim_end();
+        assert_eq!(rewrite::<messages::Answer>(marked.as_bytes()), Some(plain.into()));
+    }
 
     #[test]
     fn golden_messages_are_read_and_written_unchanged() {

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
-    metadata::{NodeId, TopicImage},
+    metadata::{NodeId, RECOVERY_LEVEL, TopicImage},
 };
 use millrace_engine::sync::concurrently;
 use uuid::Uuid;
@@ -24,6 +24,7 @@ use crate::{
             batches::Sink,
             merge::{Direction, Merge, PAGE_BYTES},
             messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Span, Task, Walk},
+            outcomes::{self, MarkedAnswer},
             partitions::{self, Led, Outline},
             sinks::{Matches, Newest},
         },
@@ -82,7 +83,9 @@ pub(in crate::monitoring::console) async fn respond(console: &Rc<Console>, quest
         Task::Search { text, .. } => search(&mut reading, &question, text, wanted, &mut answer).await,
     }
     answer.bytes = reading.bytes;
-    json(&answer)
+    let may_mark = NodeId(question.reader.node) == view.me || view.image.feature_level >= RECOVERY_LEVEL;
+    let uncommitted = may_mark.then(|| outcomes::marks(&answer, &reading.uncommitted));
+    json(&MarkedAnswer { answer, uncommitted })
 }
 
 /// Judges a reader of another node's console again. Listeners, the authorizer and super users are

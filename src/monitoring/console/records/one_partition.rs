@@ -12,6 +12,7 @@ use crate::{
     kafka::browse::{
         Start,
         messages::{Bounds, RECORDS_MAX, Task},
+        outcomes::Outcome,
     },
     monitoring::console::{
         context::Console,
@@ -70,6 +71,8 @@ struct Shown {
 struct ShownRecord {
     offset: i64,
     timestamp: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transaction: Option<Outcome>,
     key: Option<String>,
     value: Option<String>,
     headers: Vec<(String, Option<String>)>,
@@ -97,6 +100,7 @@ pub(in crate::monitoring::console) async fn read(console: &Rc<Console>, viewer: 
     let cursor = selection.cursor(&Origin::Start(start))?;
     let Answers {
         mut answers,
+        outcomes,
         problems,
         memory: _memory,
     } = selection.ask(&cursor, |_| (Task::Forward, RECORDS_MAX)).await;
@@ -119,6 +123,9 @@ pub(in crate::monitoring::console) async fn read(console: &Rc<Console>, viewer: 
             Ok(record) => shown.records.push(ShownRecord {
                 offset: entry.place.first_offset,
                 timestamp: entry.place.timestamp,
+                transaction: outcomes
+                    .get(&(entry.place.partition, entry.place.first_offset))
+                    .copied(),
                 key: record.key,
                 value: record.value,
                 headers: record.headers,

@@ -75,6 +75,7 @@ pub(in crate::monitoring::console) async fn browse(console: &Rc<Console>, viewer
     let cursor = selection.cursor(&origin)?;
     let Answers {
         answers,
+        outcomes,
         problems,
         memory: _memory,
     } = selection.ask(&cursor, |_| (task.clone(), selection.limit)).await;
@@ -100,7 +101,7 @@ pub(in crate::monitoring::console) async fn browse(console: &Rc<Console>, viewer
         entries.reverse();
     }
 
-    let mut shown = Shown::new(entries);
+    let mut shown = Shown::new(entries, &outcomes);
     let (mut older, mut newer) = (cursor.clone(), cursor.clone());
     let (mut has_older, mut has_newer, mut skipped) = (false, false, 0_i64);
     for (span, walk) in spans.iter().filter_map(|span| Some((span, span.walk?))) {

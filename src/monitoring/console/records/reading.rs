@@ -16,6 +16,7 @@ use crate::{
         Start,
         batches::{Batches, DECOMPRESSED_MAX, DECOMPRESSED_USUAL, Sink, Stop, Walked},
         messages::{Bounds, Question, Task},
+        outcomes::Run,
         partitions::{self, Led},
         sinks::Before,
     },
@@ -38,6 +39,8 @@ pub(super) const READ_PATIENCE: Duration = Duration::from_secs(4);
 const READ_BYTES_MIN: usize = 8 << 10;
 /// Bytes of later reads. A shard checks and copies them without yielding.
 const READ_BYTES_MAX: usize = 128 << 10;
+/// Runs of uncommitted offsets after which no further read begins: 1 MiB of them.
+const RUNS_MAX: usize = 32 << 10;
 
 /// Why a partition was not read as far as wanted. Each text follows "partition 2 cannot be read: ".
 #[derive(Debug, Error)]
@@ -95,6 +98,8 @@ pub(super) struct Reading<'a> {
     has_begun: bool,
     /// Bytes that scans have covered.
     pub(super) bytes: u64,
+    /// The offsets that scans have covered and that are not committed.
+    pub(super) uncommitted: Vec<Run>,
 }
 
 impl<'a> Reading<'a> {
@@ -116,6 +121,7 @@ impl<'a> Reading<'a> {
             bytes_max,
             has_begun: false,
             bytes: 0,
+            uncommitted: Vec::new(),
         })
     }
 
@@ -125,7 +131,8 @@ impl<'a> Reading<'a> {
     }
 
     fn begin_read(&mut self) -> Result<(), Halt> {
-        let is_spent = self.bytes >= self.bytes_max || Instant::now() >= self.deadline;
+        let is_spent =
+            self.bytes >= self.bytes_max || self.uncommitted.len() >= RUNS_MAX || Instant::now() >= self.deadline;
         match std::mem::replace(&mut self.has_begun, true) && is_spent {
             true => Err(Halt::Spent),
             false => Ok(()),
@@ -194,7 +201,7 @@ impl<'a> Reading<'a> {
 
     /// One read of up to `max_bytes` at an offset, and the walk through its batches.
     async fn step<S: Sink + Send + 'static>(
-        &self,
+        &mut self,
         led: Led,
         (offset, max_bytes): (i64, usize),
         offsets: Range<i64>,
@@ -203,26 +210,44 @@ impl<'a> Reading<'a> {
         self.pace.wait().await;
         let _turn = self.console.readers.turn.acquire(1).await;
         let began = Instant::now();
-        let (batches, memory) = match self.read(led, offset, max_bytes).await {
+        let (batches, runs, memory) = match self.read(led, offset, max_bytes).await {
             Ok(read) => read,
             Err(halt) => return (sink, Err(halt)),
         };
         let stored_bytes = batches.bytes.len() as u64;
         let (sink, walked) = self.walk(batches, memory, offsets, sink).await;
+        if let Ok(walked) = &walked {
+            (self.uncommitted).extend(runs.into_iter().take_while(|run| run.offsets.start < walked.next));
+        }
         let bytes = walked.as_ref().map_or(0, |walked| walked.bytes);
         self.pace.spend(began, bytes.max(stored_bytes));
         (sink, walked)
     }
 
-    /// The batches, and the memory for a usual walk through them.
-    async fn read(&self, led: Led, offset: i64, max_bytes: usize) -> Result<(Batches, Permit), Halt> {
+    /// The batches, their offsets that are not committed, and the memory for a usual walk through them.
+    async fn read(&self, led: Led, offset: i64, max_bytes: usize) -> Result<(Batches, Vec<Run>, Permit), Halt> {
         let mut memory = self.console.reserve(2 * DECOMPRESSED_USUAL as u64).await?;
         let is_committed = self.is_committed;
-        let read = move |service| partitions::read(service, led, offset, max_bytes, is_committed);
-        let batches = self.console.on_shard_within(led.shard, READ_PATIENCE, read).await;
-        let batches = batches??;
+        let read = move |service| async move {
+            if is_committed {
+                let read = partitions::read(service, led, offset, max_bytes, true).await;
+                return read.map(|batches| (batches, None));
+            }
+            let read = partitions::read_uncommitted(service, led, offset, max_bytes).await;
+            read.map(|(batches, uncommitted)| (batches, Some(uncommitted)))
+        };
+        let (batches, uncommitted) = self.console.on_shard_within(led.shard, READ_PATIENCE, read).await??;
         memory.resize(memory.bytes() + batches.bytes.len() as u64);
-        Ok((batches, memory))
+        let runs = match uncommitted.filter(|uncommitted| !uncommitted.is_empty()) {
+            Some(uncommitted) => {
+                let bytes = batches.bytes.clone();
+                self.worker
+                    .run(move || uncommitted.runs(led.key.partition, bytes))
+                    .await
+            }
+            None => Vec::new(),
+        };
+        Ok((batches, runs, memory))
     }
 
     async fn walk<S: Sink + Send + 'static>(

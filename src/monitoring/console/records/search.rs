@@ -112,6 +112,7 @@ pub(in crate::monitoring::console) async fn search(console: &Rc<Console>, viewer
     };
     let Answers {
         answers,
+        outcomes,
         problems,
         memory: _memory,
     } = selection.ask(&cursor, share).await;
@@ -147,7 +148,7 @@ pub(in crate::monitoring::console) async fn search(console: &Rc<Console>, viewer
         entries.extend(answer.entries);
     }
     entries.sort_by_key(|entry| (entry.place.timestamp, entry.place.partition));
-    let mut shown = Shown::new(entries);
+    let mut shown = Shown::new(entries, &outcomes);
     let progress = &mut cursor.progress;
     progress.add(Progress {
         matches: shown.records.len() as u64,

@@ -8,7 +8,10 @@ use millrace_cluster::{
 };
 use millrace_engine::sync::{Permit, concurrently};
 
-use super::{reading::READ_PATIENCE, shown::Problems};
+use super::{
+    reading::READ_PATIENCE,
+    shown::{Outcomes, Problems},
+};
 use crate::{
     client::isolation::Isolation,
     kafka::{
@@ -16,6 +19,7 @@ use crate::{
             Start,
             cursor::Cursor,
             messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Task},
+            outcomes::{MarkedAnswer, Outcome},
         },
         common::topics::catch_up,
         service::Service,
@@ -95,6 +99,7 @@ pub(super) struct Selection<'a> {
 #[derive(Default)]
 pub(super) struct Answers {
     pub(super) answers: Vec<Answer>,
+    pub(super) outcomes: Outcomes,
     pub(super) problems: Problems,
     /// The memory of the answers.
     pub(super) memory: Vec<Permit>,
@@ -181,7 +186,22 @@ impl<'a> Selection<'a> {
         });
         for (answered, partitions) in (concurrently(by_leader.len(), asked).await.into_iter()).zip(by_leader.values()) {
             match answered {
-                Ok((mut answer, memory)) => {
+                Ok((
+                    MarkedAnswer {
+                        mut answer,
+                        uncommitted,
+                    },
+                    memory,
+                )) => {
+                    let marks = uncommitted.unwrap_or_else(|| {
+                        let places = answer.entries.iter().filter(|_| !self.is_committed).map(|e| e.place);
+                        places
+                            .map(|p| (p.partition, p.first_offset, Outcome::Unknown))
+                            .collect()
+                    });
+                    for (partition, offset, outcome) in marks {
+                        all.outcomes.insert((partition, offset), outcome);
+                    }
                     for (partition, reason) in answer.problems.drain(..) {
                         all.problems.note(partition, reason);
                     }
@@ -198,7 +218,7 @@ impl<'a> Selection<'a> {
         all
     }
 
-    async fn ask_node(&self, node: NodeId, question: Question) -> Result<(Answer, Permit), String> {
+    async fn ask_node(&self, node: NodeId, question: Question) -> Result<(MarkedAnswer, Permit), String> {
         let question = json(&question).map_err(|failure| failure.message)?;
         // A call ends by itself before that. This node is asked without one.
         let patience = calls::TIMEOUT + Duration::from_secs(5);

@@ -4,10 +4,13 @@ use std::{collections::BTreeMap, fmt::Display, ops::Range};
 
 use serde::Serialize;
 
-use crate::kafka::browse::{messages::Entry, record::Record};
+use crate::kafka::browse::{messages::Entry, outcomes::Outcome, record::Record};
 
 /// Numbers that a sentence lists; it counts the others.
 const LISTED_MAX: usize = 10;
+
+/// The records that may not be committed, by partition and offset.
+pub(super) type Outcomes = BTreeMap<(u32, i64), Outcome>;
 
 /// Records, and the offsets among them that cannot be read.
 #[derive(Serialize, Default)]
@@ -21,6 +24,8 @@ pub(super) struct ShownRecord {
     partition: u32,
     offset: i64,
     timestamp: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transaction: Option<Outcome>,
     #[serde(flatten)]
     record: Record,
 }
@@ -34,7 +39,7 @@ pub(super) struct Unreadable {
 }
 
 impl Shown {
-    pub(super) fn new(entries: Vec<Entry>) -> Self {
+    pub(super) fn new(entries: Vec<Entry>, outcomes: &Outcomes) -> Self {
         let mut shown = Self::default();
         for Entry { place, content } in entries {
             match content {
@@ -42,6 +47,7 @@ impl Shown {
                     partition: place.partition,
                     offset: place.first_offset,
                     timestamp: place.timestamp,
+                    transaction: outcomes.get(&(place.partition, place.first_offset)).copied(),
                     record,
                 }),
                 Err(reason) => shown.note_unreadable(place.partition, place.first_offset, place.last_offset, &reason),

@@ -4,13 +4,14 @@ import { href } from '../ui/address.js'
 import { h, multiline } from '../ui/dom.js'
 import { bytes, count, dateTime, number } from '../ui/format.js'
 import { jsonTokens } from '../ui/json.js'
-import { name, soft } from '../ui/widgets.js'
+import { badge, name, soft } from '../ui/widgets.js'
 
 /**
  * @typedef {object} KafkaRecord
  * @property {number} partition
  * @property {number} offset
  * @property {number} timestamp
+ * @property {'aborted' | 'open' | 'unknown'} [transaction] Absent if the record is committed.
  * @property {string | null} key
  * @property {number} key_bytes
  * @property {'text' | 'hex'} key_format
@@ -85,6 +86,12 @@ function headers({ headers, headers_left_out }, search) {
   ]
 }
 
+/** @param {KafkaRecord} record */
+function outcome({ transaction }) {
+  if (transaction === 'aborted') return badge('aborted', 'bad')
+  return transaction === 'open' && badge('not yet committed', 'warning')
+}
+
 /** The titles of the columns. Each record repeats them for screen readers and narrow screens. */
 export function recordTitles() {
   return h('div', { class: 'record-line titles', 'aria-hidden': 'true' },
@@ -113,6 +120,7 @@ export function recordItem(record, { topic, search, isOpen, toggle }) {
       cell('Time', dateTime(record.timestamp)),
       cell('Key', preview(record.key, search), 'data'),
       cell('Value', preview(record.value, search), 'data'),
+      outcome(record),
       headerCount > 0 && h('span', { class: 'header-count soft' }, count(headerCount, 'header'))),
     match && h('p', { class: 'match' },
       soft(`In the ${match.in}: `), h('bdi', { class: 'data' }, marked(match.excerpt, search))),

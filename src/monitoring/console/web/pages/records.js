@@ -145,11 +145,15 @@ function searchStatus(reading, resume) {
 }
 
 /** @param {Reading} reading */
-function notices({ error, problems, unreadable }) {
+function notices({ error, problems, unreadable, records }) {
   const more = unreadable.length - UNREADABLE_MAX
+  const unknown = records.filter(record => record.transaction === 'unknown').length
   return h('div', { class: 'notices', role: 'status' },
     error && notice('bad', error),
     [...problems, ...unreadable.slice(0, UNREADABLE_MAX)].map(message => notice('warning', sentence(message))),
+    unknown > 0 && notice('warning',
+      `${count(unknown, 'record')} may be aborted without being marked. Choose "Committed only" to leave those out. `,
+      'After an upgrade, the marks need ', code('millrace cluster upgrade'), '.'),
     more > 0 && notice('warning', `At least ${count(more, 'more batch', 'more batches')} cannot be read.`))
 }
 
