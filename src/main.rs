@@ -292,7 +292,7 @@ fn main() -> ExitCode {
                 Err(error) => return fail(error),
             };
             let dir = data_dir.unwrap_or_else(|| settings.broker(|_| None).data_dir);
-            let mut findings = doctor::examine(&dir);
+            let mut findings = doctor::examine_for(&dir, &settings);
             findings.extend(exposure::examine(&settings));
             findings.extend(exposure::find_unusable(&settings));
             let fatal = findings.iter().any(|f| f.level == doctor::Level::Fatal);

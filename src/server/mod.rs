@@ -34,9 +34,10 @@ use crate::{
     config::{Runtime, SecurityProtocol, StaticSettings},
     data_dir::{identity, power_loss, registrations},
     hangups::Hangups,
-    host::{container, cpus, doctor, placement::ShardThreads},
+    host::{container, cpus, doctor, placement::ShardThreads, sizing::Sizing},
     kafka::{
         auth::security::{self, Security},
+        core_ports,
         limits::connection_counts::ConnectionCounts,
         listen::{self, Bound, ListenError},
         service::{Clients, share_sessions::ShareSessions},
@@ -88,9 +89,11 @@ pub fn serve_announcing(
         );
     }
     let memory_limit = container::memory(Path::new("/"));
-    if let Some(limit) = &memory_limit {
-        static_settings.set_host_default("memory", &format!("{}MiB", limit.default_memory() >> 20));
+    let sizing = Sizing::of(&static_settings, memory_limit.as_ref());
+    if !static_settings.is_set("memory") {
+        static_settings.set_host_default("memory", &format!("{}MiB", sizing.memory >> 20));
     }
+    core_ports::check(&static_settings, sizing.shards)?;
     let settings = static_settings.broker(|_| None);
     let listeners = static_settings.listeners();
     let mut addresses = Vec::with_capacity(listeners.len());
@@ -135,7 +138,10 @@ pub fn serve_announcing(
         .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the data folder: {e}")))?;
     let allowed = cpus::allowed();
     let usable = cpus::usable();
-    let shards = cpus::shards(usable, settings.cores);
+    let shards = sizing.shards;
+    if let Some(warning) = sizing.warning() {
+        tracing::warn!("{warning}");
+    }
     if usable < allowed.len() && shards > usable {
         tracing::warn!(
             shards,
@@ -246,7 +252,7 @@ pub fn serve_announcing(
             name: format!("shard-{shard}"),
             reactor,
             core: Some(cpu),
-            helper_cores: helper_cores.clone(),
+            helper_cores: cpus::of_own_helpers(&helper_cores, cpu),
             spin: settings.spin,
         };
         let thread = executor
@@ -277,7 +283,7 @@ pub fn serve_announcing(
         let one = thread
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            .unwrap_or_else(|e| Err(ServeError::Executor(e.to_string())));
+            .unwrap_or_else(|e| Err(ServeError::Executor(doctor::why_no_executor(&e))));
         if let (Ok(()) | Err(ServeError::Other), Err(error)) = (&result, one) {
             result = Err(error);
         }
