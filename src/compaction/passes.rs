@@ -30,7 +30,7 @@ pub(super) async fn round<P: Platform>(replicas: &Replicas<P>) -> bool {
         for (slot, topic) in some.iter().filter_map(|key| replicas.compacted(key)) {
             let horizon = replicas.horizon(&slot);
             let mut config = schedule::config(&topic, horizon);
-            if Limits::of(&context.settings(), context.shared.shards).is_none() {
+            if Limits::of(&context.settings()).is_none() {
                 // Only metrics are wanted, and a maximum lag would close the active segment.
                 config.max_lag_ms = i64::MAX;
             }
@@ -69,7 +69,7 @@ pub(super) async fn round<P: Platform>(replicas: &Replicas<P>) -> bool {
 /// One pass, unless it is no longer wanted. Returns whether it has made progress.
 async fn clean<P: Platform>(replicas: &Replicas<P>, key: PartitionKey) -> Option<Result<bool, CleanError>> {
     let context = &replicas.replication.context;
-    let current_limits = || Limits::of(&context.settings(), context.shared.shards).filter(|_| !context.is_stopping());
+    let current_limits = || Limits::of(&context.settings()).filter(|_| !context.is_stopping());
     let limits = current_limits().filter(|_| !context.shared.static_settings.stops_cleaner())?;
     let (slot, topic) = replicas.compacted(&key)?;
     if replicas.with_notes(key, |notes| notes.retry_at_ms > Some(context.monotonic_ms())) {
@@ -82,10 +82,12 @@ async fn clean<P: Platform>(replicas: &Replicas<P>, key: PartitionKey) -> Option
             && replicas.compacted(&key).is_some_and(|(_, now)| is_unchanged(&now))
             && replicas.horizon(&slot).removable_below >= horizon.removable_below
     };
+    let dirty_records = slot.partition.status().log_end - slot.partition.cleaned_to();
+    let (map_bytes, _map_memory) = limits.take_map(&context.pools.key_maps, dirty_records.max(0).cast_unsigned());
     let pass = Pass {
         config: schedule::config(&topic, horizon),
         removable_below: horizon.removable_below,
-        map_bytes: limits.map_bytes,
+        map_bytes,
         bytes_per_second: limits.bytes_per_second,
         codecs: Arc::new(TopicCodecs {
             topic: TopicSettings::clone(&topic),

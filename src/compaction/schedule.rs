@@ -5,6 +5,7 @@ use std::time::Duration;
 use millrace_engine::{
     PartitionKey,
     compaction::{CompactionConfig, Need},
+    pool::{Allowance, Pool},
 };
 
 use super::horizon::Horizon;
@@ -15,26 +16,37 @@ use crate::{
 
 /// Smallest map of keys, bytes: with less, a pass might not get past one batch.
 const MAP_BYTES_MIN: u64 = 1 << 20;
+/// Most bytes that a key takes in the map: 21 for its slot, in a table that is 7/16 full after it has
+/// doubled and holds its old slots meanwhile.
+const KEY_BYTES_MAX: u64 = 72;
 /// Bounds of the pause between two rounds. The lower one keeps an idle shard from spinning.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(86_400));
 
-/// What one shard's cleaner may use.
+/// What the cleaners of all shards may use together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Limits {
-    pub(super) map_bytes: usize,
+    map_bytes: u64,
     pub(super) bytes_per_second: u64,
 }
 
 impl Limits {
     /// `None` if the cleaner is turned off.
-    pub(super) fn of(settings: &BrokerSettings, shards: usize) -> Option<Self> {
-        let map_bytes = settings.log_cleaner_dedupe_buffer_size.0.min(settings.memory.0 / 8) / shards as u64;
-        let rate = settings.log_cleaner_io_max_bytes_per_second.get() / shards as f64;
+    pub(super) fn of(settings: &BrokerSettings) -> Option<Self> {
+        let map_bytes = settings.log_cleaner_dedupe_buffer_size.0.min(settings.memory.0 / 8);
+        let rate = settings.log_cleaner_io_max_bytes_per_second.get();
         (settings.log_cleaner_enable && settings.log_cleaner_threads > 0).then(|| Self {
-            map_bytes: map_bytes.max(MAP_BYTES_MIN) as usize,
+            map_bytes,
             // The cast saturates, and the largest value means no limit.
             bytes_per_second: (rate as u64).max(1),
         })
+    }
+
+    /// The bytes of the key map for a pass over at most `dirty_records`. The other shards go without
+    /// them until the allowance is dropped.
+    pub(super) fn take_map(&self, pool: &Pool, dirty_records: u64) -> (usize, Allowance) {
+        let allowance = pool.allowance(self.map_bytes);
+        let bytes = allowance.use_up_to(dirty_records.saturating_mul(KEY_BYTES_MAX));
+        (bytes.max(MAP_BYTES_MIN) as usize, allowance)
     }
 }
 
@@ -148,19 +160,30 @@ mod tests {
     }
 
     #[test]
-    fn shards_share_the_brokers_limits() {
+    fn a_lone_pass_has_the_brokers_limits() {
         let given = StaticSettings::default();
         let limits = |name: &'static str, value: &'static str| {
-            let limits = Limits::of(&given.broker(|asked| (asked == name).then_some(value)), 4)?;
-            Some((limits.map_bytes >> 20, limits.bytes_per_second))
+            let limits = Limits::of(&given.broker(|asked| (asked == name).then_some(value)))?;
+            let (map_bytes, _) = limits.take_map(&Pool::new(63), u64::MAX);
+            Some((map_bytes >> 20, limits.bytes_per_second))
         };
         assert_eq!(
             limits("log.cleaner.dedupe.buffer.size", "9999999999"),
-            Some((32, u64::MAX))
+            Some((128, u64::MAX))
         );
         assert_eq!(limits("log.cleaner.dedupe.buffer.size", "1"), Some((1, u64::MAX)));
-        assert_eq!(limits("log.cleaner.io.max.bytes.per.second", "4e3"), Some((32, 1000)));
+        assert_eq!(limits("log.cleaner.io.max.bytes.per.second", "4e3"), Some((128, 4000)));
         assert_eq!(limits("log.cleaner.enable", "false"), None);
         assert_eq!(limits("log.cleaner.threads", "0"), None);
+    }
+
+    #[test]
+    fn a_pass_takes_what_its_records_need_of_what_other_passes_leave() {
+        let limits = Limits::of(&StaticSettings::default().broker(|_| None)).expect("it is on");
+        let pool = Pool::new(4);
+        let running = [1 << 18, u64::MAX, u64::MAX].map(|records| limits.take_map(&pool, records));
+        assert_eq!(running.each_ref().map(|(bytes, _)| bytes >> 20), [18, 110, 32]);
+        drop(running);
+        assert_eq!(limits.take_map(&pool, u64::MAX).0 >> 20, 128);
     }
 }

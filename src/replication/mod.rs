@@ -94,6 +94,7 @@ impl<P: Platform> Replication<P> {
     /// A shard without replicas.
     #[must_use]
     pub fn new(context: Rc<Context<P::Host>>) -> Rc<Self> {
+        let throttle = Throttle::new(&context);
         let replication = Rc::new(Self {
             context,
             calls: Calls::default(),
@@ -101,7 +102,7 @@ impl<P: Platform> Replication<P> {
             controller: OnceCell::new(),
             slots: RefCell::default(),
             links: RefCell::default(),
-            throttle: Throttle::default(),
+            throttle,
             throttled_replicas: RefCell::default(),
             checkpoints: Checkpoints::default(),
             rebuilds: RefCell::default(),

@@ -1,50 +1,46 @@
 //! Bounds the rate at which followers out of sync are sent batches
 //! (`leader.replication.throttled.rate`).
 
-use std::{cell::Cell, time::Duration};
+use std::time::Duration;
 
-use millrace_engine::host::Host;
+use millrace_engine::{host::Host, pacer::Pacer};
 
 use crate::shard::context::Context;
 
 /// Longest time until the rate is looked at again, which may have been changed meanwhile.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// The rate limit of one shard.
+/// One shard's use of the broker's rate limit. Times are by [`Host::uptime`].
 #[derive(Debug, Default)]
-pub(super) struct Throttle {
-    /// Bytes sent ahead of the rate, as of `since`. While there are any nothing is sent.
-    ahead: Cell<f64>,
-    /// As all times here by [`Host::uptime`].
-    since: Cell<Duration>,
-}
+pub(super) struct Throttle(Pacer);
 
 impl Throttle {
-    fn ahead(&self, now: Duration, rate: u64) -> f64 {
-        let elapsed = now.saturating_sub(self.since.get());
-        (self.ahead.get() - elapsed.as_secs_f64() * rate as f64).max(0.0)
+    pub(super) fn new<H: Host>(context: &Context<H>) -> Self {
+        Self(Pacer::new(
+            &context.pools.replication_rate,
+            &context.host,
+            Duration::ZERO,
+        ))
     }
 
     /// Time to wait before it is asked again; `None` if more may be sent. `rate` is in bytes a
     /// second.
     #[must_use]
     pub(super) fn wait(&self, now: Duration, rate: u64) -> Option<Duration> {
-        let seconds = self.ahead(now, rate) / rate as f64;
-        (seconds > 0.0).then(|| Duration::from_secs_f64(seconds.min(LOOK.as_secs_f64())))
+        self.0.wait(now, rate).map(|time| time.min(LOOK))
     }
 
     /// Notes `bytes` that are sent now.
     pub(super) fn sent(&self, now: Duration, bytes: usize, rate: u64) {
-        self.ahead.set(self.ahead(now, rate) + bytes as f64);
-        self.since.set(now);
+        self.0.charge(now, bytes as u64, rate);
     }
 }
 
-/// This shard's part of the broker's rate limit, bytes a second; `None` for no limit.
+/// The rate limit of all shards together, bytes a second; `None` for no limit.
 #[must_use]
 pub(super) fn rate<H: Host>(context: &Context<H>) -> Option<u64> {
     let rate = context.settings().leader_replication_throttled_rate;
-    (rate < i64::MAX as u64).then(|| (rate / context.shared.shards as u64).max(1))
+    (rate < i64::MAX as u64).then_some(rate)
 }
 
 #[cfg(test)]

@@ -19,6 +19,11 @@ pub(crate) struct Pools {
     pub(crate) rings: Pool,
     pub(crate) producers: Pool,
     pub(crate) open_transactions: Pool,
+    pub(crate) replication_rate: SharedRate,
+    pub(crate) cleaner_rate: SharedRate,
+    /// Memory of the cleaner's key maps.
+    pub(crate) key_maps: Pool,
+    pub(crate) share_partitions: Pool,
     pub(crate) scrubber_rate: SharedRate,
 }
 
@@ -37,6 +42,10 @@ impl Pools {
             rings: pool(),
             producers: pool(),
             open_transactions: pool(),
+            replication_rate: SharedRate::default(),
+            cleaner_rate: SharedRate::default(),
+            key_maps: pool(),
+            share_partitions: pool(),
             scrubber_rate: SharedRate::default(),
         }
     }

@@ -1,13 +1,17 @@
 //! Lets one pass of the cleaner run at a time, until the shard stops.
 
-use std::{cell::Cell, rc::Rc};
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+};
 
-use crate::sync::Budget;
+use crate::{pacer::SharedRate, sync::Budget};
 
 /// What the passes of a shard share.
 pub(super) struct CleanerTurn {
     /// Held by a pass, so that there is one key map at a time.
     pub(super) turn: Rc<Budget>,
+    pub(super) rate: RefCell<SharedRate>,
     pub(super) is_stopped: Cell<bool>,
 }
 
@@ -15,6 +19,7 @@ impl Default for CleanerTurn {
     fn default() -> Self {
         Self {
             turn: Budget::new(1),
+            rate: RefCell::default(),
             is_stopped: Cell::new(false),
         }
     }

@@ -69,11 +69,11 @@ impl<H: Host> Shard<H> {
     /// The open transactions of the shard and those of the partition that has most, with their limits.
     #[must_use]
     pub fn open_transactions(&self) -> [Usage; 2] {
-        let on_shard = self.0.producers.borrow().held();
+        let producers = self.0.producers.borrow();
         let of_partition = |partition: &Rc<Partition>| partition.with_state(|s| s.transactions.open().len());
-        let most = (on_shard > 0).then(|| self.partitions().iter().map(of_partition).max());
+        let most = (producers.held() > 0).then(|| self.partitions().iter().map(of_partition).max());
         let limits = [
-            (on_shard, self.0.config.producers_max),
+            (producers.held(), producers.held_max()),
             (most.flatten().unwrap_or(0), OPEN_TRANSACTIONS_MAX),
         ];
         limits.map(|(used, limit)| Usage {
@@ -92,10 +92,10 @@ impl<H: Host> Shard<H> {
             return Ok(());
         }
         // Their producers are never forgotten, so they must fit into the shard's limit of producers.
-        let on_shard = self.0.producers.borrow().held();
+        let producers = self.0.producers.borrow();
         for (open, max, scope) in [
             (state.transactions.open().len(), OPEN_TRANSACTIONS_MAX, "partition"),
-            (on_shard, self.0.config.producers_max, "core"),
+            (producers.held(), producers.held_max(), "core"),
         ] {
             if open + opened > max {
                 return Err(AppendError::TooManyTransactions { max, scope });

@@ -35,7 +35,7 @@ use crate::{
 pub async fn handle(service: &Rc<Service>, version: i16, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     let mut resources: Vec<_> = request.resources.iter().collect();
     repeats::leave_out(&mut resources, |r| (r.resource_type, &r.resource_name));
-    let mut room = service.settings_told_max;
+    let room = service.settings_room();
     let elements = resources.len() * SETTINGS_OF_ONE;
     let limits_asked_in = resources.iter().position(|resource| asks_for_limits(service, resource));
     let describe = |resource: &DescribeConfigsResource| {
@@ -48,12 +48,12 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: &DescribeConfi
         let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
         let keys: Option<HashSet<&str>> = keys.map(|keys| keys.iter().map(|k| k.as_str()).collect());
         let entries = entries(service, resource).and_then(|entries| {
-            room = room.checked_sub(entries.len()).ok_or_else(|| {
-                Failure::new(
+            if !room.try_use_more(entries.len() as u64) {
+                return Err(Failure::new(
                     ResponseError::PolicyViolation,
                     "the settings of so many resources take too much memory: ask for fewer at once",
-                )
-            })?;
+                ));
+            }
             Ok(entries)
         });
         match entries {

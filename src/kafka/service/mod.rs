@@ -23,10 +23,10 @@ use std::{
     net::IpAddr,
     rc::Rc,
     sync::Arc,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
-use millrace_engine::{delays::Delays, pool::Allowance, sync::Budget};
+use millrace_engine::{delays::Delays, host::Host, pool::Allowance, sync::Budget};
 
 use self::{
     api_stats::ApiStats,
@@ -52,6 +52,9 @@ use crate::{
 /// TLS handshakes and checks of passwords of one shard that compute at the same time, on helper
 /// threads that others need, too.
 const HANDSHAKES_MAX: u64 = 2;
+
+/// Time between two checks for fetch sessions whose room other shards could use.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The clients of all shards.
 #[derive(Debug)]
@@ -174,7 +177,7 @@ impl Service {
         let unread = UnreadResponses::of(pools.other_responses.coarse_allowance(buffers.unread as u64 * shards));
         node.context
             .on_new_view(move |before, after| noting.borrow_mut().note(&before.image, &after.image, Instant::now()));
-        Rc::new(Self {
+        let service = Rc::new(Self {
             context: Rc::clone(&node.context),
             replication: Rc::clone(&node.replication),
             local: Local::new(&node.context),
@@ -204,7 +207,19 @@ impl Service {
             bad_connections: LogRateLimiter::default(),
             refused_creations: LogRateLimiter::default(),
             slow_requests: LogRateLimiter::default(),
-        })
+        });
+        if shards > 1 {
+            context.host.spawn_background(Rc::clone(&service).release_sessions());
+        }
+        service
+    }
+
+    /// Returns unused fetch sessions to the node's pool while the broker runs.
+    async fn release_sessions(self: Rc<Self>) {
+        while !self.context.is_stopping() {
+            self.context.sleep(SESSION_CHECK_INTERVAL).await;
+            self.sessions.borrow_mut().release_unused(Instant::now());
+        }
     }
 
     /// Room for the settings of topics and brokers in one response, until that is built.

@@ -38,7 +38,7 @@ use crate::{
     },
 };
 
-/// Share partitions may take this part of a shard's memory.
+/// Share partitions may take this part of a node's memory.
 const MEMORY_DIVISOR: u64 = 16;
 
 /// Why a share partition does not do what it was asked for.
@@ -124,7 +124,9 @@ impl<P: Platform> SharePartitions<P> {
             store: Rc::clone(store),
             dead_letters: Rc::clone(dead_letters),
             by_group: RefCell::default(),
-            memory: Budget::new(context.settings().memory.0 / context.shared.shards as u64 / MEMORY_DIVISOR),
+            memory: Budget::of(
+                (context.pools.share_partitions).coarse_allowance(context.settings().memory.0 / MEMORY_DIVISOR),
+            ),
             time_lookup: Budget::new(1),
             fetches: Cell::new(0),
             counts: Rc::default(),

@@ -36,6 +36,7 @@ use crate::{
     format::{batch::Batch, layout::BLOCK},
     host::Host,
     log::cleaning::{Progress, Swap},
+    pacer::{Pacer, SharedRate},
     shard::{Shard, partition::Partition},
     types::Offset,
 };
@@ -65,6 +66,11 @@ impl Partition {
 }
 
 impl<H: Host> Shard<H> {
+    /// Makes [`Pass::bytes_per_second`] a limit of all shards together that are given this `rate`.
+    pub fn share_cleaner_rate(&self, rate: &SharedRate) {
+        self.0.cleaner.rate.replace(rate.clone());
+    }
+
     /// How much a partition needs a pass. Closes its active segment if the maximum lag asks for that. A
     /// partition that is offline, held or damaged is never due.
     #[must_use]
@@ -112,8 +118,7 @@ struct Run<'a, H: Host> {
     /// Base offset of the first segment that its current step needs.
     front: Cell<Option<Offset>>,
     report: Cell<PassReport>,
-    /// When the bytes so far will have taken their time ([`Host::uptime`]).
-    throttled_until: Cell<Duration>,
+    pacer: Pacer,
 }
 
 /// State that a pass lends to helper threads. The lock is never contended.
@@ -138,7 +143,7 @@ impl<'a, H: Host> Run<'a, H> {
             truncations: Cell::new(partition.truncations()),
             front: Cell::new(None),
             report: Cell::default(),
-            throttled_until: Cell::new(shard.0.host.uptime()),
+            pacer: Pacer::new(&shard.0.cleaner.rate.borrow(), &shard.0.host, THROTTLE_STEP),
         }
     }
 
@@ -193,15 +198,17 @@ impl<'a, H: Host> Run<'a, H> {
 
     /// Waits until the limit allows bytes that were just read or written.
     async fn throttle(&self, bytes: u64) -> Result<(), CleanError> {
-        let time = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / self.bytes_per_second.max(1));
-        // Time that was not used is saved up for one step at most.
-        let from = (self.throttled_until.get()).max(self.host().uptime().saturating_sub(THROTTLE_STEP));
-        self.throttled_until.set(from + time);
+        let rate = self.bytes_per_second;
+        if rate == u64::MAX {
+            // A repair has no limit, and must not lift that of other shards' passes.
+            return self.check();
+        }
+        self.pacer.charge(self.host().uptime(), bytes, rate);
         loop {
             self.check()?;
-            match (from + time).saturating_sub(self.host().uptime()) {
-                Duration::ZERO => return Ok(()),
-                left => self.host().sleep(left.min(THROTTLE_STEP)).await,
+            match self.pacer.wait(self.host().uptime(), rate) {
+                None => return Ok(()),
+                Some(left) => self.host().sleep(left.min(THROTTLE_STEP)).await,
             }
         }
     }
