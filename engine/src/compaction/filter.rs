@@ -14,8 +14,8 @@
 //! The last batch of each producer and the last of the pass stay, without records if need be:
 //! replicas learn sequence numbers from the one, and consumers their position from the other.
 //!
-//! The last committed batch of the log keeps its tombstones. Kafka never cleans that batch, and some
-//! clients fetch in a busy loop if a log ends with a batch without records.
+//! The last committed record of the log stays even if it is an expired tombstone. Kafka never cleans
+//! that record, and some clients fetch in a busy loop without it.
 //!
 //! A segment that is [skipped](Filter::skip) keeps its old values and aborted batches. So the log stays
 //! dirty from there on: later markers stay as they are, and no later tombstone gets a horizon.
@@ -288,8 +288,7 @@ impl Filter {
         let (info, plain) = self.open(batch)?;
         let horizon = self.horizon_of(header, &info);
         let is_held = self.unopened_from().is_some_and(|from| from <= header.last_offset);
-        let ends_log = header.last_offset + 1 >= self.rules.high_watermark;
-        let drops_tombstones = !is_held && !ends_log && self.has_expired(header, horizon);
+        let drops_tombstones = !is_held && self.has_expired(header, horizon);
         let (mut stays, mut has_tombstone) = (Vec::new(), false);
         for record in stored::records(&plain, &info) {
             let record = record?;
@@ -301,9 +300,10 @@ impl Filter {
             let offset = header.base_offset + i64::from(record.offset_delta);
             let is_replaced = self.keys.get(key).is_some_and(|last| last > offset);
             let is_tombstone = record.value.is_none();
-            let goes = is_replaced || is_tombstone && drops_tombstones;
-            has_tombstone |= is_tombstone && !goes;
-            stays.push(!goes);
+            let is_obsolete = is_replaced || is_tombstone && drops_tombstones;
+            // An expired tombstone that ends the log does not wait, or a pass would always be due.
+            has_tombstone |= is_tombstone && !is_obsolete;
+            stays.push(!is_obsolete || offset + 1 == self.rules.high_watermark);
         }
         if !stays.contains(&true) {
             return self.remove_all(batch);

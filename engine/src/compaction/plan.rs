@@ -3,7 +3,7 @@
 use crate::{
     compaction::CompactionConfig,
     format::layout::BLOCK,
-    log::{LogConfig, LogState, SegmentMeta, cleaning::Horizon, retention},
+    log::{LogConfig, LogState, SegmentMeta, retention},
     types::Offset,
 };
 
@@ -81,9 +81,7 @@ pub(crate) fn need(state: &LogState, config: &CompactionConfig, removable_below:
     let age_ms = dirty.first().map(|s| now_ms.saturating_sub(s.meta.created_ms));
     let late_ms = age_ms.map(|age| age.saturating_sub(config.max_lag_ms));
     let progress = &state.cleaning.progress;
-    // The filter keeps the tombstones of the last committed batch until another batch follows.
-    let has_expired = |horizon: &Horizon| horizon.at_ms <= now_ms && horizon.last_offset + 1 < state.high_watermark();
-    let expired = || progress.waiting.iter().filter(has_expired);
+    let expired = || progress.waiting.iter().filter(|horizon| horizon.at_ms <= now_ms);
     let can_remove = expired().any(|horizon| horizon.last_offset < removable_below.min(cleaned_to));
     let need = Need {
         clean_bytes,

@@ -124,17 +124,17 @@ fn a_tombstone_goes_after_its_horizon_once_all_replicas_have_cleaned_it() {
 #[test]
 fn a_tombstone_that_ends_the_log_stays_until_a_committed_batch_follows() {
     with_log(async |host, log| {
-        log.put(&["a=1", "b=1", "b"]).await;
+        log.put(&["a=1 b=1 c=1", "b c"]).await;
         log.shard.set_replicated(&log.partition, true);
-        assert_eq!(log.left_after(pass()).await, [0, 2]);
+        assert_eq!(log.left_after(pass()).await, [0, 3, 4]);
         expire(host);
-        log.put(&["c=1"]).await;
+        assert_eq!(log.left_after(pass()).await, [0, 4]);
         assert!(!log.need(CONFIG, Offset::MAX).is_due && !log.need(CONFIG, Offset(0)).is_held_back);
-        assert_eq!(log.left_after(pass()).await, [0, 2], "the next batch may be truncated");
 
-        log.shard.advance_high_watermark(&log.partition, Offset(4));
-        assert!(log.need(CONFIG, Offset::MAX).is_due);
-        assert_eq!(log.left_after(pass()).await, [0, 3]);
+        log.put(&["d=1"]).await;
+        assert_eq!(log.left_after(pass()).await, [0, 4], "the next batch may be truncated");
+        log.shard.advance_high_watermark(&log.partition, Offset(6));
+        assert_eq!(log.left_after(pass()).await, [0, 5]);
     });
 }
 
