@@ -100,6 +100,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot compact a partition, or is an hour behind max.compaction.lag.ms"
+      - alert: MillraceStalledWork
+        # The average, because the lag of a stalled follower also shrinks now and then.
+        expr: avg_over_time(millrace_stalled_tasks[10m]) > 0.5
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "background work of kind {{ $labels.kind }} makes no progress on {{ $labels.instance }}"
       - alert: MillraceHeldBackTombstones
         expr: millrace_log_cleaner_held_back_partitions > 0
         for: 1d
