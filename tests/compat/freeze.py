@@ -1,39 +1,48 @@
 """Makes the files of frozen/ with a released build. Files that exist never change: a release adds its own.
 
     git worktree add ../release COMMIT && (cd ../release && cargo build)
-    MILLRACE_TEST_BINARY=../release/target/debug/millrace \\
+    MILLRACE_TEST_BINARY=$PWD/../release/target/debug/millrace \\
       target/test-tools/venv/bin/python tests/compat/freeze.py COMMIT one-node three-nodes interface
 
 writes COMMIT-one-node.tar.xz, COMMIT-three-nodes.tar.xz and COMMIT-interface.txt. The tests find them
-by these names. A build of feature level 1 can make `three-nodes` only.
+by these names. The build must have feature level 8 or above.
 """
 
 import argparse
+import contextlib
 import json
 import pathlib
 import re
+import signal
 import subprocess
 import tarfile
 import tempfile
 import time
 
+import compacted
+import frozen_coordinators
 import interface
 from cluster import Cluster
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BINARY, Broker
-from frozen_folders import AUTHORIZER, EXPECTED, FROZEN, PASSWORDS, SETTINGS, digest, partition
+from frozen_folders import EXPECTED, FROZEN, MEMORY, MEMORY_JOURNAL_DIR, OPEN_TO_ALL, PASSWORDS, SETTINGS
+from frozen_folders import digest, partition, read
+from transaction_requests import ABORT, COMMIT, OK, Client, batch
+from transaction_requests import Writer as TransactionalWriter
 
 # Kinds of journal records, and the byte of a batch's header that has the kind (engine/src/format/batch.rs).
 BATCH, LOG_START, TRUNCATE, RESTART, PENDING_EXTENT = 1, 3, 4, 5, 6
 KIND_AT = 108
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
+WHILE_WRITING = {"log.cleaner.backoff.ms": 50, "log.scrubber.interval.ms": 1_000, "memory.journal.dir": MEMORY_JOURNAL_DIR}
 
 
 class Writer:
     """Writes to a broker or a cluster, and notes what is acknowledged."""
 
     def __init__(self, served):
+        self.served, self.client = served, Client(served.bootstrap)
         self.conf = {"bootstrap.servers": served.bootstrap, "topic.metadata.refresh.interval.ms": 500, "log_level": 0}
         # `none`: otherwise librdkafka may return to the bootstrap addresses and send a request twice.
         self.admin = AdminClient({**self.conf, "metadata.recovery.strategy": "none"})
@@ -77,14 +86,71 @@ class Writer:
         consumer.close()
         self.expected["offsets"].setdefault(group, {}).update({name: [o, metadata] for name, o in offsets.items()})
 
+    def command(self, line, stdin=None):
+        command = [BINARY, *line.split(), "--bootstrap", self.served.bootstrap]
+        subprocess.run(command, input=stdin, text=True, check=True)
+
+    def set_defaults(self):
+        self.command("config set broker default log.message.timestamp.after.max.ms=7654321")
+        self.expected["defaults"] = {"log.message.timestamp.after.max.ms": "7654321"}
+
+    def fill_cleaned(self, replicas):
+        """A log that is cleaned to its end, so that later passes remove nothing. It had records without a key,
+        tombstones, and a committed and an aborted transaction."""
+        self.create("compacted", [replicas], {"segment.bytes": "16384", "delete.retention.ms": str(10**15)})
+        # A compacted topic refuses records without a key, but keeps those from before it was one.
+        self.produce("compacted/0", 10, keyed=False)
+        self.produce("compacted/0", 60, size=400, conf={"compression.type": "lz4", "batch.num.messages": 10})
+        producer = TransactionalWriter(self.client, 2, "of-compacted").started()
+        for outcome in (COMMIT, ABORT):
+            assert (producer.write("compacted", 0, f"committed: {outcome}"), producer.end(outcome)) == (OK, OK)
+        self.client.wait_until_stable("compacted")
+        # The last record is a tombstone, and shares its batch with one that is replaced.
+        compacted.write(self.served, "compacted", [(b"deleted", b"value"), (b"deleted", None)], **{"linger.ms": 100})
+        kept = compacted.latest(compacted.read(self.served, "compacted"))
+        records = read(self.conf, ["compacted/0"])["compacted/0"]
+        self.command("config set topic compacted cleanup.policy=compact max.compaction.lag.ms=200")
+        self.expected["topics"]["compacted"]["settings"]["cleanup.policy"] = "compact"
+        compacted.wait_for(self.served, "compacted", kept, **{"isolation.level": "read_uncommitted"})
+        self.expected["records"]["compacted/0"] = [r for r in records if r[0] in {offset for offset, *_ in kept}]
+
+    def stage(self, name, broker):
+        """Pauses a broker while the last record of a `memory` topic is in its memory journal alone."""
+        to, offset = partition(name), len(self.expected["records"][name])
+        while True:
+            value = f"staged record {offset}."
+            records = batch([value])
+            assert self.client.produce(to.topic, to.partition, records) == OK
+            broker.process.send_signal(signal.SIGSTOP)
+            # Bytes 27 to 34 of a Kafka batch are its first timestamp.
+            self.expected["records"][name].append([offset, digest(b"key", value.encode(), [], int.from_bytes(records[27:35]))])
+            # A write that was submitted before the pause still reaches the journal.
+            time.sleep(1)
+            if not any(value.encode() in data for data in journals(broker.data_dir)):
+                self.expected["only_in_memory"] = {name: 1}
+                return
+            broker.process.send_signal(signal.SIGCONT)
+            offset += 1
+
+
+def journals(folder):
+    return [path.read_bytes() for path in pathlib.Path(folder, "journal").rglob("*") if path.is_file()]
+
 
 def journal_kinds(folder):
-    journals = [path.read_bytes() for path in pathlib.Path(folder, "journal").rglob("*") if path.is_file()]
-    return {data[found.start() + KIND_AT] for data in journals for found in re.finditer(b"MRB1", data)}
+    return {data[found.start() + KIND_AT] for data in journals(folder) for found in re.finditer(b"MRB1", data)}
+
+
+def check_cleaned(folder, expected):
+    """Each replica must have finished its pass, because any of them may lead after the next start."""
+    dumped = subprocess.check_output([BINARY, "log", "dump", "compacted-0", "--data-dir", folder], text=True)
+    count = sum(found["records"] for found in map(json.loads, dumped.splitlines()) if found["kind"] == "records")
+    assert count == len(expected["records"]["compacted/0"]), dumped
+    assert list(pathlib.Path(folder).glob("scrubber-*.json")), "the scrubber has not run"
 
 
 def pack(path, folders, expected):
-    """Writes an archive of the data folders, each under the id of its node."""
+    """Writes an archive of the data folders, each under the id of its node, and of their memory journals."""
 
     def anonymous(member):
         member.uid, member.gid, member.uname, member.gname, member.mtime = 0, 0, "", "", 0
@@ -94,21 +160,22 @@ def pack(path, folders, expected):
         json.dump(expected, file)
         file.flush()
         archive.add(file.name, EXPECTED, filter=anonymous)
+        assert any(pathlib.Path(MEMORY).iterdir()), "there is no memory journal"
+        archive.add(MEMORY, filter=anonymous)
         for node, folder in folders.items():
             archive.add(folder, str(node), filter=anonymous)
 
 
 def one_node(path):
-    """Two shards. Users, ACLs, a quota, a snapshot of groups, and journals with pending extents."""
-    broker = Broker(settings={**SETTINGS, **AUTHORIZER, "super.users": "User:ANONYMOUS"}).start()
-
-    def command(line, stdin=None):
-        subprocess.run([BINARY, *line.split(), "--bootstrap", broker.bootstrap], input=stdin, text=True, check=True)
-
+    """Two shards. Users, ACLs, a quota, a snapshot of groups, journals with pending extents, and a record that only
+    a memory journal has."""
+    broker = Broker(settings={**OPEN_TO_ALL, **WHILE_WRITING}).start()
     try:
         writer = Writer(broker)
+        command = writer.command
         writer.create("orders", [[0], [0]], {"segment.bytes": "16384"})
-        writer.create("compacted", [[0]])
+        writer.fill_cleaned([0])
+        writer.create("ticks", [[0]], {"durability": "memory"})
         writer.create("large", [[0], [0]])
         writer.create("deleted", [[0]])
         writer.produce("deleted/0", 5)
@@ -121,6 +188,9 @@ def one_node(path):
         command("acl add --user bob --topic orders --operation write --deny")
         command("quota set --user alice --produce 10MiB")
         command("config set broker 0 slow.request.log.ms=12345")
+        writer.set_defaults()
+        frozen_coordinators.create_topics(writer, [0])
+        frozen_coordinators.write_transactions(broker, "early")
         for codec in CODECS * 2:
             writer.produce("orders/0", 30, size=400, conf={"compression.type": codec})
         # More than the 16 MiB at which a partition of the groups' log is replaced by a snapshot.
@@ -143,15 +213,15 @@ def one_node(path):
         writer.trim("orders/0", 45)
         for codec in CODECS:
             writer.produce("orders/1", 10, conf={"compression.type": codec})
-        # A compacted topic refuses records without a key, but keeps those from before it was one.
-        writer.produce("compacted/0", 10, keyed=False)
-        command("config set topic compacted cleanup.policy=compact")
-        writer.expected["topics"]["compacted"]["settings"]["cleanup.policy"] = "compact"
-        writer.produce("compacted/0", 20)
+        writer.expected["coordinators"] = frozen_coordinators.write(broker)
+        writer.produce("ticks/0", 20)
         for name in ["large/0", "large/1"]:
             writer.produce(name, 2)
             writer.produce(name, 1, size=300_000, keyed=False)
+        writer.client.close()
+        writer.stage("ticks/0", broker)
         broker.kill()
+        check_cleaned(broker.data_dir, writer.expected)
         assert journal_kinds(broker.data_dir) >= {BATCH, LOG_START, PENDING_EXTENT}
         pack(path, {0: broker.data_dir}, writer.expected)
     finally:
@@ -161,15 +231,21 @@ def one_node(path):
 def three_nodes(path):
     """Node 1 has just truncated one log and emptied another, to follow the leaders that replaced it."""
     # A slow node is not fenced, which would change who leads.
-    cluster = Cluster(settings={**SETTINGS, "broker.session.timeout.ms": 8_000}, racks=True)
+    cluster = Cluster(settings={**SETTINGS, **WHILE_WRITING, "broker.session.timeout.ms": 8_000}, racks=True)
     first, *others = cluster.nodes
     try:
         writer = Writer(cluster)
         writer.create("orders", [[1, 2, 3], [2, 3, 1], [3, 1, 2]])
         writer.create("diverged", [[1, 2, 3]])
         writer.create("trimmed", [[1, 2, 3]])
-        for name in writer.expected["records"]:
+        writer.create("ticks", [[2, 3, 1]], {"durability": "memory"})
+        plain = list(writer.expected["records"])
+        for name in plain:
             writer.produce(name, 20)
+        writer.fill_cleaned([3, 1, 2])
+        writer.set_defaults()
+        frozen_coordinators.create_topics(writer, [1, 2, 3])
+        frozen_coordinators.write_transactions(cluster, "early")
         writer.commit("billing", {"orders/0": 5, "orders/1": 6, "orders/2": 7})
 
         lonely = Producer({"bootstrap.servers": f"127.0.0.1:{first.port}", "acks": 1, "log_level": 0})
@@ -188,7 +264,7 @@ def three_nodes(path):
             node.wait_ready()
         cluster.wait("others lead", lambda: all(p.leader in (2, 3) and 1 not in p.isrs
                                                 for t in writer.expected["topics"] for p in cluster.partitions(t).values()), 60)
-        for name in writer.expected["records"]:
+        for name in plain:
             writer.produce(name, 10)
         writer.produce("trimmed/0", 10)
         writer.trim("trimmed/0", 30)
@@ -196,6 +272,10 @@ def three_nodes(path):
         first.launch().wait_ready()
         for topic in [*writer.expected["topics"], "__consumer_offsets"]:
             cluster.wait_in_sync(topic)
+        cluster.wait_in_sync("__transaction_state")
+        writer.produce("ticks/0", 3)
+        writer.expected["coordinators"] = frozen_coordinators.write(cluster)
+        cluster.wait_in_sync("__share_group_state")
         writer.commit("billing", {"orders/0": 25})
         writer.produce("diverged/0", 3)
         writer.produce("orders/1", 1, size=300_000, keyed=False)
@@ -203,6 +283,7 @@ def three_nodes(path):
             node.process.kill()
         for node in cluster.nodes:
             node.process.wait(30)
+            check_cleaned(node.folder, writer.expected)
         assert journal_kinds(first.folder) >= {BATCH, TRUNCATE, RESTART}
         pack(path, {node.number: node.folder for node in cluster.nodes}, writer.expected)
     finally:
@@ -224,4 +305,6 @@ if __name__ == "__main__":
     arguments = parser.parse_args()
     for part in arguments.parts:
         make, suffix = MAKERS[part]
-        make(FROZEN / f"{arguments.commit}-{part}.{suffix}")
+        with tempfile.TemporaryDirectory(dir="/dev/shm") as tmpfs, contextlib.chdir(tmpfs):
+            pathlib.Path(MEMORY).mkdir()
+            make(FROZEN / f"{arguments.commit}-{part}.{suffix}")

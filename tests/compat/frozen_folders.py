@@ -1,24 +1,50 @@
 """Data folders of released builds in frozen/: what freeze.py and the tests that open them share."""
 
+import contextlib
 import hashlib
+import json
+import os
 import pathlib
+import re
+import shutil
+import signal
+import tarfile
 
+import pytest
 from confluent_kafka import Consumer, KafkaError, TopicPartition
+from conftest import BINARY, ROOT
 
 FROZEN = pathlib.Path(__file__).parent / "frozen"
 # Beside the data folders in an archive: what the build that wrote them had acknowledged.
 EXPECTED = "expected.json"
+# Beside them, too: the memory journals. A data folder names its own by an absolute path, which here
+# leads through the broker's working directory, so that an archive can be unpacked anywhere.
+MEMORY = "memory"
+MEMORY_JOURNAL_DIR = f"/proc/self/cwd/{MEMORY}"
+
+# The last release, its build, and the feature levels that it and this build give a new cluster.
+RELEASE = pathlib.Path(__file__).with_name("upgrade-from").read_text().strip()
+PREVIOUS = os.environ.get("MILLRACE_TEST_PREVIOUS")
+needs_previous = pytest.mark.skipif(not PREVIOUS, reason="needs the build of tests/compat/upgrade-from")
+PREVIOUS_LEVEL = 8
+NEWEST_LEVEL = int(re.search(r"FEATURE_LEVELS: .* = \(1, (\d+)\)", (ROOT / "cluster/src/metadata/mod.rs").read_text())[1])
+# No build founds a cluster below its own level, so tests of lower levels begin with these archives.
+ONE_NODE_AT_LEVEL_2 = "2f02460-one-node.tar.xz"
+THREE_NODES_AT_LEVEL_2 = "2f02460-three-nodes.tar.xz"
 
 SETTINGS = {
     # Batches of more than a 16th of it go straight to their segments, as pending extents.
     "journal.bytes": 4 << 20,
     "offsets.topic.num.partitions": 2,
+    "transaction.state.log.num.partitions": 2,
+    "share.coordinator.state.topic.num.partitions": 2,
     # The groups have been empty since the folders were made.
     "offsets.retention.minutes": 2**31 - 1,
     # A partition that changes cores leaves the journal.
     "auto.core.rebalance.enable": "false",
 }
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+OPEN_TO_ALL = {**SETTINGS, **AUTHORIZER, "super.users": "User:ANONYMOUS"}
 PASSWORDS = {"admin": "password of admin", "alice": "password of alice", "bob": "password of bob"}
 
 
@@ -52,3 +78,55 @@ def read(conf, names):
 def partition(name, **fields):
     topic, number = name.split("/")
     return TopicPartition(topic, int(number), **fields)
+
+
+def expected_in(name):
+    """What the folders of an archive should hold."""
+    with tarfile.open(FROZEN / name) as archive:
+        return json.load(archive.extractfile(EXPECTED))
+
+
+def unpack(name, to, rebooted=False):
+    """Returns what the folders should hold. They look as after a reboot, or as after the death of
+    the process alone. Then the first start must have `to` as its working directory."""
+    with tarfile.open(FROZEN / name) as archive:
+        archive.extractall(to, filter="data")
+    boot_id = pathlib.Path("/proc/sys/kernel/random/boot_id").read_text()
+    for path in to.glob("*/millrace.boot"):
+        _, rest = path.read_text().split("\n", 1)
+        path.write_text(("00000000-0000-4000-8000-000000000000\n" if rebooted else boot_id) + rest)
+    expected = expected_in(name)
+    if rebooted:
+        shutil.rmtree(to / MEMORY, ignore_errors=True)
+        for partition_name, count in expected.get("only_in_memory", {}).items():
+            del expected["records"][partition_name][-count:]
+    return expected
+
+
+def open_broker(make_broker, name, to, rebooted=False, settings=OPEN_TO_ALL, **options):
+    """Returns a broker on the folder of one node, and what it should hold."""
+    expected = unpack(name, to, rebooted)
+    # The killed broker would leave its memory journals in /dev/shm.
+    settings = {**settings, "memory.journal.dir": to}
+    return make_broker(data_dir=str(to / "0"), settings=settings, cwd=to, **options), expected
+
+
+def open_cluster(make_cluster, name, rebooted=False, settings=None, binary=BINARY):
+    """Returns a cluster on the folders of three nodes, and what it should hold."""
+    cluster = make_cluster(settings={**SETTINGS, **(settings or {})}, racks=True, start=False)
+    expected = unpack(name, cluster.dir, rebooted)
+    for node in cluster.nodes:
+        node.binary, node.settings["memory.journal.dir"] = binary, cluster.dir
+    with contextlib.chdir(cluster.dir):
+        cluster.start_all()
+    for topic in [*expected["topics"], "__consumer_offsets"]:
+        cluster.wait_in_sync(topic)
+    return cluster, expected
+
+
+def replace_build(node, binary):
+    """Stops a node cleanly, and starts another build on its folder."""
+    node.signal(signal.SIGTERM)
+    assert node.process.wait(60) == 0, node.log_text()
+    node.binary = binary
+    node.launch().wait_ready()

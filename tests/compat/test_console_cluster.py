@@ -1,6 +1,7 @@
 """The console's routes for nodes, cores, topics and charts, on a cluster."""
 
 import contextlib
+import functools
 import http.client
 import json
 import os
@@ -12,6 +13,7 @@ from cluster import free_ports
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import NewTopic
 from console_cluster import console_cluster, own_console_cluster  # noqa: F401
+from frozen_folders import SETTINGS, THREE_NODES_AT_LEVEL_2, unpack
 from test_command_line import run, wait
 from test_monitoring import get
 from test_security import ADMIN, AUTHORIZER, certificates, client, command_config, get_by_tls, start  # noqa: F401
@@ -177,16 +179,45 @@ def test_a_paused_node_and_a_killed_node_are_named_and_the_rest_is_shown(own_con
 
 
 @pytest.mark.skipif("MILLRACE_TEST_PREVIOUS" not in os.environ, reason="needs the build of tests/compat/upgrade-from")
-def test_a_node_of_an_older_version_is_named(make_cluster):
-    cluster, (port,) = make_cluster(count=2, start=False), free_ports(1)
+def test_the_consoles_of_two_releases_show_each_other(make_cluster):
+    cluster, ports = make_cluster(count=2, start=False), free_ports(2)
     cluster.node(1).binary = os.environ["MILLRACE_TEST_PREVIOUS"]
-    cluster.node(2).settings = {"admin.listen": f"127.0.0.1:{port}"}
+    for node, port in zip(cluster.nodes, ports, strict=True):
+        node.settings = {"admin.listen": f"127.0.0.1:{port}", "offsets.topic.num.partitions": 2,
+                         "transaction.state.log.num.partitions": 2}
     cluster.start_all()
+    admin = cluster.admin()
+    admin.create_topics([NewTopic("t", 2, replica_assignment=[[1, 2], [2, 1]])])["t"].result(30)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "id"})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    for partition in (0, 1):
+        producer.produce("t", b"value", partition=partition)
+    producer.commit_transaction(60)
+    run(cluster, "group", "seek", "g", "--topic", "t", "--to", "beginning")
 
-    def problems():
-        return json.loads(get(port, "/console/overview")[1])["problems"]
+    def is_complete(port, route, rows, count):
+        status, text = get(port, f"/console/{route}")
+        found = json.loads(text) if status == 200 else None
+        return found and not found.get("unanswered") and len(found[rows]) == count
 
-    cluster.wait("it is named", lambda: problems() == ["node 1 runs an older version"])
+    routes = [("overview", "nodes", 2), ("history", "nodes", 2), ("cores", "nodes", 2), ("topics?internal=false", "rows", 1),
+              ("topic?name=t", "rows", 2), ("groups", "rows", 1), ("group?id=g", "rows", 2), ("transactions", "rows", 1),
+              ("browse?topic=t", "records", 2), ("search?topic=t&text=value", "records", 2)]
+    for port in ports:
+        for route in routes:
+            cluster.wait(f"both nodes contribute to {route[0]}", functools.partial(is_complete, port, *route), 60)
+
+
+def test_a_node_of_a_version_without_calls_is_named(make_cluster):
+    # Node 1 does not start. Until its session ends, the metadata has it as the old release registered it.
+    cluster, (port,) = make_cluster(settings={**SETTINGS, "broker.session.timeout.ms": 60_000}, racks=True, start=False), free_ports(1)
+    unpack(THREE_NODES_AT_LEVEL_2, cluster.dir)
+    cluster.node(2).settings["admin.listen"] = f"127.0.0.1:{port}"
+    for node in cluster.nodes[1:]:
+        node.launch()
+    cluster.node(2).wait_ready()
+    cluster.wait("it is named", lambda: "node 1 runs an older version" in json.loads(get(port, "/console/overview")[1])["problems"])
 
 
 def test_a_connection_in_use_ends_with_a_response_that_says_so(console_cluster):  # noqa: F811

@@ -1,10 +1,8 @@
 """`durability=memory` with a stock client: a kill loses nothing, and a lost tmpfs is reported."""
 
-import os
 import pathlib
 import shutil
 import signal
-import subprocess
 import tempfile
 import time
 
@@ -13,7 +11,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from test_command_line import run, shown, wait
 
-PREVIOUS = os.environ.get("MILLRACE_TEST_PREVIOUS")
+# The feature bit of memory journals, and where a file's header has the bits (engine/src/format/layout.rs).
+MEMORY_JOURNAL, FEATURES_AT = 4, 12
 
 
 @pytest.fixture
@@ -66,10 +65,9 @@ def test_a_kill_loses_nothing_and_a_lost_tmpfs_is_reported(make_broker, tmpfs):
         acknowledged |= produce_and_kill(broker, tmpfs, tag)
         (file,) = tmpfs.iterdir()
         assert file.stat().st_mode & 0o777 == 0o600 and f"{tag}-199".encode() in file.read_bytes()
-        if PREVIOUS and tag == "a":
-            command = [PREVIOUS, "serve", "--data-dir", broker.data_dir, "--kafka-listen", "127.0.0.1:0"]
-            refused = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60)
-            assert refused.returncode == 1 and "feature bits 0x4 are unknown" in refused.stderr
+        # Builds without memory journals refuse a folder with this bit, instead of losing the staged records.
+        journal = min(pathlib.Path(broker.data_dir, "journal").rglob("*.journal"))
+        assert journal.read_bytes()[FEATURES_AT] & MEMORY_JOURNAL
         assert read(broker.start())[0] == acknowledged
     assert "memory journal is lost" not in broker.log_text()
 

@@ -1,27 +1,24 @@
-"""A cluster of the previous release is upgraded under load, and its feature level is raised."""
+"""A cluster of the previous release is upgraded under load, and feature levels are raised."""
 
 import json
-import os
 import signal
 import subprocess
 
+import frozen_coordinators
 import pytest
 from cluster import Load
 from compacted import PROMPT, WHOLE_LOG, latest, read, versions, wait_for, write
 from confluent_kafka import KafkaException, Producer
 from conftest import BINARY
+from frozen_folders import NEWEST_LEVEL, PREVIOUS, PREVIOUS_LEVEL, RELEASE, THREE_NODES_AT_LEVEL_2
+from frozen_folders import needs_previous, open_cluster, replace_build
+from frozen_folders import read as read_frozen
 from test_command_line import run as command
 from test_command_line import shown
 
-PREVIOUS = os.environ.get("MILLRACE_TEST_PREVIOUS")
-needs_previous = pytest.mark.skipif(not PREVIOUS, reason="needs the build of tests/compat/upgrade-from")
-
 
 def replace(cluster, node, binary):
-    node.signal(signal.SIGTERM)
-    assert node.process.wait(30) == 0, node.log_text()
-    node.binary = binary
-    node.launch().wait_ready()
+    replace_build(node, binary)
     cluster.wait_in_sync("load")
 
 
@@ -34,14 +31,11 @@ def commit(cluster, topic):
     producer.commit_transaction(60)
 
 
-def old_cluster(make_cluster):
+def cluster_at_level_2(make_cluster):
     """Returns it, with the records of its two `compact` topics."""
-    cluster = make_cluster(start=False, settings={**PROMPT, "transaction.max.timeout.ms": "long"})
-    for node in cluster.nodes:
-        node.binary = PREVIOUS
-    cluster.start_all()
+    cluster, _ = open_cluster(make_cluster, THREE_NODES_AT_LEVEL_2, settings={**PROMPT, "transaction.max.timeout.ms": "long"})
     cluster.create("load")
-    cluster.create("orders", 1)
+    cluster.create("paid", 1)
     cluster.create("__transaction_state", 2, 1, **{"retention.ms": 1, "min.insync.replicas": 1})
     written = {}
     for topic in ("state", "history"):
@@ -53,19 +47,22 @@ def old_cluster(make_cluster):
 
 def check_held_back_by_node_3(cluster):
     refused = command(cluster, "cluster", "upgrade", code=1)
-    assert "broker 3 runs a build that knows levels up to 2" in refused and refused.endswith("hold it back: 3\n")
+    assert f"broker 3 runs a build that knows levels up to {PREVIOUS_LEVEL}" in refused
+    assert refused.endswith("hold it back: 3\n")
     asked = [BINARY, "cluster", "upgrade", "--dry-run", "--output", "json", "--bootstrap", cluster.bootstrap]
     done = subprocess.run(asked, check=False, capture_output=True, timeout=60)
     told = json.loads(done.stdout)
-    assert (done.returncode, told["level"], told["held_back_by"], told["is_raised"]) == (1, 2, [3], False)
+    assert (done.returncode, told["level"], told["held_back_by"], told["is_raised"]) == (1, PREVIOUS_LEVEL, [3], False)
 
 
 def check_operators_are_told(cluster):
+    # A node logs the advice when it starts.
+    replace(cluster, cluster.node(3), BINARY)
     for text in (cluster.command("status"), cluster.node(3).log_text()):
         assert "`millrace cluster upgrade` enables transactions (level 3), compaction (level 4)" in text
         assert "latest record of each key: history, state. " in text and "cleanup.policy=`" in text
     assert "Invalid value long for configuration transaction.max.timeout.ms" in cluster.node(3).log_text()
-    assert "would go from 2 to 9" in cluster.command("upgrade", "--dry-run")
+    assert f"would go from 2 to {NEWEST_LEVEL}" in cluster.command("upgrade", "--dry-run")
     features = shown(cluster, "cluster", "status")["features"]
     assert (features["level"], features["compact_topics"]) == (2, ["history", "state"])
 
@@ -76,34 +73,63 @@ def check_previous_build_refuses(cluster, node):
     logged = len(node.log_text())
     node.binary = PREVIOUS
     assert node.launch().process.wait(30) == 1
-    assert "use the release that wrote it" in node.log_text()[logged:], node.log_text()[logged:]
+    assert f"the cluster is at feature level {NEWEST_LEVEL}" in node.log_text()[logged:], node.log_text()[logged:]
     node.binary = BINARY
     node.launch().wait_ready()
-    cluster.wait_in_sync("state")
+    cluster.wait_in_sync("load")
 
 
 @needs_previous
-def test_new_capabilities_wait_for_their_levels(make_cluster):
-    cluster, written = old_cluster(make_cluster)
+def test_a_cluster_of_the_previous_release_rolls_to_the_newest_level(make_cluster):
+    """It has transactions, a cleaned log, a `memory` topic and all types of groups."""
+    cluster, expected = open_cluster(make_cluster, f"{RELEASE[:8]}-three-nodes.tar.xz", binary=PREVIOUS)
+    assert shown(cluster, "cluster", "status")["features"]["level"] == PREVIOUS_LEVEL
+    cluster.create("load")
+    cluster.create("paid", 1)
     load = Load(cluster, "load", pause=0.1)
-    replace(cluster, cluster.node(1), BINARY)
-    replace(cluster, cluster.node(2), BINARY)
-    check_held_back_by_node_3(cluster)
-    replace(cluster, cluster.node(3), BINARY)
-    check_operators_are_told(cluster)
-    with pytest.raises(KafkaException, match="millrace cluster upgrade"):
-        commit(cluster, "orders")
-    assert "needs feature level 5" in command(cluster, "config", "set", "topic", "orders", "durability=memory", code=1)
-    of_group = ["config", "set", "group", "g"]
-    assert "needs feature level 6" in command(cluster, *of_group, "consumer.session.timeout.ms=50000", code=1)
+    commits = 0
+
+    def check_transactions():
+        nonlocal commits
+        commit(cluster, "paid")
+        commits += 1
+        cluster.wait("the transaction is visible", lambda: len(read(cluster, "paid")) == commits)
+
+    for node in cluster.nodes:
+        if node.number == 3 and NEWEST_LEVEL > PREVIOUS_LEVEL:
+            check_held_back_by_node_3(cluster)
+        replace(cluster, node, BINARY)
+        check_transactions()
     # Nothing new is written yet, so the previous build takes a folder back.
     replace(cluster, cluster.node(1), PREVIOUS)
+    check_transactions()
     replace(cluster, cluster.node(1), BINARY)
+
+    raised = json.loads(cluster.command("upgrade", "--output", "json"))
+    assert (raised["level"], raised["target_level"]) == (PREVIOUS_LEVEL, NEWEST_LEVEL)
+    assert shown(cluster, "cluster", "status")["features"]["level"] == NEWEST_LEVEL
+    check_transactions()
+    assert load.finish() > 500
+    if NEWEST_LEVEL > PREVIOUS_LEVEL:
+        check_previous_build_refuses(cluster, cluster.node(cluster.partitions("compacted")[0].leader))
+    assert read_frozen({"bootstrap.servers": cluster.bootstrap}, expected["records"]) == expected["records"]
+    frozen_coordinators.check_aborted(cluster)
+
+
+def test_new_capabilities_wait_for_their_levels(make_cluster):
+    cluster, written = cluster_at_level_2(make_cluster)
+    load = Load(cluster, "load", pause=0.1)
+    check_operators_are_told(cluster)
+    with pytest.raises(KafkaException, match="millrace cluster upgrade"):
+        commit(cluster, "paid")
+    assert "needs feature level 5" in command(cluster, "config", "set", "topic", "paid", "durability=memory", code=1)
+    of_group = ["config", "set", "group", "g"]
+    assert "needs feature level 6" in command(cluster, *of_group, "consumer.session.timeout.ms=50000", code=1)
 
     assert cluster.command("upgrade", "--to", 3) == "the feature level is now 3: transactions (level 3)\n"
     cluster.wait_in_sync("__transaction_state")
-    commit(cluster, "orders")
-    assert read(cluster, "orders") == [(0, b"key", b"committed")]
+    commit(cluster, "paid")
+    assert read(cluster, "paid") == [(0, b"key", b"committed")]
     assert {topic: read(cluster, topic) for topic in written} == written, "nothing is cleaned below level 4"
 
     command(cluster, "config", "set", "topic", "history", "cleanup.policy=")
@@ -121,8 +147,6 @@ def test_new_capabilities_wait_for_their_levels(make_cluster):
     wait_for(cluster, "state", latest(written["state"]))
     assert read(cluster, "history") == written["history"]
     assert "feature level" not in cluster.command("status")
-    assert cluster.command("upgrade") == "the feature level is already 9\n"
+    assert cluster.command("upgrade") == f"the feature level is already {NEWEST_LEVEL}\n"
     assert "does not go down" in command(cluster, "cluster", "upgrade", "--to", 3, code=1)
     assert load.finish() > 500
-    check_previous_build_refuses(cluster, cluster.node(cluster.partitions("state")[0].leader))
-    wait_for(cluster, "state", latest(written["state"]))

@@ -1,16 +1,17 @@
 """Data folders that released builds left at `kill -9` open with all that was acknowledged. freeze.py
 says what is in them."""
 
-import json
-import os
 import pathlib
 import re
-import tarfile
+import time
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import AdminClient
-from frozen_folders import AUTHORIZER, EXPECTED, FROZEN, PASSWORDS, SETTINGS, partition, read
+from conftest import clean_environment
+from frozen_coordinators import check_aborted, check_continued, check_groups
+from frozen_folders import AUTHORIZER, FROZEN, PASSWORDS, PREVIOUS, RELEASE, SETTINGS
+from frozen_folders import expected_in, needs_previous, open_broker, open_cluster, partition, read
 from kafka_tools import TOOLS, needs_java, run
 from test_command_line import run as command
 from test_command_line import shown
@@ -18,28 +19,9 @@ from test_command_line import shown
 ONE_NODE = sorted(path.name for path in FROZEN.glob("*-one-node.tar.xz"))
 THREE_NODES = sorted(path.name for path in FROZEN.glob("*-three-nodes.tar.xz"))
 FEATURE_LEVEL_1 = "192a919-three-nodes.tar.xz"
-OPEN_TO_ALL = {**SETTINGS, **AUTHORIZER, "super.users": "User:ANONYMOUS"}
-
-
-def unpack(name, to, rebooted=False):
-    """Returns what the folders should hold. They look as after a reboot, or as after the death of
-    the process alone."""
-    with tarfile.open(FROZEN / name) as archive:
-        archive.extractall(to, filter="data")
-    boot_id = pathlib.Path("/proc/sys/kernel/random/boot_id").read_text()
-    for path in to.glob("*/millrace.boot"):
-        _, rest = path.read_text().split("\n", 1)
-        path.write_text(("00000000-0000-4000-8000-000000000000\n" if rebooted else boot_id) + rest)
-    return json.loads((to / EXPECTED).read_text())
-
-
-def open_cluster(make_cluster, name, rebooted=False):
-    cluster = make_cluster(settings=SETTINGS, racks=True, start=False)
-    expected = unpack(name, cluster.dir, rebooted)
-    cluster.start_all()
-    for topic in [*expected["topics"], "__consumer_offsets"]:
-        cluster.wait_in_sync(topic)
-    return cluster, expected
+# Those with transactions, a cleaned log, a `memory` topic and all types of groups.
+FROM_LEVEL_8 = [name for name in ONE_NODE + THREE_NODES if not name.startswith(("192a919", "2f02460"))]
+FAKETIME = next(iter(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")), None)
 
 
 def conf(served, user=None):
@@ -54,16 +36,22 @@ def append(conf, names):
     producer, outcomes = Producer({**conf, "enable.idempotence": "sasl.username" not in conf}), {}
     for name in names:
         to = partition(name)
-        producer.produce(to.topic, b"new", b"key", partition=to.partition,
+        producer.produce(to.topic, b"new", b"new key", partition=to.partition,
                          on_delivery=lambda error, m, name=name: outcomes.update({name: error or m.offset()}))
     assert producer.flush(60) == 0
     return outcomes
 
 
 def check(served, expected):
-    """Compares topics, records and committed offsets, and adds a record to each partition."""
+    """Compares topics, records, groups and transactions, and adds a record to each partition."""
+    if "coordinators" in expected:
+        # First, because the members' sessions end 45 s after the start.
+        check_groups(served, expected["coordinators"])
+        check_aborted(served)
+        defaults = {entry["name"]: entry["value"] for entry in shown(served, "config", "get", "broker", "default")}
+        assert defaults.items() >= expected["defaults"].items()
     topics = {topic["name"] for topic in shown(served, "topic", "list")}
-    assert topics - {"__consumer_offsets"} == expected["topics"].keys()
+    assert topics - {"__consumer_offsets", "__transaction_state", "__share_group_state"} == expected["topics"].keys()
     for name, topic in expected["topics"].items():
         described = shown(served, "topic", "describe", name)
         assert [p["replicas"] for p in described["partitions"]] == topic["replicas"]
@@ -84,14 +72,15 @@ def without_the_last(records):
 
 def test_there_are_folders():
     assert ONE_NODE and FEATURE_LEVEL_1 in THREE_NODES and len(THREE_NODES) > 1
+    assert {f"{RELEASE[:8]}-one-node.tar.xz", f"{RELEASE[:8]}-three-nodes.tar.xz"} <= set(FROM_LEVEL_8)
 
 
 @pytest.mark.parametrize("rebooted", [False, True])
 @pytest.mark.parametrize("name", ONE_NODE)
 def test_the_folder_of_one_node_opens(make_broker, tmp_path, name, rebooted):
-    expected = unpack(name, tmp_path, rebooted)
-    broker = make_broker(data_dir=str(tmp_path / "0"), settings=OPEN_TO_ALL)
+    broker, expected = open_broker(make_broker, name, tmp_path, rebooted)
     check(broker, expected)
+    assert ("memory journal is lost" in broker.log_text()) == (rebooted and name in FROM_LEVEL_8)
     # Its member was there at the kill, and has five minutes to come back.
     group = shown(broker, "group", "describe", "members")
     assert (group["state"], [member["client_id"] for member in group["members"]]) == ("Stable", ["member"])
@@ -105,10 +94,10 @@ def test_the_folder_of_one_node_opens(make_broker, tmp_path, name, rebooted):
 
 @pytest.mark.parametrize("name", ONE_NODE)
 def test_users_log_in_and_their_acls_hold(make_broker, tmp_path, name):
-    orders = {"orders/1": unpack(name, tmp_path)["records"]["orders/1"]}
     settings = {**SETTINGS, **AUTHORIZER, "security.protocol": "SASL_PLAINTEXT", "super.users": "User:admin",
                 "sasl.enabled.mechanisms": "SCRAM-SHA-256,SCRAM-SHA-512"}
-    broker = make_broker(data_dir=str(tmp_path / "0"), settings=settings)
+    broker, expected = open_broker(make_broker, name, tmp_path, settings=settings)
+    orders = {"orders/1": expected["records"]["orders/1"]}
     assert read(conf(broker, "admin"), orders) == orders
     assert append(conf(broker, "alice"), orders) == {"orders/1": len(orders["orders/1"])}
     assert list(AdminClient(conf(broker, "bob")).list_topics(timeout=60).topics) == ["orders"]
@@ -127,6 +116,15 @@ def test_the_folders_of_three_nodes_open(make_cluster, name, rebooted):
     assert without_the_last(read(conf(cluster), expected["records"])) == expected["records"]
 
 
+@pytest.mark.skipif(FAKETIME is None, reason="needs libfaketime")
+@pytest.mark.parametrize("name", [name for name in ONE_NODE if name in FROM_LEVEL_8])
+def test_an_open_transaction_goes_on_if_it_has_not_timed_out(make_broker, tmp_path, name):
+    written = expected_in(name)["coordinators"]
+    clock = {"LD_PRELOAD": str(FAKETIME), "FAKETIME": f"{written['written_s'] + 60 - time.time():+.0f}", "DONT_FAKE_MONOTONIC": "1"}
+    broker, _ = open_broker(make_broker, name, tmp_path, env=clean_environment() | clock)
+    check_continued(broker, written)
+
+
 @needs_java
 def test_feature_level_1_can_be_raised(make_cluster):
     cluster, _ = open_cluster(make_cluster, FEATURE_LEVEL_1)
@@ -142,16 +140,15 @@ def test_feature_level_1_can_be_raised(make_cluster):
     command(cluster, *quota)
 
 
-@pytest.mark.skipif("MILLRACE_TEST_PREVIOUS" not in os.environ, reason="needs the build of tests/compat/upgrade-from")
+@needs_previous
 def test_the_previous_release_takes_its_folders_back(make_cluster):
-    previous = pathlib.Path(__file__).with_name("upgrade-from").read_text()
-    (name,) = [name for name in THREE_NODES if previous.startswith(name.split("-")[0])]
-    cluster, expected = open_cluster(make_cluster, name)
+    cluster, expected = open_cluster(make_cluster, f"{RELEASE[:8]}-three-nodes.tar.xz")
     check(cluster, expected)
     for node in cluster.nodes:
         node.kill()
-        node.binary = os.environ["MILLRACE_TEST_PREVIOUS"]
+        node.binary = PREVIOUS
     cluster.start_all()
     for topic in expected["topics"]:
         cluster.wait_in_sync(topic)
     assert without_the_last(read(conf(cluster), expected["records"])) == expected["records"]
+    check_aborted(cluster)

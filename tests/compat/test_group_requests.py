@@ -9,12 +9,12 @@ import time
 
 import pytest
 from confluent_kafka import ConsumerGroupType
-from conftest import BINARY, SOAK, Broker
+from conftest import SOAK, Broker
+from frozen_folders import THREE_NODES_AT_LEVEL_2, open_cluster
 from group_requests import APIS, JOIN, LEAVE, LEAVE_FOR_NOW, GroupClient, Member, ShareMember, settle
 from kafka.protocol.consumer import OffsetDeleteRequest
 from kafka_tools import apache_kafka
 from test_command_line import run
-from test_feature_levels import PREVIOUS, needs_previous
 from test_security import ADMIN, AUTHORIZER, command_config, start
 from test_security import client as client_settings
 from transaction_requests import COMMIT, ERRORS, GROUP, OK, Writer, unique, wait
@@ -348,17 +348,11 @@ def test_a_new_coordinator_has_all_groups_as_their_members_know_them(make_cluste
     settle([members[0], Member(client, members[0].group, SubscribedTopicNames=[topic])], [2, 2])
 
 
-@needs_previous
 def test_each_type_waits_for_its_feature_level(make_cluster):
-    cluster = make_cluster(count=1, start=False, settings={"default.replication.factor": 1, "min.insync.replicas": 1})
-    node, client = cluster.node(1), GroupClient(cluster.bootstrap)
+    cluster, _ = open_cluster(make_cluster, THREE_NODES_AT_LEVEL_2)
+    client = GroupClient(cluster.bootstrap)
     cluster.clients.append(client)
-    node.binary = PREVIOUS
-    node.launch().wait_ready()
     topic = client.create(4)
-    node.kill()
-    node.binary = BINARY
-    node.launch().wait_ready()
     assert client.commit("classic", topic, 1) == OK
     for level, kind in [(6, Member), (7, ShareMember)]:
         cluster.command("upgrade", "--to", level - 1)

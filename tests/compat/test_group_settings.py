@@ -1,17 +1,17 @@
 """Settings of groups: Kafka's APIs, `millrace config`, rights, and what older builds make of them."""
 
+import pathlib
 import re
 import subprocess
 import threading
 
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
-from frozen_folders import AUTHORIZER
+from frozen_folders import AUTHORIZER, NEWEST_LEVEL, PREVIOUS, needs_previous
 from group_requests import GroupClient, Member
 from kafka_tools import needs_java
 from kafka_tools import run as java
 from test_command_line import run, shown, wait
-from test_feature_levels import PREVIOUS, needs_previous
 from test_security import ADMIN, client, command_config, start
 
 TOPIC = "errors.deadletterqueue.topic.name"
@@ -176,7 +176,10 @@ def test_the_previous_release_refuses_the_folder_and_leaves_it_whole(make_broker
         broker.start()
         return refused.stderr
 
-    assert "the cluster is at feature level 9" in refusal()
+    identity = pathlib.Path(broker.data_dir, "millrace.identity")
+    assert "\nlayout = 1\n" in identity.read_text()
     run(broker, "config", "set", "group", "g", f"{COPY}=true")
-    assert "has layout 2, this build uses 1; use the release that wrote it" in refusal()
+    # Builds that cannot read settings of groups refuse any layout but 1.
+    assert "\nlayout = 2\n" in identity.read_text()
+    assert f"the cluster is at feature level {NEWEST_LEVEL}" in refusal()
     assert own(broker, "g") == {COPY: "true"}

@@ -2,6 +2,7 @@
 or cuts short."""
 
 import os
+import pathlib
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -83,8 +84,7 @@ def test_a_start_waits_for_the_writes_of_a_killed_broker(slow, kill, file, kille
     if killed == "the previous release":
         if not PREVIOUS:
             pytest.skip("needs the build of tests/compat/upgrade-from")
-        # After a rollback: what this build has noted in the folder is out of date. The previous release founds
-        # the cluster, at a feature level that it knows.
+        # After a rollback. The previous release founds the cluster, at a feature level that it knows.
         builds = [PREVIOUS, BINARY, PREVIOUS]
     broker.process_options = {"executable": builds[0]}
     create(broker.start(), "t")
@@ -94,6 +94,9 @@ def test_a_start_waits_for_the_writes_of_a_killed_broker(slow, kill, file, kille
         broker.start()
     broker.process_options = {}
     values = kill(broker, disk)
+    if killed == "the previous release":
+        # Releases before feature level 3 leave no note of their start here, so the broker checks all files first.
+        pathlib.Path(broker.data_dir, "LOCK").write_text("")
     with ThreadPoolExecutor() as pool:
         started = pool.submit(broker.start)
         try:

@@ -10,11 +10,10 @@ import time
 
 import pytest
 from cluster import Cluster, free_ports
-from conftest import BINARY
 from confluent_kafka import Consumer, ElectionType, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
+from frozen_folders import ONE_NODE_AT_LEVEL_2, OPEN_TO_ALL, PREVIOUS, needs_previous, open_broker
 from pki import millrace
-from test_feature_levels import PREVIOUS, needs_previous
 from test_monitoring import samples
 
 COUNT = 60
@@ -424,30 +423,22 @@ def test_a_pass_keeps_to_its_rate_and_goes_on_after_a_restart(make_broker):
 
 
 @needs_previous
-def test_below_its_level_it_only_reports_and_the_previous_build_still_starts(make_cluster):
-    settings = {"default.replication.factor": 1, "min.insync.replicas": 1, "num.partitions": 1}
-    cluster = make_cluster(count=1, settings=settings, start=False)
-    node = cluster.node(1)
-
-    def start(binary, *extra):
-        node.binary = binary
-        node.launch(*extra).wait_ready()
-
-    def stop_node():
-        node.signal(signal.SIGTERM)
-        assert node.process.wait(60) == 0
-
-    start(PREVIOUS)
-    produce(cluster.bootstrap, ["t"])
-    stop_node()
-    segment = damage(node.folder, "t", 5, PAYLOAD)
-    (node.folder / "scrubber-0.json").write_bytes(b'{"next": \xff')
-    start(BINARY, "--set", "log.scrubber.interval.ms=100")
-    wait("a report", lambda: "repairs need feature level 8" in node.log_text())
-    assert status(cluster.bootstrap)[0] == 3 and "the scrubber's place is lost" in node.log_text()
-    assert millrace("topic", "trim", "t", "--partition", 0, "--before", 6, "--bootstrap", cluster.bootstrap).returncode == 0
-    wait("its end", lambda: status(cluster.bootstrap)[0] == 0)
-    stop_node()
-    assert segment.exists() and json.loads((node.folder / "scrubber-0.json").read_text())["pass_ended_ms"]
-    start(PREVIOUS)
-    assert consume(cluster.bootstrap, ["t"], 6) == {"t": records("t", 6)}
+def test_below_its_level_it_only_reports_and_the_previous_build_still_starts(make_broker, tmp_path):
+    broker, _ = open_broker(make_broker, ONE_NODE_AT_LEVEL_2, tmp_path, settings={**OPEN_TO_ALL, "cores": 1})
+    folder = pathlib.Path(broker.data_dir)
+    assert millrace("topic", "create", "t", "--partitions", 1, "--bootstrap", broker.bootstrap).returncode == 0
+    produce(broker.bootstrap, ["t"])
+    assert broker.stop() == 0
+    segment = damage(folder, "t", 5, PAYLOAD)
+    (folder / "scrubber-0.json").write_bytes(b'{"next": \xff')
+    broker.settings["log.scrubber.interval.ms"] = 100
+    broker.start()
+    wait("a report", lambda: "repairs need feature level 8" in broker.log_text())
+    assert status(broker.bootstrap)[0] == 3 and "the scrubber's place is lost" in broker.log_text()
+    assert millrace("topic", "trim", "t", "--partition", 0, "--before", 6, "--bootstrap", broker.bootstrap).returncode == 0
+    wait("its end", lambda: status(broker.bootstrap)[0] == 0)
+    assert broker.stop() == 0
+    assert segment.exists() and json.loads((folder / "scrubber-0.json").read_text())["pass_ended_ms"]
+    broker.process_options["executable"] = PREVIOUS
+    broker.start()
+    assert consume(broker.bootstrap, ["t"], 6) == {"t": records("t", 6)}
