@@ -1,6 +1,7 @@
 """What a build offers to operators and their scripts, as lines of text that hold one fact each. So an
 addition adds lines, and only a loss or a change takes one away."""
 
+import contextlib
 import json
 import pathlib
 import re
@@ -8,21 +9,30 @@ import subprocess
 import tempfile
 import urllib.request
 
+import frozen_coordinators
 from cluster import Cluster
 from confluent_kafka import Consumer, Producer
-from conftest import BINARY, clean_environment, free_port
-from frozen_folders import AUTHORIZER
+from conftest import BINARY, Broker, clean_environment, free_port
+from frozen_coordinators import JOBS, LETTERS, MODERN, PAYMENTS, PIPELINE, WORKERS
+from frozen_folders import AUTHORIZER, OPEN_TO_ALL
+from group_requests import APIS, GroupClient
 from test_tune import make_host
+from transaction_requests import wait
 
 ROUTES = ["/", "/console.css", "/console.js", "/console/state", "/delays", "/livez", "/readyz", "/metrics",
           "/metrics/partitions"]
 LEADERS_ROUTES = [f"/console/records?topic=t&partition=0&{start}" for start in ("offset=0", "time=0", "last=5")]
+CONSOLE_ROUTES = [f"/console/{route}" for route in [
+    "overview", "history", "cores", "cores?node=0", "topics", f"topic?name={PAYMENTS}", "groups", "transactions", "users",
+    "acls", *(f"group?id={group}" for group in (PIPELINE, MODERN, WORKERS)), f"browse?topic={LETTERS}",
+    f"search?topic={LETTERS}&text=5",
+]]
 JSON_TYPES = {dict: "object", list: "list", str: "string", bool: "boolean", int: "number", float: "number"}
 
 
-def millrace(*arguments, stdin=None, codes=(0,)):
+def millrace(*arguments, stdin=None, codes=(0,), variables=None):
     done = subprocess.run([BINARY, *map(str, arguments)], input=stdin, capture_output=True, text=True, timeout=120,
-                          env=clean_environment(), check=False)
+                          env=clean_environment() | (variables or {}), check=False)
     assert done.returncode in codes, done
     return done.stdout
 
@@ -54,7 +64,8 @@ def commands(*words):
 def settings():
     """Settings with their defaults and other names, and which of them can change while a broker runs."""
     lines = set()
-    for scope, listed in zip(["broker", "topic"], millrace("settings").split("\n# topic settings\n"), strict=True):
+    sections = re.split(r"\n# (?:topic|group) settings\n", millrace("settings"))
+    for scope, listed in zip(["broker", "topic", "group"], sections, strict=True):
         for name, default, text in re.findall(r"^([\w.]+) = ?(.*)\n((?:    .*\n)*)", listed, re.MULTILINE):
             subject, text = f"setting {scope} {name}", " ".join(text.split())
             lines.add(f"{subject} = {default}".rstrip())
@@ -75,9 +86,9 @@ def keys(subject, value):
     return lines
 
 
-def printed(command, *arguments, codes=(0,)):
+def printed(command, *arguments, **options):
     """The JSON that a command prints, as one value or as one in each line."""
-    text = millrace(*command.split(), *arguments, *([] if command == "log dump" else ["--output", "json"]), codes=codes)
+    text = millrace(*command.split(), *arguments, *([] if command == "log dump" else ["--output", "json"]), **options)
     values = map(json.loads, text.splitlines()) if command in ("consume", "log dump") else [json.loads(text)]
     return set().union(*(keys(f"json {command} $", value) for value in values))
 
@@ -101,6 +112,19 @@ def routes(port, asked):
         elif kind == "application/json":
             lines |= keys(f"json {route.split('?')[0]} $", json.loads(text))
     return lines
+
+
+def console_keys(port, route):
+    def complete_response():
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}{route}", timeout=60) as response:
+            found = json.load(response)
+        # A node on a busy machine may miss its turn.
+        return not found.get("unanswered") and found
+
+    lines = keys(f"json {route.split('?')[0]} $", wait(f"{route} is complete", complete_response))
+    # The last seconds decide which numbers are null, and whether there are percentiles and points of charts.
+    unsteady = re.compile(r" is |\.p\d+$|/history .*\w\[]$")
+    return {f"route {route} application/json", *(line for line in lines if not unsteady.search(line))}
 
 
 def small_files(folder):
@@ -157,6 +181,13 @@ def of_a_cluster():
         lines = lines.union(*(routes(port, ROUTES) for port in ports))
         lines |= routes(ports[cluster.partitions("t")[0].leader - 1], LEADERS_ROUTES)
         cluster.clients.pop().close()
+        cluster.create("single", 1, 1)
+        (other, *_) = {1, 2, 3} - set(cluster.partitions("single")[0].replicas)
+        for command, *arguments in [
+            ("cluster reassign", "single-0", "--to", other), ("topic set-replicas", "single", "--replicas", 2),
+            ("cluster rebalance", "--dry-run"), ("cluster upgrade", "--dry-run"), ("cluster drain", 1, "--undo"),
+        ]:
+            lines |= printed(command, *arguments, *server)
 
         last = cluster.node(3)
         # The folder is made by the first checkpoint of high watermarks, 5 s after the start.
@@ -170,6 +201,83 @@ def of_a_cluster():
         cluster.cleanup()
 
 
+def api_versions(broker):
+    with contextlib.closing(GroupClient(broker.bootstrap)) as client:
+        served = client.ask_any(APIS["ApiVersions"], 3, ClientSoftwareName="test", ClientSoftwareVersion="1").ApiKeys
+    return {f"api {api.ApiKey} version {version}" for api in served for version in range(api.MinVersion, api.MaxVersion + 1)}
+
+
+def of_a_broker():
+    """Versions of Kafka's APIs, and outputs with transactions and all types of groups: of the console, of metrics, and
+    of the commands that change something."""
+    port = free_port()
+    broker = Broker(settings={**OPEN_TO_ALL, "admin.listen": f"127.0.0.1:{port}"}).start()
+    lines = set()
+
+    def add(command, *arguments, **options):
+        lines.update(printed(command, *arguments, "--bootstrap", broker.bootstrap, **options))
+
+    try:
+        add("topic create", PAYMENTS, "--partitions", 1, "--config", "retention.ms=1000000000")
+        add("topic add-partitions", PAYMENTS, "--partitions", 2)
+        add("topic create", JOBS, "--partitions", 1)
+        add("topic create", LETTERS, "--partitions", 1, "--config", "errors.deadletterqueue.group.enable=true")
+        add("user add", "alice", stdin="a password\n")
+        acl, quota = ["--user", "alice", "--topic", JOBS, "--operation", "read"], ["--user", "alice", "--client-id", "c"]
+        add("acl add", *acl)
+        add("quota set", *quota, "--produce", "1MiB")
+        frozen_coordinators.write_transactions(broker, "early")
+        frozen_coordinators.write(broker)
+        # First, because the members' sessions end after 45 s.
+        for group in (MODERN, WORKERS):
+            add("group describe", group)
+        add("group list")
+        # For the console's list of errors.
+        millrace("topic", "describe", "missing", "--bootstrap", broker.bootstrap, codes=(1,))
+        lines.update(*(console_keys(port, route) for route in CONSOLE_ROUTES))
+        lines |= routes(port, ["/metrics", "/metrics/partitions"]) | api_versions(broker)
+
+        add("txn list")
+        add("txn describe", "open")
+        add("txn abort", "open")
+        add("produce", JOBS, stdin="a line\n")
+        add("topic trim", JOBS, "--before", 1)
+        add("group seek", "new", "--topic", JOBS, "--to", "end")
+        add("group delete", "new")
+        add("config set", "topic", JOBS, "retention.ms=1d")
+        add("config unset", "topic", JOBS, "retention.ms")
+        add("core move", f"{JOBS}-0", "--to", 1)
+        add("topic delete", JOBS)
+        add("acl delete", *acl)
+        add("quota delete", *quota)
+        add("user delete", "alice")
+        assert broker.stop() == 0
+        with tempfile.TemporaryDirectory() as folder:
+            lines |= printed("log export", "--data-dir", broker.data_dir, "--topic", PAYMENTS, "--to", f"{folder}/saved")
+        return lines | printed("log dump", f"{PAYMENTS}-0", "--data-dir", broker.data_dir)
+    finally:
+        broker.cleanup()
+
+
+def without_a_broker():
+    """Outputs of the commands for profiles, certificates and documentation, and the file of profiles."""
+    with tempfile.TemporaryDirectory() as folder:
+        clients, nodes = ["--dir", f"{folder}/clients"], ["--dir", f"{folder}/nodes"]
+        lines = set()
+        for command, *arguments in [
+            ("profile create", "dev", "-b", "localhost:9092", "--set", "security.protocol=SSL", "--use"),
+            ("profile list",), ("profile show", "dev"), ("profile clear",), ("profile use", "dev"),
+            ("cert init-ca", *clients), ("cert broker", "localhost", *clients), ("cert client", "alice", *clients),
+            ("cert show", f"{folder}/clients/ca.pem"), ("cluster init-ca", *nodes), ("cluster issue", "--node-id", 1, *nodes),
+            ("cluster revoke", f"{folder}/nodes/node-1.pem", *nodes), ("settings",), ("completions", "bash"),
+            ("man-pages", f"{folder}/man"),
+        ]:
+            lines |= printed(command, *arguments, variables={"XDG_CONFIG_HOME": folder})
+        profiles = pathlib.Path(folder, "millrace/profiles.toml").read_text().splitlines()
+        lines |= {f"file profiles.toml: {line}" for line in profiles if line and not line.startswith("#")}
+        return lines | printed("doctor", "--data-dir", folder, codes=(0, 1))
+
+
 def of_a_host():
     """Outputs of `tune`, which changes only a host that is made up of files."""
     with tempfile.TemporaryDirectory() as folder:
@@ -179,7 +287,8 @@ def of_a_host():
         lines = printed("tune check", *host, "--cores", 2, codes=(1,))
         lines |= printed("tune apply", *host, "--cores", 2, *saved) | printed("tune undo", *host, *saved)
         # This one is of the real host, which decides what is null.
-        return lines | {line for line in printed("tune cores", "--data-dir", root) if " is " not in line}
+        return lines | {line for line in printed("tune cores", "--data-dir", root) if not re.search(r" is |spinning\.", line)}
 
 
-PARTS = {"commands": commands, "settings": settings, "cluster": of_a_cluster, "host": of_a_host}
+PARTS = {"commands": commands, "settings": settings, "cluster": of_a_cluster, "host": of_a_host,
+         "broker": of_a_broker, "offline": without_a_broker}

@@ -2,7 +2,7 @@
 
 import interface
 import pytest
-from frozen_folders import FROZEN
+from frozen_folders import FROZEN, RELEASE
 
 LISTINGS = sorted(FROZEN.glob("*-interface.txt"))
 
@@ -10,8 +10,10 @@ LISTINGS = sorted(FROZEN.glob("*-interface.txt"))
 @pytest.mark.parametrize("part", interface.PARTS)
 def test_nothing_that_a_release_offers_is_lost(part):
     offered = interface.PARTS[part]()
-    assert LISTINGS
-    for listing in LISTINGS:
+    # Earlier releases have fewer parts.
+    listings = [listing for listing in LISTINGS if f"[{part}]\n" in listing.read_text()]
+    assert FROZEN / f"{RELEASE[:8]}-interface.txt" in listings
+    for listing in listings:
         section = listing.read_text().split(f"[{part}]\n")[1].split("\n\n")[0]
         lost = sorted(set(section.splitlines()) - offered)
         assert not lost, f"{listing.name} has, and this build has not:\n" + "\n".join(lost)
