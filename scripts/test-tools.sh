@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
 # Installs what scripts/test.sh needs into a folder, or by apt-get. What is there already stays.
 #
-# usage: scripts/test-tools.sh FOLDER [lint] [clients] [release]
+# usage: scripts/test-tools.sh FOLDER [lint] [clients] [release] [api]
 set -euo pipefail
 WORK=$(realpath -m "$1")
 shift
 cd "$(dirname "$0")/.."
 mkdir -p "$WORK"
 CARGO_DENY=0.19.0
+# Each version reads the rustdoc JSON of only a few versions of Rust. This one reads that of 1.95.
+CARGO_SEMVER_CHECKS=0.51.0
 
 has_package_lists=false
 need_package() { # PACKAGE, ITS PROGRAM OR A FILE OF IT
@@ -47,6 +49,15 @@ lint() {
     # Compiling it takes minutes.
     { command -v micromamba >/dev/null && micromamba create -q -y -p "$WORK/deny" -c conda-forge "cargo-deny=$CARGO_DENY"; } ||
       env -u CARGO_TARGET_DIR cargo install --quiet --locked --debug --root "$WORK/deny" "cargo-deny@$CARGO_DENY"
+  fi
+}
+
+semver_checks() {
+  local root="$WORK/semver-checks"
+  if [[ $("$root/bin/cargo-semver-checks" semver-checks --version 2>/dev/null) != *" $CARGO_SEMVER_CHECKS" ]]; then
+    echo "test-tools.sh: compiling cargo-semver-checks" >&2
+    env -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=none \
+      cargo install --quiet --locked --debug --force --root "$root" "cargo-semver-checks@$CARGO_SEMVER_CHECKS"
   fi
 }
 
@@ -130,6 +141,7 @@ for part in "$@"; do
     lint) lint ;;
     clients) clients ;;
     release) previous_release ;;
-    *) echo "test-tools.sh: there are lint, clients and release, and no $part" >&2; exit 2 ;;
+    api) semver_checks ;;
+    *) echo "test-tools.sh: there are lint, clients, release and api, and no $part" >&2; exit 2 ;;
   esac
 done

@@ -1,0 +1,70 @@
+#!/usr/bin/env bash
+# Checks that Rust programs written for the last release still compile.
+set -euo pipefail
+if [[ ${1:-} =~ ^(help|-) ]]; then
+  cat <<'HELP'
+usage: scripts/check-api.sh [CRATE…]
+
+Compares the public items of library crates, with all their features, against the commit in
+tests/compat/upgrade-from. Without arguments it checks every library crate of that commit. The exit
+code is 1 if an item was removed or changed. cargo-semver-checks is compiled into target/test-tools
+if it is missing, which takes some minutes.
+HELP
+  [[ $1 =~ ^(help|-h|--help)$ ]] || exit 2
+  exit
+fi
+cd "$(dirname "$0")/.."
+TOOLS=$(realpath -m "${CARGO_TARGET_DIR:-target}/test-tools")
+WORK="$TOOLS/api"
+release=$(cat tests/compat/upgrade-from)
+if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
+  echo "check-api.sh: commit $release is not in this clone; run git fetch --unshallow" >&2
+  exit 1
+fi
+scripts/test-tools.sh "$TOOLS" api
+
+# Both versions are built in one folder, so that they share their compiled dependencies. Files get
+# the current time, or else cargo would take one version for the other.
+unpack() { # < ARCHIVE
+  rm -rf "$WORK/sources"
+  mkdir -p "$WORK/sources"
+  tar -x --touch -C "$WORK/sources"
+}
+
+# cargo-semver-checks can run rustdoc itself, but then ignores Cargo.lock and the [patch] that builds
+# the raft crate without protoc. Stable rustdoc writes JSON only with RUSTC_BOOTSTRAP.
+describe() { # FOLDER FOR THE JSON FILES
+  rm -rf "$1" "$WORK/target/doc"
+  RUSTC_BOOTSTRAP=1 CARGO_PROFILE_DEV_OPT_LEVEL=0 \
+    RUSTDOCFLAGS="-Z unstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow" \
+    cargo doc --quiet --locked --lib --no-deps --all-features --manifest-path "$WORK/sources/Cargo.toml" \
+    --target-dir "$WORK/target" "${crates[@]/#/--package=}"
+  mv "$WORK/target/doc" "$1"
+}
+
+git archive "$release" | unpack
+crates=("$@")
+if [ $# = 0 ]; then
+  libraries=$(cargo metadata --no-deps --format-version 1 --manifest-path "$WORK/sources/Cargo.toml" | python3 -c '
+import json, sys
+packages = json.load(sys.stdin)["packages"]
+print(*(p["name"] for p in packages if any("lib" in target["kind"] for target in p["targets"])))')
+  read -r -a crates <<<"$libraries"
+fi
+describe "$WORK/released"
+git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | unpack
+describe "$WORK/current"
+
+broken=()
+for crate in "${crates[@]}"; do
+  echo "check-api.sh: $crate" >&2
+  file="${crate//-/_}.json"
+  # `minor` allows additions only, whatever the version numbers say.
+  "$TOOLS/semver-checks/bin/cargo-semver-checks" semver-checks --release-type minor \
+    --baseline-rustdoc "$WORK/released/$file" --current-rustdoc "$WORK/current/$file" || broken+=("$crate")
+done
+if [ ${#broken[@]} != 0 ]; then
+  echo "check-api.sh: not compatible with ${release:0:8}: ${broken[*]}" >&2
+  exit 1
+fi
+echo "check-api.sh: compatible with ${release:0:8}: ${crates[*]}"
