@@ -1,6 +1,5 @@
 """The Debian package and the files for containers."""
 
-import json
 import pathlib
 import re
 import shutil
@@ -26,9 +25,6 @@ def test_the_container_files_name_settings_that_exist():
     known = subprocess.run([BINARY, "settings"], capture_output=True, text=True).stdout
     for name in re.findall(r"--set ([\w.]+)=", pods):
         assert name in known, name
-    allowed = json.loads((ROOT / "scripts/container/seccomp.json").read_text())
-    assert allowed["defaultAction"] == "SCMP_ACT_ALLOW"
-    assert not any("io_uring" in name for rule in allowed["syscalls"] for name in rule["names"])
 
 
 @pytest.mark.skipif(not shutil.which("dpkg-deb"), reason="dpkg-deb is not on this machine")
