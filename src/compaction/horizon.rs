@@ -240,5 +240,6 @@ mod tests {
             hex(record::encode(&response)),
             "010000000000000009000000000000000100000000000000"
         );
+        assert_eq!(hex(record::encode(&None::<Horizon>)), "00".repeat(24));
     }
 }

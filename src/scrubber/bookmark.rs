@@ -128,3 +128,25 @@ impl Keeper {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_feature_level_8_is_read_and_written_unchanged() {
+        let golden = r#"{"pass_began_ms":2,"pass_ended_ms":1,
+            "next":{"topic":[7,7,7,7,7,7,7,7,7,7,7,7,7,7,7,7],"partition":3,"offset":900},
+            "damaged":[{"topic":[7,7,7,7,7,7,7,7,7,7,7,7,7,7,7,7],"partition":3,"offset":100}]}"#;
+        let key = PartitionKey {
+            topic: Uuid::from_bytes([7; 16]),
+            partition: 3,
+        };
+        let bookmark: Bookmark = serde_json::from_str(golden).expect("valid");
+        assert_eq!((bookmark.pass_began_ms, bookmark.pass_ended_ms), (Some(2), Some(1)));
+        assert_eq!(bookmark.next, Some(Place::new(key, Offset(900))));
+        assert_eq!(bookmark.damaged, [Place::new(key, Offset(100))]);
+        let written = serde_json::to_string(&bookmark).expect("numbers");
+        assert_eq!(written, golden.split_whitespace().collect::<String>());
+    }
+}

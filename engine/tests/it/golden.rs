@@ -10,7 +10,7 @@ use millrace_engine::{
     disk::sim::SimHost,
     format::{
         batch::{BatchHeader, PayloadFormat, RecordKind},
-        layout::{BLOCK, FileHeader, FileKind},
+        layout::{BLOCK, Features, FileHeader, FileKind, Format},
     },
     host::{Host, HostFile, OpenMode},
     journal::{Position, format::GroupHeader},
@@ -152,6 +152,28 @@ fn file_header_1_and_what_is_refused() {
     }
     let refused = FileHeader::decode(&stored, FileKind::Journal, path).expect_err("another kind");
     assert!(refused.to_string().contains("not a Journal file"));
+}
+
+/// A journal's header with each feature bit, which keeps older builds away from the folder.
+#[test]
+fn file_header_features_1() {
+    let header = FileHeader {
+        kind: FileKind::Journal,
+        id: Uuid::from_u128(5),
+        number: 6,
+        base: 0,
+    };
+    let features = [Features::TRANSACTIONS, Features::COMPACTION, Features::MEMORY_JOURNAL];
+    let formats = features.map(|features| Format { version: 1, features });
+    let mut blocks = [[0; BLOCK as usize]; 3];
+    for (format, block) in formats.iter().zip(&mut blocks) {
+        header.encode_as(*format, block);
+    }
+    let stored = golden("file-header-features-1", blocks.as_flattened());
+    for (format, block) in formats.into_iter().zip(stored.chunks(BLOCK as usize)) {
+        let read = FileHeader::decode_with_format(block, FileKind::Journal, Path::new("journal"));
+        assert_eq!(read.expect("known features"), (header, format));
+    }
 }
 
 #[test]

@@ -200,6 +200,19 @@ mod tests {
         assert!((0..text.len()).all(|len| Cursor::decode(&text[..len], TOPIC, 4, 2).is_err()));
     }
 
+    /// During an upgrade a browser may bring one build's cursor to another.
+    #[test]
+    fn a_cursor_of_version_1_has_a_fixed_text() {
+        let mut cursor = Cursor::new(TOPIC, 4, 2, Start::Time(9));
+        cursor.set(5, 300);
+        for (total, number) in cursor.progress.numbers().into_iter().zip(1..) {
+            *total = number;
+        }
+        let golden = "AQEJAQIDBAUGBwgArQLxGqh9";
+        assert_eq!(cursor.encode(), golden);
+        assert_eq!(Cursor::decode(golden, TOPIC, 4, 2), Ok(cursor));
+    }
+
     #[test]
     fn the_longest_cursor_fits_into_a_url() {
         let mut cursor = Cursor::new(TOPIC, 0, PARTITIONS_MAX, Start::Last(-1));

@@ -4,11 +4,13 @@
 //! A file has a line for each sample: its name, a space, its bytes in hexadecimal.
 //! `MILLRACE_TEST_WRITE_GOLDEN=1` writes the files that are missing.
 
+mod call_errors;
 mod frames;
 mod groups;
 mod metadata;
 mod modern_groups;
 mod node_calls;
+mod own_batches;
 mod quorum;
 mod repair_calls;
 mod share_state;
