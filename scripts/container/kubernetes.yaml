@@ -1,4 +1,4 @@
-# Three brokers in Kubernetes: clients in the cluster connect to millrace:9092.
+# Three brokers in Kubernetes: clients in the cluster connect to millrace.NAMESPACE.svc:9092.
 #
 # Before, once: the certificates of the nodes, and the seccomp profile on every host, in
 # /var/lib/kubelet/seccomp/millrace.json (the default profiles forbid io_uring).
@@ -44,8 +44,7 @@ spec:
     metadata:
       labels: {app: millrace}
     spec:
-      # The wait for replicas before a stop, which then moves leaderships away and writes everything to
-      # segments.
+      # It includes preStop. The stop then moves leaderships away and writes everything to segments.
       terminationGracePeriodSeconds: 240
       # Variables of Services called millrace-… would look like settings.
       enableServiceLinks: false
@@ -53,6 +52,8 @@ spec:
         runAsUser: 10001
         runAsNonRoot: true
         fsGroup: 10001
+        # Otherwise each start of a pod first changes the group and mode of every segment.
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: Localhost, localhostProfile: millrace.json}
       affinity:
         podAntiAffinity:
@@ -62,16 +63,21 @@ spec:
                 matchLabels: {app: millrace}
       containers:
         - name: millrace
+          # Push the image to your registry, and name it here.
           image: millrace
           command: [sh, -c]
           args:
             - |
               node=$((${HOSTNAME##*-} + 1))
               exec millrace serve --node-id $node --set broker.rack=$HOSTNAME \
-                --set advertised.listeners=PLAINTEXT://$HOSTNAME.millrace:9092 \
+                --set advertised.listeners=PLAINTEXT://$HOSTNAME.millrace.$POD_NAMESPACE.svc:9092 \
                 --set cluster.tls.cert=/etc/millrace/node-$node.pem \
                 --set cluster.tls.key=/etc/millrace/node-$node.key
           env:
+            # Clients in other namespaces can resolve a broker's name only with its namespace.
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
             - {name: MILLRACE_CLUSTER_LISTEN, value: "0.0.0.0:9192"}
             - name: MILLRACE_PEERS
               value: 1@millrace-0.millrace:9192,2@millrace-1.millrace:9192,3@millrace-2.millrace:9192
@@ -91,18 +97,14 @@ spec:
             # Recovery reads the journal.
             initialDelaySeconds: 60
             # For preStop and the stop together, when a shard hangs or a disk has failed.
-            terminationGracePeriodSeconds: 60
+            terminationGracePeriodSeconds: 150
           lifecycle:
             preStop:
               exec:
                 # The replicas of the pod that was restarted before may still have to catch up. Clients
-                # that log in need --command-config here, too.
-                command:
-                  - sh
-                  - -c
-                  - >-
-                    for i in $(seq 90); do
-                    millrace cluster status | grep -q ', 0 under-replicated' && break; sleep 1; done
+                # that log in need --command-config here, too. `timeout` also ends a request to a node
+                # that hangs, so that the rest of the grace period is left for the stop.
+                command: [timeout, 90s, millrace, cluster, wait, --timeout, 85s]
           resources:
             # With the static CPU manager, a pod with whole CPUs has them for itself.
             requests: {cpu: "2", memory: 2Gi}

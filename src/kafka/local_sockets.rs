@@ -31,32 +31,50 @@ const UNGREETED_MAX: u64 = 8;
 pub(crate) struct LocalSockets(Vec<(SocketFile, ByteString)>);
 
 /// Makes the folder if it is missing, checks who controls it, and returns its absolute path.
-fn prepare_folder(dir: &Path) -> io::Result<PathBuf> {
-    if !dir.try_exists()? {
-        fs::create_dir_all(dir)?;
+fn prepare_folder(dir: &Path) -> Result<PathBuf, ListenError> {
+    let failed = |error: io::Error| refused(dir, error);
+    if !dir.try_exists().map_err(failed)? {
+        fs::create_dir_all(dir).map_err(failed)?;
         // The sockets' own mode says who may connect.
-        fs::set_permissions(dir, Permissions::from_mode(0o755))?;
+        fs::set_permissions(dir, Permissions::from_mode(0o755)).map_err(failed)?;
     }
-    let dir = dir.canonicalize()?;
+    let dir = dir.canonicalize().map_err(failed)?;
     // Whoever can rename a socket, or a folder above it, can put a relay in its place and read along.
     for folder in dir.ancestors() {
-        let found = fs::metadata(folder)?;
-        let who = if ![0, rustix::process::geteuid().as_raw()].contains(&found.uid()) {
-            "another user, who owns the folder,"
+        let found = fs::metadata(folder).map_err(failed)?;
+        let (who, remedy) = if ![0, rustix::process::geteuid().as_raw()].contains(&found.uid()) {
+            let remedy = "give that folder to root or to the broker's user (chown)";
+            ("another user, who owns the folder,", remedy)
         } else if found.mode() & 0o1002 == 0o0002 {
             // Writable by all, without the sticky bit that /tmp has.
-            "any user"
+            let remedy = "set that folder's sticky bit (chmod +t), or in Kubernetes give the emptyDir `medium: Memory`";
+            ("any user", remedy)
         } else {
             continue;
         };
-        let reason = format!("{who} could replace the sockets below {}", folder.display());
-        return Err(io::Error::other(reason));
+        let reason = format!("{who} could replace the sockets below {}: {remedy}", folder.display());
+        return Err(ListenError::new(dir.display(), reason));
     }
     Ok(dir)
 }
 
 fn refused(path: &Path, reason: impl std::fmt::Display) -> ListenError {
     ListenError::new(path.display(), format!("{reason}; choose another local.socket.dir"))
+}
+
+/// Warns if sockets that are meant for a group of clients get the broker's own group. Those clients
+/// would stay on TCP, and report no error.
+fn check_group(dir: &Path) -> io::Result<()> {
+    // Files inherit the group of a folder only if it has the setgid bit.
+    if fs::metadata(dir)?.mode() & 0o2000 == 0 {
+        tracing::warn!(
+            dir = %dir.display(),
+            "local.socket.users=group admits only the broker's own group, because the folder lacks the setgid bit. \
+             Other users' clients stay on TCP: give the folder their group and mode 2750. systemd resets both in a \
+             RuntimeDirectory"
+        );
+    }
+    Ok(())
 }
 
 impl LocalSockets {
@@ -66,7 +84,10 @@ impl LocalSockets {
         let Some(dir) = &settings.local_socket_dir else {
             return Ok(Self(Vec::new()));
         };
-        let dir = prepare_folder(dir).map_err(|error| refused(dir, error))?;
+        let dir = prepare_folder(dir)?;
+        if settings.local_socket_users == LocalSocketUsers::Group {
+            check_group(&dir).map_err(|error| refused(&dir, error))?;
+        }
         let mode = match settings.local_socket_users {
             LocalSocketUsers::Owner => 0o600,
             LocalSocketUsers::Group => 0o660,
