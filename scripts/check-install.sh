@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # Installs the broker in the two ways that users do, outside this checkout, and has each program take
-# and return records.
+# and return records. That of `cargo install` also does so as a cluster of three nodes.
 set -euo pipefail
 if [ "${1:-}" = -h ] || [ "${1:-}" = --help ]; then
   cat <<'HELP'
 usage: scripts/check-install.sh [ARGUMENTS OF CARGO INSTALL…]
 
 Runs `cargo install --git --locked` on the last commit of this checkout, without a protobuf compiler
-and without the checkout's configuration of cargo. Then makes a Debian package of that program and
-unpacks it. Both go into a temporary folder; the host is not changed. --debug builds faster.
+and without the checkout's configuration of cargo, and runs that program as one node and as three.
+Then makes a Debian package of it and unpacks it. Both go into a temporary folder; the host is not
+changed. --debug builds faster. CLUSTER_PORT chooses the cluster's ports (scripts/cluster-local.sh).
 Last, builds a project that depends on millrace-client by git, without a C compiler for libraries.
 Needs Rust, a C compiler and dpkg-deb.
 HELP
@@ -17,11 +18,15 @@ fi
 checkout=$(cd "$(dirname "$0")/.." && pwd)
 work=$(mktemp -d)
 broker=
+cluster() { # COMMAND OF cluster-local.sh…
+  CLUSTER_DIR="$work/cluster" CLUSTER_BIN="$work/installed/bin/millrace" "$checkout/scripts/cluster-local.sh" "$@"
+}
 clean_up() {
   if [ -n "$broker" ]; then
     kill -9 "$broker" 2>/dev/null || true
     wait "$broker" 2>/dev/null || true
   fi
+  cluster down || true
   rm -rf "$work"
 }
 trap clean_up EXIT
@@ -52,9 +57,29 @@ takes_and_returns_records() { # NAME, PROGRAM, ARGUMENTS OF SERVE…
   echo "check-install.sh: $name: the broker took and returned 10,000 records"
 }
 
+# Each partition has three replicas, so the records outlive any one node.
+cluster_takes_and_returns_records() { # PROGRAM
+  local program=$1 ready server node
+  ready=$(cluster up 3 --cores 1 --memory 256MiB --admin-listen 127.0.0.1:0) || fail "the cluster did not start"
+  server=(--bootstrap "${ready#bootstrap: }")
+  seq 10000 >written
+  "$program" topic create lines --partitions 3 --replicas 3 "${server[@]}"
+  sed 's/.*/&:&/' written | "$program" produce lines --key-separator : "${server[@]}"
+  for node in 1 2 3; do
+    "$program" cluster wait "${server[@]}"
+    cluster kill "$node"
+    "$program" consume lines --format '%v\n' "${server[@]}" | sort -n >returned
+    cmp written returned || fail "without node $node, the cluster returned other records than it took"
+    cluster start "$node"
+  done
+  cluster down
+  echo "check-install.sh: three nodes took 10,000 records, and returned them with each node killed in turn"
+}
+
 # A build script that asks for protoc fails, also where one is installed.
 PROTOC=/bin/false cargo install --git "file://$checkout" --locked --root installed "$@" millrace
 takes_and_returns_records cargo-install installed/bin/millrace
+cluster_takes_and_returns_records installed/bin/millrace
 
 "$checkout/scripts/package-deb.sh" "$work" "$work/installed/bin/millrace"
 dpkg-deb --extract millrace_*.deb package
