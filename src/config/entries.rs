@@ -36,7 +36,7 @@ define_broker_settings! {
             node_id: i32 = "node.id", Int(0, INT), "0";
             /// Number of shards. Each is a thread with its own core, partitions and connections. 0
             /// uses all available cores except one, which is left for the kernel's disk and network
-            /// work.
+            /// work, but at most one shard per 64MiB of `memory`.
             cores: usize = "cores", Int(0, 1024), "0";
             /// Whether each shard is pinned to its core. With `auto`, a shard may move if other
             /// programs use its core while other cores are idle.
@@ -44,9 +44,9 @@ define_broker_settings! {
             /// How shards wait for I/O. `ring` needs Linux 6.1. `glommio` runs on Linux 5.8 or
             /// later and uses more CPU. `auto` picks `ring` if the kernel supports it.
             runtime: Runtime = "runtime", OneOf(Runtime::WORDS), "auto";
-            /// Total memory for recent batches, caches, requests and responses. If the host or
-            /// cgroup limit is below 2GiB, the default is half of it. The broker does not start
-            /// with a value above that limit.
+            /// Total memory for recent batches, caches, requests and responses. With more than four
+            /// shards, the default is 256MiB for each. The default is at most half of the host or
+            /// cgroup limit. The broker does not start with a value above that limit.
             memory: ByteSize = "memory", Size(MEMORY_MIN), "1GiB";
             /// Time that an idle shard polls for work before it sleeps. A higher value saves
             /// wake-ups, and keeps the core busy. A shard that finds other threads on its core
@@ -474,16 +474,16 @@ define_broker_settings! {
             /// Pause of the cleaner when no partition needs cleaning; at least 10 ms are used.
             log_cleaner_backoff: Duration = "log.cleaner.backoff.ms", Long(0, MAX), "15000", dynamic;
             /// Bytes for the keys of the partitions that are being cleaned, capped at an eighth of
-            /// `memory` and divided among the shards. A log with more new keys than fit is cleaned
-            /// in several passes.
+            /// `memory`. A pass gets what the passes of other shards leave, and at least its
+            /// shard's equal part. A log with more new keys than fit is cleaned in several passes.
             log_cleaner_dedupe_buffer_size: ByteSize =
                 "log.cleaner.dedupe.buffer.size", Long(1, MAX), "134217728", dynamic;
-            /// Maximum rate of the cleaner's reads and writes together, divided among the shards.
+            /// Maximum rate of the cleaner's reads and writes, on all shards together.
             log_cleaner_io_max_bytes_per_second: Decimal =
                 "log.cleaner.io.max.bytes.per.second", Positive, "1.7976931348623157E308", dynamic;
         }
         "Scrubber" {
-            /// Rate at which the scrubber reads segments to verify them, divided among the shards. 0
+            /// Rate at which the scrubber reads segments to verify them, on all shards together. 0
             /// stops it. Damage that a reader finds is still repaired.
             log_scrubber_io_max_bytes_per_second: ByteSize =
                 "log.scrubber.io.max.bytes.per.second", Long(0, MAX), "8388608", dynamic;
