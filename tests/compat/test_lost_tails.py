@@ -5,7 +5,7 @@ from confluent_kafka.admin import NewTopic
 from group_requests import APIS, LEAVE, GroupClient
 from kafka.protocol.consumer import FetchRequest
 from share_requests import ACCEPT, SETTINGS, Queue
-from transaction_requests import OK, batch, wait
+from transaction_requests import COMMIT, OK, Writer, batch, wait
 
 UNCLEAN = 1
 
@@ -103,3 +103,24 @@ def test_a_share_group_stays_where_an_operator_has_moved_it_in_a_later_epoch(mak
     assert queue.client.to_group(queue.group, "AlterShareGroupOffsets", 0, GroupId=queue.group, Topics=topics) == OK
     assert take_all(queue.worker(), 6) == [5]
     queue.close()
+
+
+def test_a_transaction_that_has_lost_records_does_not_commit(make_cluster):
+    cluster = make_cluster(settings={"transaction.state.log.num.partitions": 1})
+    pair = Pair(cluster, "credits")
+    client, debits = pair.client, pair.client.create(1)
+    old, new, unharmed = (Writer(client, protocol).started() for protocol in (1, 2, 2))
+    assert old.write("credits", 0, "copied") == OK
+    pair.kill_follower()
+    for writer in (old, new):
+        assert [writer.write(topic, 0, "torn") for topic in (debits, "credits")] == [OK, OK]
+    assert unharmed.write(debits, 0, "whole") == OK
+
+    pair.elect_follower()
+    # Adding a partition again does not hide its loss.
+    assert old.enlist("credits", 0) == OK and unharmed.write("credits", 0, "whole") == OK
+    assert [w.end(COMMIT) for w in (old, new, unharmed)] == ["PRODUCER_FENCED", "INVALID_TXN_STATE", OK]
+    assert any("may have lost its records in an unclean election" in node.log_text() for node in cluster.nodes)
+    for writer in (old, new):
+        assert [writer.init(), writer.write("credits", 0, "next"), writer.end(COMMIT)] == [OK] * 3
+    assert client.settled(debits) == ["whole"] and client.settled("credits") == ["whole", "next", "next"]

@@ -1,14 +1,15 @@
 //! Records of `__transaction_state`, in the format that Kafka's own tools read.
 //!
 //! The key is TransactionLogKey version 0, and the value TransactionLogValue version 1; a null value
-//! removes the id. Source: Kafka's TransactionLogKey.json and TransactionLogValue.json. Two tagged
-//! fields that Kafka skips hold the producer's previous epoch and the id of each topic.
+//! removes the id. Source: Kafka's TransactionLogKey.json and TransactionLogValue.json. Tagged
+//! fields that Kafka skips hold the producer's previous epoch, the id of each topic, and the last
+//! unclean elections of its partitions.
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 
 use bytes::{Buf, BufMut, Bytes};
-use millrace_engine::PartitionKey;
+use millrace_engine::{LeaderEpoch, PartitionKey};
 use uuid::Uuid;
 
 use super::{Partitions, Producer, Transaction, TransactionState};
@@ -27,6 +28,8 @@ const CLIENT_TRANSACTION_VERSION: usize = 2;
 /// Our tags are far above Kafka's, which count from 0.
 const PREVIOUS_PRODUCER_EPOCH: usize = 10_000;
 const TOPIC_ID: usize = 10_000;
+/// Pairs of a partition index and a leader epoch. The metadata has such elections from feature level 9.
+const UNCLEAN_ELECTIONS: usize = 10_001;
 
 /// The key of a transactional id.
 ///
@@ -56,7 +59,11 @@ pub fn value(transaction: &Transaction) -> Bytes {
         out.put_slice(name.as_bytes());
         put_varint(&mut out, indexes.len() + 1);
         indexes.iter().for_each(|index| out.put_u32(*index));
-        put_tagged(&mut out, &[(TOPIC_ID, Some(id.as_bytes().to_vec()))]);
+        let tagged = [
+            (TOPIC_ID, Some(id.as_bytes().to_vec())),
+            (UNCLEAN_ELECTIONS, unclean_elections(&transaction.partitions, id)),
+        ];
+        put_tagged(&mut out, &tagged);
     }
     out.put_i64(transaction.updated_ms);
     out.put_i64(transaction.started_ms);
@@ -74,6 +81,16 @@ pub fn value(transaction: &Transaction) -> Bytes {
     ];
     put_tagged(&mut out, &tagged);
     out.into()
+}
+
+fn unclean_elections(partitions: &Partitions, topic: Uuid) -> Option<Vec<u8>> {
+    let [first, last] = [0, u32::MAX].map(|partition| PartitionKey { topic, partition });
+    let mut out = Vec::new();
+    for (key, epoch) in partitions.unclean_elections.range(first..=last) {
+        out.put_u32(key.partition);
+        out.put_i32(epoch.0);
+    }
+    (!out.is_empty()).then_some(out)
 }
 
 /// The value of the record of [`EVICTIONS_ID`]: an id without a producer that changed at that time.
@@ -145,16 +162,23 @@ fn decode_partitions(from: &mut &[u8]) -> Option<Partitions> {
         let name = str::from_utf8(from.split_off(..name_len)?).ok()?;
         let indexes_len = varint(from)?.checked_sub(1)?.checked_mul(4)?;
         let mut indexes = from.split_off(..indexes_len)?;
-        let mut topic = None;
-        for_each_tagged(from, |tag, field| {
+        let (mut topic, mut elections) = (None, Vec::new());
+        for_each_tagged(from, |tag, mut field| {
             if tag == TOPIC_ID {
                 topic = Some(Uuid::from_slice(field).ok()?);
+            }
+            while tag == UNCLEAN_ELECTIONS && !field.is_empty() {
+                elections.push((field.try_get_u32().ok()?, field.try_get_i32().ok()?));
             }
             Some(())
         })?;
         let topic = topic?;
         while let Ok(partition) = indexes.try_get_u32() {
             partitions.insert(name, PartitionKey { topic, partition });
+        }
+        for (partition, epoch) in elections {
+            let key = Some(PartitionKey { topic, partition }).filter(|key| partitions.contains(*key))?;
+            partitions.unclean_elections.insert(key, LeaderEpoch(epoch));
         }
     }
     Some(partitions)

@@ -3,16 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_engine::{
-    PartitionKey, ProducerEpoch, ProducerId,
+    LeaderEpoch, PartitionKey, ProducerEpoch, ProducerId,
     kafka_batch::{Marker, Outcome},
 };
 use rkyv::{Archive, Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::metadata::Image;
+
 /// Memory of a topic in a transaction, without its name and partitions, bytes.
 const TOPIC_BYTES: usize = 256;
 /// Memory of a partition in a transaction, bytes.
 const PARTITION_BYTES: usize = 16;
+/// Memory of a partition's last unclean election, bytes. The nodes of a map may be half empty.
+const ELECTION_BYTES: usize = 2 * size_of::<(PartitionKey, LeaderEpoch)>();
 
 /// One instance of a producer.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,18 +81,24 @@ impl TransactionState {
 /// The partitions of a transaction. Topics are told apart by id, so that one that is deleted and
 /// created again is another topic.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Partitions(BTreeMap<Uuid, (String, BTreeSet<u32>)>);
+pub struct Partitions {
+    topics: BTreeMap<Uuid, (String, BTreeSet<u32>)>,
+    /// Each partition's last unclean election before it was added, for the few that have had one.
+    pub(super) unclean_elections: BTreeMap<PartitionKey, LeaderEpoch>,
+}
 
 impl Partitions {
     /// Adds a partition of the topic with this name.
     pub fn insert(&mut self, topic: &str, key: PartitionKey) {
         let new = || (topic.to_owned(), BTreeSet::new());
-        self.0.entry(key.topic).or_insert_with(new).1.insert(key.partition);
+        self.topics.entry(key.topic).or_insert_with(new).1.insert(key.partition);
     }
 
     /// Id, name and partitions of each topic.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = (Uuid, &str, &BTreeSet<u32>)> {
-        self.0.iter().map(|(id, (name, indexes))| (*id, name.as_str(), indexes))
+        self.topics
+            .iter()
+            .map(|(id, (name, indexes))| (*id, name.as_str(), indexes))
     }
 
     /// All partitions.
@@ -97,12 +107,40 @@ impl Partitions {
             .flat_map(|(topic, _, indexes)| indexes.iter().map(move |&partition| PartitionKey { topic, partition }))
     }
 
+    /// These partitions with their last unclean elections, to be added to a transaction. `None` if
+    /// they have had none.
+    #[must_use]
+    pub fn with_unclean_elections(&self, image: &Image) -> Option<Self> {
+        let last = |key: PartitionKey| Some((key, image.last_unclean_election(&key)?));
+        let unclean_elections: BTreeMap<_, _> = self.keys().filter_map(last).collect();
+        (!unclean_elections.is_empty()).then(|| Self {
+            topics: self.topics.clone(),
+            unclean_elections,
+        })
+    }
+
+    /// A partition that has had an unclean election since it was added, and so may have lost records of
+    /// the transaction.
+    #[must_use]
+    pub fn find_unclean(&self, image: &Image) -> Option<PartitionKey> {
+        (self.keys()).find(|key| image.last_unclean_election(key) > self.unclean_elections.get(key).copied())
+    }
+
+    pub(super) fn contains(&self, key: PartitionKey) -> bool {
+        (self.topics.get(&key.topic)).is_some_and(|(_, indexes)| indexes.contains(&key.partition))
+    }
+
     pub(super) fn contains_all(&self, others: &Self) -> bool {
-        let has = |key: PartitionKey| self.0.get(&key.topic).is_some_and(|t| t.1.contains(&key.partition));
-        others.keys().all(has)
+        others.keys().all(|key| self.contains(key))
     }
 
     pub(super) fn extend(&mut self, others: &Self) {
+        for (key, epoch) in &others.unclean_elections {
+            // A partition that is added again may have lost records since the first time.
+            if !self.contains(*key) {
+                self.unclean_elections.insert(*key, *epoch);
+            }
+        }
         for (topic, name, indexes) in others.topics() {
             for &partition in indexes {
                 self.insert(name, PartitionKey { topic, partition });
@@ -116,7 +154,7 @@ impl Partitions {
 
     pub(super) fn memory_bytes(&self) -> usize {
         let names: usize = self.topics().map(|(_, name, _)| TOPIC_BYTES + name.len()).sum();
-        names + self.count() * PARTITION_BYTES
+        names + self.count() * PARTITION_BYTES + self.unclean_elections.len() * ELECTION_BYTES
     }
 }
 

@@ -7,7 +7,7 @@ use futures_lite::future;
 use millrace_cluster::transaction::{Producer, Request, Step, TransactionError, TransactionState, records};
 use millrace_engine::{ProducerId, host::Host, kafka_batch::NewRecord, sync::concurrently};
 
-use super::{Ids, Machine, Transactions};
+use super::{Ids, Machine, Transactions, unclean};
 use crate::replication::services::Platform;
 
 /// Longest wait of a request for the previous transaction. It is below the timeout of a call, and
@@ -37,14 +37,18 @@ impl<P: Platform> Drop for Writing<'_, P> {
 
 impl<P: Platform> Transactions<P> {
     pub(super) async fn carry_out(self: &Rc<Self>, id: &str, request: &Request) -> Result<Producer, TransactionError> {
-        let host = &self.replication.context.host;
-        let until = host.uptime() + WAIT_MAX;
+        let context = &self.replication.context;
+        let until = context.host.uptime() + WAIT_MAX;
+        let noted = unclean::with_elections(request, &context.view().image);
+        let request = noted.as_ref().unwrap_or(request);
         let mut unused_id = None;
         loop {
             // Each step needs a leadership that still lasts.
             let ids = self.find(id).await?;
             let given = unused_id.take();
-            let step = ids.with(|machine, now| machine.state.handle(id, request, given, now));
+            let abort = ids.look(|machine| unclean::abort(machine.state.get(id)?, request, &context.view().image));
+            let first = abort.as_ref().map_or(request, |abort| &abort.request);
+            let step = ids.with(|machine, now| machine.state.handle(id, first, given, now));
             if let (Err(TransactionError::NoRoom), Request::Init { user, .. }) = (&step, request) {
                 self.make_room(id, user, until).await?;
                 unused_id = given;
@@ -56,7 +60,9 @@ impl<P: Platform> Transactions<P> {
                 Step::Wait => self.wait_idle(&ids, id, until).await?,
                 Step::Write { value, then } => {
                     self.write(&ids, id, value).await?;
-                    if let Some(producer) = then {
+                    if let Some(abort) = abort {
+                        abort.log(id);
+                    } else if let Some(producer) = then {
                         return Ok(producer);
                     }
                 }

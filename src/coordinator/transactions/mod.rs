@@ -4,13 +4,14 @@
 //! `machine.rs` adapts `cluster::transaction` to the [`runtime`](super::runtime), and `changes.rs`
 //! carries out its steps for requests and deadlines. `eviction.rs` removes finished ids for new ones.
 //! `markers.rs` has both ends of the call that writes a marker, and `admission.rs` both ends of the
-//! call that enlists a partition.
+//! call that enlists a partition. `unclean.rs` aborts transactions that may have lost records.
 
 mod admission;
 mod changes;
 mod eviction;
 mod machine;
 mod markers;
+mod unclean;
 
 use std::{cell::OnceCell, rc::Rc};
 

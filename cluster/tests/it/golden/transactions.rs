@@ -1,7 +1,10 @@
 //! Records of `__transaction_state`, and the payloads of the calls of transactions.
 
 use millrace_cluster::{
-    metadata::record::{decode, encode},
+    metadata::{
+        Image, MetadataRecord, NodeId, PartitionImage, RECOVERY_LEVEL,
+        record::{decode, encode},
+    },
     transaction::{
         Partitions, Producer, Transaction, TransactionError, TransactionState,
         calls::{Enlist, Enlisted, Mark, Marked},
@@ -9,7 +12,7 @@ use millrace_cluster::{
     },
 };
 use millrace_engine::{
-    PartitionKey,
+    LeaderEpoch, PartitionKey,
     kafka_batch::{Marker, Outcome},
 };
 use uuid::Uuid;
@@ -146,4 +149,55 @@ fn mark_3() {
         ("failed", Marked::Failed(reason)),
     ];
     check("marked-3", &responses, encode, decode);
+}
+
+/// Makes a node the only replica in sync.
+fn elect(partition: u32, node: i32, epoch: i32) -> MetadataRecord {
+    let state = PartitionImage {
+        leader_epoch: LeaderEpoch(epoch),
+        ..PartitionImage::new(vec![NodeId(node)])
+    };
+    MetadataRecord::Partition {
+        topic: TOPIC,
+        partition,
+        state,
+    }
+}
+
+#[test]
+fn transaction_9() {
+    let (level, name) = (RECOVERY_LEVEL, "orders".to_owned());
+    let image = Image::default().apply(&[
+        MetadataRecord::FeatureLevel { level },
+        MetadataRecord::Topic { id: TOPIC, name },
+        elect(0, 1, 0),
+        elect(1, 1, 0),
+        elect(1, 2, 5),
+    ]);
+    let topic = Uuid::from_bytes(TOPIC);
+    let keys = [0, 1].map(|partition| PartitionKey { topic, partition });
+    let mut partitions = Partitions::default();
+    keys.iter().for_each(|key| partitions.insert("orders", *key));
+    let transaction = Transaction {
+        producer: Producer { id: 4_000, epoch: 3 },
+        previous: None,
+        next_producer_id: None,
+        timeout_ms: 60_000,
+        state: TransactionState::Ongoing,
+        partitions: partitions.with_unclean_elections(&image).expect("one has had one"),
+        started_ms: 1,
+        updated_ms: 2,
+        bumps_epoch: false,
+    };
+    let written = vec![("Ongoing".to_owned(), records::value(&transaction).to_vec())];
+    let samples = stored("transaction-9", || written.clone());
+    assert_eq!(written, samples);
+
+    let (_, read) = records::decode(&records::key("id"), Some(&samples[0].1)).expect("a record");
+    assert_eq!(read.as_ref(), Some(&transaction));
+    assert_eq!(transaction.partitions.find_unclean(&image), None);
+    for key in keys {
+        let later = image.apply(&[elect(key.partition, 3, 6)]);
+        assert_eq!(transaction.partitions.find_unclean(&later), Some(key));
+    }
 }

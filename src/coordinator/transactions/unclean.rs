@@ -1,0 +1,63 @@
+//! Keeps a transaction from committing if one of its partitions has had an unclean election since it
+//! was added. Transactional batches are flushed, so no other election loses them.
+//!
+//! The transaction's record and the metadata both store the last such election, and a commit compares
+//! them. So it does not matter which coordinator was running at the time.
+
+use millrace_cluster::{
+    metadata::Image,
+    transaction::{Request, Transaction, TransactionState},
+};
+use millrace_engine::{PartitionKey, kafka_batch::Outcome};
+
+/// A request that adds partitions, with their last unclean elections. `None` if it needs no change.
+pub(super) fn with_elections(request: &Request, image: &Image) -> Option<Request> {
+    let Request::Enlist {
+        producer,
+        partitions,
+        bumps_epoch,
+    } = request
+    else {
+        return None;
+    };
+    Some(Request::Enlist {
+        producer: *producer,
+        partitions: partitions.with_unclean_elections(image)?,
+        bumps_epoch: *bumps_epoch,
+    })
+}
+
+/// An abort that precedes a commit, which then fails as it does after a timeout.
+pub(super) struct Abort {
+    pub(super) request: Request,
+    partition: PartitionKey,
+}
+
+/// The abort that is due if `request` would commit a transaction that may have lost records.
+pub(super) fn abort(current: &Transaction, request: &Request, image: &Image) -> Option<Abort> {
+    let Request::End { producer, outcome, .. } = *request else {
+        return None;
+    };
+    if outcome != Outcome::Commit || current.state != TransactionState::Ongoing || current.producer != producer {
+        return None;
+    }
+    Some(Abort {
+        partition: current.partitions.find_unclean(image)?,
+        // The producer needs a new epoch, because its sequence numbers may be ahead of the log.
+        request: Request::End {
+            producer,
+            outcome: Outcome::Abort,
+            bumps_epoch: true,
+        },
+    })
+}
+
+impl Abort {
+    pub(super) fn log(&self, id: &str) {
+        tracing::warn!(
+            transactional_id = ?id, partition = %self.partition,
+            "aborted a transaction instead of committing it: this partition may have lost its records in an unclean \
+             election"
+        );
+    }
+}
