@@ -538,7 +538,8 @@ impl Leader {
             let last_epoch = epochs.latest().unwrap_or(LeaderEpoch::NONE);
             match status {
                 FollowerStatus::Log(ends) => {
-                    if comparison.handle_response(node, Some((ends.last_epoch, ends.log_end)), last_epoch) {
+                    let is_open = comparison.handle_response(node, Some((ends.last_epoch, ends.log_end)), last_epoch);
+                    if is_open {
                         return true;
                     }
                 }
