@@ -1,7 +1,7 @@
 //! Metrics of the limits that fill up over time.
 
 use super::{metrics::Reports, page::Page};
-use crate::kafka::limits::usage::{self, LimitUsage};
+use crate::kafka::common::usage::{self, LimitUsage};
 
 /// Adds them, from the shards that have reported.
 pub(super) fn add(page: &mut Page, reports: &Reports) {

@@ -18,7 +18,7 @@ use super::scrubber_metrics::ScrubberReport;
 use crate::{
     coordinator::node::Node,
     kafka::{
-        limits::usage::{self, LimitUsage},
+        common::usage::{self, LimitUsage},
         service::{Service, api_stats::RequestReport, subscriptions::SubscriptionCounts},
     },
     replication::Replication,

@@ -12,9 +12,9 @@ use super::damage::UncheckedNode;
 use crate::{
     address,
     client::{ClientError, Connection, Target},
-    kafka::{
-        common::configs::BROKER,
-        limits::usage::{CONFIG_KEY, LimitUsage, NearLimit},
+    kafka::common::{
+        configs::BROKER,
+        usage::{CONFIG_KEY, LimitUsage, NearLimit},
     },
 };
 

@@ -16,3 +16,4 @@ pub mod repeats;
 pub mod share_offsets;
 pub mod topics;
 pub mod transactions;
+pub(crate) mod usage;

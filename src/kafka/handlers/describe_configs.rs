@@ -23,10 +23,9 @@ use crate::{
                 self, BROKER, BROKER_LOGGER, CLIENT_METRICS, Effective, SETTINGS_OF_ONE, SOURCE_DEFAULT,
                 SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT,
             },
-            repeats,
+            repeats, usage,
         },
         errors::Failure,
-        limits::usage,
         service::Service,
     },
 };

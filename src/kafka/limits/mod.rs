@@ -1,6 +1,6 @@
 //! What clients may use of a broker: memory for requests ([`request_memory`]), responses
 //! ([`response_memory`], [`long_responses`]) and decompression ([`unpacking_memory`]), connections
-//! ([`connection_counts`]) and rates ([`buckets`]). `usage.rs` says how full the limits of a node are.
+//! ([`connection_counts`]) and rates ([`buckets`]).
 
 pub mod buckets;
 pub mod connection_counts;
@@ -8,4 +8,3 @@ pub mod long_responses;
 pub mod request_memory;
 pub mod response_memory;
 pub mod unpacking_memory;
-pub(crate) mod usage;

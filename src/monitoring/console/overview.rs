@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     kafka::{
-        limits::usage::{self, LimitUsage, NearLimit},
+        common::usage::{self, LimitUsage, NearLimit},
         service::Service,
     },
     monitoring::process,

@@ -3,6 +3,7 @@
 
 use std::{fmt, rc::Rc};
 
+use millrace_client::requests::terminal;
 use millrace_cluster::{
     controller::{PARTITIONS_MAX, access, size::CONFIGS_BYTES_MAX},
     metadata::Image,
@@ -10,7 +11,7 @@ use millrace_cluster::{
 use millrace_engine::{host::Host, sync::Usage};
 use serde::{Deserialize, Serialize};
 
-use crate::{client::terminal, kafka::service::Service, router::Stopping};
+use crate::{kafka::service::Service, router::Stopping};
 
 /// The key under which DescribeConfigs has a node's table, as JSON. It is not a setting, so only a
 /// request that names it gets it.
