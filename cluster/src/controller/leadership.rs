@@ -39,18 +39,6 @@ pub fn unclean_allowed(image: &Image, topic: &TopicImage) -> bool {
     own_or_default(image, topic, UNCLEAN) == Some("true")
 }
 
-/// Whether a reassignment is in progress and its remaining replicas are in sync: all that are new,
-/// and `min_insync` of them if so many remain.
-pub(crate) fn is_caught_up(partition: &PartitionImage, min_insync: usize) -> bool {
-    if partition.adding.is_empty() && partition.removing.is_empty() {
-        return false;
-    }
-    let stays = |n: &&NodeId| !partition.removing.contains(n);
-    let enough = min_insync.min(partition.replicas.iter().filter(stays).count());
-    partition.isr.iter().filter(stays).count() >= enough
-        && partition.adding.iter().filter(stays).all(|n| partition.isr.contains(n))
-}
-
 /// A topic's setting, or else the cluster's default of the same name.
 fn own_or_default<'a>(image: &'a Image, topic: &TopicImage, name: &str) -> Option<&'a str> {
     let own = image.config(&ConfigResource::Topic(topic.name.clone()), name);
@@ -172,7 +160,7 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
 
     /// The first remaining replica that can lead, if the reassignment has caught up.
     fn successor(&self) -> Option<NodeId> {
-        if !is_caught_up(&self.next, self.min_insync()) {
+        if !self.next.is_reassignment_caught_up(self.min_insync()) {
             return None;
         }
         self.first(|p, n| p.isr.contains(&n) && !p.removing.contains(&n))

@@ -120,6 +120,18 @@ impl PartitionImage {
             ..Self::default()
         }
     }
+
+    /// Whether a reassignment is in progress and its remaining replicas are in sync: all that are new,
+    /// and `min_insync` of them if so many remain.
+    pub(crate) fn is_reassignment_caught_up(&self, min_insync: usize) -> bool {
+        if self.adding.is_empty() && self.removing.is_empty() {
+            return false;
+        }
+        let stays = |n: &&NodeId| !self.removing.contains(n);
+        let enough = min_insync.min(self.replicas.iter().filter(stays).count());
+        self.isr.iter().filter(stays).count() >= enough
+            && self.adding.iter().filter(stays).all(|n| self.isr.contains(n))
+    }
 }
 
 /// A member of the metadata quorum: a voter, or a learner that only follows.

@@ -13,10 +13,7 @@ use super::{
     comparison::{Comparison, Verdict},
     message::{FollowerStatus, LogEnds, Order},
 };
-use crate::{
-    controller::leadership,
-    metadata::{NodeId, PartitionImage},
-};
+use crate::metadata::{NodeId, PartitionImage};
 
 /// Time for which a follower that could not take records counts as one that cannot, unless it has
 /// taken some since.
@@ -215,7 +212,7 @@ impl Leader {
         self.isr.clone_from(&image.isr);
         self.adding.clone_from(&image.adding);
         self.removing.clone_from(&image.removing);
-        self.owes_confirmation = leadership::is_caught_up(image, min_insync);
+        self.owes_confirmation = image.is_reassignment_caught_up(min_insync);
         let replicas = &image.replicas;
         self.followers.retain(|node, _| replicas.contains(node));
         for node in replicas.iter().filter(|n| **n != self.me) {
