@@ -15,8 +15,9 @@ const LOG: PartitionKey = PartitionKey {
     partition: 0,
 };
 const GROUPS: [&str; 3] = ["first", "second", "third"];
-/// The leader epoch under which the state is read and written.
-const READER: LeaderEpoch = LeaderEpoch(0);
+/// The leader epoch under which the state is read and written. A reset fences epochs below the
+/// partition's current one.
+const READER: LeaderEpoch = LeaderEpoch(100);
 
 /// Writes, resets and deletes states. Each has batches of all kinds.
 async fn change_all(member: Member) {
