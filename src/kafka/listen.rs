@@ -138,29 +138,6 @@ impl Bound {
     }
 }
 
-/// Refuses ports of cores that include the TCP port of `cluster.listen`, as they do with the usual
-/// ports from 100 shards. That port is bound later, so the clash would show only after the node has
-/// registered.
-fn check_core_ports(settings: &BrokerSettings, address: SocketAddr, shards: usize) -> Result<(), ListenError> {
-    let (first, last) = (usize::from(address.port()) + 1, usize::from(address.port()) + shards);
-    let is_taken = |cluster: &SocketAddr| {
-        let shares_ip = cluster.ip() == address.ip() || cluster.ip().is_unspecified() || address.ip().is_unspecified();
-        address.port() != 0 && shares_ip && (first..=last).contains(&usize::from(cluster.port()))
-    };
-    let cluster = (settings.cluster_listen.as_deref()).and_then(|listen| listen.to_socket_addrs().ok()?.next());
-    match cluster.filter(is_taken) {
-        Some(cluster) => Err(ListenError::new(
-            address,
-            format!(
-                "core.endpoints needs the ports {first} to {last}, one for each shard, but cluster.listen has {}; \
-                 move one of the two",
-                cluster.port()
-            ),
-        )),
-        None => Ok(()),
-    }
-}
-
 /// Binds the port of a listener for every shard, and with `core.endpoints` one more port for each
 /// shard, above it.
 ///
@@ -185,7 +162,6 @@ pub fn bind_all(
         if let Some(reason) = Endpoints::refuse_ids(node_id, shards) {
             return Err(ListenError::new(bound, reason));
         }
-        check_core_ports(settings, address, shards)?;
         let mut told = Vec::with_capacity(shards);
         for (shard, of_shard) in sockets.iter_mut().enumerate() {
             let behind = |port: u16| {

@@ -86,5 +86,5 @@ def test_ports_of_cores_that_reach_the_cluster_port_are_refused_before_the_node_
     cluster = f"127.0.0.1:{port + 2}"
     ended = millrace("serve", "--data-dir", tmp_path / "data", "--kafka-listen", f"127.0.0.1:{port}", "--cores", 2,
                      "--set", "core.endpoints=true", "--node-id", 1, "--cluster-listen", cluster, "--peers", f"1@{cluster}")
-    expected = f"core.endpoints needs the ports {port + 1} to {port + 2}, one for each shard, but cluster.listen has {port + 2}"
+    expected = f"the shards take the ports {port + 1} to {port + 2} for clients, but cluster.listen is {cluster}"
     assert ended.returncode == 1 and expected in ended.stderr, ended.stderr
