@@ -11,6 +11,8 @@ use crate::data_dir::identity;
 
 /// The file.
 const FILE: &str = "millrace.boot";
+/// An empty file that exists from a recovery that dropped a write to the next orderly stop.
+const DROPPED_WRITE: &str = "millrace.dropped-write";
 /// Random id that the kernel draws when it starts (random(4)).
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// The second line.
@@ -41,6 +43,16 @@ pub(crate) fn was_unclean(data_dir: &Path) -> bool {
     data_dir.join(FILE).try_exists().unwrap_or(true)
 }
 
+/// Whether a recovery since the last orderly stop has dropped a write; `is_now` says that this one has.
+/// The next recovery finds no trace of that write, so a file keeps the fact.
+pub(crate) fn has_dropped_write(data_dir: &Path, is_now: bool) -> bool {
+    let file = data_dir.join(DROPPED_WRITE);
+    if is_now && let Err(error) = identity::write_durably(data_dir, &file, "") {
+        tracing::warn!(%error, "cannot note in the data folder that recovery dropped a write");
+    }
+    is_now || file.exists()
+}
+
 /// Notes durably that a broker runs, and whether it acknowledges records before they are flushed.
 ///
 /// # Errors
@@ -58,6 +70,7 @@ pub fn end(data_dir: &Path) {
     if PowerLoss::find(data_dir).is_none() {
         // If it stays, the next start is only more careful.
         _ = fs::remove_file(data_dir.join(FILE));
+        _ = fs::remove_file(data_dir.join(DROPPED_WRITE));
     }
 }
 

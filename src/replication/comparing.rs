@@ -6,7 +6,7 @@ use std::{rc::Rc, time::Duration};
 use millrace_cluster::{
     controller::{leadership, yielding::Yield},
     metadata::{NodeId, TopicImage},
-    replica::Verdict,
+    replica::{Verdict, Wait},
 };
 use millrace_engine::{PartitionKey, host::Host};
 
@@ -21,6 +21,11 @@ impl<P: Platform> Replication<P> {
     /// to false after an unclean stop, until the first metadata is installed.
     pub fn set_logs_trusted(&self, are_trusted: bool) {
         self.trusts_logs.set(are_trusted);
+    }
+
+    /// Notes that recovery dropped a write that may have been acknowledged.
+    pub(crate) fn note_dropped_write(&self) {
+        self.has_dropped_write.set(true);
     }
 
     /// Whether a log from before an unclean stop has yet to be compared with another replica's.
@@ -52,12 +57,23 @@ impl Verdicts {
         let Some((topic, image)) = found.filter(|_| slot.replica().is_comparing()) else {
             return false;
         };
-        let (is_active, may_lose) = (|node| view.image.is_active(node), may_lose(context, topic));
+        let wait = match replication.has_dropped_write.get() {
+            _ if may_lose(context, topic) => Wait::Never,
+            true => Wait::Always,
+            false => Wait::Briefly,
+        };
         let verdict = slot.update(replication, |replica, _| {
-            replica.compare(image, is_active, may_lose, context.monotonic_ms())
+            replica.compare(image, |node| view.image.is_active(node), wait, context.monotonic_ms())
         });
         match verdict {
             Verdict::Lead => return true,
+            Verdict::LeadWithout(nodes) => {
+                tracing::warn!(
+                    partition = %slot.key, absent = ?nodes,
+                    "this broker leads after an unclean stop, although the replicas that could confirm its log are down"
+                );
+                return true;
+            }
             Verdict::YieldTo(successor) => self.yields.push(Yield::new(slot.key, image.leader_epoch, successor)),
             Verdict::WaitFor(nodes) => self.waiting.push((slot.key, nodes)),
             _ => {}

@@ -76,6 +76,8 @@ pub struct Replication<P: Platform = LinuxQuic> {
     isrs_may_change: Cell<bool>,
     /// See [`set_logs_trusted`](Self::set_logs_trusted).
     trusts_logs: Cell<bool>,
+    /// See [`note_dropped_write`](Self::note_dropped_write).
+    has_dropped_write: Cell<bool>,
     /// The uptime of the last warning that partitions wait for a comparison of logs.
     warned_of_waits: Cell<Option<Duration>>,
 }
@@ -110,6 +112,7 @@ impl<P: Platform> Replication<P> {
             isr_news: WaitList::default(),
             isrs_may_change: Cell::new(false),
             trusts_logs: Cell::new(true),
+            has_dropped_write: Cell::new(false),
             warned_of_waits: Cell::new(None),
         });
         let weak = Rc::downgrade(&replication);

@@ -33,7 +33,7 @@ use crate::{
         join::{self, Joining},
         node::Node,
     },
-    data_dir::identity::Identity,
+    data_dir::{identity::Identity, power_loss},
     kafka::{
         common::dead_letters,
         connection::slow_requests,
@@ -105,6 +105,8 @@ pub(super) struct First {
 
 /// What the first shard gives another one after recovery.
 pub(super) struct Init {
+    /// See [`power_loss::has_dropped_write`].
+    pub(super) has_dropped_write: bool,
     pub(super) incarnation: u64,
     pub(super) partitions: Vec<LogState>,
     pub(super) high_watermarks: PartitionMap<HighWatermarkCheckpoint>,
@@ -224,12 +226,16 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
              never acknowledged. If the disk damaged it, acknowledged records are lost unless another replica has them"
         );
     }
+    let has_dropped_write = power_loss::has_dropped_write(&setup.shared.data_dir, !recovered.torn.is_empty());
     let incarnation = recovered.incarnation;
     identity.note_start(incarnation);
     let engine = Shard::open(host.clone(), shard_config(&setup, 0, incarnation)).await?;
     spawn_commits(&engine, &setup.shared, 0);
     let mut logs: HashMap<PartitionKey, LogState> = recovered.partitions.into_iter().map(|s| (s.key, s)).collect();
     let service = new_service(&setup, 0, engine, host.clone(), mailboxes, incarnation);
+    if has_dropped_write {
+        service.replication.note_dropped_write();
+    }
     let high_watermarks = replication::high_watermark_checkpoints::find(&service.replication).await?;
     replication::high_watermark_checkpoints::remember(&service.replication, high_watermarks.clone());
     let metadata = logs.remove(&METADATA_KEY);
@@ -281,6 +287,7 @@ pub(super) async fn first_shard(setup: Setup, mailboxes: Mailboxes, first: First
     let mine = parts.next().unwrap_or_default();
     for (tx, partitions) in inits.iter().skip(1).zip(parts) {
         let init = Init {
+            has_dropped_write,
             incarnation,
             partitions,
             high_watermarks: high_watermarks.clone(),
@@ -339,6 +346,9 @@ pub(super) async fn other_shard(
     let engine = Shard::open(host.clone(), shard_config(&setup, shard, init.incarnation)).await?;
     spawn_commits(&engine, &setup.shared, shard);
     let service = new_service(&setup, shard, engine, host, mailboxes, init.incarnation);
+    if init.has_dropped_write {
+        service.replication.note_dropped_write();
+    }
     replication::high_watermark_checkpoints::remember(&service.replication, init.high_watermarks);
     ports::open(&service.node.peers, &setup.ports, setup.credentials.as_ref())?;
     let mine = init.partitions.into_iter().map(|s| (s.key, s)).collect();

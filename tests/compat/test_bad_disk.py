@@ -4,6 +4,7 @@ import contextlib
 import pathlib
 import shutil
 import signal
+import time
 
 import pytest
 from compacted import PROMPT, WHOLE_LOG, read, wait_for, write
@@ -137,6 +138,27 @@ def test_a_leader_waits_for_the_only_replica_that_can_confirm_its_log(make_clust
     start(first)
     cluster.wait("a warning", lambda: first.log_text().count("only once it has compared its log") > 1)
     start(cluster.node(2))
+    assert read_to_end(cluster) == written
+
+
+def test_a_leader_that_dropped_a_write_is_not_confirmed_by_a_replica_that_lags(make_cluster):
+    cluster = make_cluster(count=4, settings={"offsets.topic.num.partitions": 1})
+    create(cluster, "t", [1, 2, 3])
+    first, second, third, fourth = cluster.nodes
+    third.kill()
+    cluster.wait("node 3 is fenced", lambda: state(cluster) == (1, [1, 2]))
+    written = write(cluster, "t", records(0, 10))
+    kill_at_once([first, second, fourth])
+    damage_journal(first.folder, b"<record 9>", "body")
+    start(first, third, fourth)
+    # The second recovery finds no damage.
+    first.kill()
+    start(first)
+    cluster.wait("node 2 is fenced", lambda: state(cluster) == (1, [1]))
+    # Without signs of damage, the wait would end after 5 s.
+    time.sleep(6)
+    assert state(cluster) == (1, [1])
+    start(second)
     assert read_to_end(cluster) == written
 
 

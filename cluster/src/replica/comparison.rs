@@ -14,7 +14,7 @@ use millrace_engine::{LeaderEpoch, Offset};
 
 use crate::metadata::{NodeId, PartitionImage};
 
-/// Longest wait for a running replica whose response is useful but not required, in ms.
+/// Longest wait for a replica whose response is useful but not required, in ms.
 const PATIENCE_MS: i64 = 5_000;
 
 /// The last leader epoch of a log, and its log end offset. A greater tip is further ahead.
@@ -32,6 +32,29 @@ pub enum Verdict {
     YieldTo(NodeId),
     /// No log is known to be ahead, and the leadership begins.
     Lead,
+    /// The leadership begins although these holders have not confirmed the log.
+    LeadWithout(Vec<NodeId>),
+}
+
+impl Verdict {
+    /// Whether the leadership begins.
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        matches!(self, Self::Lead | Self::LeadWithout(_))
+    }
+}
+
+/// How long a leader waits if all other holders are down.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Wait {
+    /// The topic prefers a loss of records to a wait.
+    Never,
+    /// Recovery saw no damage. The last replica standing leads after a few seconds (KIP-966), once a
+    /// majority of the replicas has been compared.
+    Briefly,
+    /// Recovery dropped a write that may have been acknowledged.
+    Always,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,14 +128,13 @@ impl Comparison {
             && Self::holders(me, image).any(|n| self.tip_of(n).is_some_and(|tip| tip <= self.own))
     }
 
-    /// The verdict for leader `me`. `may_lose` is true if the topic prefers a loss of records to a
-    /// wait for replicas that are down.
+    /// The verdict for leader `me`.
     pub(super) fn verdict(
         &self,
         me: NodeId,
         image: &PartitionImage,
         is_active: impl Fn(NodeId) -> bool,
-        may_lose: bool,
+        wait: Wait,
         now_ms: i64,
     ) -> Verdict {
         let holders = || Self::holders(me, image);
@@ -125,15 +147,23 @@ impl Comparison {
         let is_confirmed = self.is_confirmed(me, image);
         // A replica that is being added may have a stale log from an earlier assignment.
         let others = || (image.replicas.iter().copied()).filter(|n| *n != me && !image.adding.contains(n));
+        let mut needed = Vec::new();
         if self.phase == Phase::Comparing {
+            let is_patient = now_ms - self.began_ms < PATIENCE_MS;
             let is_expected = |n: NodeId| is_silent(&n) && is_active(n);
             let expects_more = holders().any(is_expected) || !is_confirmed && others().any(is_expected);
-            if expects_more && now_ms - self.began_ms < PATIENCE_MS {
+            if expects_more && is_patient {
                 return Verdict::Pending;
             }
-            let needed = holders().filter(|n| is_ahead(n) || !is_confirmed && is_silent(n));
-            let needed: Vec<NodeId> = needed.collect();
-            if !needed.is_empty() && !may_lose {
+            needed.extend(holders().filter(|n| is_ahead(n) || !is_confirmed && is_silent(n)));
+            let compared = 1 + others().filter(|n| self.tip_of(*n).is_some()).count();
+            let is_majority = 2 * compared > 1 + others().count();
+            let must_wait = match wait {
+                Wait::Never => false,
+                Wait::Briefly => is_patient || !is_majority || needed.iter().any(is_ahead),
+                Wait::Always => true,
+            };
+            if !needed.is_empty() && must_wait {
                 return Verdict::WaitFor(needed);
             }
         }
@@ -142,11 +172,12 @@ impl Comparison {
         let extends = |n: &NodeId| is_active(*n) && self.tip_of(*n).is_some_and(|tip| self.is_extended_by(tip));
         match others().filter(extends).max_by_key(|n| self.tip_of(*n)) {
             Some(best) if !is_confirmed => Verdict::YieldTo(best),
-            _ => Verdict::Lead,
+            _ if needed.is_empty() => Verdict::Lead,
+            _ => Verdict::LeadWithout(needed),
         }
     }
 
-    /// Ends the comparison after [`Verdict::Lead`]. It is kept if no holder has confirmed the log,
+    /// Ends the comparison after a verdict that [leads](Verdict::leads). It is kept if no holder has confirmed the log,
     /// because a replica that starts later may still have more records.
     pub(super) fn close(mut self, me: NodeId, image: &PartitionImage) -> Option<Self> {
         let is_confirmed = self.is_confirmed(me, image);

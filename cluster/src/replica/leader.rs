@@ -10,7 +10,7 @@ use std::{
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 
 use super::{
-    comparison::{Comparison, Verdict},
+    comparison::{Comparison, Verdict, Wait},
     message::{FollowerStatus, LogEnds, Order},
 };
 use crate::metadata::{NodeId, PartitionImage};
@@ -244,19 +244,19 @@ impl Leader {
         self.comparison.as_ref().is_some_and(Comparison::is_open)
     }
 
-    /// As [`Comparison::verdict`]. With [`Verdict::Lead`] the followers are probed again.
+    /// As [`Comparison::verdict`]. If the leadership begins, the followers are probed again.
     pub(super) fn compare(
         &mut self,
         image: &PartitionImage,
         is_active: impl Fn(NodeId) -> bool,
-        may_lose: bool,
+        wait: Wait,
         now_ms: i64,
     ) -> Verdict {
         let Some(comparison) = self.comparison.as_ref().filter(|c| c.is_open()) else {
             return Verdict::Lead;
         };
-        let verdict = comparison.verdict(self.me, image, is_active, may_lose, now_ms);
-        if verdict == Verdict::Lead {
+        let verdict = comparison.verdict(self.me, image, is_active, wait, now_ms);
+        if verdict.leads() {
             for (_, follower) in (self.followers.iter_mut()).filter(|(node, _)| comparison.holds_back(**node)) {
                 follower.probe_again();
                 follower.caught_up_ms = now_ms;

@@ -19,7 +19,7 @@ pub mod repair_call;
 pub mod sequence_gap_grace;
 pub mod state;
 
-pub use comparison::Verdict;
+pub use comparison::{Verdict, Wait};
 pub use leader::{IsrProposal, Leader, Next};
 pub use message::{Answer, LogEnds, Request};
 pub use rebuild::Rebuilds;

@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use super::{
     Leader, SequenceGapGrace,
-    comparison::{Comparison, Trust, Verdict},
+    comparison::{Comparison, Trust, Verdict, Wait},
     follower::{self, Decision, LastStatus, Log},
     leader::Removals,
     message::{FollowerStatus, Request},
@@ -143,20 +143,19 @@ impl Replica {
         self.leader().is_some_and(Leader::is_comparing)
     }
 
-    /// The verdict of the comparison of logs, under the partition's metadata `image`. `may_lose` is
-    /// true if the topic prefers a loss of records to a wait for replicas that are down.
+    /// The verdict of the comparison of logs, under the partition's metadata `image`.
     pub fn compare(
         &mut self,
         image: &PartitionImage,
         is_active: impl Fn(NodeId) -> bool,
-        may_lose: bool,
+        wait: Wait,
         now_ms: i64,
     ) -> Verdict {
         let Some(leader) = self.leader_mut().filter(|leader| leader.epoch() == image.leader_epoch) else {
             return Verdict::Pending;
         };
-        let verdict = leader.compare(image, is_active, may_lose, now_ms);
-        if verdict == Verdict::Lead {
+        let verdict = leader.compare(image, is_active, wait, now_ms);
+        if verdict.leads() {
             self.trust = Trust::Complete;
             // Producers could not send their batches again during the comparison.
             self.expect_gaps_of_predecessor(image, now_ms);

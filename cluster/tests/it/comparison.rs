@@ -5,7 +5,7 @@ use millrace_cluster::{
     controller::yielding::{self, Yield},
     metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, RECOVERY_LEVEL, Registration},
     replica::{
-        Next, Replica, Request, Timing, Verdict,
+        Next, Replica, Request, Timing, Verdict, Wait,
         follower::{self, Decision, Log},
         message::{FollowerStatus, LogEnds, Order},
     },
@@ -124,28 +124,51 @@ fn verdicts_follow_from_the_logs_and_from_who_is_counted_on() {
                 "case {case}: no order before the verdict"
             );
         }
-        let verdict = replica.compare(image, |node| node.0 != down, false, now_ms);
+        let verdict = replica.compare(image, |node| node.0 != down, Wait::Always, now_ms);
         assert_eq!(verdict, expected, "case {case}");
         let leads = verdict == Verdict::Lead;
         assert_eq!(replica.check_leads(EPOCH).is_ok(), leads, "case {case}");
         assert_eq!(replica.is_log_trusted(), leads, "case {case}");
         assert_eq!(replica.check_readable(EPOCH, false), Ok(()), "case {case}");
     }
-    let mut replica = elected(&eligible, true);
-    assert_eq!(replica.compare(&eligible, |_| false, true, 0), Verdict::Lead);
     assert_eq!(elected(&eligible, false).check_leads(EPOCH), Ok(()));
+}
+
+#[test]
+fn the_wait_for_a_holder_that_is_down_depends_on_the_topic_and_on_signs_of_damage() {
+    let image = partition(&[0], &[2]);
+    for (wait, responses, now_ms, leads) in [
+        (Wait::Never, vec![(1, (3, 100))], 0, true),
+        (Wait::Briefly, vec![(1, (3, 100))], 0, false),
+        (Wait::Briefly, vec![(1, (3, 100))], LATE_MS, true),
+        (Wait::Briefly, vec![], LATE_MS, false),
+        (Wait::Briefly, vec![(1, (3, 100)), (2, (3, 500))], LATE_MS, false),
+        (Wait::Always, vec![(1, (3, 100))], LATE_MS, false),
+    ] {
+        let mut replica = elected(&image, true);
+        for (node, tip) in &responses {
+            respond(&mut replica, *node, *tip);
+        }
+        let expected = if leads { Verdict::LeadWithout } else { Verdict::WaitFor };
+        let verdict = replica.compare(&image, |node| node.0 != 2, wait, now_ms);
+        assert_eq!(verdict, expected(nodes(&[2])), "{wait:?} {responses:?} {now_ms}");
+        assert_eq!(replica.check_leads(EPOCH).is_ok(), leads);
+    }
 }
 
 #[test]
 fn a_leader_that_nobody_has_confirmed_yields_to_a_late_replica_with_more_records() {
     let image = partition(&[0], &[]);
     let mut replica = elected(&image, true);
-    assert_eq!(replica.compare(&image, |_| false, false, 0), Verdict::Lead);
+    assert_eq!(replica.compare(&image, |_| false, Wait::Always, 0), Verdict::Lead);
     respond(&mut replica, 1, (3, 490));
     assert_eq!(replica.check_leads(EPOCH), Ok(()));
     respond(&mut replica, 2, (3, 500));
     assert!(replica.check_leads(EPOCH).is_err());
-    assert_eq!(replica.compare(&image, |_| true, false, 0), Verdict::YieldTo(NodeId(2)));
+    assert_eq!(
+        replica.compare(&image, |_| true, Wait::Always, 0),
+        Verdict::YieldTo(NodeId(2))
+    );
 }
 
 #[test]
