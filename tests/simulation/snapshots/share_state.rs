@@ -15,9 +15,12 @@ const LOG: PartitionKey = PartitionKey {
     partition: 0,
 };
 const GROUPS: [&str; 3] = ["first", "second", "third"];
-/// The leader epoch under which the state is read and written. A reset fences epochs below the
-/// partition's current one.
-const READER: LeaderEpoch = LeaderEpoch(100);
+
+/// The leader epoch under which a state is read and written. A reset fences earlier ones.
+fn reader(member: &Member, key: PartitionKey) -> LeaderEpoch {
+    let view = member.context.view();
+    (view.image.partition(&key.topic, key.partition).expect("it exists")).leader_epoch
+}
 
 /// Writes, resets and deletes states. Each has batches of all kinds.
 async fn change_all(member: Member) {
@@ -44,11 +47,11 @@ async fn change_all(member: Member) {
                 });
             let update = Update {
                 state_epoch: store
-                    .read(group, key, READER)
+                    .read(group, key, reader(&member, key))
                     .await
                     .expect("it is initialized")
                     .state_epoch,
-                leader_epoch: READER.0,
+                leader_epoch: reader(&member, key).0,
                 start_offset,
                 batches: batches.collect(),
             };
@@ -62,12 +65,15 @@ async fn read_all(member: Member) -> Vec<Result<Stored, StateError>> {
     let mut all = Vec::new();
     for group in GROUPS {
         for key in (0..PARTITIONS).map(key) {
-            let earlier = member.share_store.read(group, key, LeaderEpoch(READER.0 - 1)).await;
+            let earlier = member
+                .share_store
+                .read(group, key, LeaderEpoch(reader(&member, key).0 - 1))
+                .await;
             assert!(
                 matches!(earlier, Err(StateError::FencedLeaderEpoch | StateError::NotInitialized)),
                 "{earlier:?}"
             );
-            all.push(member.share_store.read(group, key, READER).await);
+            all.push(member.share_store.read(group, key, reader(&member, key)).await);
         }
     }
     all
