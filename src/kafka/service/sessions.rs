@@ -96,6 +96,9 @@ pub struct Sessions {
     by_id: HashMap<i32, Session>,
 }
 
+// Part of the released API. An allowance's cell holds one number, which a panic cannot leave half set.
+impl std::panic::RefUnwindSafe for Sessions {}
+
 impl Sessions {
     /// At most `slots` sessions of together `bytes_max`. The least recently used one is evicted for
     /// a new one, unless it is in use.
