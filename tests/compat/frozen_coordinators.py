@@ -115,6 +115,8 @@ def check_continued(served, written):
         assert client.group_offset(PIPELINE, PAYMENTS) == "UNSTABLE_OFFSET_COMMIT"
         producer = Writer(client, 2, "open")
         (producer.id, producer.epoch), producer.sequences = written["open"], {(PAYMENTS, 0): 1}
+        # The broker refuses timestamps that are far ahead of its clock.
+        producer.timestamp_ms = written["written_s"] * 1000
         assert producer.write(PAYMENTS, 0, "continued") == OK
         finish(producer, COMMIT)
         assert client.settled(PAYMENTS, 0) == [*STABLE, "open", "behind-open", "continued"]

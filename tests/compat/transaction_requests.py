@@ -65,10 +65,10 @@ def build(kind, fields, **options):
     return kind(**{name: convert(name, value) for name, value in fields.items()}, **options)
 
 
-def batch(values, producer_id=-1, epoch=-1, sequence=-1, transactional=False):
+def batch(values, producer_id=-1, epoch=-1, sequence=-1, transactional=False, timestamp_ms=None):
     builder = DefaultRecordBatchBuilder(2, 0, transactional, producer_id, epoch, sequence, 1 << 30)
     for offset, value in enumerate(values):
-        builder.append(offset, None, b"key", value.encode(), [])
+        builder.append(offset, timestamp_ms, b"key", value.encode(), [])
     return bytes(builder.build())
 
 
@@ -269,6 +269,8 @@ class Writer:
         self.name, self.id, self.epoch = unique("id") if name is None else name, -1, -1
         # The next sequence number by topic and partition.
         self.sequences = {}
+        # The timestamp of its records. None is the time of sending.
+        self.timestamp_ms = None
 
     def ask(self, kind, version, code_of=lambda told: told.error_code, **fields):
         return self.client.to_coordinator(self.name, TRANSACTION, code_of, kind, version, **fields)
@@ -304,7 +306,7 @@ class Writer:
     def send(self, topic, partition, *values):
         """Produce alone."""
         sequence = self.sequences.get((topic, partition), 0)
-        records = batch(values, self.id, self.epoch, sequence, transactional=True)
+        records = batch(values, self.id, self.epoch, sequence, transactional=True, timestamp_ms=self.timestamp_ms)
         error = self.client.produce(topic, partition, records, self.name, self.versions.produce)
         if error == OK:
             self.sequences = {**self.sequences, (topic, partition): sequence + len(values)}
