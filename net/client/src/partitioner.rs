@@ -1,4 +1,88 @@
-//! Which partition a key belongs to, as Java's clients decide it.
+//! Which partition a key belongs to.
+
+use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
+
+type Choose = dyn Fn(&str, Option<&[u8]>, usize) -> Option<usize> + Send + Sync;
+
+/// Chooses the partition of a record that names none. All producers of a topic must use the same
+/// partitioner, or the records of a key are not in order.
+///
+/// ```
+/// use millrace_client::{ProducerConfig, producer::Partitioner};
+///
+/// let beside_rdkafka = ProducerConfig::new().partitioner(Partitioner::rdkafka());
+/// let by_first_byte = ProducerConfig::new().partitioner(Partitioner::custom(|_topic, key, count| {
+///     Some(usize::from(*key?.first()?) % count)
+/// }));
+/// ```
+#[derive(Clone, Default)]
+pub struct Partitioner(Kind);
+
+#[derive(Default)]
+enum Kind {
+    #[default]
+    Java,
+    Rdkafka,
+    /// The wrapper keeps `ProducerConfig` unwind safe. A panic of the function changes no state of
+    /// the producer.
+    Custom(AssertUnwindSafe<Arc<Choose>>),
+}
+
+impl Clone for Kind {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Java => Self::Java,
+            Self::Rdkafka => Self::Rdkafka,
+            Self::Custom(choose) => Self::Custom(AssertUnwindSafe(Arc::clone(choose))),
+        }
+    }
+}
+
+impl Partitioner {
+    /// The default of Java's client, and of this one: the key's [`murmur2`]. An empty key is hashed
+    /// like any other. librdkafka calls this partitioner `murmur2_random`.
+    #[must_use]
+    pub fn java() -> Self {
+        Self(Kind::Java)
+    }
+
+    /// The default of librdkafka, and so of rust-rdkafka and confluent-kafka: `consistent_random`,
+    /// the key's CRC-32. An empty key counts as no key.
+    #[must_use]
+    pub fn rdkafka() -> Self {
+        Self(Kind::Rdkafka)
+    }
+
+    /// Calls `choose` with the topic, the key and the number of partitions, which is at least 1. It
+    /// returns a partition below that number, or `None` to have the record spread like those without
+    /// a key. Any other result fails `send` with [`Error::Config`](crate::Error::Config).
+    ///
+    /// `choose` runs under the producer's lock, so it must be quick and must not call the producer.
+    #[must_use]
+    pub fn custom(choose: impl Fn(&str, Option<&[u8]>, usize) -> Option<usize> + Send + Sync + 'static) -> Self {
+        Self(Kind::Custom(AssertUnwindSafe(Arc::new(choose))))
+    }
+
+    /// The partition of a record, which may be out of range; `None` if any will do.
+    #[inline]
+    pub(crate) fn choose(&self, topic: &str, key: Option<&[u8]>, count: usize) -> Option<usize> {
+        match &self.0 {
+            Kind::Java => key.map(|key| partition_of(key, count)),
+            Kind::Rdkafka => (key.filter(|key| !key.is_empty())).map(|key| crc32fast::hash(key) as usize % count),
+            Kind::Custom(choose) => (choose.0)(topic, key, count),
+        }
+    }
+}
+
+impl fmt::Debug for Partitioner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self.0 {
+            Kind::Java => "Java",
+            Kind::Rdkafka => "Rdkafka",
+            Kind::Custom(_) => "Custom",
+        })
+    }
+}
 
 /// The hash of Kafka's `Utils.murmur2`: MurmurHash2, 32 bits, with a seed of its own.
 #[must_use]
@@ -22,7 +106,7 @@ pub fn murmur2(key: &[u8]) -> u32 {
     hash ^ hash >> 15
 }
 
-/// The partition of a key in a topic with `count` partitions.
+/// The partition that Java's client chooses for a key in a topic with `count` partitions.
 #[must_use]
 pub fn partition_of(key: &[u8], count: usize) -> usize {
     (murmur2(key) & 0x7fff_ffff) as usize % count

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_wire::kafka::compression::Level;
 
-use crate::error::Error;
+use crate::{error::Error, partitioner::Partitioner};
 
 /// Batches of a producer that a Kafka broker remembers for each partition, to recognize retries.
 const IN_FLIGHT_MAX: usize = 5;
@@ -79,6 +79,7 @@ pub struct ProducerConfig {
     pub(super) record_bytes_max: usize,
     pub(super) in_flight_max: usize,
     pub(super) compression: Compression,
+    pub(super) partitioner: Partitioner,
     pub(super) delivery_timeout: Duration,
     pub(super) call_timeout: Duration,
     pub(super) unknown_topic_timeout: Duration,
@@ -100,6 +101,7 @@ impl Default for ProducerConfig {
             record_bytes_max: 1 << 20,
             in_flight_max: IN_FLIGHT_MAX,
             compression: Compression::None,
+            partitioner: Partitioner::java(),
             delivery_timeout: Duration::from_secs(120),
             call_timeout: Duration::from_secs(60),
             unknown_topic_timeout: Duration::from_secs(5),
@@ -163,6 +165,12 @@ impl ProducerConfig {
     /// The codec. A batch that it does not shrink is sent as it is. Default: none.
     pub fn compression(self, compression: Compression) -> Self {
         Self { compression, ..self }
+    }
+
+    /// How keys are mapped to partitions. Choose [`Partitioner::rdkafka`] for a topic that librdkafka
+    /// has written to with its default, or most keys move. Default: [`Partitioner::java`].
+    pub fn partitioner(self, partitioner: Partitioner) -> Self {
+        Self { partitioner, ..self }
     }
 
     /// Time after which a record is no longer retried, and fails. An attempt that is in flight then

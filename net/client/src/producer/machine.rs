@@ -138,7 +138,7 @@ impl ProducerMachine {
         let envelope_bytes = record.envelope_bytes();
         self.admit(timestamp, envelope_bytes + known_len.unwrap_or(0))?;
         let topic = self.topics.find(record.topic, &mut self.network)?;
-        let chosen = self.topics.choose(topic, record.partition, record.key);
+        let chosen = (self.topics).choose(topic, record.partition, record.key, &self.config.partitioner);
         let (slot, is_sticky) = chosen.inspect_err(|_| {
             // Partitions may have been added. Only a step sends the request.
             self.network.refresh_metadata();

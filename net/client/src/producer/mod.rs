@@ -29,4 +29,7 @@ pub use handle::Producer;
 pub use machine::{FlushMark, ProducerMachine, Status};
 pub use record::Record;
 
-pub use crate::error::{ProduceError, Recovery};
+pub use crate::{
+    error::{ProduceError, Recovery},
+    partitioner::Partitioner,
+};

@@ -41,7 +41,7 @@ impl<'a, V: ?Sized> Record<'a, V> {
         }
     }
 
-    /// Sets the key, which chooses the same partition as in Java's client. Records without a key go
+    /// Sets the key, from which the producer's partitioner chooses. Records without a key go
     /// to one partition after the other, batch by batch.
     pub fn key(mut self, key: &'a (impl AsRef<[u8]> + ?Sized)) -> Self {
         self.key = Some(key.as_ref());

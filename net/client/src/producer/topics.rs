@@ -10,7 +10,7 @@ use super::{config::ProducerConfig, partition::Partition, retry::earliest};
 use crate::{
     error::{Error, ProduceError},
     network::{self, Lane, Network},
-    partitioner::partition_of,
+    partitioner::Partitioner,
 };
 
 /// Topics of one producer. It keeps their sequence numbers for its whole life.
@@ -120,19 +120,30 @@ impl Topics {
         topic: usize,
         partition: Option<i32>,
         key: Option<&[u8]>,
-    ) -> Result<(usize, bool), ProduceError> {
+        partitioner: &Partitioner,
+    ) -> Result<(usize, bool), Error> {
         let topic = &mut self.list[topic];
-        match (partition, key) {
-            (Some(partition), _) => match usize::try_from(partition) {
-                Ok(index) if index < topic.count => Ok((topic.slots[index], false)),
-                _ => Err(ProduceError::UnknownPartition {
+        let count = topic.count;
+        if let Some(partition) = partition {
+            return match usize::try_from(partition) {
+                Ok(index) if index < count => Ok((topic.slots[index], false)),
+                _ => Err(Error::from(ProduceError::UnknownPartition {
                     topic: topic.name.to_string(),
                     partition,
-                    count: topic.count,
-                }),
-            },
-            (None, Some(key)) => Ok((topic.slots[partition_of(key, topic.count)], false)),
-            (None, None) => Ok((topic.stick(&self.partitions), true)),
+                    count,
+                })),
+            };
+        }
+        match partitioner.choose(&topic.name, key, count) {
+            None => Ok((topic.stick(&self.partitions), true)),
+            Some(index) if index < count => Ok((topic.slots[index], false)),
+            Some(index) => Err(Error::Config {
+                setting: "partitioner",
+                reason: format!(
+                    "it chose partition {index} of topic {}, which has {count}, from 0",
+                    topic.name
+                ),
+            }),
         }
     }
 

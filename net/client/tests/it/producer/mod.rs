@@ -2,6 +2,7 @@
 
 mod brokers;
 mod model;
+mod partitioners;
 mod pipeline;
 mod scripted;
 mod scripted_transactions;
