@@ -87,6 +87,7 @@ macro_rules! methods {
         impl<R: AsyncRuntime> Admin<R> {$(
             $(#[$doc])*
             pub async fn $name(&self, $($argument: $type),*) -> Result<$output, Error> {
+                self.driver.check_runtime()?;
                 let outcome = self.start($operation);
                 self.driver.wait(None, move |_, _| outcome.try_recv().ok()).await.expect("there is no deadline")
             }

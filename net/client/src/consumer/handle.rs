@@ -185,6 +185,7 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
     /// As `recv`.
     #[inline]
     pub fn try_recv(&mut self) -> Result<Option<Record<'_, T>>, Error> {
+        self.driver.check_runtime()?;
         while !self.lender.has_record() {
             let exchanged = self.driver.try_now(|machine, _| self.lender.exchange(machine, true));
             if exchanged.transpose()?.is_none() {
@@ -273,6 +274,7 @@ macro_rules! waiting_methods {
         /// A [`ConsumeError`](super::ConsumeError), or why a broker refuses. The next call goes on.
         #[inline]
         pub $($async)? fn recv(&mut self) -> Result<Record<'_, T>, Error> {
+            self.driver.enter()$($await)*?;
             while !self.lender.has_record() {
                 self.exchange(None, true)$($await)*.transpose()?;
             }
@@ -285,6 +287,7 @@ macro_rules! waiting_methods {
         /// As [`recv`](Self::recv).
         #[inline]
         pub $($async)? fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<Record<'_, T>>, Error> {
+            self.driver.enter()$($await)*?;
             let mut limit = Limit::new(timeout);
             while !self.lender.has_record() {
                 if self.exchange(Some(&mut limit), true)$($await)*.transpose()?.is_none() {
@@ -300,6 +303,7 @@ macro_rules! waiting_methods {
         /// As [`recv`](Self::recv).
         #[inline]
         pub $($async)? fn poll(&mut self, timeout: Duration) -> Result<Option<Event<Record<'_, T>>>, Error> {
+            self.driver.enter()$($await)*?;
             let mut limit = Limit::new(timeout);
             while !self.lender.has_record() {
                 match self.exchange(Some(&mut limit), true)$($await)*.transpose()? {
@@ -317,6 +321,7 @@ macro_rules! waiting_methods {
         /// # Errors
         /// As [`recv`](Self::recv).
         pub $($async)? fn poll_batch(&mut self, timeout: Duration) -> Result<Option<Event<Batch<T>>>, Error> {
+            self.driver.enter()$($await)*?;
             let exchanged = self.exchange(Some(&mut Limit::new(timeout)), false)$($await)*;
             Ok(exchanged.transpose()?.and_then(|event| match event {
                 Some(event) => event.into_data().err(),

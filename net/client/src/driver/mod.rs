@@ -2,8 +2,8 @@
 //!
 //! A call changes the machine and writes on the caller's thread. A blocking call that waits also reads
 //! for itself, so the fast path has no thread switch. Whenever no caller does so, a background keeper
-//! (a thread or a task) drives the machine: acknowledgements, retries and heartbeats never depend on
-//! the application.
+//! drives the machine: a thread, or a task with a thread on standby. So acknowledgements, retries and
+//! heartbeats never depend on the application.
 //!
 //! All sockets and timers of a driver are in one epoll set, so a runtime only has to wait for one
 //! descriptor. `shared.rs` has the rounds, `sockets.rs` the I/O, and `runtime.rs` the keepers.
@@ -16,14 +16,16 @@ mod relief;
 mod runtime;
 mod shared;
 mod sockets;
+#[cfg(any(feature = "tokio", feature = "glommio"))]
+mod standby;
 #[cfg(feature = "tls")]
 mod tls;
 
 use std::{
     future::poll_fn,
     marker::PhantomData,
-    sync::{Arc, PoisonError},
-    task::{Poll, Waker},
+    sync::{Arc, PoisonError, atomic::Ordering::Relaxed},
+    task::{Context, Poll, Waker, ready},
     time::{Duration, Instant},
 };
 
@@ -165,6 +167,16 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
         Waker::from(Arc::clone(&self.handle.shared.bell))
     }
 
+    /// Refuses new work once the async runtime is gone.
+    #[inline]
+    pub(crate) fn check_runtime(&self) -> Result<(), Error> {
+        if !R::IS_BLOCKING && self.handle.shared.is_task_gone.load(Relaxed) {
+            let reason = "the async runtime in which it was created has shut down: create it in one that outlives it";
+            return Err(Error::Runtime { reason: reason.into() });
+        }
+        Ok(())
+    }
+
     /// The error of a call whose time has run out.
     pub(crate) fn timed_out(&self, operation: &'static str) -> Error {
         let cause = self.access(|machine| machine.network().last_failure().cloned());
@@ -180,6 +192,12 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
 }
 
 impl<M: Machine> Driver<M, Blocking> {
+    /// Begins a call that starts new work. A blocking client has nothing to check.
+    #[inline]
+    pub(crate) fn enter(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// Drives the machine until `f` returns a value, or returns `None` at the deadline.
     pub fn wait<T>(&self, deadline: Option<Instant>, mut f: impl FnMut(&mut M, Instant) -> Option<T>) -> Option<T> {
         let shared = &*self.handle.shared;
@@ -238,6 +256,18 @@ impl<M: Machine> Driver<M, Blocking> {
 }
 
 impl<M: Machine, R: AsyncRuntime> Driver<M, R> {
+    /// Begins a call that starts new work: lets other tasks run if it is their turn, and checks the runtime.
+    #[inline]
+    pub(crate) fn enter(&self) -> impl Future<Output = Result<(), Error>> {
+        poll_fn(|context| self.poll_enter(context))
+    }
+
+    #[inline]
+    pub(crate) fn poll_enter(&self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        ready!(R::poll_budget(context));
+        Poll::Ready(self.check_runtime())
+    }
+
     /// Waits until `f` returns a value, or returns `None` at the deadline. Cancelling it loses nothing,
     /// because the future completes in the same poll in which `f` returns the value.
     pub async fn wait<T>(
@@ -247,27 +277,35 @@ impl<M: Machine, R: AsyncRuntime> Driver<M, R> {
     ) -> Option<T> {
         let shared = &*self.handle.shared;
         let mut registration = Registration { shared, key: None };
-        poll_fn(|context| {
-            let state = &mut *shared.lock();
-            let now = Instant::now();
-            match registration.key.take() {
-                Some(key) => state.waiters.retain(|waiter| waiter.key != key),
-                None => state.has_event = true,
-            }
-            let found = shared.check(state, now, &mut f);
-            shared.settle(state, now);
-            if found.is_some() || deadline.is_some_and(|deadline| deadline <= now) {
-                return Poll::Ready(found);
-            }
-            state.last_waiter_key += 1;
-            let (key, waker) = (state.last_waiter_key, context.waker().clone());
-            state.waiters.push(Waiter { key, waker, deadline });
-            registration.key = Some(key);
-            // This only sets the timer for the new deadline: the news has been passed on.
-            shared.settle(state, now);
-            Poll::Pending
-        })
-        .await
+        poll_fn(|context| self.poll_wait(context, &mut registration.key, deadline, &mut f)).await
+    }
+
+    /// One poll of a wait. `key` names the waker that an earlier poll has left, which the next news wakes.
+    pub(crate) fn poll_wait<T>(
+        &self,
+        context: &Context<'_>,
+        key: &mut Option<u64>,
+        deadline: Option<Instant>,
+        f: &mut impl FnMut(&mut M, Instant) -> Option<T>,
+    ) -> Poll<Option<T>> {
+        let shared = &*self.handle.shared;
+        let state = &mut *shared.lock();
+        let now = Instant::now();
+        match key.take() {
+            Some(key) => state.waiters.retain(|waiter| waiter.key != key),
+            None => state.has_event = true,
+        }
+        let found = shared.check(state, now, f);
+        shared.settle(state, now);
+        if found.is_some() || deadline.is_some_and(|deadline| deadline <= now) {
+            return Poll::Ready(found);
+        }
+        state.last_waiter_key += 1;
+        let (key, waker) = (*key.insert(state.last_waiter_key), context.waker().clone());
+        state.waiters.push(Waiter { key, waker, deadline });
+        // This only sets the timer for the new deadline: the news has been passed on.
+        shared.settle(state, now);
+        Poll::Pending
     }
 }
 

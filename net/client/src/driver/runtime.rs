@@ -1,6 +1,11 @@
 //! The runtimes, each of which runs a driver's keeper in its own way.
 
-use std::{io, sync::Arc, thread};
+use std::{
+    io,
+    sync::Arc,
+    task::{Context, Poll},
+    thread,
+};
 
 use super::shared::{Kept, Shared};
 use crate::network::Machine;
@@ -16,6 +21,12 @@ pub(super) trait Spawn {
     const IS_BLOCKING: bool;
 
     fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()>;
+
+    /// Makes a task yield if it has used up its turn, although what it asks for is ready.
+    #[inline]
+    fn poll_budget(_: &mut Context<'_>) -> Poll<()> {
+        Poll::Ready(())
+    }
 }
 
 /// Methods block the calling thread, or [spin](crate::Config::spin). Each client has one background
@@ -42,19 +53,23 @@ impl Spawn for Blocking {
     }
 }
 
-/// Methods are async. Each client has one task on the Tokio runtime in which it was created. That
-/// runtime needs `enable_io`, and must outlive the client.
+/// Methods are async. Each client has one task on the Tokio runtime in which it was created, which
+/// needs `enable_io`. A thread stands in for that task while other tasks keep it from running.
+///
+/// `send` and `recv` take part in Tokio's cooperative scheduling. Once the runtime is gone, they fail
+/// with [`Error::Runtime`](crate::Error::Runtime), and `flush` and `close` still finish what was begun.
 #[cfg(feature = "tokio")]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tokio;
 
 #[cfg(feature = "tokio")]
 mod on_tokio {
-    use std::os::fd::AsFd;
+    use std::{os::fd::AsFd, pin::pin};
 
     use tokio::io::{Interest, unix::AsyncFd};
 
-    use super::{Arc, AsyncRuntime, Kept, Machine, Runtime, Shared, Spawn, Tokio, io};
+    use super::{Arc, AsyncRuntime, Context, Kept, Machine, Poll, Runtime, Shared, Spawn, Tokio, io};
+    use crate::driver::standby::Task;
 
     impl Runtime for Tokio {}
     impl AsyncRuntime for Tokio {}
@@ -69,10 +84,11 @@ mod on_tokio {
                 reason = "it is sound for an owned descriptor, and older Tokio has no other"
             )]
             let poller = AsyncFd::with_interest(shared.poller.as_fd().try_clone_to_owned()?, Interest::READABLE)?;
+            let task = Task::with_standby(shared)?;
             runtime.spawn(async move {
                 // Waiting fails only when the runtime shuts down.
                 while let Ok(mut readiness) = poller.readable().await {
-                    match shared.keep() {
+                    match task.keep() {
                         // Tokio reports edges, so the readiness stays until the set has no event left.
                         Kept::Busy => tokio::task::yield_now().await,
                         Kept::Idle => readiness.clear_ready(),
@@ -82,11 +98,17 @@ mod on_tokio {
             });
             Ok(())
         }
+
+        #[inline]
+        fn poll_budget(context: &mut Context<'_>) -> Poll<()> {
+            pin!(tokio::task::coop::consume_budget()).poll(context)
+        }
     }
 }
 
-/// Methods are async. Each client has one task in the glommio task queue in which it was created, and
-/// no thread. Creating a client outside an executor panics, as `glommio::spawn_local` does.
+/// Methods are async. Each client has one task in the glommio task queue in which it was created.
+/// A thread stands in for that task while other tasks keep it from running. Creating a client outside
+/// an executor panics, as `glommio::spawn_local` does.
 #[cfg(feature = "glommio")]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Glommio;
@@ -102,6 +124,7 @@ mod on_glommio {
     use glommio::net::UnixStream;
 
     use super::{Arc, AsyncRuntime, Glommio, Kept, Machine, Runtime, Shared, Spawn, io};
+    use crate::driver::standby::Task;
 
     /// The keeper polls at this interval while the process has no descriptor to spare.
     const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -113,9 +136,12 @@ mod on_glommio {
         const IS_BLOCKING: bool = false;
 
         fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()> {
+            // Outside an executor this panics, before a standby is started that nothing would end.
+            glommio::executor().current_task_queue();
+            let task = Task::with_standby(shared)?;
             let keeper = async move {
-                while !matches!(shared.keep(), Kept::Finished) {
-                    if readable(&*shared.poller).await.is_err() {
+                while !matches!(task.keep(), Kept::Finished) {
+                    if readable(&*task.0.poller).await.is_err() {
                         glommio::timer::sleep(POLL_INTERVAL).await;
                     }
                 }

@@ -40,6 +40,11 @@ pub(super) struct Shared<M> {
     /// Only the blocking runtime has one.
     pub(super) relief: Option<Relief>,
     is_abandoned: AtomicBool,
+    /// The keeper's task has taken a round since the standby last looked.
+    #[cfg(any(feature = "tokio", feature = "glommio"))]
+    pub(super) has_task_run: AtomicBool,
+    /// The runtime has dropped the keeper's task.
+    pub(super) is_task_gone: AtomicBool,
 }
 
 /// A task that waits for news.
@@ -70,6 +75,7 @@ pub(super) struct State<M> {
     pub(super) last_waiter_key: u64,
     /// When an abandoned machine is dropped, finished or not.
     closing_until: Option<Instant>,
+    is_finished: bool,
 }
 
 impl<M: Machine> Shared<M> {
@@ -94,6 +100,7 @@ impl<M: Machine> Shared<M> {
             waiters: Vec::new(),
             last_waiter_key: 0,
             closing_until: None,
+            is_finished: false,
         };
         Ok(Self {
             state: Mutex::new(state),
@@ -103,6 +110,9 @@ impl<M: Machine> Shared<M> {
             timer,
             bell,
             is_abandoned: AtomicBool::new(false),
+            #[cfg(any(feature = "tokio", feature = "glommio"))]
+            has_task_run: AtomicBool::new(false),
+            is_task_gone: AtomicBool::new(false),
         })
     }
 
@@ -237,6 +247,9 @@ impl<M: Machine> Shared<M> {
     /// One round of the keeper.
     pub(super) fn keep(&self) -> Kept {
         let state = &mut *self.lock();
+        if state.is_finished {
+            return Kept::Finished;
+        }
         let now = Instant::now();
         if let Some(relief) = &self.relief
             && !relief.try_end(&self.poller, &mut state.relieved_until, state.has_sleeper, now)
@@ -253,6 +266,9 @@ impl<M: Machine> Shared<M> {
         if let Some(end) = state.closing_until
             && (end <= now || state.machine.is_finished() && state.sockets.is_flushed(state.machine.network()))
         {
+            // The bell keeps ringing, so that both a task and its standby come here and end.
+            state.is_finished = true;
+            self.bell.ring();
             return Kept::Finished;
         }
         self.settle(state, now);

@@ -135,7 +135,7 @@ pub enum Error {
         /// The last failure before that.
         cause: Option<Box<Error>>,
     },
-    /// The operating system or the async runtime lacks something that the client needs.
+    /// The operating system or the async runtime lacks something that the client needs, or is gone.
     #[error("cannot run the client: {reason}")]
     Runtime {
         /// What is missing.

@@ -88,6 +88,7 @@ impl<T, R: Runtime> Producer<T, R> {
     /// The record was not taken. [`ProduceError::Full`] and [`ProduceError::TopicPending`] stand for
     /// what `send` would wait for.
     pub fn try_send<V: Encode<T> + ?Sized>(&self, record: Record<'_, V>) -> Result<Delivery, Error> {
+        self.driver.check_runtime()?;
         let wall_ms = wall_ms(&record);
         match self.append(&record, wall_ms) {
             Err(error) if must_wait(&error) => {
@@ -158,6 +159,7 @@ macro_rules! waiting_methods {
         /// # Errors
         /// The record was not taken. [`Error::TimedOut`] after `call_timeout`.
         pub $($async)? fn send<V: Encode<T> + ?Sized>(&self, record: Record<'_, V>) -> Result<Delivery, Error> {
+            self.driver.enter()$($await)*?;
             let wall_ms = wall_ms(&record);
             match self.append(&record, wall_ms) {
                 Err(error) if must_wait(&error) => {}

@@ -3,6 +3,8 @@
 mod admin;
 mod allocations;
 mod broker;
+#[cfg(any(feature = "tokio", feature = "glommio"))]
+mod busy_tasks;
 mod consumer;
 mod dependencies;
 mod drivers;

@@ -155,6 +155,7 @@ macro_rules! waiting_methods {
         /// Waits until a record is at hand. False at the limit.
         #[inline]
         $($async)? fn fill(&mut self, mut limit: Option<Limit>) -> Result<bool, Error> {
+            self.driver.enter()$($await)*?;
             while !self.has_record() {
                 let poll = |machine: &mut ShareMachine, _| machine.poll();
                 let polled = match &mut limit {
