@@ -23,7 +23,8 @@ pub enum Transport {
     Tcp,
     /// The broker's Unix socket if it offers one, otherwise TCP.
     UnixSocket,
-    /// Rings in shared memory if the broker offers them, otherwise as [`Self::UnixSocket`].
+    /// Rings in shared memory for the connections that carry records, if the broker offers them.
+    /// Otherwise as [`Self::UnixSocket`].
     SharedMemory,
 }
 

@@ -113,7 +113,8 @@ pub(super) struct AdminMachine {
 }
 
 impl AdminMachine {
-    pub(super) fn new(network: Network) -> Self {
+    pub(super) fn new(mut network: Network) -> Self {
+        network.set_record_lanes(&[]);
         Self {
             network,
             calls: Vec::new(),

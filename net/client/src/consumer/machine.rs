@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     error::Error,
-    network::{Machine, Network},
+    network::{Lane, Machine, Network},
 };
 
 /// Time between reports of a connection failure that will not pass, such as a wrong password.
@@ -75,6 +75,7 @@ impl ConsumerMachine {
     /// [`Error::Config`].
     pub fn new(mut network: Network, config: ConsumerConfig) -> Result<Self, Error> {
         config.check()?;
+        network.set_record_lanes(&[Lane::Fetch]);
         let now = network.now();
         Ok(Self {
             mode: None,

@@ -166,6 +166,7 @@ impl Network {
             actions: &mut self.actions,
             now: self.now,
             boot_id: self.boot_id,
+            record_lanes: self.record_lanes,
         });
         if let Err(error) = outcome {
             return self.fail(index, error);

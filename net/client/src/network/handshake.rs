@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::{
     connection::{Connection, Owner, Phase, WAIT_MAX},
     local::LocalOffer,
-    route::{Action, Expect, Response},
+    route::{Action, Expect, Lane, Response},
 };
 use crate::{
     config::{Config, Transport},
@@ -39,6 +39,7 @@ pub(super) struct Handshake<'a> {
     pub(super) actions: &'a mut VecDeque<Action>,
     pub(super) now: Instant,
     pub(super) boot_id: Option<Uuid>,
+    pub(super) record_lanes: &'static [Lane],
 }
 
 impl Handshake<'_> {
@@ -114,7 +115,9 @@ impl Handshake<'_> {
             return Err(Error::broker(versions.error_code, &*self.connection.address, None));
         }
         versions.api_keys.append(&mut versions.extension_apis);
-        let offer = (self.boot_id).and_then(|_| LocalOffer::read(self.config, &versions, self.connection.route.core));
+        let route = self.connection.route;
+        let carries_records = self.record_lanes.contains(&route.lane);
+        let offer = (self.boot_id).and_then(|_| LocalOffer::read(self.config, &versions, route, carries_records));
         self.connection.versions = versions;
         match offer {
             None => self.log_in(),

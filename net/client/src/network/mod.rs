@@ -108,6 +108,8 @@ pub struct Network {
     bootstrap: Vec<String>,
     /// Of this host, if connections may move to local sockets.
     boot_id: Option<Uuid>,
+    /// The lanes that carry records, and so may use rings.
+    record_lanes: &'static [Lane],
     now: Instant,
     random: fastrand::Rng,
     /// One for each route that was ever used, sorted by route.
@@ -131,6 +133,7 @@ impl Network {
         Ok(Self {
             bootstrap: config.check()?,
             boot_id: None,
+            record_lanes: &[Lane::Main, Lane::Fetch],
             config: config.clone(),
             now,
             random: fastrand::Rng::with_seed(seed),
@@ -143,6 +146,11 @@ impl Network {
             metadata: Metadata::default(),
             lookups: Lookups::default(),
         })
+    }
+
+    /// Names the lanes that carry records, for a machine that sends no records on [`Lane::Main`].
+    pub(crate) fn set_record_lanes(&mut self, lanes: &'static [Lane]) {
+        self.record_lanes = lanes;
     }
 
     /// Its settings.

@@ -10,7 +10,10 @@ use std::{
 };
 
 use millrace_client::{
-    Config, Consumer, ConsumerConfig, Producer, ProducerConfig, Transport, network::Route, producer::Record,
+    Admin, Config, Consumer, ConsumerConfig, Producer, ProducerConfig, Raw, ShareConfig, ShareConsumer, Transport,
+    admin::OffsetSpec,
+    network::{Lane, Route},
+    producer::Record,
 };
 use tempfile::TempDir;
 
@@ -56,12 +59,15 @@ fn receive(consumer: &mut Consumer) -> Vec<u8> {
     record.value().expect("a value").to_vec()
 }
 
-/// The brokers and cores of connections, which all have to use `expected`.
-fn cores(transports: Vec<(Route, Transport)>, expected: Transport) -> BTreeSet<(i32, u16)> {
-    assert!(
-        !transports.is_empty() && transports.iter().all(|(_, used)| *used == expected),
-        "{transports:?}"
-    );
+/// The brokers and cores of connections. Those on the lane for records have to use `expected`, and
+/// so have the others, except that they take no ring.
+fn cores(transports: Vec<(Route, Transport)>, lane: Lane, expected: Transport) -> BTreeSet<(i32, u16)> {
+    let is_right = |(route, used): &(Route, Transport)| match expected {
+        Transport::SharedMemory if route.lane != lane => *used == Transport::UnixSocket,
+        _ => *used == expected,
+    };
+    let has_lane = transports.iter().any(|(route, _)| route.lane == lane);
+    assert!(has_lane && transports.iter().all(is_right), "{transports:?}");
     let routes = transports.into_iter().map(|(route, _)| (route.broker, route.core));
     routes.filter(|(broker, _)| *broker >= 0).collect()
 }
@@ -85,9 +91,36 @@ fn records_of_any_size_pass_over_each_transport_and_go_to_their_core() {
             send(&producer, &topic, partition, &value);
             assert!(receive(&mut consumer) == value, "{len} bytes over {expected:?}");
         }
-        for transports in [producer.transports(), consumer.transports()] {
-            assert_eq!(Vec::from_iter(cores(transports, expected)), expected_cores);
+        for (transports, lane) in [
+            (producer.transports(), Lane::Main),
+            (consumer.transports(), Lane::Fetch),
+        ] {
+            assert_eq!(Vec::from_iter(cores(transports, lane, expected)), expected_cores);
         }
+    }
+}
+
+#[test]
+fn seven_rings_serve_a_producer_and_six_members_of_groups_beside_an_admin() {
+    let (cluster, _sockets) = start(1, "0");
+    let (topic, config) = (cluster.topic(1), patient(&cluster).transport(Transport::SharedMemory));
+    let admin = Admin::new(&config).expect("valid settings");
+    let from_start = [("share.auto.offset.reset", Some("earliest"))];
+    admin.set_group_settings("workers", &from_start).expect("set");
+    admin.list_offsets(&topic, OffsetSpec::Latest).expect("listed");
+    let producer = producer(&config);
+    send(&producer, &topic, 0, b"value");
+    let mut worker = ShareConsumer::<Raw>::new(&config, ShareConfig::new("workers")).expect("valid settings");
+    worker.subscribe([&*topic]).expect("a valid name");
+    assert!(worker.recv_timeout(PATIENCE).expect("no error").is_some());
+    let mut members = ["a", "b", "c", "d", "e"].map(|group| {
+        let mut member = Consumer::new(&config, ConsumerConfig::new().group(group)).expect("valid settings");
+        member.subscribe([&*topic]).expect("a valid name");
+        member
+    });
+    for member in &mut members {
+        assert_eq!(receive(member), b"value");
+        cores(member.transports(), Lane::Fetch, Transport::SharedMemory);
     }
 }
 
@@ -105,12 +138,12 @@ fn each_local_leader_is_asked_for_its_cores_and_a_killed_one_is_found_again() {
     };
     eventually("the producer uses both cores of each node", || {
         pass_one();
-        cores(producer.transports(), Transport::SharedMemory).len() == 6
+        cores(producer.transports(), Lane::Main, Transport::SharedMemory).len() == 6
     });
     // Its socket files stay, and are stale until it is back.
     cluster.restart(2);
     (0..24).for_each(|_| pass_one());
-    cores(consumer.transports(), Transport::SharedMemory);
+    cores(consumer.transports(), Lane::Fetch, Transport::SharedMemory);
 }
 
 #[test]
@@ -123,7 +156,7 @@ fn a_socket_that_is_not_the_brokers_gets_only_the_ticket_and_the_client_stays_on
     let stays_on_tcp = || {
         let producer = producer(&config);
         send(&producer, &topic, 0, b"secret");
-        cores(producer.transports(), Transport::Tcp);
+        cores(producer.transports(), Lane::Main, Transport::Tcp);
     };
     fs::remove_file(&path).expect("it is there");
     stays_on_tcp();
@@ -153,7 +186,7 @@ fn a_socket_that_is_not_the_brokers_gets_only_the_ticket_and_the_client_stays_on
 #[cfg(feature = "tokio")]
 #[test]
 fn an_async_client_is_woken_through_its_ring() {
-    use millrace_client::{Raw, Tokio};
+    use millrace_client::Tokio;
 
     let (cluster, _sockets) = start(1, "0");
     let (topic, config) = (cluster.topic(1), patient(&cluster).transport(Transport::SharedMemory));
@@ -167,6 +200,6 @@ fn an_async_client_is_woken_through_its_ring() {
                 .expect("it is taken");
             assert_eq!(delivery.await.expect("it is acknowledged").offset, Some(offset));
         }
-        cores(producer.transports(), Transport::SharedMemory);
+        cores(producer.transports(), Lane::Main, Transport::SharedMemory);
     });
 }
