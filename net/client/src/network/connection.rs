@@ -44,6 +44,8 @@ pub(super) enum Phase {
     Versions,
     /// The driver tries the local socket that the broker has offered.
     GoingLocal,
+    /// A client without a login has sent SaslHandshake, to learn whether the listener requires one.
+    LoginCheck,
     Secret,
     /// SaslHandshake is in flight, and the first message waits.
     Mechanism(Exchange, Bytes),

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::{
     Network,
     connection::{Connection, Owner, Phase},
-    handshake::Handshake,
+    handshake::{Admission, Handshake},
     route::{Action, ConnectionId, Response},
 };
 use crate::{config::Transport, error::Error};
@@ -55,10 +55,7 @@ impl Network {
             return;
         }
         match connection.phase {
-            Phase::Ready => self.shake_hands(index, |handshake| {
-                handshake.log_in();
-                Ok(())
-            }),
+            Phase::Ready => self.shake_hands(index, |handshake| handshake.log_in()),
             Phase::GoingLocal => {
                 let connection = connection.id;
                 self.actions.push_back(Action::StayOnTcp { connection });
@@ -103,10 +100,7 @@ impl Network {
     /// Answers [`Action::GoLocal`] with the connection's transport from now on.
     pub fn went_local(&mut self, connection: ConnectionId, transport: Transport) {
         if let Some(index) = self.index_of(connection) {
-            self.shake_hands(index, |handshake| {
-                handshake.went_local(transport);
-                Ok(())
-            });
+            self.shake_hands(index, |handshake| handshake.went_local(transport));
             if !self.awaits_metadata() {
                 self.ask_for_cores();
             }
@@ -134,6 +128,9 @@ impl Network {
             if is_idle && self.slots[index].failures == 0 {
                 self.close(index, &error);
                 return self.refresh_metadata();
+            }
+            if self.admission == Admission::Unknown {
+                self.admission = Admission::Doubtful;
             }
             self.fail(index, error);
         } else if self.config.security.has_tls() && source.kind() == io::ErrorKind::InvalidData {
@@ -167,6 +164,7 @@ impl Network {
             now: self.now,
             boot_id: self.boot_id,
             record_lanes: self.record_lanes,
+            admission: self.admission,
         });
         if let Err(error) = outcome {
             return self.fail(index, error);
@@ -245,7 +243,7 @@ impl Network {
             Owner::Lookup(id) => self.looked_up(id, Ok(response)),
             Owner::Machine(id) => self.responses.push_back((id, Ok(response))),
         }
-        self.slots[index].failures = 0;
+        (self.slots[index].failures, self.admission) = (0, Admission::Proven);
     }
 
     fn index_of(&self, id: ConnectionId) -> Option<usize> {

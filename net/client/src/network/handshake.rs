@@ -1,5 +1,8 @@
 //! What happens on a connection before it serves requests: ApiVersions, the move to a local socket if
 //! one is offered, then SASL. SASL is repeated before the session expires (KIP-368).
+//!
+//! A SASL listener closes the connection of a client without a login, and gives no reason. After
+//! that, such a client asks with SaslHandshake whether the listener has mechanisms.
 
 use std::{
     collections::VecDeque,
@@ -32,6 +35,15 @@ const RENEW_AFTER: f64 = 0.85;
 /// Kafka closes a connection that re-authenticates more than once a second.
 const RENEW_INTERVAL_MIN: Duration = Duration::from_millis(1100);
 
+/// Whether brokers serve this client after the handshake.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Admission {
+    Unknown,
+    /// A broker has closed a connection with requests, and none has responded to one yet.
+    Doubtful,
+    Proven,
+}
+
 /// The handshake of one connection, for the duration of one event.
 pub(super) struct Handshake<'a> {
     pub(super) connection: &'a mut Connection,
@@ -40,6 +52,7 @@ pub(super) struct Handshake<'a> {
     pub(super) now: Instant,
     pub(super) boot_id: Option<Uuid>,
     pub(super) record_lanes: &'static [Lane],
+    pub(super) admission: Admission,
 }
 
 impl Handshake<'_> {
@@ -83,6 +96,7 @@ impl Handshake<'_> {
     pub(super) fn respond(&mut self, response: &Response) -> Result<(), Error> {
         match std::mem::replace(&mut self.connection.phase, Phase::Versions) {
             Phase::Versions => self.take_versions(response),
+            Phase::LoginCheck => self.take_login_check(response),
             Phase::Mechanism(exchange, first) => {
                 let agreed = response.decode::<SaslHandshakeRequest>()?;
                 if agreed.error_code == 0 {
@@ -120,7 +134,7 @@ impl Handshake<'_> {
         let offer = (self.boot_id).and_then(|_| LocalOffer::read(self.config, &versions, route, carries_records));
         self.connection.versions = versions;
         match offer {
-            None => self.log_in(),
+            None => return self.log_in(),
             Some(offer) => {
                 // Short enough that a socket which never answers leaves time for the rest.
                 self.enter(Phase::GoingLocal, Some(self.config.connect_timeout / 4));
@@ -132,21 +146,46 @@ impl Handshake<'_> {
     }
 
     /// Goes on over the transport that the attempt at a local socket has left.
-    pub(super) fn went_local(&mut self, transport: Transport) {
-        if matches!(self.connection.phase, Phase::GoingLocal) {
-            self.connection.transport = transport;
-            self.log_in();
+    pub(super) fn went_local(&mut self, transport: Transport) -> Result<(), Error> {
+        if !matches!(self.connection.phase, Phase::GoingLocal) {
+            return Ok(());
         }
+        self.connection.transport = transport;
+        self.log_in()
     }
 
     /// Starts SASL, or completes the handshake if there is none.
-    pub(super) fn log_in(&mut self) {
-        if self.config.security.login().is_none() {
-            return self.enter(Phase::Ready, None);
+    pub(super) fn log_in(&mut self) -> Result<(), Error> {
+        if self.config.security.login().is_some() {
+            self.enter(Phase::Secret, Some(self.config.connect_timeout));
+            let connection = self.connection.id;
+            self.actions.push_back(Action::Secret { connection });
+        } else if self.admission == Admission::Doubtful
+            && self
+                .connection
+                .version(SaslHandshakeRequest::API, 1)
+                .is_ok_and(|version| version == 1)
+        {
+            // No listener has a mechanism without a name.
+            return self.send(Phase::LoginCheck, 1, &SaslHandshakeRequest::default());
+        } else {
+            self.enter(Phase::Ready, None);
         }
-        self.enter(Phase::Secret, Some(self.config.connect_timeout));
-        let connection = self.connection.id;
-        self.actions.push_back(Action::Secret { connection });
+        Ok(())
+    }
+
+    /// A listener without SASL responds with `IllegalSaslState`, and keeps the connection.
+    fn take_login_check(&mut self, response: &Response) -> Result<(), Error> {
+        let checked = response.decode::<SaslHandshakeRequest>()?;
+        if checked.error_code != ResponseError::UnsupportedSaslMechanism.code() {
+            self.enter(Phase::Ready, None);
+            return Ok(());
+        }
+        let enabled: Vec<&str> = checked.mechanisms.iter().map(|name| &**name).collect();
+        Err(self.rejected(format!(
+            "this listener requires a SASL login, and the client has none: set Config::security, with one of {}",
+            enabled.join(", ")
+        )))
     }
 
     pub(super) fn take_secret(&mut self, secret: &str) -> Result<(), Error> {

@@ -26,6 +26,7 @@ use uuid::Uuid;
 pub(crate) use self::metadata::request_for as metadata_request;
 use self::{
     connection::{Connection, Owner},
+    handshake::Admission,
     lookups::Lookups,
     metadata::Metadata,
 };
@@ -120,6 +121,7 @@ pub struct Network {
     /// No timer is due before this.
     next_timer: Option<Instant>,
     last_failure: Option<Error>,
+    admission: Admission,
     metadata: Metadata,
     lookups: Lookups,
 }
@@ -143,6 +145,7 @@ impl Network {
             responses: VecDeque::new(),
             next_timer: None,
             last_failure: None,
+            admission: Admission::Unknown,
             metadata: Metadata::default(),
             lookups: Lookups::default(),
         })

@@ -11,7 +11,7 @@ use std::{
     time::Instant,
 };
 
-use millrace_client::{Admin, Blocking, Error, Security};
+use millrace_client::{Admin, Blocking, Consumer, ConsumerConfig, Error, Producer, ProducerConfig, Raw, Security};
 
 use crate::{
     broker::{Cluster, PATIENCE, binary, eventually},
@@ -113,4 +113,30 @@ fn each_mechanism_works_over_tls_and_rejections_are_final() {
     // The probe is idle, so it would not have connected again.
     assert!(driver.transports().iter().any(|(route, _)| *route == ROUTE));
     assert!(is_served());
+}
+
+#[test]
+fn each_client_without_a_login_is_told_that_the_listener_requires_one() {
+    let settings = [
+        ("MILLRACE_BOOTSTRAP_USER", "alice:secret"),
+        ("security.protocol", "SASL_PLAINTEXT"),
+    ];
+    let cluster = Cluster::start(1, &settings);
+    let config = cluster.config();
+    let producer = Producer::<Raw>::new(&config, ProducerConfig::new()).expect("it starts");
+    let mut consumer = Consumer::<Raw>::new(&config, ConsumerConfig::new().group("g")).expect("it starts");
+    consumer.subscribe(["t"]).expect("a valid name");
+    for error in [
+        Admin::new(&config).expect("it starts").list_topics().err(),
+        producer.partitions("t").err(),
+        consumer.recv_timeout(PATIENCE).err(),
+    ] {
+        let error = error.expect("it is refused");
+        assert!(matches!(error, Error::Authentication { .. }), "{error}");
+        let text = error.to_string();
+        assert!(
+            text.contains("requires a SASL login") && text.contains("SCRAM-SHA-256"),
+            "{text}"
+        );
+    }
 }
