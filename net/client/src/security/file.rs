@@ -27,6 +27,8 @@ pub(crate) enum FileError {
     Unsupported { name: String, reason: String },
     #[error("security.protocol is {0}; it must be one of {known}", known = PROTOCOLS.join(", "))]
     Protocol(String),
+    #[error("{0}")]
+    Misspelled(String),
     #[error("sasl.mechanism is {0}, which this program does not know")]
     Mechanism(String),
     #[error("sasl.jaas.config: {0}")]

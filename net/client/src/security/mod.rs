@@ -1,8 +1,10 @@
 //! TLS and SASL settings. `file.rs` reads them from Kafka's client properties, `sasl.rs` has the
-//! mechanisms, and `tls.rs` what needs rustls. None of them touches a socket.
+//! mechanisms, `spelling.rs` finds misspelled names, and `tls.rs` has what needs rustls. None of them
+//! touches a socket.
 
 mod file;
 mod sasl;
+mod spelling;
 #[cfg(feature = "tls")]
 mod tls;
 
@@ -15,6 +17,8 @@ pub use rustls;
 
 use self::file::{ClientFile, FileError};
 pub(crate) use self::sasl::{Exchange, Login};
+#[doc(hidden)]
+pub use self::spelling::check_spelling;
 use crate::error::Error;
 
 /// A cluster and how to connect to it.
@@ -55,6 +59,9 @@ impl Security {
     /// Reads `security.protocol`, `ssl.*` and `sasl.*` from a properties file, with the names of the
     /// Java client or of librdkafka. Key stores may be PEM, PKCS#12 or JKS.
     ///
+    /// Unknown names are allowed, since files are shared with other clients. One that resembles a
+    /// known name is logged, and a misspelled `security.protocol` is an error.
+    ///
     /// # Errors
     /// [`Error::Config`], [`Error::MissingFeature`].
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, Error> {
@@ -78,6 +85,9 @@ impl Security {
     }
 
     fn of(file: &ClientFile) -> Result<Self, FileError> {
+        for warning in check_spelling(&file.0).map_err(FileError::Misspelled)? {
+            tracing::warn!("client properties: {warning}");
+        }
         let (has_tls, has_login) = file.protocol()?;
         if has_tls && !cfg!(feature = "tls") {
             return Err(FileError::Feature("tls", "TLS"));

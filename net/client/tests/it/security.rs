@@ -140,3 +140,17 @@ fn each_client_without_a_login_is_told_that_the_listener_requires_one() {
         );
     }
 }
+
+#[test]
+fn a_misspelled_protocol_does_not_mean_plain_text() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for (line, advice) in [
+        ("security.protocl=SASL_SSL", "write security.protocol"),
+        ("SECURITY_PROTOCOL=ssl", "write security.protocol"),
+        ("security.protocol=SASL-SSL", "must be one of"),
+    ] {
+        fs::write(&file, line).expect("written");
+        let error = Security::from_file(&file).expect_err(line);
+        assert!(error.to_string().contains(advice), "{error}");
+    }
+}
