@@ -91,6 +91,8 @@ pub(super) struct Batch {
     pub(super) doubt: Doubt,
     pub(super) outcome: Arc<Outcome>,
     pub(super) count: i32,
+    /// A bit for the slot of each handle that has records in it.
+    pub(super) senders: u64,
     /// Memory that the ledger has counted for it, bytes.
     pub(super) charged_bytes: usize,
     /// Room for the header, then the uncompressed records. Empty while `sealed` has this buffer.
@@ -114,6 +116,7 @@ impl Batch {
             doubt: Doubt::None,
             outcome,
             count: 0,
+            senders: 0,
             charged_bytes: 0,
             plain: buffer,
             plain_len: BATCH_HEADER_LEN,
@@ -246,6 +249,7 @@ impl Batch {
             let outcome = Arc::new(Outcome::new(partition));
             let mut half = Self::new(self.number, BytesMut::new(), outcome, self.base_timestamp);
             (half.created, half.is_open, half.count) = (self.created, false, range.end - range.start);
+            half.senders = self.senders;
             half.stamp = self.stamp.map(|stamp| stamp.after(range.start));
             if self.doubt != Doubt::None {
                 half.doubt = Doubt::Lasting;

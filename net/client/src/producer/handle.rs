@@ -9,6 +9,7 @@ use std::{
 use super::{
     config::ProducerConfig,
     delivery::{Delivery, Receipt},
+    failures::Sender,
     machine::{ProducerMachine, Status},
     record::Record,
 };
@@ -40,12 +41,16 @@ use crate::{
 /// futures may be dropped at any time: a record is either taken, with its [`Delivery`] returned, or
 /// not at all, and a commit or abort goes on and tells its result to the next call.
 ///
-/// Clones share one producer. Dropping the last one never blocks. Records are then delivered in the
+/// Give each task a clone: clones share one producer, and the `flush` of each reports the failures of
+/// its own records.
+///
+/// Dropping the last clone never blocks. Records are then delivered in the
 /// background for up to the request timeout, if the process lives that long, and only their
 /// deliveries tell of a failure. Call `close` to be sure.
 pub struct Producer<T = Raw, R: Runtime = Blocking> {
     driver: Driver<ProducerMachine, R>,
     call_timeout: Duration,
+    sender: Sender,
     values: PhantomData<fn(&T)>,
 }
 
@@ -68,6 +73,7 @@ impl<T, R: Runtime> Producer<T, R> {
         Ok(Self {
             call_timeout: producer.call_timeout,
             driver: Driver::start(config, |network| ProducerMachine::new(network, producer))?,
+            sender: Sender::default(),
             values: PhantomData,
         })
     }
@@ -78,6 +84,7 @@ impl<T, R: Runtime> Producer<T, R> {
         Producer {
             driver: self.driver.clone(),
             call_timeout: self.call_timeout,
+            sender: Sender::default(),
             values: PhantomData,
         }
     }
@@ -92,7 +99,9 @@ impl<T, R: Runtime> Producer<T, R> {
         let wall_ms = wall_ms(&record);
         match self.append(&record, wall_ms) {
             Err(error) if must_wait(&error) => {
-                let again = self.driver.try_now(|machine, _| poll_append(machine, &record, wall_ms));
+                let again = self
+                    .driver
+                    .try_now(|machine, _| self.poll_append(machine, &record, wall_ms));
                 again.unwrap_or(Err(error))
             }
             result => result,
@@ -101,11 +110,31 @@ impl<T, R: Runtime> Producer<T, R> {
 
     #[inline]
     fn append<V: Encode<T> + ?Sized>(&self, record: &Record<'_, V>, wall_ms: i64) -> Result<Delivery, Error> {
-        let (result, needs_step) = (self.driver).access(|it| (it.append(record, wall_ms), it.needs_step()));
+        let (result, needs_step) = (self.driver).access(|it| (self.append_to(it, record, wall_ms), it.needs_step()));
         if needs_step {
             self.driver.with(|_, _| ());
         }
         result
+    }
+
+    #[inline]
+    fn append_to<V: Encode<T> + ?Sized>(
+        &self,
+        machine: &mut ProducerMachine,
+        record: &Record<'_, V>,
+        wall_ms: i64,
+    ) -> Result<Delivery, Error> {
+        let sender = machine.failures().bit_of(&self.sender);
+        machine.append_as(sender, record, wall_ms)
+    }
+
+    fn poll_append<V: Encode<T> + ?Sized>(
+        &self,
+        machine: &mut ProducerMachine,
+        record: &Record<'_, V>,
+        wall_ms: i64,
+    ) -> Option<Result<Delivery, Error>> {
+        Some(self.append_to(machine, record, wall_ms)).filter(|result| !result.as_ref().is_err_and(must_wait))
     }
 
     /// Adds a consumer's offsets to the open transaction. They are committed with it, and only if
@@ -165,7 +194,7 @@ macro_rules! waiting_methods {
                 Err(error) if must_wait(&error) => {}
                 result => return result,
             }
-            self.call("send", |machine| poll_append(machine, &record, wall_ms))$($await)*
+            self.call("send", |machine| self.poll_append(machine, &record, wall_ms))$($await)*
         }
 
         /// The number of a topic's partitions. After this, `try_send` need not wait for them.
@@ -190,7 +219,8 @@ macro_rules! waiting_methods {
         /// failed, which `delivery_timeout` limits.
         ///
         /// # Errors
-        /// [`ProduceError::Incomplete`] if any record has failed since the last flush.
+        /// [`ProduceError::Incomplete`] if a record of this clone has failed since its last flush, or
+        /// a record of another clone that no flush has reported yet.
         pub $($async)? fn flush(&self) -> Result<(), Error> {
             self.flush_timeout(Duration::MAX)$($await)*
         }
@@ -200,8 +230,13 @@ macro_rules! waiting_methods {
         /// # Errors
         /// That of `flush`, or [`Error::TimedOut`], after which the records are still being delivered.
         pub $($async)? fn flush_timeout(&self, timeout: Duration) -> Result<(), Error> {
-            let (mark, deadline) = self.driver.with(|machine, now| (machine.start_flush(), now.checked_add(timeout)));
-            let result = self.driver.wait(deadline, |machine, _| machine.poll_flush(mark))$($await)*;
+            let deadline = Instant::now().checked_add(timeout);
+            let (mark, seen) = self.driver.with(|machine, _| (machine.start_flush(), self.sender.seen()));
+            let flushed = |machine: &mut ProducerMachine, _| {
+                let of_all = machine.poll_flush(mark)?;
+                Some(of_all.and(machine.failures().report_to(&self.sender, seen)))
+            };
+            let result = self.driver.wait(deadline, flushed)$($await)*;
             result.unwrap_or_else(|| Err(self.timed_out("flush")))
         }
 
@@ -217,7 +252,9 @@ macro_rules! waiting_methods {
             let finished = self.driver.wait(Instant::now().checked_add(timeout), is_finished)$($await)*;
             self.driver.with(|machine, _| {
                 let timed_out = machine.timed_out("close");
-                started.and(machine.finish_close(&timed_out)).and(finished.ok_or(timed_out))
+                let of_all = started.and(machine.finish_close(&timed_out));
+                let own = machine.failures().report_to(&self.sender, self.sender.seen());
+                of_all.and(own).and(finished.ok_or(timed_out))
             })
         }
 
@@ -294,12 +331,4 @@ fn wall_ms<V: ?Sized>(record: &Record<'_, V>) -> i64 {
 #[inline]
 fn must_wait(error: &Error) -> bool {
     matches!(error, Error::Produce(ProduceError::Full | ProduceError::TopicPending))
-}
-
-fn poll_append<T, V: Encode<T> + ?Sized>(
-    machine: &mut ProducerMachine,
-    record: &Record<'_, V>,
-    wall_ms: i64,
-) -> Option<Result<Delivery, Error>> {
-    Some(machine.append(record, wall_ms)).filter(|result| !result.as_ref().is_err_and(must_wait))
 }

@@ -8,8 +8,9 @@ use bytes::BytesMut;
 use super::{
     batch::Batch,
     delivery::{Outcome, Receipt, Settled},
+    failures::Failures,
 };
-use crate::error::{Error, ProduceError};
+use crate::error::Error;
 
 /// Buffers and outcomes that are kept for reuse, each.
 const SPARES_MAX: usize = 1024;
@@ -33,8 +34,7 @@ pub(super) struct Ledger {
     pub(super) failed_records: u64,
     pub(super) requests: u64,
     pub(super) retries: u64,
-    /// The first failure since the last report, and the records that have failed since then.
-    unreported: Option<(Error, u64)>,
+    pub(super) failures: Failures,
     /// The first failure since the machine last took it.
     pub(super) new_failure: Option<Error>,
     /// Something has happened that a caller may wait for.
@@ -111,7 +111,7 @@ impl Ledger {
     pub(super) fn fail(&mut self, batch: Batch, error: Error) {
         self.pending_records -= batch.count as u64;
         self.failed_records += batch.count as u64;
-        self.unreported.get_or_insert_with(|| (error.clone(), 0)).1 += batch.count as u64;
+        self.failures.add(batch.senders, batch.count as u64, &error);
         self.new_failure.get_or_insert_with(|| error.clone());
         self.close(batch, Settled::Failed(error));
     }
@@ -145,13 +145,5 @@ impl Ledger {
             self.buffers.push(buffer);
             self.trim_spares();
         }
-    }
-
-    /// Fails if records have failed since the last report.
-    pub(super) fn report(&mut self) -> Result<(), Error> {
-        self.unreported.take().map_or(Ok(()), |(first, records)| {
-            let first = Box::new(first);
-            Err(ProduceError::Incomplete { records, first }.into())
-        })
     }
 }

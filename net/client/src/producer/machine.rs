@@ -11,6 +11,7 @@ use super::{
     batch::Identity,
     config::ProducerConfig,
     delivery::Delivery,
+    failures::Failures,
     idempotence::Idempotence,
     ledger::Ledger,
     partition::Partition,
@@ -133,6 +134,16 @@ impl ProducerMachine {
         record: &Record<'_, V>,
         wall_ms: i64,
     ) -> Result<Delivery, Error> {
+        self.append_as(0, record, wall_ms)
+    }
+
+    /// As [`Self::append`], for the handle with this bit of [`Failures::bit_of`].
+    pub(super) fn append_as<T, V: Encode<T> + ?Sized>(
+        &mut self,
+        sender: u64,
+        record: &Record<'_, V>,
+        wall_ms: i64,
+    ) -> Result<Delivery, Error> {
         let timestamp = record.timestamp_ms.unwrap_or(wall_ms);
         let known_len = record.value.map_or(Some(0), Encode::encoded_len);
         let envelope_bytes = record.envelope_bytes();
@@ -179,7 +190,9 @@ impl ProducerMachine {
                 delivery
             }
         };
-        if let Some(last) = partition.queue.back_mut().filter(|last| last.len() >= full_at) {
+        let last = partition.queue.back_mut().expect("it has the record");
+        last.senders |= sender;
+        if last.len() >= full_at {
             last.is_open = false;
             self.touched.push(slot);
         }
@@ -249,7 +262,9 @@ impl ProducerMachine {
             .active
             .iter()
             .filter_map(|slot| self.topics.partitions[*slot].queue.front());
-        firsts.all(|first| first.number >= mark.0).then(|| self.ledger.report())
+        firsts
+            .all(|first| first.number >= mark.0)
+            .then(|| self.ledger.failures.report())
     }
 
     /// As [`Producer::begin`](super::Producer::begin).
@@ -266,7 +281,7 @@ impl ProducerMachine {
     pub fn poll_abort(&mut self) -> Option<Result<(), Error>> {
         let result = self.poll_transactions("abort", Transactions::poll_abort)?;
         // The application knows that none of its records count.
-        Some(result.map(|()| drop(self.ledger.report())))
+        Some(result.map(|()| self.ledger.failures.clear()))
     }
 
     fn poll_transactions(
@@ -332,8 +347,13 @@ impl ProducerMachine {
         }
         // Otherwise a commit that has waited for these records would go on without them.
         self.fail_transaction();
-        self.ledger.report()?;
+        self.ledger.failures.report()?;
         self.fatal().cloned().or_else(|| self.abort_cause()).map_or(Ok(()), Err)
+    }
+
+    #[inline]
+    pub(super) fn failures(&mut self) -> &mut Failures {
+        &mut self.ledger.failures
     }
 
     pub(super) fn is_transactional(&self) -> bool {

@@ -5,12 +5,14 @@
 //!
 //! A [`Record`] is encoded into its partition's open `batch` on the caller's thread. `topics` chooses
 //! the partition, and `partition` keeps batches in order through retries. `requests` sends them and
-//! reads the responses. `ledger` counts memory, reuses buffers and settles each [`Delivery`].
+//! reads the responses. `ledger` counts memory, reuses buffers and settles each [`Delivery`], and
+//! `failures` decides what a flush reports.
 //! `idempotence` and `transaction` talk to the brokers that hand out producer ids.
 
 mod batch;
 mod config;
 mod delivery;
+mod failures;
 mod handle;
 mod idempotence;
 mod ledger;

@@ -1,6 +1,7 @@
 //! The producer: its machine against a model of a cluster, and its handles against real brokers.
 
 mod brokers;
+mod clones;
 mod model;
 mod partitioners;
 mod pipeline;
