@@ -1,12 +1,16 @@
-//! Keeps one Fetch in flight to each leader without a subscription, while there is room for more records.
+//! Keeps one Fetch in flight to each broker without a subscription, while there is room for more records.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use millrace_wire::kafka::messages::{FetchRequest, FetchResponse};
 
 use super::{
     config::{ConsumerConfig, as_ms, as_size},
-    partition_lists::{WITH_LAST_EPOCH, fail_all, find, topics},
+    fetch_session::Session,
+    partition_lists::{WITH_LAST_EPOCH, ends_reading, fail_all, find},
     reads::{Reads, Wanted},
     subscription::Subscriptions,
 };
@@ -22,22 +26,30 @@ const SETTLING_WAIT: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct Fetcher {
-    /// Each request with what it asks for, ordered by topic and partition.
-    in_flight: BTreeMap<Route, (RequestId, Vec<Wanted>)>,
-    /// The partition that each leader was asked for first. It rotates, since a full response leaves out
-    /// the last ones.
-    turns: BTreeMap<Route, usize>,
+    sources: BTreeMap<Route, Source>,
+    /// The requests in flight that close a session.
+    closing: BTreeSet<RequestId>,
     pub(super) responses: u64,
     pub(super) subscriptions: Subscriptions,
+}
+
+/// A broker that is fetched from.
+#[derive(Default)]
+struct Source {
+    session: Session,
+    in_flight: Option<RequestId>,
 }
 
 impl Fetcher {
     pub(super) fn advance(&mut self, network: &mut Network, reads: &mut Reads, config: &ConsumerConfig) {
         self.subscriptions.advance(network, reads, config);
-        for index in 0..reads.leaders().len() {
-            let route = reads.leaders()[index];
-            let is_asked = self.subscriptions.serves(route) || self.in_flight.contains_key(&route);
-            if is_asked || reads.room() == 0 || !network.ready(route) {
+        for index in 0..reads.sources().len() {
+            let route = reads.sources()[index];
+            let is_fetched = self
+                .sources
+                .get(&route)
+                .is_some_and(|source| source.in_flight.is_some());
+            if is_fetched || self.subscriptions.serves(route) || reads.room() == 0 || !network.ready(route) {
                 continue;
             }
             let wanted: Vec<Wanted> = reads.wanted(route).collect();
@@ -48,40 +60,28 @@ impl Fetcher {
                 self.subscriptions.subscribe(network, reads, route, wanted, config);
                 continue;
             }
-            let wait = match reads.is_settling() {
-                true => config.fetch_wait.min(SETTLING_WAIT),
-                false => config.fetch_wait,
-            };
-            match self.send(network, route, &wanted, wait, config) {
-                Ok(id) => _ = self.in_flight.insert(route, (id, wanted)),
-                Err(error) => fail_all(network, reads, &wanted, &error),
-            }
+            (self.sources.entry(route).or_default()).send(network, reads, route, wanted, config);
+        }
+        let is_unused = |route: &Route, source: &mut Source| {
+            source.in_flight.is_none()
+                && (self.subscriptions.serves(*route) || reads.sources().binary_search(route).is_err())
+        };
+        for (route, source) in self.sources.extract_if(.., is_unused) {
+            self.closing.extend(source.close(network, route));
         }
     }
 
-    fn send(
-        &mut self,
-        network: &mut Network,
-        route: Route,
-        wanted: &[Wanted],
-        wait: Duration,
-        config: &ConsumerConfig,
-    ) -> Result<RequestId, Error> {
-        let has_ids = wanted.iter().all(|wanted| !wanted.topic_id.is_nil());
-        let version = network.version::<FetchRequest>(route, if has_ids { WITH_TOPIC_IDS } else { WITH_LAST_EPOCH })?;
-        let turn = self.turns.entry(route).or_default();
-        *turn = (*turn + 1) % wanted.len();
-        let (last, first) = wanted.split_at(*turn);
-        let request = FetchRequest {
-            max_wait_ms: as_ms(wait),
-            min_bytes: as_size(config.fetch_min_bytes),
-            max_bytes: as_size(config.fetch_max_bytes),
-            isolation_level: config.isolation.level(),
-            topics: topics(first.iter().chain(last), version, config),
-            // The defaults are those of a consumer without a fetch session.
-            ..FetchRequest::default()
-        };
-        network.send_as(route, version, &request, Expect::ResponseAfter(wait))
+    /// Closes all sessions. One that a request in flight may open is closed by a later call.
+    pub(super) fn close(&mut self, network: &mut Network) {
+        let is_known = |_: &Route, source: &mut Source| source.session.is_open() || source.in_flight.is_none();
+        for (route, source) in self.sources.extract_if(.., is_known) {
+            self.closing.extend(source.close(network, route));
+        }
+    }
+
+    /// Whether [`Self::close`] has nothing left to do.
+    pub(super) fn is_closed(&self) -> bool {
+        self.sources.is_empty() && self.closing.is_empty()
     }
 
     /// Takes a response, if it is to one of these requests.
@@ -92,38 +92,91 @@ impl Fetcher {
         id: RequestId,
         response: &Result<Response, Error>,
     ) -> bool {
-        let Some((route, (_, wanted))) = self.in_flight.extract_if(.., |_, (sent, _)| *sent == id).next() else {
-            return false;
+        let Some((route, source)) = self.sources.iter_mut().find(|(_, source)| source.in_flight == Some(id)) else {
+            return self.closing.remove(&id);
         };
+        source.in_flight = None;
         self.responses += 1;
-        match response
-            .as_ref()
-            .map_err(Error::clone)
-            .and_then(Response::decode::<FetchRequest>)
-        {
-            Ok(response) => accept(network, reads, route, &wanted, response),
-            Err(error) => fail_all(network, reads, &wanted, &error),
+        match (response.as_ref().map_err(Error::clone)).and_then(Response::decode::<FetchRequest>) {
+            Ok(response) => source.accept(network, reads, *route, response),
+            Err(error) => source.fail(network, reads, &error),
         }
         true
     }
 }
 
-/// Passes on the partitions of a response that were asked for. `wanted` is ordered by topic and partition.
-fn accept(network: &mut Network, reads: &mut Reads, route: Route, wanted: &[Wanted], response: FetchResponse) {
-    network.throttle(route, response.throttle_time_ms);
-    if response.error_code != 0 {
-        let error = Error::broker(
-            response.error_code,
-            format!("a fetch from broker {}", route.broker),
-            None,
-        );
-        return fail_all(network, reads, wanted, &error);
+impl Source {
+    fn send(
+        &mut self,
+        network: &mut Network,
+        reads: &mut Reads,
+        route: Route,
+        wanted: Vec<Wanted>,
+        config: &ConsumerConfig,
+    ) {
+        let has_ids = wanted.iter().all(|wanted| !wanted.topic_id.is_nil());
+        let version =
+            match network.version::<FetchRequest>(route, if has_ids { WITH_TOPIC_IDS } else { WITH_LAST_EPOCH }) {
+                Ok(version) => version,
+                Err(error) => return fail_all(network, reads, &wanted, &error),
+            };
+        let wait = match reads.is_settling() {
+            true => config.fetch_wait.min(SETTLING_WAIT),
+            false => config.fetch_wait,
+        };
+        let request = FetchRequest {
+            max_wait_ms: as_ms(wait),
+            min_bytes: as_size(config.fetch_min_bytes),
+            max_bytes: as_size(config.fetch_max_bytes),
+            isolation_level: config.isolation.level(),
+            ..self.session.request(wanted, version, config)
+        };
+        match network.send_as(route, version, &request, Expect::ResponseAfter(wait)) {
+            Ok(id) => self.in_flight = Some(id),
+            Err(error) => self.fail(network, reads, &error),
+        }
     }
-    for mut topic in response.responses {
-        for data in std::mem::take(&mut topic.partitions) {
-            if let Some(at) = find(wanted, &topic, data.partition_index) {
-                reads.accept(network, &wanted[at].partition, wanted[at].token, data);
+
+    fn fail(&mut self, network: &mut Network, reads: &mut Reads, error: &Error) {
+        self.session.restart();
+        fail_all(network, reads, &self.session.wanted, error);
+    }
+
+    /// Passes on the partitions of a response that were asked for.
+    fn accept(&mut self, network: &mut Network, reads: &mut Reads, route: Route, response: FetchResponse) {
+        network.throttle(route, response.throttle_time_ms);
+        let session = &mut self.session;
+        if response.error_code != 0 {
+            let error = Error::broker(
+                response.error_code,
+                format!("a fetch from broker {}", route.broker),
+                None,
+            );
+            if session.refuse(response.error_code) {
+                return tracing::debug!(%error, "starting a new fetch session");
+            }
+            return self.fail(network, reads, &error);
+        }
+        session.advance(response.session_id);
+        for mut topic in response.responses {
+            for data in std::mem::take(&mut topic.partitions) {
+                if let Some(at) = find(&session.wanted, &topic, data.partition_index) {
+                    session.high_watermarks[at] = (!ends_reading(&data)).then_some(data.high_watermark);
+                    reads.accept(network, &session.wanted[at].partition, session.wanted[at].token, data);
+                }
             }
         }
+        for (wanted, high_watermark) in session.wanted.iter().zip(&session.high_watermarks) {
+            if let Some(high_watermark) = *high_watermark {
+                reads.note_served(&wanted.partition, wanted.token, high_watermark);
+            }
+        }
+    }
+
+    /// Closes the session if that needs no new connection. Otherwise the broker evicts it in time.
+    fn close(self, network: &mut Network, route: Route) -> Option<RequestId> {
+        let (version, request) = self.session.closing_request();
+        let can_close = self.session.is_open() && network.transport(route).is_some();
+        can_close.then(|| network.send(route, version, &request).ok())?
     }
 }

@@ -355,6 +355,7 @@ impl Machine for ConsumerMachine {
         // The group may have added partitions, whose leaders are not known yet.
         reads.advance(now, network);
         if self.is_closing {
+            self.fetcher.close(network);
             reads.has_news = true;
             return;
         }
@@ -378,8 +379,9 @@ impl Machine for ConsumerMachine {
         self.begin_closing();
     }
 
+    /// Fetch sessions are closed behind the fetches that wait, so `close` does not wait for that.
     fn is_finished(&self) -> bool {
-        self.close_result().is_some()
+        self.close_result().is_some() && self.fetcher.is_closed()
     }
 }
 

@@ -10,6 +10,7 @@ mod batch;
 mod config;
 mod event;
 mod fetch;
+mod fetch_session;
 mod frames;
 mod group;
 mod handle;

@@ -1,6 +1,6 @@
 //! The partitions in the requests and responses of fetches and subscriptions.
 
-use millrace_wire::kafka::messages::fetch::{FetchPartition, FetchTopic, FetchableTopicResponse};
+use millrace_wire::kafka::messages::fetch::{FetchPartition, FetchTopic, FetchableTopicResponse, PartitionData};
 
 use super::{
     config::{ConsumerConfig, as_size},
@@ -52,6 +52,11 @@ pub(super) fn find(wanted: &[Wanted], topic: &FetchableTopicResponse, partition:
     })?;
     let key = (&first.partition.topic, partition);
     (wanted.binary_search_by(|w| (&w.partition.topic, w.partition.partition).cmp(&key))).ok()
+}
+
+/// Whether the broker serves the partition no further at the offset that was asked for.
+pub(super) fn ends_reading(data: &PartitionData) -> bool {
+    data.error_code != 0 || data.diverging_epoch.end_offset >= 0
 }
 
 pub(super) fn fail_all(network: &mut Network, reads: &mut Reads, wanted: &[Wanted], error: &Error) {

@@ -13,7 +13,7 @@ use millrace_wire::kafka::messages::{FetchResponse, GrantCreditRequest, Subscrib
 
 use super::{
     config::{ConsumerConfig, as_size},
-    partition_lists::{fail_all, find, topics},
+    partition_lists::{ends_reading, fail_all, find, topics},
     reads::{Reads, Wanted},
 };
 use crate::{
@@ -274,7 +274,7 @@ impl Subscription {
                 let Some(at) = find(&self.partitions, &topic, data.partition_index) else {
                     continue;
                 };
-                let has_ended = data.error_code != 0 || data.diverging_epoch.end_offset >= 0;
+                let has_ended = ends_reading(&data);
                 let wanted = &self.partitions[at];
                 reads.accept(network, &wanted.partition, wanted.token, data);
                 if has_ended {
@@ -288,7 +288,7 @@ impl Subscription {
 
 /// One leader's share of so many bytes.
 fn share(reads: &Reads, bytes: usize) -> i32 {
-    as_size(bytes.div_ceil(reads.leaders().len().max(1)))
+    as_size(bytes.div_ceil(reads.sources().len().max(1)))
 }
 
 fn next_heartbeat(network: &Network, config: &ConsumerConfig) -> Instant {

@@ -71,6 +71,14 @@ impl Reads {
         }
     }
 
+    /// As [`Self::note_alive`], with the high watermark that a fetch session implies.
+    pub(crate) fn note_served(&mut self, key: &TopicPartition, token: u64, high_watermark: i64) {
+        if let Some(partition) = self.partitions.get_mut(key).filter(|p| p.token == token) {
+            partition.high_watermark = Some(high_watermark);
+            partition.note_success(self.now);
+        }
+    }
+
     /// Queues the sound batches at the start of `bytes`, and an error for the first that is not.
     fn take_records(&mut self, network: &mut Network, key: &TopicPartition, mut bytes: Bytes, aborted: Aborted) {
         let partition = self.partitions.get_mut(key).expect("it is assigned");

@@ -45,8 +45,8 @@ use crate::{
     typed::Checks,
 };
 
-/// A partition whose records are wanted from its leader.
-#[derive(Clone, Debug)]
+/// A partition whose records are wanted from a broker.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Wanted {
     pub(super) partition: TopicPartition,
     pub(super) topic_id: Uuid,
@@ -94,7 +94,7 @@ pub(super) struct Reads {
 struct Plan {
     revision: u64,
     fetchable: BTreeMap<Route, Vec<TopicPartition>>,
-    leaders: Vec<Route>,
+    sources: Vec<Route>,
     needs_lookup: bool,
     needs_committed: bool,
     /// Whether some partition is about to become fetchable.
@@ -151,7 +151,7 @@ impl Reads {
         check.into_iter().chain(self.plan.retry_at).min()
     }
 
-    /// Brings [`Self::leaders`] and the other summaries up to date.
+    /// Brings [`Self::sources`] and the other summaries up to date.
     pub(super) fn plan(&mut self) {
         if self.plan.revision == self.revision {
             return;
@@ -172,7 +172,7 @@ impl Reads {
             plan.retry_at = plan.retry_at.into_iter().chain(partition.retry_at).min();
         }
         plan.is_settling |= plan.retry_at.is_some();
-        plan.leaders = plan.fetchable.keys().copied().collect();
+        plan.sources = plan.fetchable.keys().copied().collect();
         self.plan = plan;
     }
 
@@ -181,12 +181,12 @@ impl Reads {
         self.plan.revision
     }
 
-    /// The leaders from which records are wanted.
-    pub(super) fn leaders(&self) -> &[Route] {
-        &self.plan.leaders
+    /// The brokers from which records are wanted, in order.
+    pub(super) fn sources(&self) -> &[Route] {
+        &self.plan.sources
     }
 
-    /// What is wanted from a leader, ordered by topic and partition.
+    /// What is wanted from a broker, ordered by topic and partition.
     pub(super) fn wanted(&self, route: Route) -> impl Iterator<Item = Wanted> {
         self.plan.fetchable.get(&route).into_iter().flatten().filter_map(|key| {
             let partition = self.partitions.get(key).filter(|partition| partition.is_fetchable())?;

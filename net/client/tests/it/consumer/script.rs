@@ -26,7 +26,10 @@ use millrace_wire::kafka::{
 };
 use uuid::Uuid;
 
-use super::script_groups::{Beats, Queue};
+use super::{
+    script_groups::{Beats, Queue},
+    script_sessions::Sessions,
+};
 
 pub(super) const TOPIC: &str = "t";
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -94,7 +97,7 @@ impl Log {
         }
     }
 
-    fn read(&self, node: i32, asked: &FetchPartition, is_isolated: bool) -> Result<PartitionData, ResponseError> {
+    fn read(&self, node: i32, asked: &FetchPartition, request: &FetchRequest) -> Result<PartitionData, ResponseError> {
         self.check_leader(node, asked.current_leader_epoch)?;
         let mut data = PartitionData {
             high_watermark: self.end,
@@ -134,7 +137,7 @@ impl Log {
                 producer_id,
                 first_offset,
             });
-        data.aborted_transactions = is_isolated.then(|| aborted.collect());
+        data.aborted_transactions = (request.isolation_level == 1).then(|| aborted.collect());
         Ok(data)
     }
 }
@@ -195,6 +198,7 @@ pub(super) struct Script<M = ConsumerMachine> {
     pub(super) group: Group,
     pub(super) beats: Beats,
     pub(super) queue: Queue,
+    pub(super) sessions: Sessions,
     pub(super) is_down: bool,
     /// Each is used once, by the next request of its API.
     pub(super) faults: Vec<(ApiKey, Fault)>,
@@ -270,6 +274,7 @@ impl<M: Machine> Script<M> {
             group: Group::default(),
             beats: Beats::default(),
             queue: Queue::default(),
+            sessions: Sessions::default(),
             is_down: false,
             faults: Vec::new(),
             requests: Vec::new(),
@@ -374,6 +379,11 @@ impl<M: Machine> Script<M> {
             let len = connection.input.get_u32() as usize;
             let frame = connection.input.split_to(len).freeze();
             let request = codec::check(frame).and_then(codec::Checked::decode).expect("a request");
+            // The end of a session reads nothing, so it is neither counted nor given a fault.
+            if matches!(&request.body, RequestBody::Fetch(fetch) if fetch.session_id != 0 && fetch.session_epoch < 0) {
+                connection.requests.push_back((request, self.now, None));
+                continue;
+            }
             self.requests.push(request.api);
             let fault = self.faults.iter().position(|(api, _)| *api == request.api);
             let fault = fault.map(|at| self.faults.remove(at).1);
@@ -418,15 +428,15 @@ impl<M: Machine> Script<M> {
             RequestBody::Metadata(body) => encode(body, request, self.metadata(body)),
             RequestBody::FindCoordinator(body) => encode(body, request, find_coordinator(body, request.version)),
             RequestBody::Fetch(body) => {
-                let response = self.fetch(node, body, refusal);
-                let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-                let is_empty = partitions.all(|data| {
-                    data.records.as_ref().is_some_and(Bytes::is_empty)
-                        && data.error_code == 0
-                        && data.diverging_epoch.end_offset < 0
+                let may_wait = self.now < since + Duration::from_millis(body.max_wait_ms as u64);
+                let mut sessions = std::mem::take(&mut self.sessions);
+                let response = sessions.fetch(node, body, refusal, may_wait, |topic_id, asked| {
+                    refusal
+                        .and(self.log(topic_id, asked.partition))?
+                        .read(node, asked, body)
                 });
-                let waits = is_empty && self.now < since + Duration::from_millis(body.max_wait_ms as u64);
-                encode(body, request, (!waits).then_some(response)?)
+                self.sessions = sessions;
+                encode(body, request, response?)
             }
             RequestBody::ListOffsets(body) => encode(body, request, self.list_offsets(node, body, refusal)),
             RequestBody::JoinGroup(body) => encode(body, request, self.join(body, refused)?),
@@ -524,30 +534,6 @@ impl<M: Machine> Script<M> {
     fn log(&self, topic_id: Uuid, partition: i32) -> Result<&Log, ResponseError> {
         let log = self.logs.get(partition as usize).filter(|_| topic_id == self.topic_id);
         log.ok_or(ResponseError::UnknownTopicId)
-    }
-
-    fn fetch(&self, node: i32, request: &FetchRequest, refusal: Result<(), ResponseError>) -> FetchResponse {
-        let topic = &request.topics[0];
-        let partitions = topic.partitions.iter().map(|asked| {
-            let log = refusal.and(self.log(topic.topic_id, asked.partition));
-            let data = log.and_then(|log| log.read(node, asked, request.isolation_level == 1));
-            PartitionData {
-                partition_index: asked.partition,
-                ..data.unwrap_or_else(|error| PartitionData {
-                    error_code: error.code(),
-                    ..Default::default()
-                })
-            }
-        });
-        let topic = FetchableTopicResponse {
-            topic_id: topic.topic_id,
-            partitions: partitions.collect(),
-            ..Default::default()
-        };
-        FetchResponse {
-            responses: vec![topic],
-            ..Default::default()
-        }
     }
 
     fn list_offsets(

@@ -86,6 +86,7 @@ fn run(seed: u64) {
         .partition_max_bytes(random.usize(1..600))
         .prefetch_bytes(random.usize(1..5000));
     let mut script = Script::subscribed(PARTITIONS as usize, 1, config);
+    script.sessions.is_full = random.u8(..4) == 0;
     let mut application = Application::default();
     for _ in 0..300 {
         let partition = random.i32(0..PARTITIONS);
@@ -137,6 +138,10 @@ fn run(seed: u64) {
                     }
                 }
             }
+            50 => script.sessions.open.clear(),
+            51 => script
+                .faults
+                .push((ApiKey::Fetch, Fault::Code(ResponseError::InvalidFetchSessionEpoch))),
             _ => application.poll(&mut script, seed),
         }
         for (partition, (offset, _)) in &script.group.committed {
