@@ -122,7 +122,9 @@ impl ConsumerConfig {
         self
     }
 
-    /// With `GroupProtocol::Consumer`, the member's rack, for the assignor. Default: none.
+    /// The consumer's rack. Brokers with a `replica.selector.class` then send it to a follower in that
+    /// rack (KIP-392), and are asked again after `Config::metadata_max_age`. If a follower fails, the
+    /// leader is read. With `GroupProtocol::Consumer` the assignor is told, too. Default: none.
     pub fn rack(mut self, rack: impl Into<ByteString>) -> Self {
         self.rack = Some(rack.into());
         self
@@ -265,21 +267,21 @@ impl ConsumerConfig {
     }
 
     pub(super) fn check(&self) -> Result<(), Error> {
-        let for_assignor = [("server_assignor", &self.server_assignor), ("rack", &self.rack)];
-        for (setting, name) in [("group", &self.group), ("instance_id", &self.instance_id)]
-            .into_iter()
-            .chain(for_assignor)
-        {
+        for (setting, name) in [
+            ("group", &self.group),
+            ("instance_id", &self.instance_id),
+            ("server_assignor", &self.server_assignor),
+            ("rack", &self.rack),
+        ] {
             check_name(setting, name.as_deref())?;
         }
         let is_classic = self.protocol == GroupProtocol::Classic;
-        for (setting, name) in for_assignor {
-            require(
-                setting,
-                name.is_none() || !is_classic,
-                "it needs GroupProtocol::Consumer",
-            )?;
-        }
+        let has_assignor = self.server_assignor.is_some();
+        require(
+            "server_assignor",
+            !has_assignor || !is_classic,
+            "it needs GroupProtocol::Consumer",
+        )?;
         for (setting, is_set) in [
             ("protocol", !is_classic),
             ("instance_id", self.instance_id.is_some()),

@@ -10,8 +10,8 @@ use millrace_wire::kafka::messages::{FetchRequest, FetchResponse};
 use super::{
     config::{ConsumerConfig, as_ms, as_size},
     fetch_session::Session,
-    partition_lists::{WITH_LAST_EPOCH, ends_reading, fail_all, find},
-    reads::{Reads, Wanted},
+    partition_lists::{WITH_LAST_EPOCH, fail_all, find, rack},
+    reads::{Reads, Wanted, ends_reading},
     subscription::Subscriptions,
 };
 use crate::{
@@ -129,6 +129,7 @@ impl Source {
             min_bytes: as_size(config.fetch_min_bytes),
             max_bytes: as_size(config.fetch_max_bytes),
             isolation_level: config.isolation.level(),
+            rack_id: rack(&wanted, version, config),
             ..self.session.request(wanted, version, config)
         };
         match network.send_as(route, version, &request, Expect::ResponseAfter(wait)) {

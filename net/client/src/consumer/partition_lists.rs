@@ -1,6 +1,7 @@
 //! The partitions in the requests and responses of fetches and subscriptions.
 
-use millrace_wire::kafka::messages::fetch::{FetchPartition, FetchTopic, FetchableTopicResponse, PartitionData};
+use bytestring::ByteString;
+use millrace_wire::kafka::messages::fetch::{FetchPartition, FetchTopic, FetchableTopicResponse};
 
 use super::{
     config::{ConsumerConfig, as_size},
@@ -9,6 +10,8 @@ use super::{
 };
 use crate::{error::Error, network::Network};
 
+/// The first version with the consumer's rack (KIP-392).
+const WITH_RACK: i16 = 11;
 /// The first version with the last fetched epoch, by which the broker detects truncation.
 pub(super) const WITH_LAST_EPOCH: i16 = 12;
 
@@ -54,9 +57,12 @@ pub(super) fn find(wanted: &[Wanted], topic: &FetchableTopicResponse, partition:
     (wanted.binary_search_by(|w| (&w.partition.topic, w.partition.partition).cmp(&key))).ok()
 }
 
-/// Whether the broker serves the partition no further at the offset that was asked for.
-pub(super) fn ends_reading(data: &PartitionData) -> bool {
-    data.error_code != 0 || data.diverging_epoch.end_offset >= 0
+/// The rack to name in a request, or an empty one. It holds for all partitions, so it is left out
+/// while one of them must be read from its leader.
+pub(super) fn rack(wanted: &[Wanted], version: i16, config: &ConsumerConfig) -> ByteString {
+    let rack = config.rack.as_ref();
+    let rack = rack.filter(|_| version >= WITH_RACK && wanted.iter().all(|wanted| wanted.may_redirect));
+    rack.cloned().unwrap_or_default()
 }
 
 pub(super) fn fail_all(network: &mut Network, reads: &mut Reads, wanted: &[Wanted], error: &Error) {

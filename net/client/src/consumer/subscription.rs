@@ -13,8 +13,8 @@ use millrace_wire::kafka::messages::{FetchResponse, GrantCreditRequest, Subscrib
 
 use super::{
     config::{ConsumerConfig, as_size},
-    partition_lists::{ends_reading, fail_all, find, topics},
-    reads::{Reads, Wanted},
+    partition_lists::{fail_all, find, rack, topics},
+    reads::{Reads, Wanted, ends_reading},
 };
 use crate::{
     error::Error,
@@ -105,7 +105,7 @@ impl Subscriptions {
             max_bytes: as_size(config.fetch_max_bytes),
             credit_bytes: share(reads, reads.room()),
             topics: topics(first.iter().chain(last), SUBSCRIBE_VERSION, config),
-            ..SubscribeRequest::default()
+            rack_id: rack(&partitions, SUBSCRIBE_VERSION, config),
         };
         // A silent broker is found by the timeout of a heartbeat.
         let silence_max = Duration::MAX;

@@ -145,7 +145,7 @@ impl Brokers {
                 .filter(|(name, _)| name.starts_with("MILLRACE_"))
             {
                 Some((variable, value)) => command.env(variable, value),
-                None => command.args(["--set", setting]),
+                None => command.args(["--set", &setting.replace("{node}", &node.id.to_string())]),
             };
         }
         command.stdin(Stdio::null()).stdout(Stdio::piped());
@@ -191,7 +191,7 @@ impl Cluster {
     }
 
     /// Millrace nodes with ids from 1, for this test alone. A setting that begins with `MILLRACE_` is
-    /// an environment variable.
+    /// an environment variable. In others, `{node}` stands for the node's id.
     pub(crate) fn start(count: usize, settings: &[(&str, &str)]) -> Self {
         let nodes: Vec<Node> = (1..).take(count).map(Node::new).collect();
         let addresses: Vec<_> = nodes.iter().map(|node| format!("127.0.0.1:{}", node.port)).collect();

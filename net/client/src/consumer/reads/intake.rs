@@ -5,7 +5,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use millrace_wire::kafka::{errors::ResponseError, messages::fetch::PartitionData};
 
-use super::{Reads, delivery::Item, partition::Cursor};
+use super::{
+    Reads,
+    delivery::Item,
+    partition::{Cursor, Replica},
+};
 use crate::{
     consumer::{
         batch::{Batch, Contents},
@@ -45,6 +49,12 @@ impl Reads {
             return;
         };
         let Cursor::At(offset) = partition.cursor else { return };
+        if partition.reads_follower() && ends_reading(&data) {
+            return match data.error_code {
+                0 => self.fall_back(key, "the follower has another log, or leads"),
+                code => self.fall_back(key, refusal(key, code)),
+            };
+        }
         if data.error_code == ResponseError::OffsetOutOfRange.code() {
             return self.out_of_range(network, key, offset);
         }
@@ -54,6 +64,14 @@ impl Reads {
         if data.diverging_epoch.end_offset >= 0 {
             let diverging = data.diverging_epoch;
             return self.diverge(network, key, offset, (diverging.epoch, diverging.end_offset));
+        }
+        if data.preferred_read_replica >= 0 {
+            // A custom selector may name a follower although it was told no rack. Without a pause, a
+            // failing follower and its leader would be asked by turns at full speed.
+            if matches!(partition.replica, Replica::OnlyLeader { .. }) {
+                self.retry(network, key, refusal(key, ResponseError::ReplicaNotAvailable.code()));
+            }
+            return self.redirect(network, key, data.preferred_read_replica);
         }
         partition.high_watermark = Some(data.high_watermark);
         let Some(records) = data.records.filter(|records| !records.is_empty()) else {
@@ -106,7 +124,14 @@ impl Reads {
                 Item::Batch(Batch::new(contents, self.checks, Arc::clone(&self.shared))),
             );
         }
+        let reads_follower = self.partitions[key].reads_follower();
         match error {
+            // The leader's copy may be sound.
+            Some(error) if reads_follower => {
+                tracing::warn!(%error, "a follower has sent a damaged batch");
+                self.fall_back(key, error);
+            }
+            None if reads_follower && end == start => self.fall_back(key, "the follower has sent no whole batch"),
             Some(error) => self.report(key, error),
             // Without a pause, the same bytes would be fetched again at once and for ever.
             None if end == start => self.retry(network, key, refusal(key, ResponseError::CorruptMessage.code())),
@@ -167,7 +192,9 @@ impl Reads {
         if !self.is_current(key, token) {
             return;
         }
-        if error.is_retriable() {
+        if self.partitions[key].reads_follower() {
+            self.fall_back(key, error);
+        } else if error.is_retriable() {
             self.retry(network, key, error.clone());
         } else {
             self.report(key, error.clone());
@@ -299,6 +326,11 @@ impl Reads {
     pub(crate) fn refuse(&mut self, network: &mut Network, key: &TopicPartition, token: u64, code: i16) {
         self.fail(network, key, token, &refusal(key, code));
     }
+}
+
+/// Whether the broker serves the partition no further at the offset that was asked for.
+pub(crate) fn ends_reading(data: &PartitionData) -> bool {
+    data.error_code != 0 || data.diverging_epoch.end_offset >= 0 || data.preferred_read_replica >= 0
 }
 
 fn refusal(key: &TopicPartition, code: i16) -> Error {

@@ -5,9 +5,11 @@
 //! handed out. All that lies between them is in the queue, in order: batches, moves and errors.
 //!
 //! This file has the assignment and seeks. `intake` takes responses, `delivery` hands out the queue,
-//! and `watch` follows the metadata and notices what makes no progress.
+//! `followers` chooses the replica to read, and `watch` follows the metadata and notices what makes no
+//! progress.
 
 mod delivery;
+mod followers;
 mod intake;
 mod partition;
 mod watch;
@@ -24,11 +26,11 @@ use uuid::Uuid;
 
 use self::{
     delivery::{Loan, Queue},
-    partition::{Cursor, Partition},
+    partition::{Cursor, Partition, Replica},
     watch::Watched,
 };
 pub(super) use self::{
-    intake::Question,
+    intake::{Question, ends_reading},
     partition::Ownership,
     watch::{CHECK, MISSING, SILENCE},
 };
@@ -54,6 +56,8 @@ pub(super) struct Wanted {
     pub(super) offset: i64,
     /// Leader epoch of the record before the offset, or −1.
     pub(super) last_epoch: i32,
+    /// Whether the leader may name a follower to read it from.
+    pub(super) may_redirect: bool,
     /// To be given back with the response.
     pub(super) token: u64,
 }
@@ -142,6 +146,7 @@ impl Reads {
         }
         if self.next_check <= now {
             self.check_progress(network);
+            self.check_followers(network);
         }
         self.plan();
     }
@@ -161,7 +166,7 @@ impl Reads {
             ..Plan::default()
         };
         for (key, partition) in &self.partitions {
-            if let Some(route) = partition.route.filter(|_| partition.is_fetchable()) {
+            if let Some(route) = partition.source().filter(|_| partition.is_fetchable()) {
                 plan.fetchable.entry(route).or_default().push(key.clone());
             }
             let needs_lookup = partition.is_active() && matches!(partition.cursor, Cursor::Lookup { .. });
@@ -199,6 +204,7 @@ impl Reads {
                 leader_epoch: partition.leader_epoch,
                 offset,
                 last_epoch: partition.epochs.before(offset),
+                may_redirect: !matches!(partition.replica, Replica::OnlyLeader { .. }),
                 token: partition.token,
             })
         })

@@ -10,7 +10,7 @@ use crate::{
         position::{NO_EPOCH, Position, Seek},
     },
     error::Error,
-    network::Route,
+    network::{Lane, Route},
 };
 
 /// Leader epochs that are remembered. Earlier offsets are committed without their epoch.
@@ -39,6 +39,17 @@ pub(crate) enum Ownership {
     Released,
 }
 
+/// Which replica a partition's records are read from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Replica {
+    /// The leader, which may name a follower.
+    Leader,
+    /// The follower that the leader has named, until the leader is asked again.
+    Follower { broker: i32, until: Instant },
+    /// The leader, which is not told the consumer's rack, because a follower has failed.
+    OnlyLeader { until: Instant },
+}
+
 pub(super) struct Partition {
     pub(super) cursor: Cursor,
     /// Changes whenever responses to earlier requests must be ignored.
@@ -56,6 +67,9 @@ pub(super) struct Partition {
     /// The leader, on the lane for fetches.
     pub(super) route: Option<Route>,
     pub(super) leader_epoch: i32,
+    pub(super) replica: Replica,
+    /// Followers that have failed since one last served for its whole time.
+    pub(super) follower_failures: u32,
     pub(super) high_watermark: Option<i64>,
     pub(super) ownership: Ownership,
     pub(super) is_paused: bool,
@@ -82,6 +96,8 @@ impl Partition {
             topic_id: Uuid::nil(),
             route: None,
             leader_epoch: NO_EPOCH,
+            replica: Replica::Leader,
+            follower_failures: 0,
             high_watermark: None,
             ownership: Ownership::Owned,
             is_paused: false,
@@ -100,6 +116,19 @@ impl Partition {
 
     pub(super) fn is_fetchable(&self) -> bool {
         self.is_active() && !self.is_paused && matches!(self.cursor, Cursor::At(_))
+    }
+
+    /// The broker that its records are read from.
+    pub(super) fn source(&self) -> Option<Route> {
+        match self.replica {
+            Replica::Follower { broker, .. } => Some(Route::new(broker, Lane::Fetch)),
+            Replica::Leader | Replica::OnlyLeader { .. } => self.route,
+        }
+    }
+
+    /// Whether its request in flight, if any, is a read from a follower. Look-ups go to the leader.
+    pub(super) fn reads_follower(&self) -> bool {
+        matches!((self.replica, self.cursor), (Replica::Follower { .. }, Cursor::At(_)))
     }
 
     pub(super) fn note_success(&mut self, now: Instant) {

@@ -11,7 +11,10 @@ use std::{
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::{Ownership, Reads, partition::Cursor};
+use super::{
+    Ownership, Reads,
+    partition::{Cursor, Replica},
+};
 use crate::{
     consumer::{
         event::Event,
@@ -138,6 +141,7 @@ impl Reads {
             }
             if (route, leader_epoch, topic_id) != (partition.route, partition.leader_epoch, partition.topic_id) {
                 (partition.route, partition.leader_epoch, partition.topic_id) = (route, leader_epoch, topic_id);
+                partition.replica = Replica::Leader;
                 self.revision += 1;
                 // The coordinator's answer does not depend on the leader.
                 if partition.cursor != Cursor::Committed {

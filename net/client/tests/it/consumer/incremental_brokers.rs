@@ -124,7 +124,6 @@ fn settings_of_the_consumer_protocol_need_it() {
     let network = || millrace_client::network::Network::new(&config, std::time::Instant::now(), 0).expect("settings");
     let machine = |settings| millrace_client::consumer::ConsumerMachine::new(network(), settings);
     let refused = [
-        machine(member("g").rack("a")).err(),
         machine(member("g").server_assignor("range")).err(),
         machine(ConsumerConfig::new().protocol(GroupProtocol::Consumer)).err(),
         machine(member("g"))
@@ -135,7 +134,7 @@ fn settings_of_the_consumer_protocol_need_it() {
         Some(Error::Config { setting, .. }) => setting,
         other => panic!("{other:?}"),
     });
-    assert_eq!(settings, ["rack", "server_assignor", "protocol", "pattern"]);
+    assert_eq!(settings, ["server_assignor", "protocol", "pattern"]);
 }
 
 #[test]

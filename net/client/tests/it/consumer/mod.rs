@@ -1,6 +1,7 @@
 //! The consumer: its machine against a scripted cluster, and its handle against real brokers.
 
 mod brokers;
+mod followers;
 mod groups;
 mod incremental;
 mod incremental_brokers;

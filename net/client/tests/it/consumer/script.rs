@@ -48,6 +48,19 @@ pub(super) struct Log {
     pub(super) batches: Vec<(i64, i32, Bytes)>,
     /// Producer id and first offset.
     pub(super) aborted: Vec<(i64, i64)>,
+    /// The other node's replica, to which the leader sends consumers that name a rack.
+    pub(super) follower: Option<Follower>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Follower {
+    InSync,
+    /// It has the records before this offset, and refuses later offsets with this error.
+    Lags(i64, ResponseError),
+    /// It takes its log for the right one, and says that it ends here.
+    Diverges(i64),
+    /// The metadata says so, and it has no new records.
+    OutOfSync,
 }
 
 impl Log {
@@ -59,6 +72,7 @@ impl Log {
             end: 0,
             batches: Vec::new(),
             aborted: Vec::new(),
+            follower: None,
         }
     }
 
@@ -98,11 +112,26 @@ impl Log {
     }
 
     fn read(&self, node: i32, asked: &FetchPartition, request: &FetchRequest) -> Result<PartitionData, ResponseError> {
-        self.check_leader(node, asked.current_leader_epoch)?;
+        let follower = self.follower.filter(|_| node != self.leader);
+        self.check_leader(follower.map_or(node, |_| self.leader), asked.current_leader_epoch)?;
         let mut data = PartitionData {
             high_watermark: self.end,
             ..Default::default()
         };
+        match follower {
+            None if self.follower.is_some() && !request.rack_id.is_empty() => {
+                data.preferred_read_replica = 3 - node;
+                return Ok(data);
+            }
+            None | Some(Follower::InSync) => {}
+            Some(Follower::Lags(end, error)) if asked.fetch_offset >= end => return Err(error),
+            Some(Follower::Lags(end, _)) => data.high_watermark = end,
+            Some(Follower::Diverges(end_offset)) => {
+                data.diverging_epoch = EpochEndOffset { epoch: 0, end_offset };
+                return Ok(data);
+            }
+            Some(Follower::OutOfSync) => return Ok(data),
+        }
         let known = self
             .batches
             .iter()
@@ -118,7 +147,8 @@ impl Log {
         }
         let mut bytes = Vec::new();
         let mut limit = asked.partition_max_bytes as usize;
-        for (_, _, batch) in self.batches.iter().filter(|(next, ..)| *next > asked.fetch_offset) {
+        let readable = asked.fetch_offset + 1..=data.high_watermark;
+        for (_, _, batch) in self.batches.iter().filter(|(next, ..)| readable.contains(next)) {
             if bytes.is_empty() {
                 limit = limit.max(batch.len());
             }
@@ -510,6 +540,10 @@ impl<M: Machine> Script<M> {
                 partition_index,
                 leader_id: log.leader,
                 leader_epoch: log.epoch,
+                isr_nodes: match log.follower {
+                    None | Some(Follower::OutOfSync) => vec![log.leader],
+                    Some(_) => vec![1, 2],
+                },
                 ..Default::default()
             });
         let topic = |asked: &MetadataRequestTopic| {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use millrace_client::consumer::{Assignor, Cause, ConsumerConfig, Event, Seek};
 use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
 
-use super::script::{Fault, SECOND, Script, key, offsets};
+use super::script::{Fault, Follower, SECOND, Script, key, offsets};
 
 const PARTITIONS: i32 = 3;
 
@@ -85,6 +85,11 @@ fn run(seed: u64) {
         .max_poll_interval(15 * SECOND)
         .partition_max_bytes(random.usize(1..600))
         .prefetch_bytes(random.usize(1..5000));
+    let config = if seed.is_multiple_of(2) {
+        config.rack("a")
+    } else {
+        config
+    };
     let mut script = Script::subscribed(PARTITIONS as usize, 1, config);
     script.sessions.is_full = random.u8(..4) == 0;
     let mut application = Application::default();
@@ -142,6 +147,18 @@ fn run(seed: u64) {
             51 => script
                 .faults
                 .push((ApiKey::Fetch, Fault::Code(ResponseError::InvalidFetchSessionEpoch))),
+            52..58 => {
+                let end = log.batches[random.usize(..log.batches.len())].0;
+                log.follower = [
+                    None,
+                    Some(Follower::InSync),
+                    Some(Follower::InSync),
+                    Some(Follower::Lags(end, ResponseError::OffsetOutOfRange)),
+                    Some(Follower::Lags(end, ResponseError::OffsetNotAvailable)),
+                    Some(Follower::Diverges(end - 1)),
+                    Some(Follower::OutOfSync),
+                ][random.usize(..7)];
+            }
             _ => application.poll(&mut script, seed),
         }
         for (partition, (offset, _)) in &script.group.committed {
@@ -154,6 +171,10 @@ fn run(seed: u64) {
     }
     // Once the faults end, everything is read and committed.
     script.faults.clear();
+    for log in &mut script.logs {
+        // Only the next metadata would tell of it.
+        log.follower.take_if(|follower| matches!(follower, Follower::OutOfSync));
+    }
     (script.group.share, script.group.is_rebalancing) = (None, true);
     for _ in 0..2000 {
         for partition in std::mem::take(&mut application.paused) {
