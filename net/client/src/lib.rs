@@ -27,6 +27,7 @@
 
 pub mod admin;
 pub mod assignors;
+mod calls;
 mod config;
 pub mod consumer;
 pub mod driver;

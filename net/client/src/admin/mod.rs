@@ -1,5 +1,5 @@
-//! Creates, deletes and inspects topics, and changes the settings of topics and groups.
-//! `machine.rs` runs the operations of `operations.rs`.
+//! Creates, deletes and inspects topics, changes the settings of topics and groups, and reads the
+//! offsets of groups. `machine.rs` runs the operations of `operations.rs`.
 
 mod machine;
 mod operations;
@@ -8,17 +8,20 @@ use std::collections::BTreeMap;
 
 pub use self::operations::{NewTopic, OffsetSpec, Setting};
 use self::{
-    machine::{AdminMachine, Operation, Outcome},
-    operations::{Change, DescribeTopic, ListOffsets, ListTopics, Resource, Settings},
+    machine::AdminMachine,
+    operations::{Change, DescribeTopic, ListOffsets, Resource, Settings},
 };
 use crate::{
+    calls::{ListTopics, Operation, Outcome},
     config::Config,
+    consumer::{Lag, Offsets, ReadLag, ReadOffsets, TopicPartition},
     driver::{AsyncRuntime, Blocking, Driver, Runtime},
     error::Error,
+    isolation::Isolation,
     network::Topic,
 };
 
-/// A client for administering topics and the settings of groups. Clones share its connections.
+/// A client for administering topics and groups. Clones share its connections.
 ///
 /// A call retries until [`Config::request_timeout`] has passed, and then fails with
 /// [`Error::TimedOut`]. If a response is lost, the retry of a change may report that it has already
@@ -59,7 +62,7 @@ impl<R: Runtime> Admin<R> {
     }
 
     fn start<O: Operation>(&self, operation: O) -> Outcome<O::Output> {
-        self.driver.with(|machine, now| machine.start(operation, now))
+        self.driver.with(|machine, _| machine.start(operation))
     }
 }
 
@@ -158,4 +161,18 @@ methods! {
     /// # Errors
     /// [`Error::UnknownTopic`], [`Error::Broker`].
     fn list_offsets(name: &str, spec: OffsetSpec) -> Vec<i64> = ListOffsets::new(name, spec);
+
+    /// All committed offsets of a consumer group. A group that does not exist has none.
+    ///
+    /// # Errors
+    /// [`Error::TimedOut`], [`Error::Broker`].
+    fn committed_offsets(group: &str) -> Offsets = ReadOffsets::all(group);
+
+    /// How far each committed offset of a consumer group is behind the end of its partition, for
+    /// members with this isolation. Partitions without a commit, and deleted ones, are left out.
+    ///
+    /// # Errors
+    /// [`Error::TimedOut`], for example while a partition has no leader; [`Error::Broker`].
+    fn group_lag(group: &str, isolation: Isolation) -> BTreeMap<TopicPartition, Lag> =
+        ReadLag::of_group(group, isolation);
 }

@@ -7,7 +7,7 @@ use millrace_wire::kafka::{
     errors::ResponseError,
     messages::{
         CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
-        IncrementalAlterConfigsRequest, ListOffsetsRequest, MetadataRequest, Request,
+        IncrementalAlterConfigsRequest, ListOffsetsRequest, MetadataRequest,
         create_partitions::CreatePartitionsTopic,
         create_topics::{CreatableTopic, CreatableTopicConfig},
         describe_configs::DescribeConfigsResource,
@@ -16,8 +16,8 @@ use millrace_wire::kafka::{
     },
 };
 
-use super::machine::Operation;
 use crate::{
+    calls::{Operation, ask_metadata, send},
     error::Error,
     network::{Lane, Network, RequestId, Response, Route, Topic, metadata_request},
 };
@@ -109,25 +109,6 @@ pub enum OffsetSpec {
     Timestamp(u64),
 }
 
-/// Sends a request in the highest common version up to `highest`, if there is a ready route.
-fn send<Q: Request>(
-    network: &mut Network,
-    route: Option<Route>,
-    highest: i16,
-    request: &Q,
-) -> Result<Option<RequestId>, Error> {
-    let Some(route) = route.filter(|route| network.ready(*route)) else {
-        return Ok(None);
-    };
-    let version = network.version::<Q>(route, highest)?;
-    network.send(route, version, request).map(Some)
-}
-
-fn ask_metadata(network: &mut Network, request: &MetadataRequest) -> Result<Option<RequestId>, Error> {
-    let route = network.any_ready();
-    send(network, route, 12, request)
-}
-
 /// Any broker passes changes on to the controller. They may take long, so they stay off the metadata
 /// lane.
 fn route_for_changes(network: &mut Network) -> Option<Route> {
@@ -154,31 +135,6 @@ fn read_topic(network: &mut Network, response: &Response) -> Result<Topic, Error
     let metadata = response.decode::<MetadataRequest>()?;
     network.throttle(response.route(), metadata.throttle_time_ms);
     Topic::read(only(response, metadata.topics)?)
-}
-
-pub(super) struct ListTopics;
-
-impl Operation for ListTopics {
-    type Output = Vec<String>;
-
-    fn name(&self) -> &'static str {
-        "list_topics"
-    }
-
-    fn send(&mut self, network: &mut Network) -> Result<Option<RequestId>, Error> {
-        let mut all = metadata_request([]);
-        all.topics = None;
-        ask_metadata(network, &all)
-    }
-
-    fn take(&mut self, network: &mut Network, response: &Response) -> Result<Option<Vec<String>>, Error> {
-        let metadata = response.decode::<MetadataRequest>()?;
-        network.throttle(response.route(), metadata.throttle_time_ms);
-        let topics = metadata.topics.iter().filter(|topic| !topic.is_internal);
-        let mut names: Vec<String> = topics.filter_map(|t| t.name.as_deref().map(str::to_owned)).collect();
-        names.sort_unstable();
-        Ok(Some(names))
-    }
 }
 
 pub(super) struct DescribeTopic(pub(super) String);

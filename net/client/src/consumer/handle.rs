@@ -44,9 +44,9 @@ use crate::{
 /// Heartbeats, commits and prefetching go on between calls. An error leaves the consumer usable. A drop
 /// does not block: the member leaves its group in the background.
 pub struct Consumer<T = Raw, R: Runtime = Blocking> {
-    driver: Driver<ConsumerMachine, R>,
+    pub(super) driver: Driver<ConsumerMachine, R>,
     config: ConsumerConfig,
-    request_timeout: Duration,
+    pub(super) request_timeout: Duration,
     lender: Lender<T>,
 }
 

@@ -13,14 +13,17 @@ use super::{
     config::{ConsumerConfig, GroupProtocol, check_name},
     event::Event,
     fetch::Fetcher,
-    group::{CommitId, Group, GroupMetadata, membership::Interest},
+    group::{CommitId, Group, GroupMetadata, ReadOffsets, membership::Interest},
+    lag::{Lag, ReadLag},
     lookups::Lookups,
     position::{Offsets, Seek, TopicPartition},
     reads::Reads,
     shared::Shared,
 };
 use crate::{
+    calls::{Calls, Outcome},
     error::Error,
+    isolation::Isolation,
     network::{Lane, Machine, Network},
 };
 
@@ -63,6 +66,7 @@ pub struct ConsumerMachine {
     reads: Reads,
     fetcher: Fetcher,
     lookups: Lookups,
+    calls: Calls,
     group: Option<Group>,
     fatal_reported_at: Option<Instant>,
     is_closing: bool,
@@ -82,6 +86,7 @@ impl ConsumerMachine {
             reads: Reads::new(config.clone(), now),
             fetcher: Fetcher::default(),
             lookups: Lookups::default(),
+            calls: Calls::default(),
             group: config
                 .group
                 .clone()
@@ -302,6 +307,27 @@ impl ConsumerMachine {
         self.group.as_mut()?.commit_result(id)
     }
 
+    /// Starts [`Consumer::committed`](super::Consumer::committed).
+    pub(super) fn read_committed_offsets(
+        &mut self,
+        partitions: BTreeSet<TopicPartition>,
+    ) -> Result<Outcome<Offsets>, Error> {
+        let group = self.config.group.as_ref();
+        let group = group.ok_or_else(|| invalid("group", "only a group has committed offsets"))?;
+        let operation = ReadOffsets::of(group, partitions, self.config.isolation == Isolation::ReadCommitted);
+        Ok(self.calls.start(&self.network, operation))
+    }
+
+    pub(super) fn has_positions(&self) -> bool {
+        !self.reads.awaits_position()
+    }
+
+    /// Starts [`Consumer::lag`](super::Consumer::lag) for the positions of this moment.
+    pub(super) fn read_lag(&mut self) -> Outcome<BTreeMap<TopicPartition, Lag>> {
+        let operation = ReadLag::of_offsets(self.reads.positions(), self.config.isolation);
+        self.calls.start(&self.network, operation)
+    }
+
     /// Stops fetching, makes the last automatic commit, and leaves the group. All that was handed out
     /// counts as processed.
     pub fn close(&mut self) {
@@ -341,6 +367,7 @@ impl Machine for ConsumerMachine {
             if (self.fetcher.subscriptions).handle(network, reads, id, &response, &self.config)
                 || self.fetcher.handle(network, reads, id, &response)
                 || self.lookups.handle(network, reads, id, &response)
+                || self.calls.handle(network, id, &response)
             {
                 continue;
             }
@@ -349,6 +376,8 @@ impl Machine for ConsumerMachine {
                 reads.has_news = true;
             }
         }
+        self.calls.advance(network, now);
+        reads.has_news |= self.calls.take_news();
         if let Some(group) = &mut self.group {
             group.advance(now, network, reads);
         }
@@ -367,7 +396,10 @@ impl Machine for ConsumerMachine {
     fn deadline(&self) -> Option<Instant> {
         let group = self.group.as_ref().and_then(Group::deadline);
         let heartbeat = self.fetcher.subscriptions.deadline().filter(|_| !self.is_closing);
-        [group, heartbeat, self.reads.deadline()].into_iter().flatten().min()
+        [group, heartbeat, self.calls.deadline(), self.reads.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn take_news(&mut self) -> bool {

@@ -172,6 +172,11 @@ impl Network {
         }
     }
 
+    /// Frees the coordinators that are not being looked up, for a machine that asks for ever new ones.
+    pub(crate) fn forget_coordinators(&mut self) {
+        (self.lookups.coordinators).retain(|c| c.question.request.is_some());
+    }
+
     pub(super) fn awaits_metadata(&self) -> bool {
         self.lookups.metadata.is_wanted || self.lookups.metadata.request.is_some()
     }

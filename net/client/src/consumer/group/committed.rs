@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The last version for one group, and the first that can wait for open transactions (KIP-447).
-const VERSION: i16 = 7;
+pub(super) const VERSION: i16 = 7;
 
 pub(super) struct Committed {
     coordinator: Coordinator,
@@ -45,19 +45,7 @@ impl Committed {
             return;
         };
         let asked: BTreeMap<_, _> = reads.without_committed().collect();
-        let build = |version| {
-            let topics = by_topic(asked.keys().map(|key| (&key.topic, key.partition))).into_iter();
-            let topics = topics.map(|(name, partition_indexes)| OffsetFetchRequestTopic {
-                name,
-                partition_indexes,
-            });
-            OffsetFetchRequest {
-                group_id: self.coordinator.group.clone(),
-                topics: Some(topics.collect()),
-                require_stable: self.requires_stable && version >= VERSION,
-                ..OffsetFetchRequest::default()
-            }
-        };
+        let build = |version| request(&self.coordinator, Some(asked.keys()), self.requires_stable, version);
         match route.and_then(|route| Coordinator::send(network, route, (VERSION, Expect::Response), build)) {
             Ok(sent) => {
                 asked.keys().for_each(|key| reads.note_asked(key));
@@ -103,5 +91,25 @@ impl Committed {
         for (key, token) in asked {
             reads.refuse(network, &key, token, ResponseError::UnknownTopicOrPartition.code());
         }
+    }
+}
+
+/// The request for these partitions, which are in order, or else for all.
+pub(super) fn request<'a>(
+    coordinator: &Coordinator,
+    partitions: Option<impl Iterator<Item = &'a TopicPartition>>,
+    requires_stable: bool,
+    version: i16,
+) -> OffsetFetchRequest {
+    let topic = |(name, partition_indexes)| OffsetFetchRequestTopic {
+        name,
+        partition_indexes,
+    };
+    let topics = partitions.map(|keys| by_topic(keys.map(|key| (&key.topic, key.partition))));
+    OffsetFetchRequest {
+        group_id: coordinator.group.clone(),
+        topics: topics.map(|topics| topics.into_iter().map(topic).collect()),
+        require_stable: requires_stable && version >= VERSION,
+        ..OffsetFetchRequest::default()
     }
 }

@@ -16,12 +16,14 @@ mod identity;
 mod incremental;
 mod leader;
 pub(super) mod membership;
+mod offsets;
 mod topic_names;
 
 use std::{collections::BTreeSet, time::Instant};
 
 use bytestring::ByteString;
 
+pub(crate) use self::offsets::ReadOffsets;
 use self::{
     classic::Classic,
     commits::Commits,

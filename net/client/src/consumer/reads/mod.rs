@@ -215,6 +215,21 @@ impl Reads {
         self.plan.is_settling
     }
 
+    /// Whether a partition is not known or has no position yet, and will get one without a call by the application.
+    pub(super) fn awaits_position(&self) -> bool {
+        let is_unknown = self.reads_all && self.topics.values().any(Watched::is_unknown);
+        is_unknown
+            || self.partitions.iter().any(|(key, partition)| {
+                let is_looked_up = matches!(partition.cursor, Cursor::Committed | Cursor::Lookup { .. });
+                let is_missing = self
+                    .topics
+                    .get(&key.topic)
+                    .is_some_and(|topic| topic.lacks(key.partition));
+
+                partition.position.is_none() && is_looked_up && !is_missing && partition.ownership == Ownership::Owned
+            })
+    }
+
     /// Bytes that may still be fetched ahead.
     pub(super) fn room(&self) -> usize {
         self.config.prefetch_bytes.saturating_sub(self.queue.bytes())

@@ -47,6 +47,17 @@ pub(super) struct Watched {
 }
 
 impl Watched {
+    /// Whether the first metadata for it is still due.
+    pub(super) fn is_unknown(&self) -> bool {
+        self.first_new.is_none()
+    }
+
+    /// Whether the metadata has shown that the partition does not exist.
+    pub(super) fn lacks(&self, partition: i32) -> bool {
+        let is_deleted = matches!(self.problem, Some((Error::UnknownTopic { .. }, _)));
+        is_deleted || !self.is_unknown() && usize::try_from(partition).is_ok_and(|index| index >= self.count)
+    }
+
     pub(super) fn is_new(&self, partition: i32) -> bool {
         (self.first_new).is_some_and(|first| usize::try_from(partition).is_ok_and(|index| index >= first))
     }

@@ -5,6 +5,7 @@ mod followers;
 mod groups;
 mod incremental;
 mod incremental_brokers;
+mod progress;
 mod reading;
 mod script;
 mod script_groups;
