@@ -129,13 +129,17 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
         self.driver.with(|machine, _| machine.subscribe(topics))
     }
 
-    /// Reads the member's share of all topics whose whole name matches a regular expression,
-    /// instead of the earlier topics. The coordinator resolves it, in RE2's syntax, and a poll
-    /// reports an invalid one. `start_at` also applies to topics that are created later.
+    /// As [`Self::subscribe`], with all topics whose whole name matches a regular expression.
+    ///
+    /// With [`GroupProtocol::Consumer`](super::GroupProtocol) the coordinator resolves it, in RE2's
+    /// syntax, and a poll reports an invalid one. `start_at` also applies to topics that are created
+    /// later.
+    ///
+    /// Otherwise the consumer resolves it, in the syntax of `regex-lite`, and leaves out internal
+    /// topics. It finds a new topic within [`Config::metadata_max_age`], and reads it from its start.
     ///
     /// # Errors
-    /// [`Error::Config`] without [`GroupProtocol::Consumer`](super::GroupProtocol), or if
-    /// [`Self::assign`] was used.
+    /// [`Error::Config`] for an invalid pattern, or if [`Self::assign`] was used.
     pub fn subscribe_pattern(&mut self, pattern: &str) -> Result<(), Error> {
         self.driver.with(|machine, _| machine.subscribe_pattern(pattern))
     }

@@ -16,6 +16,7 @@ use super::{
     group::{CommitId, Group, GroupMetadata, ReadOffsets, membership::Interest},
     lag::{Lag, ReadLag},
     lookups::Lookups,
+    pattern::{Matches, Pattern},
     position::{Offsets, Seek, TopicPartition},
     reads::Reads,
     shared::Shared,
@@ -67,6 +68,8 @@ pub struct ConsumerMachine {
     fetcher: Fetcher,
     lookups: Lookups,
     calls: Calls,
+    /// The pattern that is subscribed to, unless the coordinator resolves it.
+    pattern: Option<Pattern>,
     group: Option<Group>,
     fatal_reported_at: Option<Instant>,
     is_closing: bool,
@@ -87,6 +90,7 @@ impl ConsumerMachine {
             fetcher: Fetcher::default(),
             lookups: Lookups::default(),
             calls: Calls::default(),
+            pattern: None,
             group: config
                 .group
                 .clone()
@@ -105,6 +109,7 @@ impl ConsumerMachine {
     pub fn subscribe(&mut self, topics: impl IntoIterator<Item = impl Into<ByteString>>) -> Result<(), Error> {
         let topics: BTreeSet<ByteString> = topics.into_iter().map(Into::into).collect();
         self.enter(Mode::Subscribed, &topics)?;
+        self.pattern = None;
         self.reads.watch(&mut self.network, &topics, self.group.is_none());
         match &mut self.group {
             Some(group) => group.subscribe(&mut self.reads, Interest::named(topics)),
@@ -118,16 +123,39 @@ impl ConsumerMachine {
     /// # Errors
     /// [`Error::Config`].
     pub fn subscribe_pattern(&mut self, pattern: &str) -> Result<(), Error> {
-        if self.config.protocol != GroupProtocol::Consumer {
-            return Err(invalid("pattern", "it needs a group with GroupProtocol::Consumer"));
-        }
         check_name("pattern", Some(pattern))?;
+        if self.config.protocol != GroupProtocol::Consumer {
+            let pattern = Pattern::new(pattern)?;
+            // The earlier topics that match are read without a break.
+            let kept = self.reads.watched().filter(|topic| pattern.is_match(topic));
+            self.subscribe(kept.cloned().collect::<Vec<_>>())?;
+            self.pattern = Some(pattern);
+            // The first response starts the timer of `metadata_max_age`.
+            self.network.refresh_metadata();
+            return Ok(());
+        }
         let (topics, pattern) = (BTreeSet::new(), Some(pattern.into()));
         self.enter(Mode::Subscribed, &topics)?;
         self.reads.watch_pattern(&mut self.network);
         let group = self.group.as_mut().expect("the protocol needs a group");
         group.subscribe(&mut self.reads, Interest { topics, pattern });
         Ok(())
+    }
+
+    /// Subscribes to the topics that the pattern matches now.
+    fn follow_pattern(&mut self) {
+        let Some(pattern) = self.pattern.as_mut().filter(|_| !self.is_closing) else {
+            return;
+        };
+        let Some(Matches { all, added }) = pattern.advance(&mut self.network, &mut self.calls) else {
+            return;
+        };
+        self.reads.watch(&mut self.network, &all, self.group.is_none());
+        added.iter().for_each(|topic| self.reads.note_new(topic));
+        match &mut self.group {
+            Some(group) => group.change_topics(all),
+            None => self.reads.remove(|key| !all.contains(&key.topic)),
+        }
     }
 
     /// See [`Consumer::assign`](super::Consumer::assign).
@@ -230,6 +258,7 @@ impl ConsumerMachine {
             .group
             .as_mut()
             .and_then(|group| group.next_error(now, &self.network));
+        let error = error.or_else(|| self.pattern.as_mut()?.error.take());
         if let Some(error) = error.or_else(|| self.reads.next_overdue(&mut self.network)) {
             return Some(Err(error));
         }
@@ -319,7 +348,7 @@ impl ConsumerMachine {
     }
 
     pub(super) fn has_positions(&self) -> bool {
-        !self.reads.awaits_position()
+        !self.reads.awaits_position() && self.pattern.as_ref().is_none_or(Pattern::has_listed)
     }
 
     /// Starts [`Consumer::lag`](super::Consumer::lag) for the positions of this moment.
@@ -377,6 +406,8 @@ impl Machine for ConsumerMachine {
             }
         }
         self.calls.advance(network, now);
+        self.follow_pattern();
+        let (network, reads) = (&mut self.network, &mut self.reads);
         reads.has_news |= self.calls.take_news();
         if let Some(group) = &mut self.group {
             group.advance(now, network, reads);

@@ -18,6 +18,7 @@ mod lag;
 mod lookups;
 mod machine;
 mod partition_lists;
+mod pattern;
 mod position;
 mod progress;
 mod reads;

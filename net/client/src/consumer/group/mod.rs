@@ -117,6 +117,11 @@ impl Group {
         self.member.subscribe(interest);
     }
 
+    /// Takes the topics that a pattern matches now. That is no sign of life of the application.
+    pub(super) fn change_topics(&mut self, topics: BTreeSet<ByteString>) {
+        self.member.subscribe(Interest::named(topics));
+    }
+
     pub(super) fn metadata(&self) -> Option<GroupMetadata> {
         if self.is_subscribed {
             self.assigned_as.clone()

@@ -97,6 +97,15 @@ impl Reads {
         }
     }
 
+    /// Notes that a watched topic has appeared while the consumer ran.
+    pub(crate) fn note_new(&mut self, topic: &str) {
+        self.topics.get_mut(topic).expect("it is watched").first_new = Some(0);
+    }
+
+    pub(crate) fn watched(&self) -> impl Iterator<Item = &ByteString> {
+        self.topics.keys()
+    }
+
     pub(crate) fn is_watched(&self, topic: &str) -> bool {
         self.topics.contains_key(topic)
     }

@@ -126,15 +126,12 @@ fn settings_of_the_consumer_protocol_need_it() {
     let refused = [
         machine(member("g").server_assignor("range")).err(),
         machine(ConsumerConfig::new().protocol(GroupProtocol::Consumer)).err(),
-        machine(member("g"))
-            .and_then(|mut classic| classic.subscribe_pattern(".*"))
-            .err(),
     ];
     let settings = refused.map(|error| match error {
         Some(Error::Config { setting, .. }) => setting,
         other => panic!("{other:?}"),
     });
-    assert_eq!(settings, ["server_assignor", "protocol", "pattern"]);
+    assert_eq!(settings, ["server_assignor", "protocol"]);
 }
 
 #[test]

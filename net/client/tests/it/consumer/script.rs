@@ -558,9 +558,14 @@ impl<M: Machine> Script<M> {
             }
             topic
         };
+        let all = [MetadataRequestTopic {
+            name: Some(TOPIC.into()),
+            ..Default::default()
+        }];
+        let all = &all[..usize::from(!self.logs.is_empty())];
         MetadataResponse {
             brokers: vec![broker(1), broker(2)],
-            topics: request.topics.iter().flatten().map(topic).collect(),
+            topics: request.topics.as_deref().unwrap_or(all).iter().map(topic).collect(),
             ..Default::default()
         }
     }
