@@ -13,10 +13,25 @@ use rustix::{
     net::{self, AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, SocketFlags, SocketType, sockopt},
 };
 
+use crate::security::Security;
+
+/// Slices in one write.
+pub(super) const SLICES_MAX: usize = 32;
+
+/// The error for a host name that resolves to nothing.
+pub(super) fn no_address() -> io::Error {
+    io::Error::new(io::ErrorKind::NotFound, "the host has no address")
+}
+
 /// A byte stream that never blocks: it fails with [`io::ErrorKind::WouldBlock`] instead.
 pub(super) trait Link: Send {
     /// Appends to `into`, within its spare capacity. Returns 0 when the peer has closed the stream.
     fn read(&mut self, into: &mut BytesMut) -> io::Result<usize>;
+
+    /// As [`Self::read`], but a plain socket keeps the bytes beyond `wanted_bytes`, which is above 0.
+    fn read_wanted(&mut self, into: &mut BytesMut, _wanted_bytes: usize) -> io::Result<usize> {
+        self.read(into)
+    }
 
     /// Returns how many bytes it took.
     fn write(&mut self, from: &[IoSlice<'_>]) -> io::Result<usize>;
@@ -50,7 +65,7 @@ pub(super) trait Link: Send {
 }
 
 /// A stream socket in non-blocking mode.
-pub(super) struct Socket(OwnedFd);
+pub(crate) struct Socket(OwnedFd);
 
 impl Socket {
     /// Starts connecting. The socket becomes writable when that has succeeded or failed.
@@ -86,6 +101,16 @@ impl Socket {
         Ok(net::getpeername(&self.0).is_ok())
     }
 
+    /// The link over a connected socket to `HOST:PORT`, with TLS if `security` asks for it.
+    #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
+    pub(super) fn into_link(self, security: &Security, address: &str) -> io::Result<Box<dyn Link + Sync>> {
+        #[cfg(feature = "tls")]
+        if let Some(session) = security.tls_session(address)? {
+            return Ok(Box::new(super::tls::Tls::new(self, session)));
+        }
+        Ok(Box::new(self))
+    }
+
     /// Appends at most `bytes_max` to `into`, within its spare capacity.
     pub(super) fn read_up_to(&self, into: &mut BytesMut, bytes_max: usize) -> io::Result<usize> {
         let room = into.spare_capacity_mut();
@@ -100,6 +125,10 @@ impl Socket {
 impl Link for Socket {
     fn read(&mut self, into: &mut BytesMut) -> io::Result<usize> {
         self.read_up_to(into, usize::MAX)
+    }
+
+    fn read_wanted(&mut self, into: &mut BytesMut, wanted_bytes: usize) -> io::Result<usize> {
+        self.read_up_to(into, wanted_bytes)
     }
 
     fn write(&mut self, from: &[IoSlice<'_>]) -> io::Result<usize> {

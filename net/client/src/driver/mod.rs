@@ -20,6 +20,7 @@ mod sockets;
 mod standby;
 #[cfg(feature = "tls")]
 mod tls;
+pub(crate) mod waiting;
 
 use std::{
     future::poll_fn,

@@ -10,7 +10,7 @@ use rustix::event::epoll::EventFlags;
 
 use super::{
     errands::{Errands, Outcome},
-    link::{Link, Socket},
+    link::{Link, SLICES_MAX, Socket, no_address},
     local::{Unproven, Verified},
     poller::{Bell, Poller},
 };
@@ -21,8 +21,6 @@ use crate::{
 
 /// Reads of one connection in one round, so that a busy one cannot hold the lock for long.
 const READS_MAX: usize = 8;
-/// Slices in one write.
-const SLICES_MAX: usize = 32;
 /// Up to this many sockets are read on the off chance. For more, asking epoll first is cheaper.
 const BLIND_READS_MAX: usize = 2;
 
@@ -210,7 +208,8 @@ impl Sockets {
             Ok(false) => return Ok(false),
             Err(error) => return dial.try_next(&self.poller, Some(error)).map(|()| false),
         }
-        let link = self.dials.swap_remove(index).into_link(network)?;
+        let Dial { socket, address, .. } = self.dials.swap_remove(index);
+        let link = (socket.expect("it is connected")).into_link(&network.config().security, &address)?;
         self.poller.modify(link.fd(), id.0, EventFlags::IN)?;
         let is_blocked = false;
         self.open.push(Open { id, link, is_blocked });
@@ -255,6 +254,8 @@ impl Sockets {
 /// Passes a failure on to the network. Returns whether the network was told anything.
 fn report(network: &mut Network, id: ConnectionId, outcome: io::Result<bool>) -> bool {
     outcome.unwrap_or_else(|error| {
+        #[cfg(feature = "tls")]
+        let error = super::tls::with_advice(error);
         network.failed(id, error);
         true
     })
@@ -272,17 +273,7 @@ impl Dial {
                 Err(error) => failure = Some(error),
             }
         }
-        Err(failure.unwrap_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the host has no address")))
-    }
-
-    #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
-    fn into_link(self, network: &Network) -> io::Result<Box<dyn Link>> {
-        let socket = self.socket.expect("it is connected");
-        #[cfg(feature = "tls")]
-        if let Some(session) = network.config().security.tls_session(&self.address)? {
-            return Ok(Box::new(super::tls::Tls::new(socket, session)));
-        }
-        Ok(Box::new(socket))
+        Err(failure.unwrap_or_else(no_address))
     }
 }
 

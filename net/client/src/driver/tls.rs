@@ -7,7 +7,7 @@ use std::{
 
 use bytes::BytesMut;
 use millrace_certificates::explain;
-use rustls::ClientConnection;
+use rustls::{AlertDescription, ClientConnection};
 
 use super::link::{Link, Socket};
 
@@ -15,6 +15,33 @@ use super::link::{Link, Socket};
 const READ_BYTES: usize = 128 << 10;
 /// Most plaintext in a TLS record.
 const RECORD_BYTES: usize = 16 << 10;
+
+/// Why one side has ended a session.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", explain(.0))]
+struct Rejection(rustls::Error);
+
+/// Adds what to do if the broker has rejected the client's certificate, or the lack of one.
+pub(super) fn with_advice(error: io::Error) -> io::Error {
+    use AlertDescription as A;
+    let advice = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(Rejection(rustls::Error::AlertReceived(A::CertificateRequired))) => {
+            "the broker requires a client certificate: set ssl.keystore.location"
+        }
+        // A certificate of another CA with the same name fails the check of its signature.
+        Some(Rejection(rustls::Error::AlertReceived(
+            A::BadCertificate
+            | A::CertificateExpired
+            | A::CertificateRevoked
+            | A::CertificateUnknown
+            | A::DecryptError
+            | A::UnknownCA
+            | A::UnsupportedCertificate,
+        ))) => "ssl.keystore.location must have a valid certificate of a CA that the broker trusts; its log says more",
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{error}; {advice}"))
+}
 
 /// Every read decrypts all complete records, so the socket's readiness is also the link's.
 pub(super) struct Tls {
@@ -45,8 +72,11 @@ impl Link for Tls {
         let mut left = &self.ciphertext[..];
         // rustls takes nothing after the peer's close_notify.
         while !left.is_empty() && self.session.read_tls(&mut left)? > 0 {
-            let processed = self.session.process_new_packets();
-            processed.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, explain(&error)))?;
+            if let Err(error) = self.session.process_new_packets() {
+                // The alert tells the broker's log why the client leaves.
+                _ = self.flush();
+                return Err(io::Error::new(io::ErrorKind::InvalidData, Rejection(error)));
+            }
             let mut plaintext = self.session.reader();
             while let Ok(chunk @ [_, ..]) = plaintext.fill_buf() {
                 let len = chunk.len();

@@ -72,6 +72,16 @@ impl Inbox {
         Some(u32::from_be_bytes(*prefix) as usize)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.current.is_empty()
+    }
+
+    /// Bytes that the next frame still lacks, or its prefix while that is incomplete.
+    pub(super) fn missing_bytes(&self) -> usize {
+        let frame_bytes = self.stated().unwrap_or(0).saturating_add(PREFIX_BYTES);
+        frame_bytes.saturating_sub(self.current.len())
+    }
+
     /// The next complete frame without its prefix. The error is a stated length above `bytes_max`.
     pub(super) fn next_frame(&mut self, bytes_max: usize) -> Result<Option<Bytes>, usize> {
         match self.stated() {

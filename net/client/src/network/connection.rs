@@ -80,7 +80,7 @@ pub(super) struct Connection {
     pub(super) versions: ApiVersionsResponse,
     pub(super) inbox: Inbox,
     pub(super) outbox: Outbox,
-    next_correlation_id: i32,
+    pub(super) next_correlation_id: i32,
     /// In the order of the responses, with deadlines that never decrease.
     pending: VecDeque<Pending>,
     stream: Option<Pending>,

@@ -44,6 +44,23 @@ pub(super) enum Admission {
     Proven,
 }
 
+/// Why a response has ended a handshake. The commands have their own words for each case.
+pub(crate) enum HandshakeError {
+    /// The broker does not enable the mechanism, but these.
+    Mechanism(Vec<ByteString>),
+    /// The error code and message of SaslAuthenticate.
+    Credentials(i16, Option<ByteString>),
+    /// What the mechanism found wrong with the broker's message.
+    Exchange(String),
+    Other(Error),
+}
+
+impl From<Error> for HandshakeError {
+    fn from(error: Error) -> Self {
+        Self::Other(error)
+    }
+}
+
 /// The handshake of one connection, for the duration of one event.
 pub(super) struct Handshake<'a> {
     pub(super) connection: &'a mut Connection,
@@ -63,7 +80,7 @@ impl Handshake<'_> {
         }
     }
 
-    fn ask_versions(&mut self, version: i16) -> Result<(), Error> {
+    pub(super) fn ask_versions(&mut self, version: i16) -> Result<(), Error> {
         let mut request = ApiVersionsRequest::default();
         if version == API_VERSIONS_VERSION {
             request.client_software_name = ByteString::from_static(env!("CARGO_PKG_NAME"));
@@ -94,19 +111,31 @@ impl Handshake<'_> {
 
     /// Takes the response to the handshake's last request.
     pub(super) fn respond(&mut self, response: &Response) -> Result<(), Error> {
+        self.take_response(response).map_err(|error| match error {
+            HandshakeError::Mechanism(enabled) => self.rejected(match enabled.is_empty() {
+                true => "this listener does not use SASL".to_owned(),
+                false => format!("the broker enables only these mechanisms: {}", enabled.join(", ")),
+            }),
+            HandshakeError::Credentials(code, message) => match Error::broker(code, "SASL", message.as_deref()) {
+                error if error.is_retriable() => error,
+                error => self.rejected(error.to_string()),
+            },
+            HandshakeError::Exchange(reason) => self.rejected(reason),
+            HandshakeError::Other(error) => error,
+        })
+    }
+
+    /// As [`Self::respond`], with the details of a rejection.
+    pub(super) fn take_response(&mut self, response: &Response) -> Result<(), HandshakeError> {
         match std::mem::replace(&mut self.connection.phase, Phase::Versions) {
-            Phase::Versions => self.take_versions(response),
-            Phase::LoginCheck => self.take_login_check(response),
+            Phase::Versions => Ok(self.take_versions(response)?),
+            Phase::LoginCheck => Ok(self.take_login_check(response)?),
             Phase::Mechanism(exchange, first) => {
                 let agreed = response.decode::<SaslHandshakeRequest>()?;
-                if agreed.error_code == 0 {
-                    return self.authenticate(exchange, first);
+                match agreed.error_code {
+                    0 => Ok(self.authenticate(exchange, first)?),
+                    _ => Err(HandshakeError::Mechanism(agreed.mechanisms)),
                 }
-                let enabled: Vec<&str> = agreed.mechanisms.iter().map(|name| &**name).collect();
-                Err(self.rejected(match enabled.is_empty() {
-                    true => "this listener does not use SASL".to_owned(),
-                    false => format!("the broker enables only these mechanisms: {}", enabled.join(", ")),
-                }))
             }
             Phase::Authenticating(exchange) => self.take_challenge(exchange, response),
             Phase::Connecting | Phase::GoingLocal | Phase::Secret | Phase::Ready => {
@@ -208,17 +237,13 @@ impl Handshake<'_> {
         self.send(Phase::Authenticating(exchange), version, &request)
     }
 
-    fn take_challenge(&mut self, exchange: Exchange, response: &Response) -> Result<(), Error> {
+    fn take_challenge(&mut self, exchange: Exchange, response: &Response) -> Result<(), HandshakeError> {
         let answer = response.decode::<SaslAuthenticateRequest>()?;
         if answer.error_code != 0 {
-            let error = Error::broker(answer.error_code, "SASL", answer.error_message.as_deref());
-            return Err(match error.is_retriable() {
-                true => error,
-                false => self.rejected(error.to_string()),
-            });
+            return Err(HandshakeError::Credentials(answer.error_code, answer.error_message));
         }
-        if let Some((exchange, message)) = exchange.answer(&answer.auth_bytes).map_err(|e| self.rejected(e))? {
-            return self.authenticate(exchange, message);
+        if let Some((exchange, message)) = exchange.answer(&answer.auth_bytes).map_err(HandshakeError::Exchange)? {
+            return Ok(self.authenticate(exchange, message)?);
         }
         let lifetime_ms = u64::try_from(answer.session_lifetime_ms).ok().filter(|ms| *ms > 0);
         let lifetime = lifetime_ms.map(|ms| Duration::from_millis(ms).min(WAIT_MAX));

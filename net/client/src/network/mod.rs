@@ -12,6 +12,7 @@ mod local;
 mod lookups;
 mod metadata;
 mod route;
+mod single;
 
 use std::{
     collections::VecDeque,
@@ -23,13 +24,13 @@ use std::{
 use millrace_wire::kafka::messages::{ApiVersionsResponse, Request};
 use uuid::Uuid;
 
-pub(crate) use self::metadata::request_for as metadata_request;
 use self::{
     connection::{Connection, Owner},
     handshake::Admission,
     lookups::Lookups,
     metadata::Metadata,
 };
+pub(crate) use self::{handshake::HandshakeError, metadata::request_for as metadata_request, single::Single};
 pub use self::{
     local::LocalOffer,
     lookups::CoordinatorKind,

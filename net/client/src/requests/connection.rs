@@ -1,33 +1,30 @@
 //! A connection to one broker. Each request goes out in the highest version that both sides know.
+//!
+//! The handshake and the framing are those of `network`, and the socket and TLS those of `driver`. This
+//! file adds the commands' timeouts and the words of their errors.
 
 use std::{
-    io::{self, Read, Write},
+    io,
     marker::PhantomData,
-    net::{TcpStream, ToSocketAddrs},
     os::fd::{AsFd, BorrowedFd},
+    panic::{RefUnwindSafe, UnwindSafe},
     path::Path,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use bytes::Bytes;
-use bytestring::ByteString;
 use millrace_wire::{
     address,
-    kafka::{
-        codec,
-        messages::{
-            ApiVersionsRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest, api_versions::ApiVersion,
-        },
-        versions::{self, ApiKey},
-    },
-};
-use rustix::{
-    event::{self, PollFd, PollFlags, Timespec},
-    io::Errno,
+    kafka::{codec, messages::Request, versions::ApiKey},
 };
 
-use super::{error::ClientError, stream::Stream};
-use crate::security::{Login, Security, Target};
+use super::error::{ClientError, explain};
+use crate::{
+    config::Config,
+    driver::waiting::{self, WaitingLink},
+    error::Error,
+    network::{HandshakeError, Single},
+    security::{Login, Security, Target},
+};
 
 /// Timeout for connecting to an address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,22 +36,16 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 const PROMPT_TIMEOUT: Duration = Duration::from_secs(12);
 /// Timeout for other responses, which wait for members of a group or for other nodes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum size of a response, bytes: enough for the metadata of 200,000 partitions, and for the
-/// largest batch with the default `socket.request.max.bytes`. The first bytes of other protocols
-/// are larger numbers.
-const RESPONSE_BYTES_MAX: usize = 256 << 20;
-/// As the brokers' logs and quotas name this client, unless its file has a `client.id`.
-const CLIENT_ID: &str = "millrace";
 
 /// A connection to one broker.
 pub struct Connection {
-    stream: Stream,
-    address: String,
-    client_id: String,
-    /// What the broker serves.
-    versions: Vec<ApiVersion>,
-    next_id: i32,
+    link: WaitingLink,
+    single: Single,
 }
+
+// The application's token callback runs only in `open`, so no panic leaves a connection half changed.
+impl UnwindSafe for Connection {}
+impl RefUnwindSafe for Connection {}
 
 /// A request whose response is still to be received.
 pub struct Sent<Q> {
@@ -107,79 +98,70 @@ impl Connection {
     /// [`ClientError::Connect`], [`ClientError::Tls`], [`ClientError::Silent`],
     /// [`ClientError::NotKafka`], [`ClientError::Refused`].
     pub fn open(address: &str, security: &Security) -> Result<Self, ClientError> {
-        let stream = dial(address).map_err(|source| ClientError::Connect {
+        let socket = waiting::dial(address, CONNECT_TIMEOUT).map_err(|source| ClientError::Connect {
             address: address.to_owned(),
             source,
         })?;
-        let stream = Stream::new(security, address, stream).map_err(|source| ClientError::Tls {
+        let link = WaitingLink::new(socket, security, address).map_err(|source| ClientError::Tls {
             address: address.to_owned(),
             source,
         })?;
-        let mut connection = Self {
-            stream,
-            address: address.to_owned(),
-            client_id: security.client_id().unwrap_or(CLIENT_ID).to_owned(),
-            versions: vec![ApiVersion {
-                api_key: ApiKey::ApiVersions as i16,
-                ..Default::default()
-            }],
-            next_id: 1,
-        };
-        let greeted = connection.call(0, &ApiVersionsRequest::default());
-        let not_kafka = |reason| ClientError::NotKafka {
-            address: address.to_owned(),
-            reason,
-        };
-        match greeted {
-            Ok(answer) if answer.api_keys.is_empty() => return Err(not_kafka("it names no versions".to_owned())),
-            Ok(answer) => connection.versions = answer.api_keys,
-            Err(ClientError::Io { address, source }) if source.kind() == io::ErrorKind::TimedOut => {
-                return Err(ClientError::Silent { address });
-            }
-            // The broker refuses a client's certificate after the handshake.
-            Err(ClientError::Io { address, source }) if security.has_tls() => {
-                return Err(ClientError::Tls { address, source });
-            }
-            Err(ClientError::Io { source, .. }) => return Err(not_kafka(source.to_string())),
-            Err(ClientError::Response(reason)) => return Err(not_kafka(reason)),
-            Err(other) => return Err(other),
+        let mut config = Config::new(address).security(security.clone());
+        if let Some(id) = security.client_id() {
+            config = config.client_id(id);
         }
+        let single = Single::new(config, address, Instant::now());
+        let mut connection = Self { link, single };
+        connection.greet(security.has_tls())?;
         if let Some(login) = security.login() {
             connection.log_in(login)?;
         }
         Ok(connection)
     }
 
-    fn log_in(&mut self, login: &Login) -> Result<(), ClientError> {
-        let name = ByteString::from_static(login.mechanism());
-        let agreed = self.call(
-            1,
-            &SaslHandshakeRequest {
-                mechanism: name.clone(),
-            },
-        )?;
-        if agreed.error_code != 0 {
-            let enabled = agreed
-                .mechanisms
-                .iter()
-                .map(|m| m.as_str())
-                .collect::<Vec<_>>()
-                .join(", ");
-            let reason = format!("the broker does not let clients log in by {name}; it enables: {enabled}");
-            return Err(ClientError::Refused(reason));
-        }
-        let wrong = |reason: String| ClientError::Refused(format!("the log-in failed: {reason}"));
-        let mut next = Some(login.begin(&login.secret().map_err(wrong)?));
-        while let Some((exchange, message)) = next {
-            next = exchange.answer(&self.send_token(message)?).map_err(wrong)?;
-        }
-        Ok(())
+    fn greet(&mut self, has_tls: bool) -> Result<(), ClientError> {
+        self.single.greet().map_err(|error| self.explained(error))?;
+        let greeted = self.shake_hands(GREETING_TIMEOUT);
+        let address = self.single.address().to_owned();
+        let reason = match greeted {
+            Ok(Ok(())) if self.single.has_versions() => return Ok(()),
+            Ok(Err(HandshakeError::Other(Error::Protocol { reason, .. }))) => reason,
+            Ok(_) => "it names no versions".to_owned(),
+            Err(source) if source.kind() == io::ErrorKind::TimedOut => return Err(ClientError::Silent { address }),
+            // The broker refuses a client's certificate after the handshake of TLS.
+            Err(source) if has_tls => return Err(ClientError::Tls { address, source }),
+            Err(source) => source.to_string(),
+        };
+        Err(ClientError::NotKafka { address, reason })
     }
 
-    fn send_token(&mut self, auth_bytes: Bytes) -> Result<Bytes, ClientError> {
-        let answer = self.call(2, &SaslAuthenticateRequest { auth_bytes })?;
-        ClientError::check(answer.error_code, answer.error_message.as_ref())?;
-        Ok(answer.auth_bytes)
+    fn log_in(&mut self, login: &Login) -> Result<(), ClientError> {
+        let wrong = |reason: String| ClientError::Refused(format!("the log-in failed: {reason}"));
+        let secret = login.secret().map_err(wrong)?;
+        self.single.log_in(&secret).map_err(|error| self.explained(error))?;
+        let outcome = self.shake_hands(RESPONSE_TIMEOUT).map_err(|e| self.lost(e))?;
+        outcome.map_err(|error| match error {
+            HandshakeError::Mechanism(enabled) => ClientError::Refused(format!(
+                "the broker does not let clients log in by {}; it enables: {}",
+                login.mechanism(),
+                enabled.join(", ")
+            )),
+            HandshakeError::Credentials(code, message) => ClientError::Refused(explain(code, message.as_ref())),
+            HandshakeError::Exchange(reason) => wrong(reason),
+            HandshakeError::Other(error) => self.explained(error),
+        })
+    }
+
+    /// Moves the bytes of the handshake until no response is due. The outer error is the socket's.
+    fn shake_hands(&mut self, timeout: Duration) -> io::Result<Result<(), HandshakeError>> {
+        loop {
+            match self.single.advance_handshake() {
+                Ok(false) => {}
+                outcome => return Ok(outcome.map(drop)),
+            }
+            self.link.write(&mut self.single, timeout)?;
+            self.link.read(&mut self.single, timeout)?;
+        }
     }
 
     /// Sends a request and waits for the response.
@@ -196,20 +178,14 @@ impl Connection {
     /// # Errors
     /// [`ClientError::Refused`] if no version fits; [`ClientError::Io`].
     pub fn send<Q: Request>(&mut self, highest: i16, request: &Q) -> Result<Sent<Q>, ClientError> {
-        let cannot = |reason: &str| ClientError::Refused(format!("{}: {reason}", self.address));
-        let ours = versions::find(Q::API as i16).map_or(0, |s| s.min);
-        let served = self.versions.iter().find(|v| v.api_key == Q::API as i16);
-        let version = served.map(|v| (v.min_version.max(ours), v.max_version.min(highest)));
-        let Some((_, version)) = version.filter(|(least, most)| least <= most) else {
-            return Err(cannot(&format!(
-                "the broker does not serve {:?} as this program needs it",
-                Q::API
-            )));
-        };
-        let id = self.next_id;
-        let bytes = codec::encode_request(request, version, id, &self.client_id).map_err(|e| cannot(&e.to_string()))?;
-        self.next_id = id.wrapping_add(1);
-        self.stream.write_all(&bytes).map_err(|e| self.lost(e))?;
+        let version = self.single.version(Q::API, highest).map_err(|e| self.explained(e))?;
+        let id = self.single.send(version, request).map_err(|error| match error {
+            Error::Encode { api, reason } => {
+                self.refused(format!("{api:?} version {version} cannot be encoded: {reason}"))
+            }
+            other => self.explained(other),
+        })?;
+        (self.link.write(&mut self.single, PROMPT_TIMEOUT)).map_err(|e| self.lost(e))?;
         Ok(Sent {
             version,
             id,
@@ -222,19 +198,15 @@ impl Connection {
     /// # Errors
     /// [`ClientError::Io`], [`ClientError::Response`].
     pub fn receive<Q: Request>(&mut self, sent: Sent<Q>) -> Result<Q::Response, ClientError> {
-        let timeout = Some(response_timeout(Q::API));
-        let set = self.stream.socket().set_read_timeout(timeout);
-        set.map_err(|e| self.lost(e))?;
-        let mut len = [0; 4];
-        self.stream.read_exact(&mut len).map_err(|e| self.lost(e))?;
-        let len = u32::from_be_bytes(len) as usize;
-        if len > RESPONSE_BYTES_MAX {
-            return Err(ClientError::Response(format!("it claims to have {len} bytes")));
-        }
-        let mut response = vec![0; len];
-        self.stream.read_exact(&mut response).map_err(|e| self.lost(e))?;
-        let (id, response) = codec::decode_response::<Q>(&response.into(), sent.version)
-            .map_err(|e| ClientError::Response(e.to_string()))?;
+        let too_long = |len| ClientError::Response(format!("it claims to have {len} bytes"));
+        let frame = loop {
+            if let Some(frame) = self.single.next_frame().map_err(too_long)? {
+                break frame;
+            }
+            (self.link.read(&mut self.single, response_timeout(Q::API))).map_err(|e| self.lost(e))?;
+        };
+        let (id, response) =
+            codec::decode_response::<Q>(&frame, sent.version).map_err(|e| ClientError::Response(e.to_string()))?;
         if id == sent.id {
             Ok(response)
         } else {
@@ -250,33 +222,33 @@ impl Connection {
     /// # Errors
     /// [`ClientError::Io`].
     pub fn is_ready(&self, within: Duration) -> Result<bool, ClientError> {
-        let mut socket = [PollFd::new(self.stream.socket(), PollFlags::IN)];
-        let timeout = Timespec::try_from(within).expect("a short time");
-        match event::poll(&mut socket, Some(&timeout)) {
-            Ok(ready) => Ok(ready > 0),
-            Err(Errno::INTR) => Ok(false),
-            Err(error) => Err(self.lost(error.into())),
-        }
+        Ok(self.single.has_received() || self.link.is_readable(within).map_err(|e| self.lost(e))?)
     }
 
     fn lost(&self, source: io::Error) -> ClientError {
-        let source = match source.kind() {
-            // Linux's word for a timeout.
-            io::ErrorKind::WouldBlock => io::Error::new(io::ErrorKind::TimedOut, "no answer in time"),
-            io::ErrorKind::UnexpectedEof => io::Error::new(source.kind(), "it closed the connection"),
-            _ => source,
-        };
-        ClientError::Io {
-            address: self.address.clone(),
-            source,
+        let address = self.single.address().to_owned();
+        ClientError::Io { address, source }
+    }
+
+    fn explained(&self, error: Error) -> ClientError {
+        match error {
+            Error::Protocol { reason, .. } => ClientError::Response(reason),
+            Error::UnsupportedVersion { api } => {
+                self.refused(format!("the broker does not serve {api:?} as this program needs it"))
+            }
+            other => self.refused(other.to_string()),
         }
+    }
+
+    fn refused(&self, reason: String) -> ClientError {
+        ClientError::Refused(format!("{}: {reason}", self.single.address()))
     }
 }
 
 /// The socket, to wait for a response.
 impl AsFd for Connection {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.stream.socket().as_fd()
+        self.link.fd()
     }
 }
 
@@ -292,20 +264,4 @@ fn response_timeout(api: ApiKey) -> Duration {
         | OffsetFetch | Produce => PROMPT_TIMEOUT,
         _ => RESPONSE_TIMEOUT,
     }
-}
-
-fn dial(address: &str) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-    for socket in address.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&socket, CONNECT_TIMEOUT) {
-            Ok(stream) => {
-                stream.set_read_timeout(Some(GREETING_TIMEOUT))?;
-                stream.set_write_timeout(Some(PROMPT_TIMEOUT))?;
-                stream.set_nodelay(true)?;
-                return Ok(stream);
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
 }

@@ -15,7 +15,6 @@ pub mod connection;
 pub mod error;
 pub mod offsets;
 pub mod records;
-mod stream;
 pub mod terminal;
 pub mod transactions;
 pub mod wire;

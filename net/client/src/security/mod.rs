@@ -37,7 +37,7 @@ pub struct Target {
 /// let security = Security::default().with_plain("alice", "secret");
 /// let config = Config::new("localhost:9092").security(security);
 /// ```
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Security {
     #[cfg(feature = "tls")]
     tls: Option<Arc<rustls::ClientConfig>>,
@@ -135,7 +135,7 @@ impl Security {
         token: impl Fn() -> Result<String, E> + Send + Sync + 'static,
     ) -> Self {
         let token = move || token().map_err(|error| error.to_string());
-        self.login = Some(Login::OAuthBearer(Box::new(token)));
+        self.login = Some(Login::OAuthBearer(Arc::new(token)));
         self
     }
 

@@ -1,11 +1,14 @@
 //! The client's side of the SASL mechanisms: PLAIN (RFC 4616), SCRAM (RFC 5802) and OAUTHBEARER
 //! (RFC 7628).
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 #[cfg(feature = "scram")]
 use millrace_scram::{ClientExchange, ScramMechanism};
 
 /// A mechanism with its credentials.
+#[derive(Clone)]
 pub(crate) enum Login {
     Plain {
         user: String,
@@ -17,7 +20,7 @@ pub(crate) enum Login {
         user: String,
         password: String,
     },
-    OAuthBearer(Box<dyn Fn() -> Result<String, String> + Send + Sync>),
+    OAuthBearer(Arc<dyn Fn() -> Result<String, String> + Send + Sync>),
 }
 
 /// What the broker's next message must be.

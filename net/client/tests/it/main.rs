@@ -12,6 +12,7 @@ mod local;
 mod network;
 mod probe;
 mod producer;
+mod requests;
 #[cfg(all(feature = "tls", feature = "scram"))]
 mod security;
 mod subscription;
