@@ -5,11 +5,16 @@ mod allocations;
 mod broker;
 #[cfg(any(feature = "tokio", feature = "glommio"))]
 mod busy_tasks;
+#[cfg(feature = "tls")]
+mod client_certificates;
 mod consumer;
 mod dependencies;
 mod drivers;
 mod local;
+mod local_quotas;
 mod network;
+#[cfg(feature = "glommio")]
+mod on_glommio;
 mod probe;
 mod producer;
 mod requests;
