@@ -9,20 +9,11 @@
 //! | client | `millrace`, the version (1), 1 if it wants a ring or else 0, the ticket |
 //! | broker | the proof, 1 if a ring's file comes with this message or else 0 |
 
-use std::{
-    fs,
-    io::{self, IoSlice, IoSliceMut},
-    mem::MaybeUninit,
-    os::fd::{AsFd, BorrowedFd},
-    path::Path,
-};
+use std::{fs, path::Path};
 
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
-    recvmsg, sendmsg,
-};
-
-use crate::{LocalError, Ring};
+use crate::LocalError;
+#[cfg(target_os = "linux")]
+pub use crate::welcome::{receive_welcome, send_welcome};
 
 /// Shows the broker over which TCP connection a client came. Only the broker can read it.
 pub type Ticket = [u8; 48];
@@ -32,7 +23,6 @@ pub type Proof = [u8; 16];
 const MAGIC: &[u8; 9] = b"millrace\x01";
 /// Length of a [`Hello`].
 pub const HELLO_BYTES: usize = MAGIC.len() + 1 + size_of::<Ticket>();
-const WELCOME_BYTES: usize = size_of::<Proof>() + 1;
 
 /// Identifies the running kernel, in all its containers. None where `/proc` is hidden.
 #[must_use]
@@ -86,53 +76,8 @@ impl Hello {
     }
 }
 
-/// Answers a [`Hello`], with the file of a ring if there is one. A new socket has room for this, and
-/// delivers it in one piece.
-///
-/// # Errors
-/// The socket's.
-pub fn send_welcome(socket: impl AsFd, proof: &Proof, ring: Option<BorrowedFd<'_>>) -> io::Result<()> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    if ring.is_some() {
-        control.push(SendAncillaryMessage::ScmRights(ring.as_slice()));
-    }
-    let has_ring = [u8::from(ring.is_some())];
-    let pieces = [IoSlice::new(proof), IoSlice::new(&has_ring)];
-    match sendmsg(socket, &pieces, &mut control, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)? {
-        WELCOME_BYTES => Ok(()),
-        _ => Err(io::ErrorKind::WriteZero.into()),
-    }
-}
-
-/// Takes the answer to a [`Hello`], and the ring if one came with it.
-///
-/// # Errors
-/// [`WouldBlock`](io::ErrorKind::WouldBlock) until it has come;
-/// [`ConnectionRefused`](io::ErrorKind::ConnectionRefused) if the socket was closed instead;
-/// [`LocalError::WrongProof`] and [`LocalError::UnfitMemory`].
-pub fn receive_welcome(socket: impl AsFd, proof: &Proof) -> io::Result<Option<Ring>> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    let mut bytes = [0; WELCOME_BYTES];
-    let flags = RecvFlags::DONTWAIT | RecvFlags::CMSG_CLOEXEC;
-    let len = recvmsg(socket, &mut [IoSliceMut::new(&mut bytes)], &mut control, flags)?.bytes;
-    let file = control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut files) => files.next(),
-        _ => None,
-    });
-    match bytes[..len].strip_prefix(proof) {
-        Some([0]) => Ok(None),
-        Some([1]) => Ring::attach(file.ok_or(LocalError::UnfitMemory)?).map(Some),
-        _ if len == 0 => Err(io::ErrorKind::ConnectionRefused.into()),
-        _ => Err(LocalError::WrongProof.into()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::{io::Write, os::unix::net::UnixStream};
-
     use super::*;
 
     #[test]
@@ -150,25 +95,6 @@ mod tests {
             assert_eq!(Hello::decode(&wrong), Err(LocalError::NoGreeting));
         }
         assert!((0..HELLO_BYTES).all(|len| Hello::decode(&bytes[..len]).is_err()));
-    }
-
-    #[test]
-    fn only_the_announced_proof_is_a_welcome() {
-        let welcome = |answer: &dyn Fn(&UnixStream)| {
-            let (broker, client) = UnixStream::pair().expect("sockets");
-            answer(&broker);
-            let received = receive_welcome(&client, &[5; 16]);
-            received.map(|ring| ring.is_some()).map_err(|error| error.to_string())
-        };
-        let (_ring, file) = Ring::create().expect("memory");
-        let send = |socket: &UnixStream, proof, ring| send_welcome(socket, &[proof; 16], ring).expect("sent");
-        let write = |mut socket: &UnixStream, bytes: &[u8]| socket.write_all(bytes).expect("sent");
-        let (wrong, unfit) = (LocalError::WrongProof.to_string(), LocalError::UnfitMemory.to_string());
-        assert_eq!(welcome(&|s| send(s, 5, None)), Ok(false));
-        assert_eq!(welcome(&|s| send(s, 5, Some(file.as_fd()))), Ok(true));
-        assert_eq!(welcome(&|s| send(s, 6, Some(file.as_fd()))), Err(wrong.clone()));
-        assert_eq!(welcome(&|s| write(s, &[5; 15])), Err(wrong));
-        assert_eq!(welcome(&|s| write(s, &[&[5; 16][..], &[1]].concat())), Err(unfit));
     }
 
     #[test]

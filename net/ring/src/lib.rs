@@ -2,19 +2,30 @@
 //!
 //! A local connection begins on a Unix socket with a [`greeting`]. Kafka's frames then go over that
 //! socket, or through a [`Ring`] in shared memory. A side that polls instead of sleeping paces itself
-//! with a [`Spinner`].
+//! with a [`Spinner`]. Rings, and the welcome that brings them, exist only on Linux.
 
 // A length or index from the other process must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 
 pub mod greeting;
+#[cfg(target_os = "linux")]
 mod memory;
+#[cfg(target_os = "linux")]
 mod ring;
 mod spinner;
+#[cfg(target_os = "linux")]
+mod welcome;
 
-pub use memory::{MEMORY_BYTES, RING_BYTES};
+#[cfg(target_os = "linux")]
 pub use ring::Ring;
 pub use spinner::Spinner;
+
+/// Bytes that a ring holds in each direction, about as many as a Unix socket. Longer frames pass in
+/// pieces.
+pub const RING_BYTES: usize = 256 << 10;
+const HEADER_BYTES: usize = 4 << 10;
+/// Shared memory of one connection, bytes.
+pub const MEMORY_BYTES: usize = HEADER_BYTES + 2 * RING_BYTES;
 
 /// What the other side of a local connection did wrong. It is the source of an
 /// [`InvalidData`](std::io::ErrorKind::InvalidData) error, after which the connection is useless.

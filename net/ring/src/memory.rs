@@ -12,14 +12,7 @@ use std::{
 
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, fcntl_get_seals, fstat, ftruncate, memfd_create};
 
-use crate::LocalError;
-
-/// Bytes that a ring holds in each direction, about as many as a Unix socket. Longer frames pass in
-/// pieces.
-pub const RING_BYTES: usize = 256 << 10;
-const HEADER_BYTES: usize = 4 << 10;
-/// Shared memory of one connection, bytes.
-pub const MEMORY_BYTES: usize = HEADER_BYTES + 2 * RING_BYTES;
+use crate::{HEADER_BYTES, LocalError, MEMORY_BYTES, RING_BYTES};
 
 /// Keeps a value apart from those that the other side writes. CPUs fetch cache lines in pairs.
 #[repr(C, align(128))]

@@ -18,8 +18,8 @@ use rustix::{
 };
 
 use crate::{
-    LocalError,
-    memory::{Direction, Memory, RING_BYTES},
+    LocalError, RING_BYTES,
+    memory::{Direction, Memory},
 };
 
 /// One end of a connection through shared memory. It never blocks, and makes no system call unless
