@@ -10,13 +10,20 @@ use std::{
 use bytes::BytesMut;
 use rustix::{
     io::Errno,
-    net::{self, AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, SocketFlags, SocketType, sockopt},
+    net::{self, AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, SocketType, sockopt},
 };
 
 use crate::security::Security;
 
 /// Slices in one write.
 pub(super) const SLICES_MAX: usize = 32;
+
+/// A closed connection must not end a program that does not ignore SIGPIPE. macOS has an option of
+/// the socket for that.
+#[cfg(not(target_vendor = "apple"))]
+const NO_SIGPIPE: SendFlags = SendFlags::NOSIGNAL;
+#[cfg(target_vendor = "apple")]
+const NO_SIGPIPE: SendFlags = SendFlags::empty();
 
 /// The error for a host name that resolves to nothing.
 pub(super) fn no_address() -> io::Error {
@@ -64,6 +71,23 @@ pub(super) trait Link: Send {
     fn woken(&mut self) {}
 }
 
+#[cfg(not(millrace_portable))]
+fn new_socket(family: AddressFamily) -> io::Result<OwnedFd> {
+    let flags = net::SocketFlags::NONBLOCK | net::SocketFlags::CLOEXEC;
+    Ok(net::socket_with(family, SocketType::STREAM, flags, None)?)
+}
+
+/// macOS takes no flags in socket(2).
+#[cfg(millrace_portable)]
+fn new_socket(family: AddressFamily) -> io::Result<OwnedFd> {
+    let socket = net::socket(family, SocketType::STREAM, None)?;
+    rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
+    rustix::io::ioctl_fionbio(&socket, true)?;
+    #[cfg(target_vendor = "apple")]
+    sockopt::set_socket_nosigpipe(&socket, true)?;
+    Ok(socket)
+}
+
 /// A stream socket in non-blocking mode.
 pub(crate) struct Socket(OwnedFd);
 
@@ -74,12 +98,7 @@ impl Socket {
             SocketAddr::V4(_) => AddressFamily::INET,
             SocketAddr::V6(_) => AddressFamily::INET6,
         };
-        let socket = net::socket_with(
-            family,
-            SocketType::STREAM,
-            SocketFlags::NONBLOCK | SocketFlags::CLOEXEC,
-            None,
-        )?;
+        let socket = new_socket(family)?;
         sockopt::set_tcp_nodelay(&socket, true)?;
         match net::connect(&socket, &address) {
             Ok(()) | Err(Errno::INPROGRESS) => Ok(Self(socket)),
@@ -89,8 +108,7 @@ impl Socket {
 
     /// Connects to a Unix socket, which succeeds or fails at once.
     pub(super) fn connect_unix(path: &Path) -> io::Result<Self> {
-        let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
-        let socket = net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+        let socket = new_socket(AddressFamily::UNIX)?;
         net::connect(&socket, &net::SocketAddrUnix::new(path)?)?;
         Ok(Self(socket))
     }
@@ -132,10 +150,9 @@ impl Link for Socket {
     }
 
     fn write(&mut self, from: &[IoSlice<'_>]) -> io::Result<usize> {
-        // Without NOSIGNAL, a closed connection would end a program that does not ignore SIGPIPE.
         Ok(match from {
-            [only] => net::send(&self.0, only, SendFlags::NOSIGNAL)?,
-            _ => net::sendmsg(&self.0, from, &mut SendAncillaryBuffer::default(), SendFlags::NOSIGNAL)?,
+            [only] => net::send(&self.0, only, NO_SIGPIPE)?,
+            _ => net::sendmsg(&self.0, from, &mut SendAncillaryBuffer::default(), NO_SIGPIPE)?,
         })
     }
 

@@ -9,11 +9,7 @@ use std::{
     time::Instant,
 };
 
-use bytes::BytesMut;
-use millrace_ring::{
-    Ring, Spinner,
-    greeting::{self, Proof},
-};
+use millrace_ring::{Spinner, greeting::Proof};
 
 use super::link::{Link, Socket};
 use crate::{
@@ -59,8 +55,15 @@ impl Unproven {
         self.socket.fd()
     }
 
+    /// Only Linux has the boot id by which a client asks for a socket.
+    #[cfg(not(target_os = "linux"))]
     pub(super) fn verify(self) -> Verified {
-        match greeting::receive_welcome(self.fd(), &self.proof) {
+        Verified::Failed(self.socket)
+    }
+
+    #[cfg(target_os = "linux")]
+    pub(super) fn verify(self) -> Verified {
+        match millrace_ring::greeting::receive_welcome(self.fd(), &self.proof) {
             Ok(None) => Verified::Proven(Box::new(self.socket), Transport::UnixSocket),
             Ok(Some(ring)) => {
                 let socket = self.socket;
@@ -73,13 +76,15 @@ impl Unproven {
 }
 
 /// A ring, and the socket that wakes either side and tells of the broker's death.
+#[cfg(target_os = "linux")]
 struct RingLink {
-    ring: Ring,
+    ring: millrace_ring::Ring,
     socket: Socket,
 }
 
+#[cfg(target_os = "linux")]
 impl Link for RingLink {
-    fn read(&mut self, into: &mut BytesMut) -> io::Result<usize> {
+    fn read(&mut self, into: &mut bytes::BytesMut) -> io::Result<usize> {
         let read = self.ring.read_uninit(self.socket.fd(), into.spare_capacity_mut())?;
         // SAFETY: the ring has initialized this many bytes at the start of the spare capacity.
         unsafe { into.set_len(into.len() + read) };

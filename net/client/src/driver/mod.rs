@@ -7,16 +7,22 @@
 //!
 //! All sockets and timers of a driver are in one epoll set, so a runtime only has to wait for one
 //! descriptor. `shared.rs` has the rounds, `sockets.rs` the I/O, and `runtime.rs` the keepers.
+//! On other systems than Linux, `portable.rs` takes the place of epoll.
 
 mod errands;
 mod link;
+#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "no local socket is proven"))]
 mod local;
+#[cfg(not(millrace_portable))]
 mod poller;
+#[cfg(millrace_portable)]
+mod portable;
+#[cfg(not(millrace_portable))]
 mod relief;
 mod runtime;
 mod shared;
 mod sockets;
-#[cfg(any(feature = "tokio", feature = "glommio"))]
+#[cfg(all(any(feature = "tokio", feature = "glommio"), not(millrace_portable)))]
 mod standby;
 #[cfg(feature = "tls")]
 mod tls;
@@ -30,6 +36,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+#[cfg(millrace_portable)]
+use self::portable as poller;
 #[cfg(feature = "glommio")]
 pub use self::runtime::Glommio;
 #[cfg(feature = "tokio")]

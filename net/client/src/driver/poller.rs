@@ -9,10 +9,11 @@ use std::{
     time::Duration,
 };
 
+pub(super) use rustix::event::epoll::{Event, EventFlags};
 use rustix::{
     event::{
         EventfdFlags,
-        epoll::{self, CreateFlags, Event, EventData, EventFlags},
+        epoll::{self, CreateFlags, EventData},
         eventfd,
     },
     io::Errno,
@@ -22,6 +23,11 @@ use rustix::{
 /// Room for the events of one call. Further ones are reported by the next.
 pub(super) type Events = [MaybeUninit<Event>; 32];
 pub(super) const NO_EVENTS: Events = [MaybeUninit::uninit(); 32];
+
+pub(super) fn token_and_flags(event: &Event) -> (u64, EventFlags) {
+    let Event { flags, data, .. } = *event;
+    (data.u64(), flags)
+}
 
 /// A level-triggered epoll set. Its own descriptor is readable while it has an event.
 pub(super) struct Poller(OwnedFd);
@@ -65,8 +71,11 @@ impl AsFd for Poller {
 pub(super) struct Timer(OwnedFd);
 
 impl Timer {
-    pub(super) fn new() -> io::Result<Self> {
-        Ok(Self(timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?))
+    /// A timer that is off, and whose events in `poller` have this token.
+    pub(super) fn within(poller: &Poller, token: u64) -> io::Result<Self> {
+        let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?;
+        poller.add(&timer, token, EventFlags::IN)?;
+        Ok(Self(timer))
     }
 
     /// `None` turns it off.
@@ -78,12 +87,6 @@ impl Timer {
             it_value: Timespec::try_from(after.map_or(Duration::ZERO, bounded)).expect("it is bounded"),
         };
         timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &value).expect("the timer and the time are valid");
-    }
-}
-
-impl AsFd for Timer {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
     }
 }
 

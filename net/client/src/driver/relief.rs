@@ -10,9 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::event::epoll::EventFlags;
-
-use super::poller::{NO_EVENTS, Poller, Timer};
+use super::poller::{EventFlags, NO_EVENTS, Poller, Timer};
 
 /// The keeper takes over at most this long after the last call. The timer is set about twice in that
 /// time, which a spinning caller should notice less often than its 99th percentile.
@@ -29,8 +27,8 @@ pub(super) struct Relief {
 
 impl Relief {
     pub(super) fn new(sockets: &Poller, is_spinning: bool) -> io::Result<Self> {
-        let (poller, timer) = (Poller::new()?, Timer::new()?);
-        poller.add(&timer, 0, EventFlags::IN)?;
+        let poller = Poller::new()?;
+        let timer = Timer::within(&poller, 0)?;
         poller.add(sockets, 0, EventFlags::IN)?;
         let grace = if is_spinning { GRACE_SPINNING } else { GRACE };
         Ok(Self { poller, timer, grace })

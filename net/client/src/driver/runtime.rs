@@ -10,6 +10,9 @@ use std::{
 use super::shared::{Kept, Shared};
 use crate::network::Machine;
 
+#[cfg(all(feature = "glommio", millrace_portable))]
+compile_error!("the feature `glommio` of millrace-client needs Linux and its epoll backend");
+
 /// Decides whether a client's methods block or are async, and where its background work runs.
 #[expect(private_bounds, reason = "only this crate implements it")]
 pub trait Runtime: Spawn + Send + Sync + Unpin + 'static {}
@@ -40,21 +43,30 @@ impl Spawn for Blocking {
     const IS_BLOCKING: bool = true;
 
     fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()> {
-        let keeper = move || {
-            let relief = shared.relief.as_ref().expect("a blocking driver has one");
-            while !matches!(shared.keep(), Kept::Finished) {
-                relief.sleep();
-            }
-        };
-        thread::Builder::new()
-            .name("millrace-keeper".into())
-            .spawn(keeper)
-            .map(drop)
+        keep_on_thread(shared, || {})
     }
 }
 
+/// Starts a thread that runs the keeper, and calls `ended` after its last round.
+fn keep_on_thread<M: Machine>(shared: Arc<Shared<M>>, ended: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    let keeper = move || {
+        while !matches!(shared.keep(), Kept::Finished) {
+            #[cfg(not(millrace_portable))]
+            shared.relief.as_ref().expect("a blocking driver has one").sleep();
+            #[cfg(millrace_portable)]
+            shared.poller.events(&mut Vec::new(), true);
+        }
+        ended();
+    };
+    thread::Builder::new()
+        .name("millrace-keeper".into())
+        .spawn(keeper)
+        .map(drop)
+}
+
 /// Methods are async. Each client has one task on the Tokio runtime in which it was created, which
-/// needs `enable_io`. A thread stands in for that task while other tasks keep it from running.
+/// needs `enable_io`. A thread stands in for that task while other tasks keep it from running. On
+/// other systems than Linux, a thread does all of the background work.
 ///
 /// `send` and `recv` take part in Tokio's cooperative scheduling. Once the runtime is gone, they fail
 /// with [`Error::Runtime`](crate::Error::Runtime), and `flush` and `close` still finish what was begun.
@@ -64,12 +76,9 @@ pub struct Tokio;
 
 #[cfg(feature = "tokio")]
 mod on_tokio {
-    use std::{os::fd::AsFd, pin::pin};
+    use std::pin::pin;
 
-    use tokio::io::{Interest, unix::AsyncFd};
-
-    use super::{Arc, AsyncRuntime, Context, Kept, Machine, Poll, Runtime, Shared, Spawn, Tokio, io};
-    use crate::driver::standby::Task;
+    use super::{Arc, AsyncRuntime, Context, Machine, Poll, Runtime, Shared, Spawn, Tokio, io};
 
     impl Runtime for Tokio {}
     impl AsyncRuntime for Tokio {}
@@ -77,7 +86,15 @@ mod on_tokio {
     impl Spawn for Tokio {
         const IS_BLOCKING: bool = false;
 
+        #[cfg(not(millrace_portable))]
         fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()> {
+            use std::os::fd::AsFd;
+
+            use tokio::io::{Interest, unix::AsyncFd};
+
+            use super::Kept;
+            use crate::driver::standby::Task;
+
             let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
             #[allow(
                 deprecated,
@@ -97,6 +114,32 @@ mod on_tokio {
                 }
             });
             Ok(())
+        }
+
+        #[cfg(millrace_portable)]
+        fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()> {
+            use std::sync::{Weak, atomic::Ordering::Relaxed};
+
+            /// A task holds it only to learn when the runtime shuts down.
+            struct Witness<M>(Weak<Shared<M>>);
+
+            impl<M> Drop for Witness<M> {
+                fn drop(&mut self) {
+                    if let Some(shared) = self.0.upgrade() {
+                        shared.is_task_gone.store(true, Relaxed);
+                    }
+                }
+            }
+
+            let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
+            let witness = Witness(Arc::downgrade(&shared));
+            let task = runtime.spawn(async move {
+                let _witness = witness;
+                std::future::pending::<()>().await;
+            });
+            let task = task.abort_handle();
+            let finished = task.clone();
+            super::keep_on_thread(shared, move || finished.abort()).inspect_err(|_| task.abort())
         }
 
         #[inline]

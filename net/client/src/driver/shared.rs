@@ -10,11 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::event::epoll::{Event, EventFlags};
-
+#[cfg(not(millrace_portable))]
+use super::relief::Relief;
 use super::{
-    poller::{Bell, NO_EVENTS, Poller, Timer},
-    relief::Relief,
+    poller::{Bell, Event, EventFlags, NO_EVENTS, Poller, Timer, token_and_flags},
     sockets::Sockets,
 };
 use crate::network::{ConnectionId, Machine};
@@ -38,10 +37,11 @@ pub(super) struct Shared<M> {
     timer: Timer,
     pub(super) bell: Arc<Bell>,
     /// Only the blocking runtime has one.
+    #[cfg(not(millrace_portable))]
     pub(super) relief: Option<Relief>,
     is_abandoned: AtomicBool,
     /// The keeper's task has taken a round since the standby last looked.
-    #[cfg(any(feature = "tokio", feature = "glommio"))]
+    #[cfg(all(any(feature = "tokio", feature = "glommio"), not(millrace_portable)))]
     pub(super) has_task_run: AtomicBool,
     /// The runtime has dropped the keeper's task.
     pub(super) is_task_gone: AtomicBool,
@@ -69,6 +69,7 @@ pub(super) struct State<M> {
     /// Until when callers do the I/O; `None` while the keeper watches the sockets.
     pub(super) relieved_until: Option<Instant>,
     /// A blocking caller sleeps on the sockets. Nobody else reads them or takes their events then.
+    /// With the portable backend the keeper is that sleeper, for good.
     pub(super) has_sleeper: bool,
     pub(super) follower_count: usize,
     pub(super) waiters: Vec<Waiter>,
@@ -79,9 +80,10 @@ pub(super) struct State<M> {
 }
 
 impl<M: Machine> Shared<M> {
+    #[cfg_attr(millrace_portable, expect(unused_variables))]
     pub(super) fn new(machine: M, now: Instant, is_blocking: bool, is_spinning: bool) -> io::Result<Self> {
-        let (poller, timer, bell) = (Arc::new(Poller::new()?), Timer::new()?, Arc::new(Bell::new()?));
-        poller.add(&timer, TIMER, EventFlags::IN)?;
+        let (poller, bell) = (Arc::new(Poller::new()?), Arc::new(Bell::new()?));
+        let timer = Timer::within(&poller, TIMER)?;
         poller.add(&*bell, BELL, EventFlags::IN)?;
         // The keeper takes the first step.
         bell.ring();
@@ -95,7 +97,7 @@ impl<M: Machine> Shared<M> {
             has_event: false,
             has_news: false,
             relieved_until: None,
-            has_sleeper: false,
+            has_sleeper: cfg!(millrace_portable),
             follower_count: 0,
             waiters: Vec::new(),
             last_waiter_key: 0,
@@ -105,12 +107,13 @@ impl<M: Machine> Shared<M> {
         Ok(Self {
             state: Mutex::new(state),
             followers: Condvar::new(),
+            #[cfg(not(millrace_portable))]
             relief: is_blocking.then(|| Relief::new(&poller, is_spinning)).transpose()?,
             poller,
             timer,
             bell,
             is_abandoned: AtomicBool::new(false),
-            #[cfg(any(feature = "tokio", feature = "glommio"))]
+            #[cfg(all(any(feature = "tokio", feature = "glommio"), not(millrace_portable)))]
             has_task_run: AtomicBool::new(false),
             is_task_gone: AtomicBool::new(false),
         })
@@ -185,8 +188,8 @@ impl<M: Machine> Shared<M> {
         let network = state.machine.network();
         network.set_time(now);
         let mut is_told = false;
-        for &Event { flags, data, .. } in events {
-            match data.u64() {
+        for (token, flags) in events.iter().map(token_and_flags) {
+            match token {
                 TIMER => {
                     self.timer.set(None);
                     state.timer_expiry = None;
@@ -238,7 +241,9 @@ impl<M: Machine> Shared<M> {
     }
 
     /// Notes that a blocking caller does the I/O, so that the keeper stays out of its way.
+    #[cfg_attr(millrace_portable, expect(unused_variables))]
     pub(super) fn relieve_keeper(&self, state: &mut State<M>, now: Instant, is_held_up: bool) {
+        #[cfg(not(millrace_portable))]
         if let Some(relief) = &self.relief {
             relief.extend(&self.poller, &mut state.relieved_until, now, is_held_up);
         }
@@ -251,6 +256,7 @@ impl<M: Machine> Shared<M> {
             return Kept::Finished;
         }
         let now = Instant::now();
+        #[cfg(not(millrace_portable))]
         if let Some(relief) = &self.relief
             && !relief.try_end(&self.poller, &mut state.relieved_until, state.has_sleeper, now)
         {

@@ -6,13 +6,11 @@ use std::{
     sync::Arc,
 };
 
-use rustix::event::epoll::EventFlags;
-
 use super::{
     errands::{Errands, Outcome},
     link::{Link, SLICES_MAX, Socket, no_address},
     local::{Unproven, Verified},
-    poller::{Bell, Poller},
+    poller::{Bell, EventFlags, Poller},
 };
 use crate::{
     config::Transport,
@@ -209,8 +207,11 @@ impl Sockets {
             Err(error) => return dial.try_next(&self.poller, Some(error)).map(|()| false),
         }
         let Dial { socket, address, .. } = self.dials.swap_remove(index);
-        let link = (socket.expect("it is connected")).into_link(&network.config().security, &address)?;
-        self.poller.modify(link.fd(), id.0, EventFlags::IN)?;
+        let socket = socket.expect("it is connected");
+        // A failure below closes the socket, which must not be in the set then.
+        self.poller.remove(socket.fd());
+        let link = socket.into_link(&network.config().security, &address)?;
+        self.poller.add(link.fd(), id.0, EventFlags::IN)?;
         let is_blocked = false;
         self.open.push(Open { id, link, is_blocked });
         network.connected(id);

@@ -15,8 +15,12 @@ use rustls::{ClientConfig, ClientConnection, pki_types::ServerName, sign::Single
 
 use super::file::{ClientFile, FileError};
 
-/// The CAs that this host trusts, on Debian, Red Hat and Alpine.
-const CAS_OF_HOST: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+/// The CAs that this host trusts, on Debian, Red Hat, Alpine and macOS. The Keychain of macOS is not read.
+const CAS_OF_HOST: [&str; 3] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/cert.pem",
+];
 
 /// A session with the broker at `HOST:PORT`.
 pub(super) fn session(config: &Arc<ClientConfig>, address: &str) -> io::Result<ClientConnection> {

@@ -1,10 +1,9 @@
 //! The driver on each runtime: who does the I/O, waiting, cancelling and dropping.
 
 use std::{
-    fs,
     io::Read,
     net::{TcpListener, TcpStream},
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::mpsc,
     thread,
     time::{Duration, Instant},
@@ -80,10 +79,11 @@ fn the_keeper_works_when_no_caller_does() {
     }
 }
 
+#[cfg(not(millrace_portable))]
 #[test]
 fn the_keeper_sleeps_while_a_caller_polls() {
-    let wake_ups = |thread: &Path| {
-        let status = fs::read_to_string(thread.join("status")).expect("the keeper runs");
+    let wake_ups = |thread: &std::path::Path| {
+        let status = std::fs::read_to_string(thread.join("status")).expect("the keeper runs");
         let count = status
             .lines()
             .find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
