@@ -1,7 +1,7 @@
 //! The formats of keys and certificates, told by their first bytes: JKS, PKCS#12, DER, PEM.
 
 use jks::{
-    common::{MAGIC, PRIVATE_KEY_TAG, TRUSTED_CERT_TAG, WHITENER_MESSAGE},
+    common::{MAGIC, WHITENER_MESSAGE},
     decoder::Decoder,
 };
 use millrace_wire::text::{self, Secret};
@@ -14,7 +14,10 @@ use pkcs8::{
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
 
-use super::problems::{KEY_PASSWORD, KEYSTORE_PASSWORD, Problem};
+use super::{
+    jks_entries,
+    problems::{KEY_PASSWORD, KEYSTORE_PASSWORD, Problem},
+};
 
 const JCEKS_MAGIC: [u8; 4] = [0xCE; 4];
 /// The SHA-1 at the end of a JKS file.
@@ -136,9 +139,8 @@ impl Contents {
     fn from_jks(bytes: &[u8], password: Password<'_>) -> Result<Self, Problem> {
         let damaged = || Problem::Damaged { what: "JKS file" };
         let split = bytes.split_last_chunk::<JKS_DIGEST_BYTES>();
-        let (mut body, digest) = split.ok_or_else(damaged)?;
-        // Before the entries, because the decoder allocates what their lengths say. As in Java, a
-        // trust store can be read without its password, and is then not checked.
+        let (body, digest) = split.ok_or_else(damaged)?;
+        // As in Java, a trust store can be read without its password, and is then not checked.
         if password.value.is_some() {
             let mut digest = &digest[..];
             let mut check = Decoder::new(&mut digest);
@@ -147,30 +149,14 @@ impl Contents {
             }
             check.verify_digest().map_err(|_| password.refused())?;
         }
-        let mut decoder = Decoder::new(&mut body);
-        let mut number = || decoder.read_u32().map_err(|_| damaged());
-        let (_magic, version, count) = (number()?, number()?, number()?);
         let mut found = Self::default();
-        for _ in 0..count {
-            let tag = decoder.read_u32().map_err(|_| damaged())?;
-            let _alias = decoder.read_string().map_err(|_| damaged())?;
-            let chain = match tag {
-                PRIVATE_KEY_TAG if password.value.is_none() => return Err(password.refused()),
-                PRIVATE_KEY_TAG => {
-                    let entry = decoder.read_private_key_entry(version).map_err(|_| damaged())?;
-                    found.keys.push(StoredKey::Jks(entry.private_key));
-                    entry.certificate_chain
-                }
-                TRUSTED_CERT_TAG => {
-                    let entry = decoder.read_trusted_certificate_entry(version);
-                    vec![entry.map_err(|_| damaged())?.certificate]
-                }
-                _ => return Err(damaged()),
-            };
-            let chain = chain.into_iter().enumerate();
-            found
-                .certificates
-                .extend(chain.map(|(at, c)| (c.content.into(), at == 0)));
+        for entry in jks_entries::read(body).ok_or_else(damaged)? {
+            match entry.key {
+                Some(_) if password.value.is_none() => return Err(password.refused()),
+                key => found.keys.extend(key.map(|key| StoredKey::Jks(key.to_vec()))),
+            }
+            let chain = entry.chain.into_iter().enumerate();
+            (found.certificates).extend(chain.map(|(at, der)| (der.to_vec().into(), at == 0)));
         }
         Ok(found)
     }
@@ -228,6 +214,7 @@ impl Contents {
         match self.keys.first().ok_or(Problem::NoKey)? {
             StoredKey::Plain(key) => Ok(key.clone_key()),
             StoredKey::Traditional => Err(Problem::OldKeyEncryption),
+            StoredKey::Jks(key) if !jks_entries::is_encrypted_key(key) => Err(Problem::Damaged { what: "key" }),
             StoredKey::Jks(key) => {
                 let key = jks::keyprotector::decrypt(key, &password.utf16(), <[u8]>::to_vec);
                 key.map(pkcs8_key).map_err(|_| password.refused())

@@ -8,6 +8,7 @@
 
 mod curves;
 mod formats;
+mod jks_entries;
 mod policy;
 mod problems;
 pub mod settings;

@@ -1,6 +1,9 @@
 //! Key stores and trust stores, from files or from the text of settings.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use millrace_wire::text::{self, Secret};
 use rustls::{
@@ -166,10 +169,11 @@ pub fn identity(
     // As text, since the same name may be encoded in several ways.
     let names = |c: &X509Certificate<'_>| (c.subject().to_string(), c.issuer().to_string());
     let (subjects, issuers): (Vec<_>, Vec<_>) = parsed.iter().map(names).unzip();
+    let mut taken = BTreeSet::from([&*certificates[chain[0]]]);
     let mut next = 0;
     while let Some(&below) = chain.get(next) {
         for (index, subject) in subjects.iter().enumerate() {
-            if *subject == issuers[below] && chain.iter().all(|&at| certificates[at] != certificates[index]) {
+            if *subject == issuers[below] && taken.insert(&certificates[index]) {
                 chain.push(index);
             }
         }
