@@ -17,6 +17,9 @@ use crate::{consumer::position::TopicPartition, network::Network};
 const LEADER_TIME_MIN: Duration = Duration::from_secs(1);
 /// Up to 256 s, which is close to the default of `metadata_max_age`.
 const DOUBLINGS_MAX: u32 = 8;
+/// Time between metadata refreshes while a follower is read. A follower that is cut off from its
+/// leader looks idle, and only the ISR tells of it. Kafka's `replica.lag.time.max.ms` is 30 s, too.
+const ISR_CHECK: Duration = Duration::from_secs(30);
 
 impl Reads {
     /// Takes the follower that a partition's leader has named.
@@ -56,6 +59,10 @@ impl Reads {
                 }
                 Replica::OnlyLeader { until } if has_ended(until) => self.renew(key).replica = Replica::Leader,
                 Replica::Follower { broker, .. } => {
+                    if self.next_isr_check <= self.now {
+                        self.next_isr_check = self.now + ISR_CHECK;
+                        network.refresh_metadata();
+                    }
                     if let Some(reason) = self.trouble(network, key, broker) {
                         // The leader may know better than the metadata, for example of a replica that is
                         // in sync again.

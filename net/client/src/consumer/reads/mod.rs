@@ -82,6 +82,7 @@ pub(super) struct Reads {
     /// The metadata version that the partitions know; `None` if they must look again.
     metadata_version: Option<u64>,
     next_check: Instant,
+    next_isr_check: Instant,
     /// Whether the next poll must look for something that has made no progress.
     has_overdue: bool,
     /// Whether the application has polled or taken a record since this was last cleared.
@@ -123,6 +124,7 @@ impl Reads {
             plan: Plan::default(),
             metadata_version: None,
             next_check: now,
+            next_isr_check: now,
             has_overdue: false,
             was_polled: false,
             has_news: false,

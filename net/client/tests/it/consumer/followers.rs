@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use millrace_client::{
     Consumer,
     consumer::{ConsumerConfig, Reset, Seek},
-    network::{Lane, Machine},
+    network::Lane,
 };
 use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
 
@@ -88,8 +88,7 @@ fn a_follower_that_is_silent_or_out_of_sync_is_left() {
     let script = &mut following();
     script.logs[0].follower = Some(Follower::OutOfSync);
     script.logs[0].write(1);
-    script.consumer.network().refresh_metadata();
-    assert_eq!(script.story(), ["t-0 [2]"]);
+    assert_eq!(script.next(), "t-0 [2]");
 }
 
 #[test]

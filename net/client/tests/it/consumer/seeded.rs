@@ -171,10 +171,6 @@ fn run(seed: u64) {
     }
     // Once the faults end, everything is read and committed.
     script.faults.clear();
-    for log in &mut script.logs {
-        // Only the next metadata would tell of it.
-        log.follower.take_if(|follower| matches!(follower, Follower::OutOfSync));
-    }
     (script.group.share, script.group.is_rebalancing) = (None, true);
     for _ in 0..2000 {
         for partition in std::mem::take(&mut application.paused) {
