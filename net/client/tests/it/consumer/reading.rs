@@ -331,3 +331,11 @@ fn wrong_settings_and_calls_are_named() {
     consumer.assign([(key(1), Seek::Start)]).expect("it may be added later");
     assert_eq!(script.next(), "topic t has no partition 1: it has 1, from 0");
 }
+
+#[test]
+fn a_broker_that_closes_the_first_connection_is_not_taken_for_one_that_requires_a_login() {
+    let mut script = assigned(&[1], Seek::Offset(0), ConsumerConfig::new());
+    script.faults.push((ApiKey::Metadata, Fault::Close));
+    assert_eq!(script.story(), ["t-0 [0]"]);
+    assert_eq!(script.count(ApiKey::SaslHandshake), 1);
+}

@@ -455,6 +455,13 @@ impl<M: Machine> Script<M> {
                 };
                 encode(body, request, response)
             }
+            RequestBody::SaslHandshake(body) => {
+                let response = SaslHandshakeResponse {
+                    error_code: ResponseError::IllegalSaslState.code(),
+                    mechanisms: Vec::new(),
+                };
+                encode(body, request, response)
+            }
             RequestBody::Metadata(body) => encode(body, request, self.metadata(body)),
             RequestBody::FindCoordinator(body) => encode(body, request, find_coordinator(body, request.version)),
             RequestBody::Fetch(body) => {
