@@ -70,6 +70,15 @@ impl Config {
         }
     }
 
+    /// The settings for a short-lived client that works beside this one, which needs no ring and no spinning.
+    pub(crate) fn for_side_task(&self) -> Self {
+        let transport = match self.transport {
+            Transport::Tcp => Transport::Tcp,
+            _ => Transport::UnixSocket,
+        };
+        self.clone().spin(Duration::ZERO).transport(transport)
+    }
+
     /// The name in the brokers' logs and quotas. Default: `millrace`.
     pub fn client_id(mut self, id: impl Into<String>) -> Self {
         self.client_id = id.into();

@@ -221,6 +221,14 @@ impl<In: Readable, Out, R: Runtime> Pipeline<In, Out, R> {
         &self.producer
     }
 
+    /// As [`Consumer::skip_record`]. The next transaction with input of that partition commits the skip.
+    ///
+    /// # Errors
+    /// `NotAssigned`.
+    pub fn skip_record(&mut self, record: &crate::error::RefusedRecord) -> Result<(), Error> {
+        self.consumer.skip_record(record)
+    }
+
     /// Takes in what a poll has returned. False if the input is complete.
     fn gather(&mut self, event: Option<Event<Batch<In>>>) -> bool {
         let batches = &mut self.input.batches;

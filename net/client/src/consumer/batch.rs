@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use millrace_records::kafka_batch::BATCH_HEADER_LEN;
+use millrace_records::{kafka_batch::BATCH_HEADER_LEN, stored::StoredRecord};
 use millrace_wire::kafka::compression::CompressionError;
 
 use super::{
@@ -18,9 +18,9 @@ use super::{
     shared::{Decompressor, Shared},
 };
 use crate::{
-    error::{ConsumeError, Error},
+    error::{ConsumeError, Error, RefusedRecord},
     isolation::Aborted,
-    typed::{AlignedBuffer, Checks, Raw, Readable, Refusal},
+    typed::{AlignedBuffer, Checks, LayoutId, Raw, Readable, Refusal, Refused},
 };
 
 /// Consecutive records of one partition. It owns its bytes and can be sent to another thread.
@@ -34,6 +34,7 @@ pub struct Batch<T = Raw> {
 }
 
 /// What a batch is made of.
+#[derive(Clone)]
 pub(super) struct Contents {
     pub(super) partition: TopicPartition,
     /// Whole record batches whose headers were checked.
@@ -50,6 +51,8 @@ struct Reader {
     contents: Contents,
     /// Everything before this offset was lent or skipped.
     next_offset: i64,
+    /// Nothing is lent once `next_offset` has reached this.
+    cut: i64,
     /// Where the next record batch begins in the bytes.
     next_frame: usize,
     /// The record batch that is being read.
@@ -68,6 +71,7 @@ impl Batch {
     pub(super) fn new(contents: Contents, checks: Checks, shared: Arc<Shared>) -> Self {
         let reader = Reader {
             next_offset: contents.start,
+            cut: i64::MAX,
             contents,
             next_frame: 0,
             frame: None,
@@ -105,7 +109,8 @@ impl<T> Batch<T> {
         self.reader.contents.high_watermark
     }
 
-    /// The same batch, with its remaining values validated and lent as another type.
+    /// The same batch, with its remaining values validated and lent as another type. A record of another
+    /// layout is then only an error: it does not stop the partition.
     #[must_use]
     pub fn typed<U>(self) -> Batch<U> {
         Batch {
@@ -133,7 +138,7 @@ impl<T> Batch<T> {
     /// Whether a record, or an error in place of records, is left. This may decompress.
     #[inline]
     pub fn has_next(&mut self) -> bool {
-        self.reader.unread_count > 0 || self.reader.open_next()
+        self.reader.next_offset < self.reader.cut && (self.reader.unread_count > 0 || self.reader.open_next())
     }
 
     /// Skips the records before `offset`, and returns the offset of the next one. For records that
@@ -168,6 +173,31 @@ impl<T: Readable> Batch<T> {
     #[inline]
     pub fn next_record(&mut self) -> Option<Result<Record<'_, T>, Error>> {
         self.has_next().then(|| self.take(|_| {}))
+    }
+
+    /// Ends the batch before its first record that would be refused for its layout, and returns that
+    /// record's offset. If that is the first record, the result is its error.
+    pub(super) fn cut_before_other_layout(&mut self) -> Option<(i64, Result<(), Error>)> {
+        let reader = &self.reader;
+        let mut ahead = Batch::new(reader.contents.clone(), self.checks, Arc::clone(&reader.shared));
+        let begun_len = reader.frame.filter(|_| reader.unread_count > 0).map_or(0, |it| it.len);
+        (ahead.reader.next_frame, ahead.reader.next_offset) = (reader.next_frame - begun_len, reader.next_offset);
+        let (mut last, start) = (self.end(), reader.next_offset);
+        loop {
+            let before = ahead.next_offset();
+            let Ok(record) = ahead.next_record()? else { continue };
+            if record.value().is_none() || T::is_stated(record.headers()) {
+                last = record.position();
+                continue;
+            }
+            let offset = record.offset();
+            if before == start {
+                return Some((offset, self.next_record()?.map(drop)));
+            }
+            self.reader.cut = before;
+            self.reader.contents.end = Position { offset, ..last };
+            return Some((offset, Ok(())));
+        }
     }
 
     /// Lends the record that [`Self::has_next`] found, and tells `note` the offset after it.
@@ -213,7 +243,8 @@ impl<T: Readable> Batch<T> {
                 leader_epoch: frame.leader_epoch,
                 topic_id: reader.contents.end.topic_id,
             },
-            value: (value.transpose()).map_err(|refusal| refused(partition, offset, refusal))?,
+            high_watermark: reader.contents.high_watermark,
+            value: (value.transpose()).map_err(|refusal| refused(partition, offset, &fields, refusal))?,
             fields,
         })
     }
@@ -331,23 +362,36 @@ fn malformed(partition: &TopicPartition, offsets: Range<i64>, reason: String) ->
 }
 
 #[cold]
-fn refused(partition: &TopicPartition, offset: i64, refusal: Refusal) -> Error {
-    let (topic, partition) = (partition.topic.to_string(), partition.partition);
-    let Refusal { expected, reason, .. } = refusal;
-    Error::Consume(match refusal.is_other_type {
-        true => ConsumeError::WrongType {
+fn refused(partition: &TopicPartition, offset: i64, fields: &StoredRecord<'_>, refusal: Refusal) -> Error {
+    let (topic, partition, expected) = (partition.topic.to_string(), partition.partition, refusal.expected);
+    Error::Consume(match refusal.why {
+        Refused::OtherType(mismatch) => ConsumeError::WrongType {
             topic,
             partition,
             offset,
             expected,
-            reason,
+            reason: mismatch.to_string(),
         },
-        false => ConsumeError::InvalidValue {
+        Refused::Invalid(fault) => ConsumeError::InvalidValue {
             topic,
             partition,
             offset,
             expected,
-            reason,
+            reason: fault.to_string(),
         },
+        Refused::OtherLayout => ConsumeError::OtherLayout(Box::new(RefusedRecord {
+            topic,
+            partition,
+            offset,
+            timestamp: fields.timestamp,
+            key: fields.key.map(Vec::from),
+            value: fields.value.unwrap_or_default().into(),
+            headers: (Headers::of(fields).map(|(name, value)| (name.into(), value.map(Vec::from)))).collect(),
+            expected,
+            reason: match LayoutId::of_record(Headers::of(fields)) {
+                Some(id) => format!("it has the layout {id}"),
+                None => "it states no layout, so its producer's type does not derive Value".to_owned(),
+            },
+        })),
     })
 }

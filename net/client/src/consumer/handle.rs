@@ -1,26 +1,24 @@
 //! The consumer that applications hold.
 
-use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use bytestring::ByteString;
 
 use super::{
     batch::Batch,
     config::ConsumerConfig,
+    descriptions::{Searches, explain},
     event::Event,
     group::{CommitId, GroupMetadata},
+    lender::{Exchanged, Lender, REFUSAL_PAUSE},
     machine::{ConsumerMachine, Stats},
     position::{Offsets, Seek, TopicPartition},
     record::Record,
-    shared::Shared,
 };
 use crate::{
     config::{Config, Transport},
     driver::{AsyncRuntime, Blocking, Driver, Runtime},
-    error::Error,
+    error::{ConsumeError, Error, RefusedRecord},
     network::Route,
     typed::{Raw, Readable},
 };
@@ -48,45 +46,7 @@ pub struct Consumer<T = Raw, R: Runtime = Blocking> {
     config: ConsumerConfig,
     pub(super) request_timeout: Duration,
     lender: Lender<T>,
-}
-
-/// Hands out the records of one batch without the machine's lock.
-struct Lender<T> {
-    batch: Option<Batch<T>>,
-    shared: Arc<Shared>,
-    skips_validation: bool,
-}
-
-/// What an exchange with the machine gave: an event without data, or else a batch that the lender has now.
-type Exchanged = Result<Option<Event<()>>, Error>;
-
-impl<T: Readable> Lender<T> {
-    #[inline]
-    fn has_record(&mut self) -> bool {
-        !self.shared.is_recalled.load(Relaxed) && self.batch.as_mut().is_some_and(Batch::has_next)
-    }
-
-    #[inline]
-    fn take(&mut self) -> Result<Record<'_, T>, Error> {
-        let batch = self.batch.as_mut().expect("has_record has found one");
-        batch.take(|next_offset| self.shared.handed_out.store(next_offset, Relaxed))
-    }
-
-    /// Gives the batch back, and borrows the next one unless another event comes first.
-    fn exchange(&mut self, machine: &mut ConsumerMachine, by_record: bool) -> Option<Exchanged> {
-        let event = machine.exchange(self.batch.take().map(Batch::typed), by_record)?;
-        Some(event.map(|event| match event.into_data() {
-            Ok(batch) => {
-                let batch = self.batch.insert(batch.typed());
-                if self.skips_validation {
-                    // SAFETY: the application has called `Consumer::skip_validation`.
-                    unsafe { batch.skip_validation() };
-                }
-                None
-            }
-            Err(event) => Some(event),
-        }))
-    }
+    searches: Searches,
 }
 
 impl<T: Readable> Consumer<T, Blocking> {
@@ -106,12 +66,9 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
     /// As [`Consumer::new`].
     pub fn with_runtime(config: &Config, consumer: ConsumerConfig, _: R) -> Result<Self, Error> {
         let driver = Driver::start(config, |network| ConsumerMachine::new(network, consumer.clone()))?;
-        let lender = Lender {
-            batch: None,
-            shared: driver.access(|machine| machine.shared()),
-            skips_validation: false,
-        };
+        let lender = Lender::new(driver.access(|machine| machine.shared()));
         Ok(Self {
+            searches: Searches::new(driver.observer()),
             driver,
             config: consumer,
             request_timeout: config.request_timeout,
@@ -162,6 +119,25 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
         self.driver.with(|machine, _| machine.seek(partition, to))
     }
 
+    /// Goes on after a record that was refused for its layout, which then counts as processed. It does
+    /// nothing if the partition no longer stands at that record.
+    ///
+    /// # Errors
+    /// `NotAssigned`.
+    pub fn skip_record(&mut self, record: &RefusedRecord) -> Result<(), Error> {
+        if self.lender.skip(record) {
+            return Ok(());
+        }
+        let partition = TopicPartition::new(&*record.topic, record.partition);
+        self.driver.with(|machine, _| {
+            self.lender.report_refusal(machine);
+            match machine.position(&partition)? == Some(record.offset) {
+                true => machine.seek(&partition, Seek::Offset(record.offset + 1)),
+                false => Ok(()),
+            }
+        })
+    }
+
     /// Seeks all partitions to [`Seek::Committed`], as after an aborted transaction.
     pub fn rewind(&mut self) {
         self.driver.with(|machine, _| machine.rewind());
@@ -196,7 +172,14 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
                 return Ok(None);
             }
         }
-        self.lender.take().map(Some)
+        self.lender.take().map(Some).map_err(|mut error| {
+            if let Error::Consume(ConsumeError::OtherLayout(record)) = &mut error
+                && let Some(search) = self.searches.start(record)
+            {
+                explain(record, &search, &T::descriptions());
+            }
+            error
+        })
     }
 
     /// The partitions that this consumer has, in order.
@@ -270,7 +253,7 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
 
 /// The methods that wait, written once for the blocking consumer and the async ones.
 macro_rules! waiting_methods {
-    ($($async:ident)?; $($await:tt)*) => {
+    ($runtime:ty; $($async:ident)?; $($await:tt)*) => {
         /// Waits for the next record. Other events are skipped, so a revocation is accepted at once: use
         /// automatic commits with it, or else [`poll`](Self::poll).
         ///
@@ -282,7 +265,7 @@ macro_rules! waiting_methods {
             while !self.lender.has_record() {
                 self.exchange(None, true)$($await)*.transpose()?;
             }
-            self.lender.take()
+            self.take(None)$($await)*
         }
 
         /// As [`recv`](Self::recv); `None` if no record comes in time.
@@ -298,7 +281,7 @@ macro_rules! waiting_methods {
                     return Ok(None);
                 }
             }
-            self.lender.take().map(Some)
+            self.take(Some(limit))$($await)*.map(Some)
         }
 
         /// Waits for the next record or other event; `None` if nothing comes in time.
@@ -316,21 +299,57 @@ macro_rules! waiting_methods {
                     Some(None) => {}
                 }
             }
-            self.lender.take().map(|record| Some(Event::Data(record)))
+            self.take(Some(limit))$($await)*.map(|record| Some(Event::Data(record)))
         }
 
         /// As [`poll`](Self::poll), with all fetched records of one partition at once. They count as handed
-        /// out now, and for automatic commits as processed at the next poll.
+        /// out now, and for automatic commits as processed at the next poll. A batch ends before a record of
+        /// another layout, whose error follows.
         ///
         /// # Errors
         /// As [`recv`](Self::recv).
         pub $($async)? fn poll_batch(&mut self, timeout: Duration) -> Result<Option<Event<Batch<T>>>, Error> {
             self.driver.enter()$($await)*?;
-            let exchanged = self.exchange(Some(&mut Limit::new(timeout)), false)$($await)*;
-            Ok(exchanged.transpose()?.and_then(|event| match event {
-                Some(event) => event.into_data().err(),
-                None => self.lender.batch.take().map(Event::Data),
-            }))
+            let mut limit = Limit::new(timeout);
+            let mut batch = match self.exchange(Some(&mut limit), false)$($await)*.transpose()? {
+                None => return Ok(None),
+                Some(Some(event)) => return Ok(event.into_data().err()),
+                Some(None) => self.lender.batch.take().expect("the exchange has left one"),
+            };
+            if T::STOPS_AT_OTHERS && let Some((offset, first)) = batch.cut_before_other_layout() {
+                let pause = if first.is_ok() { Duration::ZERO } else { REFUSAL_PAUSE };
+                self.driver.with(|machine, _| machine.cut_loan_at(offset, pause));
+                if let Err(error) = first {
+                    return Err(Self::explained(&self.driver, &mut self.searches, error, Some(limit))$($await)*);
+                }
+            }
+            Ok(Some(Event::Data(batch)))
+        }
+
+        #[inline]
+        $($async)? fn take(&mut self, limit: Option<Limit>) -> Result<Record<'_, T>, Error> {
+            let error = match self.lender.take() {
+                Ok(record) => return Ok(record),
+                Err(error) => error,
+            };
+            Err(Self::explained(&self.driver, &mut self.searches, error, limit)$($await)*)
+        }
+
+        /// Adds to the error of a refused record how its layout differs, if that is found in time.
+        #[cold]
+        $($async)? fn explained(
+            driver: &Driver<ConsumerMachine, $runtime>,
+            searches: &mut Searches,
+            mut error: Error,
+            mut limit: Option<Limit>,
+        ) -> Error {
+            if let Error::Consume(ConsumeError::OtherLayout(record)) = &mut error
+                && let Some(search) = searches.start(record)
+            {
+                driver.wait(limit.as_mut().and_then(Limit::deadline), |_, _| search.get().map(drop))$($await)*;
+                explain(record, &search, &T::descriptions());
+            }
+            error
         }
 
         $($async)? fn exchange(&mut self, limit: Option<&mut Limit>, by_record: bool) -> Option<Exchanged> {
@@ -387,11 +406,11 @@ macro_rules! waiting_methods {
 }
 
 impl<T: Readable> Consumer<T, Blocking> {
-    waiting_methods!(;);
+    waiting_methods!(Blocking;;);
 }
 
 impl<T: Readable, R: AsyncRuntime> Consumer<T, R> {
-    waiting_methods!(async; .await);
+    waiting_methods!(R; async; .await);
 }
 
 /// A timeout that starts when it is first needed, so that a record at hand costs no look at the clock.

@@ -379,6 +379,10 @@ impl ConsumerMachine {
         }
     }
 
+    pub(super) fn cut_loan_at(&mut self, offset: i64, pause: Duration) {
+        self.reads.cut_loan_at(offset, pause);
+    }
+
     pub(super) fn shared(&self) -> Arc<Shared> {
         Arc::clone(&self.reads.shared)
     }

@@ -8,6 +8,7 @@
 
 mod batch;
 mod config;
+mod descriptions;
 mod event;
 mod fetch;
 mod fetch_session;
@@ -15,6 +16,7 @@ mod frames;
 mod group;
 mod handle;
 mod lag;
+mod lender;
 mod lookups;
 mod machine;
 mod partition_lists;
@@ -29,6 +31,7 @@ mod subscription;
 
 pub use batch::Batch;
 pub use config::{ConsumerConfig, GroupProtocol, Reset};
+pub use descriptions::fetch_description;
 pub use event::{Cause, Event};
 pub use frames::Headers;
 pub(crate) use group::ReadOffsets;
@@ -40,4 +43,8 @@ pub use machine::{ConsumerMachine, Stats};
 pub use position::{Offsets, Position, Seek, TopicPartition};
 pub use record::Record;
 
-pub use crate::{assignors::Assignor, error::ConsumeError, isolation::Isolation};
+pub use crate::{
+    assignors::Assignor,
+    error::{ConsumeError, RefusedRecord},
+    isolation::Isolation,
+};

@@ -13,6 +13,7 @@ mod errands;
 mod link;
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "no local socket is proven"))]
 mod local;
+mod observer;
 #[cfg(not(millrace_portable))]
 mod poller;
 #[cfg(millrace_portable)]
@@ -36,6 +37,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub(crate) use self::observer::Observer;
 #[cfg(millrace_portable)]
 use self::portable as poller;
 #[cfg(feature = "glommio")]
@@ -174,6 +176,10 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
     /// Makes the machine take a step, from any thread and without its lock.
     pub(crate) fn waker(&self) -> Waker {
         Waker::from(Arc::clone(&self.handle.shared.bell))
+    }
+
+    pub(crate) fn observer(&self) -> Observer<M> {
+        Observer(Arc::downgrade(&self.handle.shared))
     }
 
     /// Refuses new work once the async runtime is gone.

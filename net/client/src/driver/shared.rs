@@ -65,7 +65,7 @@ pub(super) struct State<M> {
     /// Something other than a caller's repeated check has happened since waiters were last woken.
     /// Without this condition, two waiters could wake each other forever.
     pub(super) has_event: bool,
-    has_news: bool,
+    pub(super) has_news: bool,
     /// Until when callers do the I/O; `None` while the keeper watches the sockets.
     pub(super) relieved_until: Option<Instant>,
     /// A blocking caller sleeps on the sockets. Nobody else reads them or takes their events then.

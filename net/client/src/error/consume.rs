@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Error;
+use super::{Error, RefusedRecord};
 
 /// An error of a consumer. The consumer stays usable after all of them except [`Self::Fenced`].
 #[derive(Clone, Debug, thiserror::Error)]
@@ -112,6 +112,11 @@ pub enum ConsumeError {
     /// Another consumer has joined with the same instance id. This one gets no more partitions.
     #[error("another member of group {group} has the instance id {instance_id}: give each consumer its own")]
     Fenced { group: String, instance_id: String },
+    /// The record does not have the layout of the consumer's derived type. A `Consumer` reads and commits
+    /// nothing beyond it in its partition, and repeats this error each second until `skip_record` or a
+    /// seek. A `ShareConsumer` releases the record for another member.
+    #[error("{0}")]
+    OtherLayout(Box<RefusedRecord>),
 }
 
 impl ConsumeError {

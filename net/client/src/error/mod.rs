@@ -2,6 +2,7 @@
 
 mod consume;
 mod produce;
+mod refused;
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -10,6 +11,7 @@ use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
 pub use self::{
     consume::ConsumeError,
     produce::{ProduceError, Recovery},
+    refused::RefusedRecord,
 };
 
 /// Why a call failed. [`Error::is_retriable`] says whether the same call may succeed later.

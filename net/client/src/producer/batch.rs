@@ -150,11 +150,13 @@ impl Batch {
         self.plain.truncate(self.plain_len);
         let fingerprint: Option<Fingerprint> = record.value.and(V::FINGERPRINT);
         let fingerprint = (fingerprint.as_ref()).map(|it| (FINGERPRINT_HEADER.as_bytes(), Some(&it.as_bytes()[..])));
+        let layout = record.value.and(V::DESCRIPTION).map(|description| description().id());
+        let layout = layout.map(|id| (millrace_layout::HEADER.as_bytes(), Some(&id.as_bytes()[..])));
         let envelope = Envelope {
             timestamp_delta: timestamp - self.base_timestamp,
             offset_delta: self.count,
             key: record.key,
-            headers: record.all_headers().chain(fingerprint),
+            headers: record.all_headers().chain(layout).chain(fingerprint),
         };
         let write_value = |out: &mut BytesMut| record.value.map_or(Ok(()), |it| it.encode(ValueWriter::new(out)));
         let written = writer::append_in_place(

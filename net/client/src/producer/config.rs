@@ -84,6 +84,7 @@ pub struct ProducerConfig {
     pub(super) call_timeout: Duration,
     pub(super) unknown_topic_timeout: Duration,
     pub(super) create_topics: bool,
+    pub(super) publish_descriptions: bool,
     pub(super) stop_on_failure: bool,
     pub(super) transactional_id: Option<String>,
     pub(super) transaction_timeout: Duration,
@@ -106,6 +107,7 @@ impl Default for ProducerConfig {
             call_timeout: Duration::from_secs(60),
             unknown_topic_timeout: Duration::from_secs(5),
             create_topics: true,
+            publish_descriptions: true,
             stop_on_failure: false,
             transactional_id: None,
             transaction_timeout: Duration::from_secs(60),
@@ -197,6 +199,14 @@ impl ProducerConfig {
     /// that is deleted while the producer runs. Default: on, as in Java's client.
     pub fn create_topics(self, create_topics: bool) -> Self {
         Self { create_topics, ..self }
+    }
+
+    /// Whether the description of each derived [`Value`](trait@crate::Value) that is sent goes to the
+    /// compacted topic `_rkyv_layouts`, which is created if it is missing. Tools need it to show values,
+    /// and consumers to name a field that differs. A failure is only logged. Default: on.
+    pub fn publish_descriptions(mut self, is_on: bool) -> Self {
+        self.publish_descriptions = is_on;
+        self
     }
 
     /// Whether a record that fails also fails all later ones of its partition, so that the partition

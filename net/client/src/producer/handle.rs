@@ -3,12 +3,17 @@
 use std::{
     fmt,
     marker::PhantomData,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use super::{
     config::ProducerConfig,
     delivery::{Delivery, Receipt},
+    descriptions::Descriptions,
     failures::Sender,
     machine::{ProducerMachine, Status},
     record::Record,
@@ -51,6 +56,9 @@ pub struct Producer<T = Raw, R: Runtime = Blocking> {
     driver: Driver<ProducerMachine, R>,
     call_timeout: Duration,
     sender: Sender,
+    descriptions: Option<Arc<Descriptions>>,
+    /// Whether this handle has passed the description of `T` on.
+    is_described: AtomicBool,
     values: PhantomData<fn(&T)>,
 }
 
@@ -70,9 +78,13 @@ impl<T, R: Runtime> Producer<T, R> {
     /// # Errors
     /// A setting is wrong, or needs a feature of this crate.
     pub fn with_runtime(config: &Config, producer: ProducerConfig, _runtime: R) -> Result<Self, Error> {
+        let (call_timeout, publishes) = (producer.call_timeout, producer.publish_descriptions);
+        let driver = Driver::start(config, |network| ProducerMachine::new(network, producer))?;
         Ok(Self {
-            call_timeout: producer.call_timeout,
-            driver: Driver::start(config, |network| ProducerMachine::new(network, producer))?,
+            call_timeout,
+            descriptions: publishes.then(|| Descriptions::new(driver.observer())),
+            is_described: AtomicBool::new(false),
+            driver,
             sender: Sender::default(),
             values: PhantomData,
         })
@@ -84,6 +96,8 @@ impl<T, R: Runtime> Producer<T, R> {
         Producer {
             driver: self.driver.clone(),
             call_timeout: self.call_timeout,
+            descriptions: self.descriptions.clone(),
+            is_described: AtomicBool::new(false),
             sender: Sender::default(),
             values: PhantomData,
         }
@@ -110,6 +124,12 @@ impl<T, R: Runtime> Producer<T, R> {
 
     #[inline]
     fn append<V: Encode<T> + ?Sized>(&self, record: &Record<'_, V>, wall_ms: i64) -> Result<Delivery, Error> {
+        if let (Some(description), Some(descriptions)) = (V::DESCRIPTION, &self.descriptions)
+            && !self.is_described.load(Relaxed)
+        {
+            descriptions.publish(description());
+            self.is_described.store(true, Relaxed);
+        }
         let (result, needs_step) = (self.driver).access(|it| (self.append_to(it, record, wall_ms), it.needs_step()));
         if needs_step {
             self.driver.with(|_, _| ());
@@ -232,6 +252,7 @@ macro_rules! waiting_methods {
         pub $($async)? fn flush_timeout(&self, timeout: Duration) -> Result<(), Error> {
             let deadline = Instant::now().checked_add(timeout);
             let (mark, seen) = self.driver.with(|machine, _| (machine.start_flush(), self.sender.seen()));
+            self.wait_for_descriptions(deadline)$($await)*;
             let flushed = |machine: &mut ProducerMachine, _| {
                 let of_all = machine.poll_flush(mark)?;
                 Some(of_all.and(machine.failures().report_to(&self.sender, seen)))
@@ -248,8 +269,10 @@ macro_rules! waiting_methods {
         /// `flush` or of the last transaction, or [`Error::TimedOut`] if that has not ended.
         pub $($async)? fn close(self, timeout: Duration) -> Result<(), Error> {
             let started = self.driver.with(|machine, _| machine.start_close());
+            let deadline = Instant::now().checked_add(timeout);
+            self.wait_for_descriptions(deadline)$($await)*;
             let is_finished = |machine: &mut ProducerMachine, _| machine.is_finished().then_some(());
-            let finished = self.driver.wait(Instant::now().checked_add(timeout), is_finished)$($await)*;
+            let finished = self.driver.wait(deadline, is_finished)$($await)*;
             self.driver.with(|machine, _| {
                 let timed_out = machine.timed_out("close");
                 let of_all = started.and(machine.finish_close(&timed_out));
@@ -282,6 +305,14 @@ macro_rules! waiting_methods {
         /// [`Error::recovery`] says what to do.
         pub $($async)? fn abort(&self) -> Result<(), Error> {
             self.call("abort", ProducerMachine::poll_abort)$($await)*
+        }
+
+        $($async)? fn wait_for_descriptions(&self, deadline: Option<Instant>) {
+            let pending_until = || self.descriptions.as_ref()?.pending_until();
+            if let Some(until) = pending_until().filter(|until| Instant::now() < *until) {
+                let deadline = deadline.map_or(until, |deadline| deadline.min(until));
+                self.driver.wait(Some(deadline), |_, _| pending_until().is_none().then_some(()))$($await)*;
+            }
         }
 
         $($async)? fn call<U>(

@@ -30,6 +30,8 @@ use crate::{
 
 /// What a record takes beside its key, value and headers: lengths, deltas and a fingerprint, bytes.
 const RECORD_OVERHEAD: usize = 40;
+/// What the header with a derived type's layout adds, bytes.
+const LAYOUT_OVERHEAD: usize = 21;
 /// Records after which a sender takes the responses itself, so that no other thread needs the lock.
 const RECORDS_PER_STEP: u32 = 128;
 
@@ -162,7 +164,7 @@ impl ProducerMachine {
 
         let mut value_len = known_len.unwrap_or(topic.value_len);
         let (expected, max) = (
-            RECORD_OVERHEAD + envelope_bytes + value_len,
+            RECORD_OVERHEAD + V::DESCRIPTION.map_or(0, |_| LAYOUT_OVERHEAD) + envelope_bytes + value_len,
             self.config.record_bytes_max,
         );
         let full_at = partition.batch_bytes;

@@ -8,10 +8,12 @@
 //! reads the responses. `ledger` counts memory, reuses buffers and settles each [`Delivery`], and
 //! `failures` decides what a flush reports.
 //! `idempotence` and `transaction` talk to the brokers that hand out producer ids.
+//! `descriptions` publishes the layouts of derived types.
 
 mod batch;
 mod config;
 mod delivery;
+mod descriptions;
 mod failures;
 mod handle;
 mod idempotence;

@@ -2,44 +2,69 @@
 //!
 //! Each value is one archive, which other clients see as plain bytes. Validation proves that bytes
 //! are safe to read as a type, not that they were written as one. So each record also has a header
-//! with the type's [`Fingerprint`].
+//! with the type's [`Fingerprint`], and that of a derived [`Value`](trait@Value) one with its [`LayoutId`].
 
 mod read;
+mod versions;
 mod write;
 
+/// Implements [`Value`](trait@Value)(trait@Value) with the hash of the type's whole archived layout.
+///
+/// | attribute | on | meaning |
+/// |---|---|---|
+/// | `#[value(name = "…")]` | the type | its name across programs. Default: its name in Rust |
+/// | `#[value(version = 2)]` | the type | shown in errors and tools. Default: 1 |
+/// | `#[value(opaque = "…")]` | a field | stands for the layout of a type that has no derive. Change it when that type changes |
+///
+/// The types of fields need the derive, too. A generic type can only be the type of a field. The
+/// hash covers the name, the version, rkyv's format, and the names, order and archived types of all
+/// fields and variants at any depth. It does not cover the names of nested types.
+pub use millrace_derive::Value;
+#[doc(hidden)]
+pub use millrace_layout as layout;
+pub use millrace_layout::{Description, LayoutId};
 pub use read::Readable;
-pub(crate) use read::{AlignedBuffer, Checks, Refusal};
+pub(crate) use read::{AlignedBuffer, Checks, Refusal, Refused};
 use rkyv::primitive::{ArchivedU16, ArchivedU32, FixedUsize};
 use thiserror::Error;
-pub use write::{Encode, ValueSerializer, ValueWriter};
+pub use versions::{Version, Versions};
+pub use write::{Encode, Tombstone, ValueSerializer, ValueWriter};
 
-/// A type whose archives are the values of records.
+/// A type whose archives are the values of records. Derive it:
 ///
 /// ```
-/// #[derive(rkyv::Archive, rkyv::Serialize)]
+/// #[derive(rkyv::Archive, rkyv::Serialize, millrace_client::Value)]
+/// #[value(name = "market.Tick", version = 1)]
 /// struct Tick {
 ///     symbol: String,
 ///     price: f64,
 /// }
-///
-/// impl millrace_client::Value for Tick {
-///     const NAME: &str = "market.Tick";
-///     const VERSION: u32 = 1;
-/// }
 /// ```
+///
+/// A consumer of a derived type stops at a record of another layout or without one, with
+/// [`ConsumeError::OtherLayout`](crate::error::ConsumeError::OtherLayout).
+///
+/// An implementation by hand is checked only by its name, version and size, and also reads records
+/// that have no fingerprint. It can take another layout for its own, and give wrong numbers.
 pub trait Value: rkyv::Archive {
     /// Identifies the type across programs. It need not be the type's name in Rust.
     const NAME: &'static str;
     /// Raise it with each change of the fields: an archive can only be read with its own layout.
     const VERSION: u32;
+    #[doc(hidden)]
+    const LAYOUT: Described = None;
 }
 
-/// Stands in place of a [`Value`] where values are plain bytes.
+/// The function that returns a derived type's description, which is built at its first call.
+#[doc(hidden)]
+pub type Described = Option<fn() -> &'static Description>;
+
+/// Stands in place of a [`Value`](trait@Value) where values are plain bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Raw;
 
 /// Name of the header that holds a [`Fingerprint`]. It is the last one of a typed record.
-pub const FINGERPRINT_HEADER: &str = "rkyv";
+pub const FINGERPRINT_HEADER: &str = millrace_layout::FINGERPRINT_HEADER;
 
 /// Bits of the format byte. The lowest four hold the width of relative pointers, in bytes.
 const UNALIGNED: u8 = 0x10;

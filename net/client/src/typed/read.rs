@@ -2,6 +2,7 @@
 
 use std::{error::Error, fmt, num::NonZeroUsize};
 
+use millrace_layout::{Description, LayoutId};
 use rkyv::{
     Archived,
     api::high::HighValidator,
@@ -11,23 +12,45 @@ use rkyv::{
     validation::{Validator, archive::ArchiveValidator, shared::SharedValidator},
 };
 
-use super::{FINGERPRINT_HEADER, Fingerprint, Raw, Value};
+use super::{FINGERPRINT_HEADER, Fingerprint, Mismatch, Raw, Value};
 
 /// Holds a value that lies at an unfit address. A cache line is the largest alignment in common use.
 pub(crate) type AlignedBuffer = AlignedVec<64>;
 /// The largest alignment of rkyv's own types, bytes.
 const RKYV_ALIGNMENT: usize = 16;
 
-/// What a consumer can lend: bytes for [`Raw`], and the archived form of each [`Value`].
+/// The names and values of a record's headers.
+pub trait RecordHeaders<'a>: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone {}
+
+impl<'a, I: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone> RecordHeaders<'a> for I {}
+
+/// What a consumer can lend: bytes for [`Raw`], the archived form of each [`Value`](trait@Value), and
+/// several [`Versions`](super::Versions).
 pub trait Readable: 'static {
     /// What a record's value is lent as.
     type View: ?Sized;
+
+    /// Whether a partition stops at a value for which [`Self::is_stated`] is false.
+    #[doc(hidden)]
+    const STOPS_AT_OTHERS: bool = false;
+
+    /// Whether a record's headers name this type.
+    #[doc(hidden)]
+    fn is_stated<'a>(_: impl RecordHeaders<'a>) -> bool {
+        false
+    }
+
+    /// Those of the derived types that it reads.
+    #[doc(hidden)]
+    fn descriptions() -> Vec<&'static Description> {
+        Vec::new()
+    }
 
     /// Checks a value, and lends it from `bytes` or else from the aligned copy that `copy` makes.
     #[doc(hidden)]
     fn lend<'a>(
         bytes: &'a [u8],
-        headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+        headers: impl RecordHeaders<'a>,
         checks: Checks,
         copy: impl FnOnce(&[u8]) -> &'a AlignedBuffer,
     ) -> Result<&'a Self::View, Refusal>;
@@ -65,10 +88,24 @@ impl Checks {
 /// Why a value is not lent.
 #[derive(Debug)]
 pub struct Refusal {
-    /// Whether its fingerprint names another type, as opposed to its bytes being invalid.
-    pub(crate) is_other_type: bool,
     pub(crate) expected: &'static str,
-    pub(crate) reason: String,
+    pub(crate) why: Refused,
+}
+
+#[derive(Debug)]
+pub(crate) enum Refused {
+    /// The fingerprint is not that of a type which is implemented by hand.
+    OtherType(Mismatch),
+    /// The record does not state the layout of a derived type, or of any type in a tuple.
+    OtherLayout,
+    Invalid(Fault),
+}
+
+impl Refusal {
+    pub(super) fn other_layout(expected: &'static str) -> Self {
+        let why = Refused::OtherLayout;
+        Self { expected, why }
+    }
 }
 
 /// Why validation failed, with the innermost context. rancor's own errors do not show their context, and
@@ -104,7 +141,7 @@ impl Readable for Raw {
     #[inline]
     fn lend<'a>(
         bytes: &'a [u8],
-        _: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+        _: impl RecordHeaders<'a>,
         _: Checks,
         _: impl FnOnce(&[u8]) -> &'a AlignedBuffer,
     ) -> Result<&'a [u8], Refusal> {
@@ -119,29 +156,44 @@ where
 {
     type View = Archived<T>;
 
+    const STOPS_AT_OTHERS: bool = T::LAYOUT.is_some();
+
+    #[inline]
+    fn is_stated<'a>(headers: impl RecordHeaders<'a>) -> bool {
+        match (LayoutId::of_record(headers.clone()), T::LAYOUT) {
+            (Some(stated), Some(own)) => stated == *own().id(),
+            (None, None) => stated_fingerprint(headers) == Some(const { Fingerprint::of::<T>() }.as_bytes()),
+            _ => false,
+        }
+    }
+
+    fn descriptions() -> Vec<&'static Description> {
+        T::LAYOUT.iter().map(|own| own()).collect()
+    }
+
     #[inline]
     fn lend<'a>(
         bytes: &'a [u8],
-        headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+        headers: impl RecordHeaders<'a>,
         checks: Checks,
         copy: impl FnOnce(&[u8]) -> &'a AlignedBuffer,
     ) -> Result<&'a Archived<T>, Refusal> {
-        let refusal = |is_other_type, reason: &dyn ToString| Refusal {
-            is_other_type,
-            expected: T::NAME,
-            reason: reason.to_string(),
+        let refusal = |why| Refusal { expected: T::NAME, why };
+        let is_stated = match Self::STOPS_AT_OTHERS {
+            true if Self::is_stated(headers.clone()) => true,
+            true => return Err(refusal(Refused::OtherLayout)),
+            false => {
+                let checked = stated_fingerprint(headers).map(|stated| const { Fingerprint::of::<T>() }.check(stated));
+                checked
+                    .transpose()
+                    .map_err(|it| refusal(Refused::OtherType(it)))?
+                    .is_some()
+            }
         };
-        let stated = headers
-            .filter(|(name, _)| *name == FINGERPRINT_HEADER.as_bytes())
-            .last();
-        if let Some((_, stated)) = stated {
-            let fingerprint = const { Fingerprint::of::<T>() };
-            (fingerprint.check(stated.unwrap_or_default())).map_err(|mismatch| refusal(true, &mismatch))?;
-        }
         let alignment = align_of::<Archived<T>>();
         let is_aligned_to = |alignment| bytes.as_ptr().addr().is_multiple_of(alignment);
         // Without a fingerprint nothing says that the value is a `T`, so it is always validated.
-        if !checks.validates && stated.is_some() {
+        if !checks.validates && is_stated {
             let fits = alignment == 1 || is_aligned_to(alignment.max(RKYV_ALIGNMENT));
             let bytes = if fits { bytes } else { copy(bytes).as_slice() };
             // SAFETY: the caller of `skip_validation` vouches that the value is an archive of `T`, and
@@ -155,8 +207,14 @@ where
         {
             return Ok(value);
         }
-        validate::<T, Fault>(copy(bytes), checks).map_err(|fault| refusal(false, &fault))
+        validate::<T, Fault>(copy(bytes), checks).map_err(|fault| refusal(Refused::Invalid(fault)))
     }
+}
+
+#[inline]
+fn stated_fingerprint<'a>(headers: impl RecordHeaders<'a>) -> Option<&'a [u8]> {
+    let stated = headers.filter(|(name, _)| *name == FINGERPRINT_HEADER.as_bytes());
+    stated.last().map(|(_, value)| value.unwrap_or_default())
 }
 
 #[inline]

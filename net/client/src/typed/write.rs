@@ -8,12 +8,14 @@ use rkyv::{
     ser::{Positional, Writer, allocator::ArenaHandle},
 };
 
-use super::{Fingerprint, Raw, Value};
+use super::{Described, Fingerprint, Raw, Value};
 
 /// What a `Producer<T>` can send: bytes or text for [`Raw`], and otherwise `T` itself.
 pub trait Encode<T> {
     /// The value of the fingerprint header, if records have one.
     const FINGERPRINT: Option<Fingerprint>;
+    #[doc(hidden)]
+    const DESCRIPTION: Described = None;
 
     /// The encoded length, if it is known without encoding.
     fn encoded_len(&self) -> Option<usize>;
@@ -41,6 +43,7 @@ impl<V: AsRef<[u8]> + ?Sized> Encode<Raw> for V {
 
 impl<T: Value + for<'w, 'a> Serialize<ValueSerializer<'w, 'a>>> Encode<T> for T {
     const FINGERPRINT: Option<Fingerprint> = Some(Fingerprint::of::<T>());
+    const DESCRIPTION: Described = T::LAYOUT;
 
     #[inline]
     fn encoded_len(&self) -> Option<usize> {
@@ -51,6 +54,24 @@ impl<T: Value + for<'w, 'a> Serialize<ValueSerializer<'w, 'a>>> Encode<T> for T 
     fn encode(&self, out: ValueWriter<'_>) -> Result<(), BoxedError> {
         // Its scratch space is an arena that the thread keeps.
         to_bytes_in(self, out).map(drop)
+    }
+}
+
+/// The type of a value that is always absent, which every producer can send. See
+/// [`Record::tombstone`](crate::producer::Record::tombstone).
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Tombstone {}
+
+impl<T> Encode<T> for Tombstone {
+    const FINGERPRINT: Option<Fingerprint> = None;
+
+    fn encoded_len(&self) -> Option<usize> {
+        match *self {}
+    }
+
+    fn encode(&self, _: ValueWriter<'_>) -> Result<(), BoxedError> {
+        match *self {}
     }
 }
 

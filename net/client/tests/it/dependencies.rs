@@ -22,8 +22,11 @@ fn the_default_build_has_no_broker_no_c_and_no_rkyv_format() {
     assert!(tree.contains("millrace-wire"), "{tree}");
     for line in tree.lines() {
         let name = line.split(' ').next().unwrap_or_default();
-        let shared = ["millrace-client", "millrace-records", "millrace-ring", "millrace-wire"];
-        assert!(!name.starts_with("millrace") || shared.contains(&name), "{line}");
+        let shared = ["-client", "-derive", "-layout", "-records", "-ring", "-wire"];
+        assert!(
+            name.strip_prefix("millrace").is_none_or(|it| shared.contains(&it)),
+            "{line}"
+        );
         assert!(
             !["cc", "cmake", "bindgen", "pkg-config", "tokio"].contains(&name),
             "{line}"

@@ -9,6 +9,7 @@ mod busy_tasks;
 mod client_certificates;
 mod consumer;
 mod dependencies;
+mod descriptions;
 mod drivers;
 mod local;
 mod local_quotas;

@@ -1,6 +1,6 @@
 //! Hands out the queue, and keeps track of how far the application has come.
 
-use std::{collections::VecDeque, sync::atomic::Ordering::Relaxed};
+use std::{collections::VecDeque, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use super::{Ownership, Reads, partition::Cursor};
 use crate::{
@@ -227,6 +227,21 @@ impl Reads {
             loan.is_cut = true;
             self.shared.is_recalled.store(true, Relaxed);
         }
+    }
+
+    /// Ends the borrowed batch before `offset`, which is fetched again after `pause`. There is none to
+    /// end after a seek.
+    pub(crate) fn cut_loan_at(&mut self, offset: i64, pause: Duration) {
+        self.cut_loan(|_| true);
+        let Some(key) = self.loan.as_ref().map(|loan| loan.partition.clone()) else {
+            return;
+        };
+        self.queue.remove_partition(&key, |_| true);
+        let retry_at = (!pause.is_zero()).then(|| self.now + pause);
+        let partition = self.renew(&key);
+        (partition.cursor, partition.position) = (Cursor::At(offset), Some(offset));
+        (partition.retry_at, partition.has_queued_error) = (retry_at, false);
+        partition.epochs.truncate(offset);
     }
 
     /// Recalls the borrowed batch, because its offsets no longer say anything about the position.

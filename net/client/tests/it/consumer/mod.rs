@@ -5,6 +5,7 @@ mod followers;
 mod groups;
 mod incremental;
 mod incremental_brokers;
+mod layouts;
 mod patterns;
 mod progress;
 mod reading;
