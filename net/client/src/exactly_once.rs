@@ -409,3 +409,10 @@ fn passes(error: &Error) -> bool {
     let has_lost_state = matches!(cause.code(), Some(E::OutOfOrderSequenceNumber | E::UnknownProducerId));
     cause.is_retriable() || is_rebalance || is_over || has_lost_state
 }
+
+impl<In, Out, R: Runtime> std::fmt::Debug for Pipeline<In, Out, R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut fields = f.debug_struct("Pipeline");
+        fields.field("consumer", &self.consumer).finish_non_exhaustive()
+    }
+}

@@ -34,6 +34,7 @@ pub mod driver;
 pub mod error;
 pub mod exactly_once;
 pub mod isolation;
+mod metrics;
 pub mod network;
 pub mod partitioner;
 pub mod producer;
@@ -52,7 +53,8 @@ pub use driver::Glommio;
 #[cfg(feature = "tokio")]
 pub use driver::Tokio;
 pub use driver::{AsyncRuntime, Blocking, Runtime};
-pub use error::Error;
+pub use error::{Error, Handling};
+pub use metrics::Metrics;
 pub use millrace_wire::kafka::errors::ResponseError;
 pub use producer::{Delivery, ProduceError, Producer, ProducerConfig};
 pub use security::Security;

@@ -1,6 +1,9 @@
 //! The consumer that applications hold.
 
-use std::time::{Duration, Instant};
+use std::{
+    fmt,
+    time::{Duration, Instant},
+};
 
 use bytestring::ByteString;
 
@@ -10,7 +13,7 @@ use super::{
     descriptions::{Searches, explain},
     event::Event,
     group::{CommitId, GroupMetadata},
-    lender::{Exchanged, Lender, REFUSAL_PAUSE},
+    lender::{Exchanged, Lender, REFUSAL_PAUSE, Unit},
     machine::{ConsumerMachine, Stats},
     position::{Offsets, Seek, TopicPartition},
     record::Record,
@@ -19,6 +22,7 @@ use crate::{
     config::{Config, Transport},
     driver::{AsyncRuntime, Blocking, Driver, Runtime},
     error::{ConsumeError, Error, RefusedRecord},
+    metrics::Metrics,
     network::Route,
     typed::{Raw, Readable},
 };
@@ -38,6 +42,10 @@ use crate::{
 /// # Ok::<(), millrace_client::Error>(())
 /// ```
 ///
+/// This is the usual way to consume, and is at least once: a record counts as processed when the next
+/// one is asked for. For commits by hand, use `poll`, which also tells of rebalances. An async consumer
+/// is also a `Stream` of [owned records](super::OwnedRecord).
+///
 /// With a runtime the methods that wait are async, and dropping their futures loses no record or event.
 /// Heartbeats, commits and prefetching go on between calls. An error leaves the consumer usable. A drop
 /// does not block: the member leaves its group in the background.
@@ -45,8 +53,8 @@ pub struct Consumer<T = Raw, R: Runtime = Blocking> {
     pub(super) driver: Driver<ConsumerMachine, R>,
     config: ConsumerConfig,
     pub(super) request_timeout: Duration,
-    lender: Lender<T>,
-    searches: Searches,
+    pub(super) lender: Lender<T>,
+    pub(super) searches: Searches,
 }
 
 impl<T: Readable> Consumer<T, Blocking> {
@@ -60,7 +68,8 @@ impl<T: Readable> Consumer<T, Blocking> {
 }
 
 impl<T: Readable, R: Runtime> Consumer<T, R> {
-    /// A consumer for a runtime, inside which this must be called.
+    /// A consumer for a runtime, inside which this must be called. To name `T`, write
+    /// `Consumer::<T, _>::with_runtime`.
     ///
     /// # Errors
     /// As [`Consumer::new`].
@@ -167,7 +176,9 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
     pub fn try_recv(&mut self) -> Result<Option<Record<'_, T>>, Error> {
         self.driver.check_runtime()?;
         while !self.lender.has_record() {
-            let exchanged = self.driver.try_now(|machine, _| self.lender.exchange(machine, true));
+            let exchanged = self
+                .driver
+                .try_now(|machine, _| self.lender.exchange(machine, Unit::Record));
             if exchanged.transpose()?.is_none() {
                 return Ok(None);
             }
@@ -228,6 +239,12 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
         self.driver.access(|machine| machine.stats())
     }
 
+    /// A handle that reads the counters by name, and the lag by the last responses, from any thread.
+    #[must_use]
+    pub fn metrics(&self) -> Metrics {
+        Metrics::new(self.driver.observer(), ConsumerMachine::metrics)
+    }
+
     /// The transport of each connection that is ready.
     #[must_use]
     pub fn transports(&self) -> Vec<(Route, Transport)> {
@@ -258,12 +275,13 @@ macro_rules! waiting_methods {
         /// automatic commits with it, or else [`poll`](Self::poll).
         ///
         /// # Errors
-        /// A [`ConsumeError`](super::ConsumeError), or why a broker refuses. The next call goes on.
+        /// A [`ConsumeError`], such as `MembershipLost` or `PollIntervalExceeded` in place of
+        /// [`Event::Lost`], or why a broker refuses. [`Error::handling`] says whether to call again.
         #[inline]
         pub $($async)? fn recv(&mut self) -> Result<Record<'_, T>, Error> {
             self.driver.enter()$($await)*?;
             while !self.lender.has_record() {
-                self.exchange(None, true)$($await)*.transpose()?;
+                self.exchange(None, Unit::Record)$($await)*.transpose()?;
             }
             self.take(None)$($await)*
         }
@@ -277,7 +295,7 @@ macro_rules! waiting_methods {
             self.driver.enter()$($await)*?;
             let mut limit = Limit::new(timeout);
             while !self.lender.has_record() {
-                if self.exchange(Some(&mut limit), true)$($await)*.transpose()?.is_none() {
+                if self.exchange(Some(&mut limit), Unit::Record)$($await)*.transpose()?.is_none() {
                     return Ok(None);
                 }
             }
@@ -293,7 +311,7 @@ macro_rules! waiting_methods {
             self.driver.enter()$($await)*?;
             let mut limit = Limit::new(timeout);
             while !self.lender.has_record() {
-                match self.exchange(Some(&mut limit), true)$($await)*.transpose()? {
+                match self.exchange(Some(&mut limit), Unit::RecordOrEvent)$($await)*.transpose()? {
                     None => return Ok(None),
                     Some(Some(event)) => return Ok(event.into_data().err()),
                     Some(None) => {}
@@ -311,7 +329,7 @@ macro_rules! waiting_methods {
         pub $($async)? fn poll_batch(&mut self, timeout: Duration) -> Result<Option<Event<Batch<T>>>, Error> {
             self.driver.enter()$($await)*?;
             let mut limit = Limit::new(timeout);
-            let mut batch = match self.exchange(Some(&mut limit), false)$($await)*.transpose()? {
+            let mut batch = match self.exchange(Some(&mut limit), Unit::BatchOrEvent)$($await)*.transpose()? {
                 None => return Ok(None),
                 Some(Some(event)) => return Ok(event.into_data().err()),
                 Some(None) => self.lender.batch.take().expect("the exchange has left one"),
@@ -352,8 +370,8 @@ macro_rules! waiting_methods {
             error
         }
 
-        $($async)? fn exchange(&mut self, limit: Option<&mut Limit>, by_record: bool) -> Option<Exchanged> {
-            let exchange = |machine: &mut ConsumerMachine, _| self.lender.exchange(machine, by_record);
+        $($async)? fn exchange(&mut self, limit: Option<&mut Limit>, unit: Unit) -> Option<Exchanged> {
+            let exchange = |machine: &mut ConsumerMachine, _| self.lender.exchange(machine, unit);
             match limit {
                 Some(limit) if limit.timeout.is_zero() => self.driver.try_now(exchange),
                 _ => self.driver.wait(limit.and_then(Limit::deadline), exchange)$($await)*,
@@ -391,7 +409,8 @@ macro_rules! waiting_methods {
             result.unwrap_or(Err(Error::Closed))
         }
 
-        /// Finishes the pending commits, makes the last automatic one, and leaves the group.
+        /// Finishes the pending commits, makes the last automatic one, and leaves the group. That commit
+        /// covers the record in hand, so if its work has failed or was cancelled, drop the consumer instead.
         ///
         /// # Errors
         /// Why the automatic commit failed, or [`Error::TimedOut`]. What is left then goes on in the
@@ -411,6 +430,13 @@ impl<T: Readable> Consumer<T, Blocking> {
 
 impl<T: Readable, R: AsyncRuntime> Consumer<T, R> {
     waiting_methods!(R; async; .await);
+}
+
+impl<T, R: Runtime> fmt::Debug for Consumer<T, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let group = &self.config.group;
+        f.debug_struct("Consumer").field("group", group).finish_non_exhaustive()
+    }
 }
 
 /// A timeout that starts when it is first needed, so that a record at hand costs no look at the clock.

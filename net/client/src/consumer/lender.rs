@@ -22,6 +22,15 @@ pub(super) struct Lender<T> {
     refused: Option<i64>,
 }
 
+/// What a call returns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unit {
+    /// Only records. A loss of partitions is an error, and other events are passed over.
+    Record,
+    RecordOrEvent,
+    BatchOrEvent,
+}
+
 /// What an exchange with the machine gave: an event without data, or else a batch that the lender has now.
 pub(super) type Exchanged = Result<Option<Event<()>>, Error>;
 
@@ -75,19 +84,20 @@ impl<T: Readable> Lender<T> {
     }
 
     /// Gives the batch back, and borrows the next one unless another event comes first.
-    pub(super) fn exchange(&mut self, machine: &mut ConsumerMachine, by_record: bool) -> Option<Exchanged> {
+    pub(super) fn exchange(&mut self, machine: &mut ConsumerMachine, unit: Unit) -> Option<Exchanged> {
         self.report_refusal(machine);
-        let event = machine.exchange(self.batch.take().map(Batch::typed), by_record)?;
-        Some(event.map(|event| match event.into_data() {
+        let event = machine.exchange(self.batch.take().map(Batch::typed), unit != Unit::BatchOrEvent)?;
+        Some(event.and_then(|event| match event.into_data() {
             Ok(batch) => {
                 let batch = self.batch.insert(batch.typed());
                 if self.skips_validation {
                     // SAFETY: the application has called `Consumer::skip_validation`.
                     unsafe { batch.skip_validation() };
                 }
-                None
+                Ok(None)
             }
-            Err(event) => Some(event),
+            Err(Event::Lost(_)) if unit == Unit::Record => Err(machine.last_loss()),
+            Err(event) => Ok(Some(event)),
         }))
     }
 }

@@ -47,6 +47,12 @@ pub struct Stats {
     pub copied_values: u64,
     /// Automatic commits that failed.
     pub failed_auto_commits: u64,
+    /// Times that the member has lost its partitions, for whatever reason.
+    pub lost_memberships: u64,
+    /// Times that the member has left because the application did not poll for `max_poll_interval`.
+    pub exceeded_poll_intervals: u64,
+    /// Times that a position had to move, because it was out of range or the log was truncated.
+    pub reset_positions: u64,
 }
 
 /// How partitions are chosen. A consumer keeps to the way that it was first used in.
@@ -312,7 +318,39 @@ impl ConsumerMachine {
             fetched_bytes: self.reads.fetched_bytes,
             copied_values: self.reads.shared.copied_values.load(Relaxed),
             failed_auto_commits: self.group.as_ref().map_or(0, |group| group.failed_auto_commits),
+            lost_memberships: self.group.as_ref().map_or(0, |group| group.lost_memberships),
+            exceeded_poll_intervals: self.group.as_ref().map_or(0, |group| group.exceeded_poll_intervals),
+            reset_positions: self.reads.reset_positions,
         }
+    }
+
+    pub(super) fn metrics(&mut self) -> Vec<(&'static str, u64)> {
+        let (stats, positions) = (self.stats(), self.positions());
+        let lags = (positions.iter()).filter_map(|(key, at)| u64::try_from(self.high_watermark(key)? - at.offset).ok());
+        vec![
+            (
+                "millrace_consumer_assigned_partitions",
+                self.reads.assignment().count() as u64,
+            ),
+            ("millrace_consumer_lag_records", lags.fold(0, u64::saturating_add)),
+            ("millrace_consumer_fetches_total", stats.fetches),
+            ("millrace_consumer_pushes_total", stats.pushes),
+            ("millrace_consumer_fetched_bytes_total", stats.fetched_bytes),
+            ("millrace_consumer_copied_values_total", stats.copied_values),
+            ("millrace_consumer_failed_auto_commits_total", stats.failed_auto_commits),
+            ("millrace_consumer_lost_memberships_total", stats.lost_memberships),
+            (
+                "millrace_consumer_exceeded_poll_intervals_total",
+                stats.exceeded_poll_intervals,
+            ),
+            ("millrace_consumer_reset_positions_total", stats.reset_positions),
+        ]
+    }
+
+    /// The reason for the [`Event::Lost`] that was just handed out.
+    pub(super) fn last_loss(&self) -> Error {
+        let loss = self.group.as_ref().and_then(|group| group.last_loss.clone());
+        loss.expect("the group has announced a loss")
     }
 
     /// See [`Consumer::start_commit`](super::Consumer::start_commit).

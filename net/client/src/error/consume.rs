@@ -87,7 +87,7 @@ pub enum ConsumeError {
     /// The call names a partition that this consumer does not have, or does not have any more.
     #[error("{topic}-{partition} is not assigned to this consumer")]
     NotAssigned { topic: String, partition: i32 },
-    /// The group went on without this member, so the offsets are not committed.
+    /// The group went on without this member, so its offsets are not committed. It joins again.
     #[error("group {group} has given this member's partitions to others, who read the uncommitted records again")]
     MembershipLost { group: String },
     /// The offsets belong to a topic that was deleted, and are not committed.
@@ -117,6 +117,12 @@ pub enum ConsumeError {
     /// seek. A `ShareConsumer` releases the record for another member.
     #[error("{0}")]
     OtherLayout(Box<RefusedRecord>),
+    /// The member has left its group because the application did not ask for records. It joins again.
+    #[error(
+        "this member has left group {group} because it did not poll for {interval:?}, and its uncommitted records \
+         are read again: raise max_poll_interval, or take less time for a record"
+    )]
+    PollIntervalExceeded { group: String, interval: Duration },
 }
 
 impl ConsumeError {

@@ -1,6 +1,7 @@
 //! The client's one error type, and which errors are worth a retry.
 
 mod consume;
+mod handling;
 mod produce;
 mod refused;
 
@@ -10,11 +11,12 @@ use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
 
 pub use self::{
     consume::ConsumeError,
+    handling::Handling,
     produce::{ProduceError, Recovery},
     refused::RefusedRecord,
 };
 
-/// Why a call failed. [`Error::is_retriable`] says whether the same call may succeed later.
+/// Why a call failed. [`Error::handling`] says whether a service should go on, retry or stop.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

@@ -163,7 +163,8 @@ impl Error {
     pub fn recovery(&self) -> Recovery {
         use ProduceError as P;
         match self {
-            Self::Produce(P::Fenced { .. } | P::Fatal { .. } | P::WrongState { .. }) | Self::Closed => Recovery::Fatal,
+            Self::Produce(P::Fenced { .. } | P::Fatal { .. } | P::WrongState { .. }) => Recovery::Fatal,
+            Self::Closed | Self::Runtime { .. } => Recovery::Fatal,
             Self::Produce(P::NotDelivered { .. }) => Recovery::Abort,
             _ if self.is_retriable() => Recovery::Retry,
             _ => Recovery::Abort,

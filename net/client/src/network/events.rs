@@ -145,6 +145,11 @@ impl Network {
     fn fail(&mut self, index: usize, error: Error) {
         self.close(index, &error);
         let failures = self.slots[index].failures.saturating_add(1);
+        // An outage is logged ever more seldom.
+        match failures.is_power_of_two() {
+            true => tracing::warn!(%error, failures, "a connection has failed"),
+            false => tracing::debug!(%error, failures, "a connection has failed"),
+        }
         let retry_at = self.now + self.backoff(failures);
         let slot = &mut self.slots[index];
         (slot.failures, slot.retry_at, slot.failure) = (failures, Some(retry_at), Some(error.clone()));

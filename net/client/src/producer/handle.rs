@@ -23,6 +23,7 @@ use crate::{
     consumer::{GroupMetadata, Offsets},
     driver::{AsyncRuntime, Blocking, Driver, Runtime},
     error::{Error, ProduceError},
+    metrics::Metrics,
     network::{Machine, Route},
     typed::{Encode, Raw},
 };
@@ -73,7 +74,8 @@ impl<T> Producer<T, Blocking> {
 }
 
 impl<T, R: Runtime> Producer<T, R> {
-    /// A producer for a runtime, inside which this must be called. It connects in the background.
+    /// A producer for a runtime, inside which this must be called. It connects in the background. To
+    /// name `T`, write `Producer::<T, _>::with_runtime`.
     ///
     /// # Errors
     /// A setting is wrong, or needs a feature of this crate.
@@ -177,6 +179,25 @@ impl<T, R: Runtime> Producer<T, R> {
     #[must_use]
     pub fn status(&self) -> Status {
         self.driver.access(|machine| machine.status())
+    }
+
+    /// A handle that reads the counts by name from any thread.
+    #[must_use]
+    pub fn metrics(&self) -> Metrics {
+        Metrics::new(self.driver.observer(), |machine| {
+            let status = machine.status();
+            vec![
+                ("millrace_producer_pending_records", status.pending_records),
+                ("millrace_producer_buffered_bytes", status.buffered_bytes as u64),
+                (
+                    "millrace_producer_acknowledged_records_total",
+                    status.acknowledged_records,
+                ),
+                ("millrace_producer_failed_records_total", status.failed_records),
+                ("millrace_producer_requests_total", status.requests),
+                ("millrace_producer_retries_total", status.retries),
+            ]
+        })
     }
 
     /// What each of its connections uses.

@@ -111,6 +111,7 @@ impl Ledger {
     pub(super) fn fail(&mut self, batch: Batch, error: Error) {
         self.pending_records -= batch.count as u64;
         self.failed_records += batch.count as u64;
+        tracing::warn!(records = batch.count, %error, "records have failed");
         self.failures.add(batch.senders, batch.count as u64, &error);
         self.new_failure.get_or_insert_with(|| error.clone());
         self.close(batch, Settled::Failed(error));

@@ -241,6 +241,7 @@ impl Partition {
 
     fn back_off(&mut self, error: Error, network: &mut Network, ledger: &mut Ledger) {
         ledger.retries += 1;
+        tracing::debug!(topic = %self.topic_name, partition = self.index, %error, "records are sent again");
         self.retry.back_off(network, error);
     }
 

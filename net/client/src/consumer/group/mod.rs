@@ -74,6 +74,10 @@ pub(super) struct Group {
     auto_commit: Option<CommitId>,
     auto_commit_at: Option<Instant>,
     pub(super) failed_auto_commits: u64,
+    pub(super) lost_memberships: u64,
+    pub(super) exceeded_poll_intervals: u64,
+    /// Why partitions were last lost.
+    pub(super) last_loss: Option<Error>,
     polled_at: Instant,
     /// Whether the member has left because the application did not poll.
     is_absent: bool,
@@ -103,6 +107,9 @@ impl Group {
             auto_commit: None,
             auto_commit_at: config.auto_commit.map(|interval| now + interval),
             failed_auto_commits: 0,
+            lost_memberships: 0,
+            exceeded_poll_intervals: 0,
+            last_loss: None,
             polled_at: now,
             is_absent: false,
             is_closing: false,
@@ -172,6 +179,8 @@ impl Group {
         }
         if self.poll_deadline().is_some_and(|deadline| deadline <= now) {
             self.is_absent = true;
+            self.exceeded_poll_intervals += 1;
+            tracing::warn!("{}", self.poll_interval_exceeded());
             self.member.leave(now, network);
         }
         self.member.advance(now, network, reads);
@@ -209,7 +218,7 @@ impl Group {
         if let Some(result) = self.auto_commit.and_then(|id| self.commits.take_result(id)) {
             self.auto_commit = None;
             let Err(error) = result else { return };
-            self.failed_auto_commits += 1;
+            self.note_failed_auto_commit(&error);
             // The next commit makes up for a timeout, and events tell of losses and deleted topics.
             if self.is_closing || !(error.is_retriable() || matches!(error, Error::Consume(_))) {
                 self.error.get_or_insert(error);
@@ -283,11 +292,15 @@ impl Group {
         for key in &partitions {
             reads.add(key.clone(), Seek::Committed);
         }
+        if !partitions.is_empty() {
+            tracing::info!(group = %self.outsider.group_id, count = partitions.len(), "partitions are assigned");
+        }
         reads.watch_assigned(network);
         reads.announce_assigned(partitions.into_iter().collect());
     }
 
     fn revoke(&mut self, reads: &mut Reads, partitions: Vec<TopicPartition>) {
+        tracing::info!(group = %self.outsider.group_id, count = partitions.len(), "partitions are revoked");
         reads.set_ownership(&partitions, Ownership::Revoked);
         reads.announce(Event::Revoked(partitions.clone()));
         self.giving_up = Some((partitions, Step::RevocationAnnounced));
@@ -305,7 +318,30 @@ impl Group {
             reads.set_ownership(&partitions, Ownership::Revoked);
             reads.announce(Event::Lost(partitions.clone()));
             self.giving_up = Some((partitions, Step::LossAnnounced));
+            self.note_loss();
         }
+    }
+
+    fn note_loss(&mut self) {
+        // A member that closes gives up its partitions on purpose.
+        self.lost_memberships += u64::from(!self.is_closing);
+        if !self.is_closing && !self.is_absent {
+            tracing::warn!("{}", self.membership_lost());
+        }
+        self.last_loss = Some(match self.is_absent {
+            true => self.poll_interval_exceeded(),
+            false => self.membership_lost(),
+        });
+    }
+
+    fn note_failed_auto_commit(&mut self, error: &Error) {
+        self.failed_auto_commits += 1;
+        tracing::warn!(group = %self.outsider.group_id, %error, "an automatic commit has failed");
+    }
+
+    fn poll_interval_exceeded(&self) -> Error {
+        let (group, interval) = (self.outsider.group_id.to_string(), self.config.max_poll_interval);
+        Error::Consume(ConsumeError::PollIntervalExceeded { group, interval })
     }
 
     fn membership_lost(&self) -> Error {
@@ -394,7 +430,7 @@ impl Group {
         match self.commit(reads, offsets) {
             Ok(id) => self.auto_commit = Some(id),
             Err(error) => {
-                self.failed_auto_commits += 1;
+                self.note_failed_auto_commit(&error);
                 if self.is_closing {
                     self.error = Some(error);
                 }

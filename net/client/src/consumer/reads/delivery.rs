@@ -153,6 +153,10 @@ impl Reads {
             }
             Item::Moved { offset, cause, .. } => {
                 partition.position = Some(offset);
+                if matches!(cause, Cause::OutOfRange { .. } | Cause::Truncated { .. }) {
+                    self.reset_positions += 1;
+                    tracing::warn!(partition = %key, offset, ?cause, "the log lacks the position, which is reset");
+                }
                 Ok(Event::Moved {
                     partition: key,
                     offset,

@@ -90,6 +90,7 @@ pub(super) struct Reads {
     /// Whether a waiting caller may have something to do.
     pub(super) has_news: bool,
     pub(super) fetched_bytes: u64,
+    pub(super) reset_positions: u64,
     now: Instant,
 }
 
@@ -129,6 +130,7 @@ impl Reads {
             was_polled: false,
             has_news: false,
             fetched_bytes: 0,
+            reset_positions: 0,
             now,
         }
     }

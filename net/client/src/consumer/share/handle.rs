@@ -10,6 +10,7 @@ use crate::{
     consumer::{handle::Limit, position::TopicPartition, record::Record},
     driver::{AsyncRuntime, Blocking, Driver, Runtime},
     error::Error,
+    metrics::Metrics,
     typed::{Raw, Readable},
 };
 
@@ -104,6 +105,24 @@ impl<T: Readable, R: Runtime> ShareConsumer<T, R> {
     #[must_use]
     pub fn stats(&self) -> ShareStats {
         self.driver.access(|machine| machine.stats())
+    }
+
+    /// A handle that reads the counters by name from any thread.
+    #[must_use]
+    pub fn metrics(&self) -> Metrics {
+        Metrics::new(self.driver.observer(), |machine| {
+            let stats = machine.stats();
+            vec![
+                ("millrace_share_consumer_fetches_total", stats.fetches),
+                ("millrace_share_consumer_acquired_records_total", stats.acquired),
+                ("millrace_share_consumer_accepted_records_total", stats.accepted),
+                ("millrace_share_consumer_released_records_total", stats.released),
+                ("millrace_share_consumer_rejected_records_total", stats.rejected),
+                ("millrace_share_consumer_lapsed_records_total", stats.lapsed),
+                ("millrace_share_consumer_failed_acknowledgements_total", stats.failed),
+                ("millrace_share_consumer_copied_values_total", stats.copied_values),
+            ]
+        })
     }
 
     #[inline]
@@ -205,4 +224,10 @@ impl<T: Readable> ShareConsumer<T, Blocking> {
 
 impl<T: Readable, R: AsyncRuntime> ShareConsumer<T, R> {
     waiting_methods!(async; .await);
+}
+
+impl<T, R: Runtime> std::fmt::Debug for ShareConsumer<T, R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ShareConsumer").finish_non_exhaustive()
+    }
 }

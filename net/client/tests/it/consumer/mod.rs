@@ -6,6 +6,7 @@ mod groups;
 mod incremental;
 mod incremental_brokers;
 mod layouts;
+mod losses;
 mod patterns;
 mod progress;
 mod reading;
