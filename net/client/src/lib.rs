@@ -26,6 +26,7 @@
 //! administrative commands.
 
 pub mod admin;
+mod arguments;
 pub mod assignors;
 mod calls;
 mod config;
@@ -43,6 +44,7 @@ pub mod security;
 pub mod typed;
 
 pub use admin::Admin;
+pub use arguments::{Key, TopicName};
 pub use config::{Config, Transport};
 pub use consumer::{
     Consumer, ConsumerConfig,

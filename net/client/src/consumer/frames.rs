@@ -138,8 +138,14 @@ pub struct Headers<'a> {
 impl<'a> Headers<'a> {
     #[inline]
     pub(super) fn of(record: &StoredRecord<'a>) -> Self {
+        Self::of_fields(record.fields)
+    }
+
+    /// From a checked record's encoded key, value and headers.
+    #[inline]
+    pub(super) fn of_fields(fields: &'a [u8]) -> Self {
         Self {
-            rest: record.fields,
+            rest: fields,
             is_at_key: true,
         }
     }

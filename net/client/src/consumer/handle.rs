@@ -17,8 +17,10 @@ use super::{
     machine::{ConsumerMachine, Stats},
     position::{Offsets, Seek, TopicPartition},
     record::Record,
+    stream::Waiting,
 };
 use crate::{
+    arguments::TopicName,
     config::{Config, Transport},
     driver::{AsyncRuntime, Blocking, Driver, Runtime},
     error::{ConsumeError, Error, RefusedRecord},
@@ -55,6 +57,7 @@ pub struct Consumer<T = Raw, R: Runtime = Blocking> {
     pub(super) request_timeout: Duration,
     pub(super) lender: Lender<T>,
     pub(super) searches: Searches,
+    pub(super) waiting: Waiting,
 }
 
 impl<T: Readable> Consumer<T, Blocking> {
@@ -82,6 +85,7 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
             config: consumer,
             request_timeout: config.request_timeout,
             lender,
+            waiting: Waiting::default(),
         })
     }
 
@@ -90,8 +94,8 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
     ///
     /// # Errors
     /// [`Error::Config`] for an impossible name, or if [`Self::assign`] was used.
-    pub fn subscribe(&mut self, topics: impl IntoIterator<Item = impl Into<ByteString>>) -> Result<(), Error> {
-        let topics: Vec<ByteString> = topics.into_iter().map(Into::into).collect();
+    pub fn subscribe<Form>(&mut self, topics: impl IntoIterator<Item = impl TopicName<Form>>) -> Result<(), Error> {
+        let topics: Vec<ByteString> = topics.into_iter().map(TopicName::into_name).collect();
         self.driver.with(|machine, _| machine.subscribe(topics))
     }
 

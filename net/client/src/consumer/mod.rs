@@ -19,6 +19,7 @@ mod lag;
 mod lender;
 mod lookups;
 mod machine;
+mod owned;
 mod partition_lists;
 mod pattern;
 mod position;
@@ -27,6 +28,7 @@ mod reads;
 mod record;
 pub mod share;
 mod shared;
+mod stream;
 mod subscription;
 
 pub use batch::Batch;
@@ -40,6 +42,7 @@ pub use handle::Consumer;
 pub use lag::Lag;
 pub(crate) use lag::ReadLag;
 pub use machine::{ConsumerMachine, Stats};
+pub use owned::OwnedRecord;
 pub use position::{Offsets, Position, Seek, TopicPartition};
 pub use record::Record;
 

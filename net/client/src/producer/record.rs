@@ -1,5 +1,7 @@
 //! A record that is to be sent.
 
+use crate::{arguments::Key, typed::Tombstone};
+
 /// A record that is to be sent. It borrows its parts, which `send` encodes before it returns.
 #[derive(Debug)]
 #[must_use]
@@ -21,6 +23,13 @@ impl<V: ?Sized> Clone for Record<'_, V> {
 
 impl<V: ?Sized> Copy for Record<'_, V> {}
 
+impl<'a> Record<'a, Tombstone> {
+    /// A record without a value, which deletes its key from a compacted topic. Every producer can send it.
+    pub fn tombstone(topic: &'a str, key: &'a (impl AsRef<[u8]> + ?Sized)) -> Self {
+        Self::nullable(topic, None).key(key)
+    }
+}
+
 impl<'a, V: ?Sized> Record<'a, V> {
     /// A record without a key. The value is the producer's type, or bytes or text if that is
     /// [`Raw`](crate::Raw).
@@ -28,7 +37,7 @@ impl<'a, V: ?Sized> Record<'a, V> {
         Self::nullable(topic, Some(value))
     }
 
-    /// As [`new`](Self::new). `None` is a null value, which deletes its key from a compacted topic.
+    /// As [`new`](Self::new). `None` is a null value, as in a [`tombstone`](Record::tombstone).
     pub fn nullable(topic: &'a str, value: Option<&'a V>) -> Self {
         Self {
             topic,
@@ -43,8 +52,8 @@ impl<'a, V: ?Sized> Record<'a, V> {
 
     /// Sets the key, from which the producer's partitioner chooses. Records without a key go
     /// to one partition after the other, batch by batch.
-    pub fn key(mut self, key: &'a (impl AsRef<[u8]> + ?Sized)) -> Self {
-        self.key = Some(key.as_ref());
+    pub fn key<Form>(mut self, key: &'a (impl Key<Form> + ?Sized)) -> Self {
+        self.key = key.as_key();
         self
     }
 

@@ -6,6 +6,7 @@ use bytestring::ByteString;
 
 use super::{batch::ShareBatch, config::ShareConfig, lease::Lease, ledger::ShareStats, machine::ShareMachine};
 use crate::{
+    arguments::TopicName,
     config::Config,
     consumer::{handle::Limit, position::TopicPartition, record::Record},
     driver::{AsyncRuntime, Blocking, Driver, Runtime},
@@ -70,8 +71,8 @@ impl<T: Readable, R: Runtime> ShareConsumer<T, R> {
     ///
     /// # Errors
     /// [`Error::Config`] for an impossible name.
-    pub fn subscribe(&mut self, topics: impl IntoIterator<Item = impl Into<ByteString>>) -> Result<(), Error> {
-        let topics: Vec<ByteString> = topics.into_iter().map(Into::into).collect();
+    pub fn subscribe<Form>(&mut self, topics: impl IntoIterator<Item = impl TopicName<Form>>) -> Result<(), Error> {
+        let topics: Vec<ByteString> = topics.into_iter().map(TopicName::into_name).collect();
         self.driver
             .with(|machine, _| machine.subscribe(topics.iter().cloned()))?;
         self.batch.take_if(|batch| !topics.contains(&batch.partition().topic));

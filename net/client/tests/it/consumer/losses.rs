@@ -36,7 +36,7 @@ fn member(cluster: &Cluster, settings: ConsumerConfig) -> Consumer {
     (0..3).for_each(|_| drop(producer.send(Record::new(&topic, "x")).expect("taken")));
     producer.close(PATIENCE).expect("written");
     let mut consumer = Consumer::new(&cluster.config(), settings.group(unique("losses"))).expect("it starts");
-    consumer.subscribe([&*topic]).expect("a valid name");
+    consumer.subscribe([&topic]).expect("a valid name");
     assert_eq!(consumer.recv().expect("a record").offset(), 0);
     consumer
 }

@@ -7,6 +7,8 @@ mod incremental;
 mod incremental_brokers;
 mod layouts;
 mod losses;
+#[cfg(feature = "tokio")]
+mod owned;
 mod patterns;
 mod progress;
 mod reading;
