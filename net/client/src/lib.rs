@@ -1,4 +1,4 @@
-//! A client for Millrace and for Apache Kafka, on Linux.
+//! A client for Millrace and for Apache Kafka, on Linux and, for development, on macOS.
 //!
 //! A [`Config`] says where the cluster is and how to connect. A [`Producer`] writes records, a
 //! [`Consumer`] reads them, and [`exactly_once`] joins the two. A [`ShareConsumer`] takes them as
@@ -19,26 +19,31 @@
 //! | `gzip`, `snappy` | these codecs | no |
 //! | `lz4`, `zstd` | these codecs | yes |
 //!
-//! # Layers
+//! # Internals
 //!
-//! Each client is a state machine without I/O around a [`network::Network`], so a simulation can run
-//! it. [`driver`] runs it on real sockets. [`requests`] is a separate, simpler client for Millrace's
-//! administrative commands.
+//! Each client is a state machine without I/O, so a simulation can run it. The feature `internals` shows
+//! the machines in this reference, with the modules `network`, `driver` and `requests`, on which
+//! Millrace's tests and commands build. Applications need none of them.
 
 pub mod admin;
 mod arguments;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod assignors;
 mod calls;
 mod config;
 pub mod consumer;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod driver;
 pub mod error;
 pub mod exactly_once;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod isolation;
 mod metrics;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod network;
 pub mod partitioner;
 pub mod producer;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod requests;
 pub mod security;
 pub mod typed;
@@ -58,6 +63,7 @@ pub use driver::{AsyncRuntime, Blocking, Runtime};
 pub use error::{Error, Handling};
 pub use metrics::Metrics;
 pub use millrace_wire::kafka::errors::ResponseError;
+pub use network::{Lane, Route};
 pub use producer::{Delivery, ProduceError, Producer, ProducerConfig};
 pub use security::Security;
 pub use typed::{Raw, Value};

@@ -11,6 +11,7 @@ use self::{
     machine::AdminMachine,
     operations::{Change, DescribeTopic, ListOffsets, Resource, Settings},
 };
+pub use crate::network::{Partition, Topic};
 use crate::{
     calls::{ListTopics, Operation, Outcome},
     config::Config,
@@ -18,7 +19,6 @@ use crate::{
     driver::{AsyncRuntime, Blocking, Driver, Runtime},
     error::Error,
     isolation::Isolation,
-    network::Topic,
 };
 
 /// A client for administering topics and groups. Clones share its connections.

@@ -1,6 +1,6 @@
 //! Reads records, alone or as a member of a group.
 //!
-//! [`Consumer`] is the handle, and [`ConsumerMachine`] the state machine behind it, which does no I/O.
+//! [`Consumer`] is the handle, and `ConsumerMachine` the state machine behind it, which does no I/O.
 //! Inside the machine, `reads` has the partitions and the queue of what was fetched. `fetch` and
 //! `subscription` fill that queue, and `lookups` finds the offsets that seeks stand for. `group` decides
 //! which partitions are read, and commits their offsets. A [`Batch`] is decompressed and parsed by

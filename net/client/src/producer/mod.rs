@@ -1,6 +1,6 @@
 //! Writes records: idempotently by default, and in transactions if asked to.
 //!
-//! [`Producer`] is the handle that applications use. [`ProducerMachine`] makes all decisions, without
+//! [`Producer`] is the handle that applications use. `ProducerMachine` makes all decisions, without
 //! I/O or a clock, so that a simulation can drive it.
 //!
 //! A [`Record`] is encoded into its partition's open `batch` on the caller's thread. `topics` chooses

@@ -23,6 +23,7 @@ use crate::error::Error;
 
 /// A cluster and how to connect to it.
 #[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub struct Target {
     /// `HOST:PORT` of its brokers, separated by commas.
     pub bootstrap: String,

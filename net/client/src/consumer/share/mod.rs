@@ -1,7 +1,7 @@
 //! Takes records from a share group (KIP-932): a work queue in which each record is acknowledged
 //! alone.
 //!
-//! [`ShareConsumer`] is the handle, and [`ShareMachine`] the state machine behind it, which does no
+//! [`ShareConsumer`] is the handle, and `ShareMachine` the state machine behind it, which does no
 //! I/O. Each record comes with a [`Lease`], through which any thread accepts, releases or rejects
 //! it.
 //!
