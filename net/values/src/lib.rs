@@ -1,0 +1,28 @@
+//! Writes the keys and values of records as JSON, for `millrace consume` and the console. It does no
+//! I/O.
+//!
+//! [`Framed`] finds the id of a value's type: a schema in a Confluent-compatible registry, or an rkyv
+//! layout. [`load`] turns the registry's responses into a [`Decoder`], which a [`Cache`] keeps.
+//!
+//! Schemas and records are untrusted, and a panic or stack overflow ends the broker. The libraries
+//! therefore see only the parts of a schema that decoding needs, after those were measured against
+//! [`limits`]. No address in a schema or record is followed.
+
+mod avro;
+mod cache;
+mod decoder;
+mod error;
+mod frame;
+mod json;
+mod json_schema;
+pub mod limits;
+mod protobuf;
+mod registry;
+
+pub use self::{
+    cache::{Cache, Loaded},
+    decoder::{Decoder, ValueType},
+    error::{SchemaError, ValueError},
+    frame::{Framed, Part, SchemaId, TypeId},
+    registry::load,
+};

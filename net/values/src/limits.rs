@@ -1,0 +1,15 @@
+//! What a schema and a value may take. The caller limits the size of the JSON, and with it the time
+//! that a value takes.
+
+/// Bytes of all responses of the registry for one schema and its references.
+pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
+/// Schemas that one schema refers to, directly or not.
+pub const REFERENCES_MAX: usize = 100;
+/// Levels of definitions within definitions.
+pub const SCHEMA_DEPTH_MAX: usize = 32;
+/// Bytes of a name in a schema.
+pub const NAME_BYTES_MAX: usize = 255;
+/// Estimated bytes of memory that the libraries may take for one schema and its references.
+pub const SCHEMA_MEMORY_MAX: usize = 16 << 20;
+/// Levels of records, messages, arrays and maps in a value.
+pub const VALUE_DEPTH_MAX: usize = 64;

@@ -1,0 +1,148 @@
+//! Protobuf. [`source`] reduces a `.proto` file to its messages and enums for protox's parser, and
+//! [`outline`] checks the descriptor before `prost-reflect` gets it. Imports come from the schema's
+//! references and from [`built_in`], never from files. [`measure`] bounds a value before
+//! `prost-reflect` decodes it, and [`value`] writes the result as JSON.
+
+mod built_in;
+mod measure;
+mod outline;
+mod source;
+mod value;
+
+use std::collections::{BTreeSet, HashMap};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, MessageDescriptor, ReflectMessage, prost::Message, prost_types::FileDescriptorProto,
+};
+
+use crate::{
+    avro,
+    error::{SchemaError, SchemaMemory, ValueError},
+    frame::Framed,
+    json::Json,
+    limits::SCHEMA_MEMORY_MAX,
+};
+
+/// The name of the schema's own file. No import can have it, as it is no relative path.
+const ROOT: &str = "/schema.proto";
+
+/// The messages of a schema's own file.
+pub(crate) struct Schema(Vec<Declared>);
+
+/// A message, and those that are declared within it.
+struct Declared {
+    descriptor: MessageDescriptor,
+    nested: Vec<Declared>,
+}
+
+impl Declared {
+    fn of(descriptor: MessageDescriptor) -> Self {
+        Self {
+            nested: descriptor.child_messages().map(Self::of).collect(),
+            descriptor,
+        }
+    }
+}
+
+impl Schema {
+    /// `references` are the paths and texts of the files that may be imported.
+    pub(crate) fn parse(
+        references: &[(String, String)],
+        root: &str,
+        memory: &mut SchemaMemory,
+    ) -> Result<Self, SchemaError> {
+        let mut files = Files {
+            references,
+            memory,
+            pool: DescriptorPool::new(),
+            exports: HashMap::new(),
+        };
+        let root = parse(root, files.memory)?;
+        files.add(ROOT, root)?;
+        let root = files.pool.get_file_by_name(ROOT).expect("the file was added");
+        Ok(Self(root.messages().map(Declared::of).collect()))
+    }
+
+    /// Returns the name of the message.
+    pub(crate) fn write(&self, framed: &Framed<'_>, json: &mut Json<'_>) -> Result<&str, ValueError> {
+        let mut payload = framed.payload;
+        let descriptor = match framed.indexes {
+            Some(mut indexes) => self.message(&mut indexes)?,
+            None => self.message(&mut payload)?,
+        };
+        measure::check(descriptor, payload, json.bytes_max.saturating_mul(2))?;
+        let message = DynamicMessage::decode(descriptor.clone(), payload).map_err(ValueError::mismatch)?;
+        value::write(&message, json)?;
+        Ok(descriptor.full_name())
+    }
+
+    /// Takes the message indexes: their count, and the position of the message at each level. No
+    /// index stands for the first message.
+    fn message(&self, input: &mut &[u8]) -> Result<&MessageDescriptor, ValueError> {
+        let unknown = || ValueError::mismatch("the message indexes name no message of the schema");
+        let (mut level, mut found) = (&self.0, self.0.first());
+        for _ in 0..u64::try_from(avro::long(input)?).map_err(|_| unknown())? {
+            let index = usize::try_from(avro::long(input)?).map_err(|_| unknown())?;
+            let declared = level.get(index).ok_or_else(unknown)?;
+            (level, found) = (&declared.nested, Some(declared));
+        }
+        Ok(&found.ok_or_else(unknown)?.descriptor)
+    }
+}
+
+/// A registry returns a schema as text, or as the descriptor in Base64 that a client has registered.
+fn parse(text: &str, memory: &mut SchemaMemory) -> Result<FileDescriptorProto, SchemaError> {
+    let Ok(encoded) = BASE64_STANDARD.decode(text.trim()) else {
+        return protox_parse::parse(ROOT, &source::declarations(text, memory)?).map_err(SchemaError::invalid);
+    };
+    let descriptor = FileDescriptorProto::default().descriptor();
+    measure::check(&descriptor, &encoded, SCHEMA_MEMORY_MAX).map_err(SchemaError::invalid)?;
+    FileDescriptorProto::decode(encoded.as_slice()).map_err(SchemaError::invalid)
+}
+
+struct Files<'a> {
+    references: &'a [(String, String)],
+    memory: &'a mut SchemaMemory,
+    pool: DescriptorPool,
+    /// For each file, the files that importing it makes visible; `None` while its imports are added.
+    exports: HashMap<String, Option<BTreeSet<String>>>,
+}
+
+impl Files<'_> {
+    /// Adds a file after its imports. Public imports become plain ones, because the library can take
+    /// exponential time for them. No file is added twice, which bounds the recursion.
+    fn add(&mut self, path: &str, file: FileDescriptorProto) -> Result<(), SchemaError> {
+        let mut outline = outline::of(&file, self.memory)?;
+        let public: BTreeSet<i32> = file.public_dependency.iter().copied().collect();
+        let imports = file.dependency.clone();
+        drop(file);
+        self.exports.insert(path.to_owned(), None);
+        let (mut visible, mut exports) = (BTreeSet::new(), BTreeSet::from([path.to_owned()]));
+        for (index, import) in (0..).zip(&imports) {
+            if !self.exports.contains_key(import) {
+                let found = match self.references.iter().find(|(path, _)| path == import) {
+                    Some((_, text)) => parse(text, self.memory)?,
+                    None => match built_in::file(import) {
+                        Some(file) => file,
+                        // It may only define options. If it has a type that is used, that is reported.
+                        None => continue,
+                    },
+                };
+                self.add(import, found)?;
+            }
+            let imported = self.exports[import].as_ref().ok_or(SchemaError::Cycle)?;
+            visible.extend(imported.iter().cloned());
+            if public.contains(&index) {
+                exports.extend(imported.iter().cloned());
+            }
+        }
+        outline.name = Some(path.to_owned());
+        outline.dependency = visible.into_iter().collect();
+        self.pool
+            .add_file_descriptor_proto(outline)
+            .map_err(SchemaError::invalid)?;
+        self.exports.insert(path.to_owned(), Some(exports));
+        Ok(())
+    }
+}
