@@ -1,0 +1,50 @@
+use millrace_values::{SchemaError, SchemaId, limits::REFERENCES_MAX, load};
+use serde_json::json;
+
+/// Loads from a registry in which each schema refers to the subject that `next` names for the number
+/// of requests so far. Returns the paths that were requested, too.
+fn follow(next: impl Fn(usize) -> Option<String>) -> (Option<SchemaError>, Vec<String>) {
+    let mut paths = Vec::new();
+    let loaded = load(SchemaId::Number(7), |path| {
+        let references =
+            next(paths.len()).map(|subject| [json!({ "name": subject, "subject": subject, "version": 3 })]);
+        paths.push(path.to_owned());
+        Ok(json!({ "schema": "\"int\"", "references": references })
+            .to_string()
+            .into())
+    });
+    (loaded.err(), paths)
+}
+
+#[test]
+fn a_subject_stays_one_segment_of_the_path() {
+    let (error, paths) = follow(|count| (count == 0).then(|| "//other.invalid/a b?c#d".to_owned()));
+    let reference = "/subjects/%2F%2Fother.invalid%2Fa%20b%3Fc%23d/versions/3?deleted=true";
+    assert_eq!(
+        (error, paths),
+        (None, vec!["/schemas/ids/7".to_owned(), reference.to_owned()])
+    );
+    for subject in ["..", "a/../../config"] {
+        let (error, paths) = follow(|_| Some(subject.to_owned()));
+        assert!(matches!(error, Some(SchemaError::Invalid { .. })) && paths.len() == 1);
+    }
+}
+
+#[test]
+fn references_end() {
+    let (error, paths) = follow(|count| Some(format!("s{}", count % 3)));
+    assert_eq!((error, paths.len()), (Some(SchemaError::Cycle), 4));
+    let (error, paths) = follow(|count| Some(format!("s{count}")));
+    assert_eq!(
+        (error, paths.len()),
+        (Some(SchemaError::TooManyReferences), 1 + REFERENCES_MAX)
+    );
+}
+
+#[test]
+fn other_responses_are_refused_in_few_words() {
+    let refusal = |body: String| load(SchemaId::Number(7), |_| Ok(body.clone().into())).expect_err("no schema");
+    assert!(matches!(refusal("<html>".into()), SchemaError::Response { .. }));
+    let unknown = refusal(json!({ "schema": "", "schemaType": "X".repeat(100_000) }).to_string());
+    assert!(unknown.to_string().len() < 400, "{unknown}");
+}
