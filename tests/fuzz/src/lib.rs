@@ -12,6 +12,7 @@ mod console;
 mod console_records;
 mod memory_journal;
 mod modern_group_record;
+mod schemas;
 mod share_state;
 mod stored;
 mod transaction_record;
@@ -139,6 +140,16 @@ pub const TARGETS: &[Target] = &[
         name: "console",
         run: console::run,
         seeds: console::seeds,
+    },
+    Target {
+        name: "schema_values",
+        run: schemas::values,
+        seeds: schemas::value_seeds,
+    },
+    Target {
+        name: "registry_responses",
+        run: schemas::responses,
+        seeds: schemas::response_seeds,
     },
     Target {
         name: "calls",
