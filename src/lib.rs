@@ -12,6 +12,7 @@
 //! [`host`] looks at the machine and [`data_dir`] at the data folder.
 //!
 //! [`cli`] has the other commands of the program. They reach a running cluster through [`client`].
+//! They and the console get the schemas of records through `schema_registry`.
 
 pub mod cli;
 pub mod compaction;
@@ -29,6 +30,7 @@ pub mod peers;
 pub mod random;
 pub mod replication;
 pub mod router;
+mod schema_registry;
 pub mod scrubber;
 pub mod server;
 pub mod shard;

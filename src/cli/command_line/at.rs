@@ -4,7 +4,7 @@
 //! to a profile's brokers only if `--profile` names it, and the file names no others.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     env,
     io::{self, IsTerminal},
     path::{Path, PathBuf},
@@ -71,7 +71,17 @@ impl At {
     /// # Errors
     /// [`ClientError::Refused`] if a file, a variable or the profile cannot be used.
     pub fn target(&self) -> Result<Target, ClientError> {
-        let given = self.command_config.as_deref().map(properties::load).transpose()?;
+        self.target_and_properties().map(|(target, _)| target)
+    }
+
+    /// As [`target`](Self::target), with the client properties of the file, or else of the profile.
+    pub(super) fn target_and_properties(&self) -> Result<(Target, BTreeMap<String, String>), ClientError> {
+        let (given, mut all) = self
+            .command_config
+            .as_deref()
+            .map(properties::load)
+            .transpose()?
+            .unzip();
         let brokers_in_file = given.as_ref().and_then(Security::brokers);
         let choice = self.choose(self.command_config.as_deref().zip(brokers_in_file))?;
         let (bootstrap, security) = match choice {
@@ -86,13 +96,16 @@ impl At {
                 }
                 let security = given.map_or_else(|| properties.security(&name), Ok)?;
                 announce(properties.brokers(), &format!("profile {name}"));
-                (properties.brokers().to_owned(), Some(security))
+                let brokers = properties.brokers().to_owned();
+                all.get_or_insert(properties.0);
+                (brokers, Some(security))
             }
         };
-        Ok(Target {
+        let target = Target {
             bootstrap,
             security: Arc::new(security.unwrap_or_default()),
-        })
+        };
+        Ok((target, all.unwrap_or_default()))
     }
 
     /// Refuses to send the login of a `file` to the `brokers` of a profile that it may not be for.

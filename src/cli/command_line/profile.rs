@@ -25,6 +25,10 @@ use crate::{
 const NAME_BYTES_MAX: usize = 128;
 /// librdkafka's other name for [`BROKERS`].
 const BROKER_LIST: &str = "metadata.broker.list";
+/// The property with the address of the schema registry.
+pub(super) const REGISTRY_URL: &str = "schema.registry.url";
+/// Confluent's two names for the property with the registry's `USER:PASSWORD`.
+pub(super) const REGISTRY_LOGIN: [&str; 2] = ["schema.registry.basic.auth.user.info", "basic.auth.user.info"];
 /// Properties whose values are shown, beside those that name files. Any other may be a secret.
 const PUBLIC: [&str; 11] = [
     "client.id",
@@ -118,8 +122,9 @@ pub struct Contents {
     /// File with client properties, as for kcat -F or Kafka's tools. They are copied.
     #[arg(long, value_name = "FILE")]
     command_config: Option<PathBuf>,
-    /// Sets security.protocol, client.id, or an ssl.* or sasl.* property. Can be given more than
-    /// once. The password for sasl.username is read from the terminal or from standard input.
+    /// Sets security.protocol, client.id, schema.registry.url, schema.registry.basic.auth.user.info,
+    /// or an ssl.* or sasl.* property. Can be given more than once. The password for sasl.username
+    /// is read from the terminal or from standard input.
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = name_and_value)]
     sets: Vec<(String, String)>,
 }
@@ -177,7 +182,8 @@ fn check_effect(name: &str, protocol: &str) -> Result<(), ClientError> {
         Some(("ssl", _)) if !protocol.ends_with("SSL") => "it needs security.protocol=SSL or SASL_SSL",
         Some(("sasl", _)) if !protocol.starts_with("SASL") => "it needs security.protocol=SASL_SSL or SASL_PLAINTEXT",
         Some(("ssl" | "sasl", _) | ("security", "protocol") | ("client", "id")) => return Ok(()),
-        _ => "a profile takes security.protocol, client.id, ssl.* and sasl.*",
+        _ if name == REGISTRY_URL || REGISTRY_LOGIN.contains(&name) => return Ok(()),
+        _ => "a profile takes security.protocol, client.id, ssl.* and sasl.*, and a schema registry's URL and login",
     };
     Err(ClientError::Refused(format!("--set {}: {reason}", escaped(name))))
 }
@@ -201,7 +207,8 @@ impl Shown {
         let properties = profiles.get(name)?;
         let settings = properties.0.iter().filter(|(name, _)| *name != BROKERS);
         let settings = settings.map(|(name, value)| {
-            let is_public = PUBLIC.contains(&name.as_str()) || names_file(name);
+            let is_url_without_login = name == REGISTRY_URL && !value.contains('@');
+            let is_public = PUBLIC.contains(&name.as_str()) || names_file(name) || is_url_without_login;
             (name.clone(), is_public.then(|| value.clone()))
         });
         Ok(Self {

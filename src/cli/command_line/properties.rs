@@ -8,10 +8,11 @@ use millrace_net::settings::properties;
 use crate::client::{ClientError, Security, tell};
 
 /// Loads the file of `--command-config`. It is read once, because it may be a pipe.
-pub(super) fn load(path: &Path) -> Result<Security, ClientError> {
+pub(super) fn load(path: &Path) -> Result<(Security, BTreeMap<String, String>), ClientError> {
     let origin = path.display().to_string();
     let read = properties::read_file(path).map_err(|e| ClientError::Refused(format!("{origin}: {e}")))?;
-    security(&origin, &read.into_iter().collect())
+    let all = read.into_iter().collect();
+    Ok((security(&origin, &all)?, all))
 }
 
 /// Loads certificates and the login. Messages begin with `origin`.

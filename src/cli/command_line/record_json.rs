@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millrace_client::consumer::Record;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use serde_json::error::Category;
 use thiserror::Error;
 
@@ -32,6 +32,11 @@ pub(super) struct JsonRecord<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     headers: Option<Vec<JsonHeader<'a>>>,
+    /// The printer appends these two keys. `produce` sends the bytes, so it only accepts them.
+    #[serde(rename = "key_decoded", skip_serializing)]
+    _key_decoded: Option<IgnoredAny>,
+    #[serde(rename = "value_decoded", skip_serializing)]
+    _value_decoded: Option<IgnoredAny>,
 }
 
 /// A name that is not UTF-8 has replacement characters in `key`, which is never null.
@@ -69,6 +74,8 @@ impl<'a> JsonRecord<'a> {
             value: Some(value),
             value_base64,
             headers: Some(record.headers().map(JsonHeader::of).collect()),
+            _key_decoded: None,
+            _value_decoded: None,
         }
     }
 }

@@ -51,8 +51,8 @@ pub enum TextError {
     Escape,
     /// An unknown field.
     #[error(
-        "it has a % without meaning: write %t topic, %p partition, %o offset, %T timestamp, %k key, %v value, %h \
-         headers or %%"
+        "it has a % without meaning: write %t topic, %p partition, %o offset, %T timestamp, %k key, %v value, %K \
+         and %V their types, %h headers or %%"
     )]
     Field,
     /// Braces after `%h` that hold no name.
@@ -105,6 +105,8 @@ enum Piece {
     Timestamp,
     Key,
     Value,
+    KeyType,
+    ValueType,
     Headers,
     /// The value of the last header with this name.
     Header(Vec<u8>),
@@ -134,6 +136,8 @@ impl FromStr for Format {
                 Some(b'T') => Piece::Timestamp,
                 Some(b'k') => Piece::Key,
                 Some(b'v') => Piece::Value,
+                Some(b'K') => Piece::KeyType,
+                Some(b'V') => Piece::ValueType,
                 Some(b'h') if bytes.as_slice().starts_with(b"{") => {
                     let rest = &bytes.as_slice()[1..];
                     let end = rest.iter().position(|byte| *byte == b'}').ok_or(TextError::Header)?;
@@ -191,6 +195,9 @@ pub(super) struct Fields<'a, H> {
     pub(super) timestamp: i64,
     pub(super) key: Option<&'a [u8]>,
     pub(super) value: Option<&'a [u8]>,
+    /// Empty unless the key was decoded.
+    pub(super) key_type: &'a [u8],
+    pub(super) value_type: &'a [u8],
     /// An iterator over names and values.
     pub(super) headers: H,
 }
@@ -215,9 +222,30 @@ impl Format {
             timestamp: record.timestamp,
             key: record.key.as_deref(),
             value: record.value.as_deref(),
+            key_type: &[],
+            value_type: &[],
             headers: (record.headers.iter()).map(|(name, value)| (&name[..], value.as_deref())),
         };
         self.write_fields(out, &fields, Encoding::Raw)
+    }
+
+    /// Whether it prints the key or its type.
+    pub(super) fn has_key(&self) -> bool {
+        self.0.iter().any(|piece| matches!(piece, Piece::Key | Piece::KeyType))
+    }
+
+    /// Whether it prints the value or its type.
+    pub(super) fn has_value(&self) -> bool {
+        self.0
+            .iter()
+            .any(|piece| matches!(piece, Piece::Value | Piece::ValueType))
+    }
+
+    /// Whether it prints the type of the key or of the value.
+    pub(super) fn has_type(&self) -> bool {
+        self.0
+            .iter()
+            .any(|piece| matches!(piece, Piece::KeyType | Piece::ValueType))
     }
 
     pub(super) fn write_fields<'a, H>(
@@ -238,6 +266,8 @@ impl Format {
                 Piece::Timestamp => write!(out, "{}", record.timestamp)?,
                 Piece::Key => encoding.write(out, record.key.unwrap_or_default())?,
                 Piece::Value => encoding.write(out, record.value.unwrap_or_default())?,
+                Piece::KeyType => encoding.write(out, record.key_type)?,
+                Piece::ValueType => encoding.write(out, record.value_type)?,
                 Piece::Headers => write_headers(out, record.headers.clone(), encoding)?,
                 Piece::Header(wanted) => {
                     let last = record.headers.clone().filter(|(name, _)| name == wanted).last();

@@ -3,6 +3,7 @@
 //! The start is checked with single requests, so that a wrong name or a missing leader fails at once.
 //! [`reading`] then runs the consumer, or [`working`] the member of a share group.
 
+mod decoding;
 mod plan;
 mod printer;
 mod reading;
@@ -11,6 +12,7 @@ mod working;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io::{self, IsTerminal},
     sync::atomic::Ordering,
     time::Duration,
 };
@@ -22,8 +24,9 @@ use millrace_client::{
 };
 
 use self::{
+    decoding::Decoding,
     plan::{Places, Plan},
-    printer::Printer,
+    printer::{Form, Printer},
     reading::Reading,
     working::{Working, start_at_beginning},
 };
@@ -103,11 +106,24 @@ pub struct Consume {
     #[arg(long, value_enum, default_value_t)]
     output: Output,
     /// Form of a record as text: %t topic, %p partition, %o offset, %T timestamp in ms, %k key, %v
-    /// value, %h all headers as a=1,b=2, %h{NAME} the value of one, %% a percent sign, and \n, \t
-    /// and other escapes. With several topics the default begins with %t\t. A terminal gets the
-    /// control characters of records as escapes, and a pipe or file every byte. [default: %v\n]
+    /// value, %K and %V their types if they are decoded, %h all headers as a=1,b=2, %h{NAME} the
+    /// value of one, %% a percent sign, and \n, \t and other escapes. With several topics the default
+    /// begins with %t\t. A terminal gets the control characters of records as escapes, and a pipe or
+    /// file every byte. [default: %v\n]
     #[arg(long, value_name = "FORMAT")]
     format: Option<Format>,
+    /// Print derived rkyv values as JSON, and with a schema registry also Avro, Protobuf and JSON
+    /// Schema records. What cannot be decoded is printed as bytes, with the reason on standard
+    /// error. This is the default on a terminal and with --schema-registry.
+    #[arg(long)]
+    decode: bool,
+    /// Print keys and values as they are stored, also on a terminal.
+    #[arg(long, conflicts_with_all = ["decode", "schema_registry"])]
+    no_decode: bool,
+    /// Decode with this Confluent-compatible schema registry [default: schema.registry.url of
+    /// --command-config, or else of the profile]
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
     /// The cluster.
     #[command(flatten)]
     at: At,
@@ -123,7 +139,9 @@ impl Consume {
             stream: "waiting for signals",
             source,
         })?;
-        let target = self.at.target()?;
+        let (target, properties) = self.at.target_and_properties()?;
+        let config = Config::from(&target).request_timeout(SILENCE).metadata_max_age(REFRESH);
+        let decoding = self.decoding(&config, &properties)?;
         let mut cluster = Cluster::connect(&target)?;
         let (mut topics, mut partitions) = (BTreeMap::new(), Partitions::new());
         for topic in self.topics.iter().map(|topic| ByteString::from(topic.as_str())) {
@@ -136,11 +154,10 @@ impl Consume {
             topics.insert(topic.clone(), found.topic_id);
             partitions.insert(topic, indexes);
         }
-        let config = Config::from(&target).request_timeout(SILENCE).metadata_max_age(REFRESH);
         if let Some(group) = &self.share {
             let consumer = self.join_share_group(&mut cluster, &config, group)?;
             let (count, follows) = (partitions.values().map(BTreeSet::len).sum(), self.follow);
-            return Working::new(consumer, self.printer()?, count, follows, stop).run();
+            return Working::new(consumer, self.printer(decoding)?, count, follows, stop).run();
         }
         for (topic, indexes) in &partitions {
             offsets::refuse_time_as_offset(&mut cluster, topic, indexes, self.from)?;
@@ -167,7 +184,7 @@ impl Consume {
             ends: ends.filter(|_| !self.follow),
         };
         let consumer = Consumer::new(&config, self.settings()).map_err(explained)?;
-        Reading::new(plan, consumer, cluster, self.printer()?, stop).run()
+        Reading::new(plan, consumer, cluster, self.printer(decoding)?, stop).run()
     }
 
     fn resolve(&self, cluster: &mut Cluster, partitions: &Partitions, place: Place) -> Result<Places, ClientError> {
@@ -180,14 +197,43 @@ impl Consume {
         Ok(places)
     }
 
-    fn printer(self) -> Result<Printer, ClientError> {
+    /// A pipe or file gets the stored bytes unless a flag asks for JSON, whatever the profile says.
+    fn decoding(
+        &self,
+        config: &Config,
+        properties: &BTreeMap<String, String>,
+    ) -> Result<Option<Decoding>, ClientError> {
+        let is_asked = self.decode || self.schema_registry.is_some();
+        if self.no_decode || !(is_asked || io::stdout().is_terminal()) {
+            return Ok(None);
+        }
+        let registry = match decoding::registry(self.schema_registry.as_deref(), properties) {
+            // A file that is shared with other clients may name a registry that cannot be used here.
+            Err(error) if !is_asked => {
+                tell(format_args!("millrace: no schemas are looked up: {error}"));
+                None
+            }
+            registry => registry?,
+        };
+        Ok(Some(Decoding::new(config.clone(), registry)))
+    }
+
+    fn printer(self, decoding: Option<Decoding>) -> Result<Printer, ClientError> {
         if self.format.is_some() && self.output == Output::Json {
             tell("millrace: --format has no effect with --output json");
         }
-        let default = if self.topics.len() > 1 { r"%t\t%v\n" } else { r"%v\n" };
-        let format = (self.format).unwrap_or_else(|| default.parse().expect("the default is valid"));
-        let format = (self.output == Output::Text).then_some(format);
-        Printer::new(format, self.max_messages.unwrap_or(u64::MAX))
+        let topic = if self.topics.len() > 1 { r"%t\t" } else { "" };
+        let default = |rest| format!("{topic}{rest}").parse().expect("the default is valid");
+        let form = match (self.output, self.format) {
+            (Output::Json, _) => Form::Json,
+            (Output::Text, Some(format)) => Form::Text(format),
+            (Output::Text, None) if io::stdout().is_terminal() => Form::Labelled {
+                plain: default(r"%v\n"),
+                decoded: default(r"%V %v\n"),
+            },
+            (Output::Text, None) => Form::Text(default(r"%v\n")),
+        };
+        Printer::new(form, decoding, self.max_messages.unwrap_or(u64::MAX))
     }
 
     fn join_share_group(

@@ -8,11 +8,13 @@ use std::{
 };
 
 use millrace_client::consumer::{Offsets, Record};
+use millrace_values::Part;
 use rustix::{
     event::{self, PollFd, PollFlags, Timespec},
     io::Errno,
 };
 
+use super::decoding::{Decoded, Decoding, Label};
 use crate::{
     cli::command_line::{
         meter::Meter,
@@ -22,6 +24,17 @@ use crate::{
     client::ClientError,
 };
 
+/// How a record is printed.
+pub(super) enum Form {
+    Json,
+    Text(Format),
+    /// The default of a terminal, which has the type before a decoded value.
+    Labelled {
+        plain: Format,
+        decoded: Format,
+    },
+}
+
 /// Prints records to standard output.
 pub(super) struct Printer {
     /// Standard output, without a buffer.
@@ -30,9 +43,12 @@ pub(super) struct Printer {
     pub(super) out: Vec<u8>,
     /// Positions after the records in it.
     pub(super) ends: Offsets,
-    /// `None` for JSON.
-    format: Option<Format>,
+    form: Form,
     encoding: Encoding,
+    /// `None` if the stored bytes are printed.
+    decoding: Option<Decoding>,
+    key: Decoded,
+    value: Decoded,
     /// How many may still be printed.
     pub(super) left: u64,
     /// How many were printed.
@@ -40,12 +56,15 @@ pub(super) struct Printer {
 }
 
 impl Printer {
-    pub(super) fn new(format: Option<Format>, left: u64) -> Result<Self, ClientError> {
+    pub(super) fn new(form: Form, decoding: Option<Decoding>, left: u64) -> Result<Self, ClientError> {
         Ok(Self {
             stdout: io::stdout().as_fd().try_clone_to_owned().map_err(output_failed)?.into(),
             out: Vec::new(),
             ends: Offsets::new(),
-            format,
+            form,
+            decoding,
+            key: Decoded::default(),
+            value: Decoded::default(),
             encoding: match io::stdout().is_terminal() {
                 true => Encoding::Escaped,
                 false => Encoding::Raw,
@@ -89,25 +108,68 @@ impl Printer {
             Some(end) => *end = record.position(),
             None => _ = self.ends.insert(record.topic_partition().clone(), record.position()),
         }
-        if let Some(format) = &self.format {
-            let fields = Fields {
-                topic: record.topic(),
-                partition: record.partition(),
-                offset: record.offset(),
-                timestamp: record.timestamp(),
-                key: record.key(),
-                value: record.value(),
-                headers: record.headers(),
-            };
-            return format.write_fields(&mut self.out, &fields, self.encoding);
+        self.decode(record);
+        let format = match &self.form {
+            Form::Json => return self.print_json(record),
+            Form::Labelled { decoded, .. } if self.value.json().is_some() => decoded,
+            Form::Text(format) | Form::Labelled { plain: format, .. } => format,
+        };
+        let fields = Fields {
+            topic: record.topic(),
+            partition: record.partition(),
+            offset: record.offset(),
+            timestamp: record.timestamp(),
+            key: self.key.json().or(record.key()),
+            value: self.value.json().or(record.value()),
+            key_type: &self.key.label,
+            value_type: &self.value.label,
+            headers: record.headers(),
+        };
+        format.write_fields(&mut self.out, &fields, self.encoding)
+    }
+
+    /// Decodes only the parts that are printed.
+    fn decode(&mut self, record: &Record<'_>) {
+        let Some(decoding) = &mut self.decoding else { return };
+        let (has_key, has_value, label) = match &self.form {
+            Form::Json => (true, true, Label::Json),
+            Form::Text(format) | Form::Labelled { decoded: format, .. } => {
+                let label = if format.has_type() { Label::Text } else { Label::None };
+                (format.has_key(), format.has_value(), label)
+            }
+        };
+        if has_key {
+            decoding.decode(record, Part::Key, label, &mut self.key);
         }
-        let json = JsonRecord::of(record);
-        match self.encoding {
-            Encoding::Raw => serde_json::to_writer(&mut self.out, &json)?,
-            // JSON escapes only the control characters below U+0020.
-            Encoding::Escaped => self.encoding.write(&mut self.out, &serde_json::to_vec(&json)?)?,
+        if has_value {
+            decoding.decode(record, Part::Value, label, &mut self.value);
         }
-        self.out.write_all(b"\n")
+    }
+
+    fn print_json(&mut self, record: &Record<'_>) -> io::Result<()> {
+        let (start, out) = (self.out.len(), &mut self.out);
+        serde_json::to_writer(&mut *out, &JsonRecord::of(record))?;
+        // The objects are opened again, because serde would parse the decoded JSON to embed it.
+        out.pop();
+        for (name, decoded) in [("key", &self.key), ("value", &self.value)] {
+            if let Some(json) = decoded.json() {
+                write!(out, r#","{name}_decoded":"#)?;
+                out.extend_from_slice(&decoded.label);
+                out.pop();
+                out.extend_from_slice(br#","json":"#);
+                out.extend_from_slice(json);
+                out.push(b'}');
+            } else if let Some(error) = &decoded.error {
+                write!(out, r#","{name}_decoded":{}"#, serde_json::json!({ "error": error }))?;
+            }
+        }
+        out.push(b'}');
+        // JSON escapes only the control characters below U+0020.
+        if self.encoding == Encoding::Escaped {
+            let line = out.split_off(start);
+            self.encoding.write(out, &line)?;
+        }
+        out.write_all(b"\n")
     }
 }
 
