@@ -492,6 +492,14 @@ define_broker_settings! {
         }
     }
     others {
+        "Schema registry" {
+            /// URL of a Confluent-compatible schema registry, with which the console shows and
+            /// searches Avro, Protobuf and JSON Schema records. Several are separated by commas.
+            /// Give all nodes the same value.
+            "schema.registry.url", Text, "";
+            /// USER:PASSWORD for the schema registry (HTTP Basic).
+            "schema.registry.basic.auth.user.info", Password, "";
+        }
         "Set by millrace cluster" {
             /// No new replicas are placed on this broker. `millrace cluster drain` sets it.
             "broker.draining", Bool, "false", dynamic;

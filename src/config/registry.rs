@@ -63,6 +63,7 @@ impl Entry {
         let checked = match name {
             // The only word that Kafka takes in any case.
             "group.consumer.migration.policy" => self.kind.check(name, &value.to_ascii_lowercase())?,
+            "schema.registry.url" => check_registry_url(value.trim())?,
             _ => self.kind.check(name, value)?,
         };
         check_text(name, &checked).map_err(|why| format!("Invalid value {value} for configuration {name}: {why}"))?;
@@ -76,6 +77,22 @@ impl Entry {
     #[must_use]
     pub fn is_dynamic(&self) -> bool {
         self.scope != Scope::Broker { dynamic: false }
+    }
+}
+
+/// The setting is shown and logged, so it must have no password. Its errors do not quote it.
+fn check_registry_url(urls: &str) -> Result<String, String> {
+    let is_url = |url: &str| {
+        ["http://", "https://"]
+            .iter()
+            .any(|scheme| url.trim().starts_with(scheme))
+    };
+    if urls.contains('@') {
+        return Err("schema.registry.url must have no login: put it into schema.registry.basic.auth.user.info".into());
+    }
+    match urls.is_empty() || urls.split(',').all(is_url) {
+        true => Ok(urls.to_owned()),
+        false => Err("schema.registry.url must be a URL such as http://localhost:8081".into()),
     }
 }
 

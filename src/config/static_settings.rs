@@ -12,7 +12,7 @@ use super::{
 
 /// Broker settings from file, environment and command line, as checked text. DescribeConfigs
 /// reports it; everything else reads [`BrokerSettings`] and [`TopicSettings`]. Passwords and keys
-/// leave it only in those, where they are secrets.
+/// leave it only in those, where they are secrets, and for the client of the schema registry.
 #[derive(Clone, Default)]
 pub struct StaticSettings {
     set: BTreeMap<&'static str, String>,
@@ -121,6 +121,15 @@ impl StaticSettings {
     #[must_use]
     pub fn get(&self, name: &str) -> &str {
         entry(name).kind.shown(self.value(name))
+    }
+
+    /// The URLs of the schema registry and its login, if there is a registry.
+    pub(crate) fn schema_registry(&self) -> Option<(&str, Option<&str>)> {
+        let given = |name| Some(self.value(name)).filter(|value| !value.is_empty());
+        Some((
+            given("schema.registry.url")?,
+            given("schema.registry.basic.auth.user.info"),
+        ))
     }
 
     fn value(&self, name: &str) -> &str {

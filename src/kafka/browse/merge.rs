@@ -4,12 +4,16 @@
 //! its cursor would lose records. So an entry is ranked by the furthest time of its run so far. That
 //! gives the order of a k-way merge, yet partitions can be read one after another.
 
-use std::collections::{BTreeMap, HashMap};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
 use super::{
     batches::{Item, Sink},
+    decoding::{DecodedAt, DecodedEntry, Decoding},
     messages::{Entry, Place, Span},
 };
 
@@ -44,11 +48,13 @@ impl Direction {
 pub struct Merge {
     direction: Direction,
     limit: usize,
-    entries: BTreeMap<Rank, Entry>,
+    entries: BTreeMap<Rank, DecodedEntry>,
     bytes: usize,
     /// The lowest rank that was left out. All entries are below it.
     cutoff: Option<Rank>,
     runs: HashMap<u32, Run>,
+    /// What decodes the items that the page takes.
+    pub(super) decoding: Option<Arc<Decoding>>,
 }
 
 /// What was offered of one partition.
@@ -71,7 +77,12 @@ impl Merge {
             bytes: 0,
             cutoff: None,
             runs: HashMap::new(),
+            decoding: None,
         }
+    }
+
+    pub(crate) fn with_decoding(self, decoding: Option<Arc<Decoding>>) -> Self {
+        Self { decoding, ..self }
     }
 
     /// Most entries.
@@ -97,6 +108,13 @@ impl Merge {
     /// Offers the next entry of a partition in the page's direction. `entry` is called only if the
     /// page wants it. Returns false if it wants no more of the partition.
     pub fn offer(&mut self, place: Place, entry: impl FnOnce() -> Entry) -> bool {
+        self.offer_decoded(place, || DecodedEntry {
+            entry: entry(),
+            decoded: None,
+        })
+    }
+
+    pub(super) fn offer_decoded(&mut self, place: Place, entry: impl FnOnce() -> DecodedEntry) -> bool {
         let mut rank = self.direction.rank(place);
         let run = self.runs.entry(place.partition).or_insert(Run {
             time: rank.0,
@@ -123,7 +141,7 @@ impl Merge {
         self.cutoff = Some(self.cutoff.map_or(rank, |cutoff| cutoff.min(rank)));
         for entry in self.entries.split_off(&rank).into_values() {
             self.bytes -= entry.weight();
-            self.leave_out(entry.place);
+            self.leave_out(entry.entry.place);
         }
     }
 
@@ -157,13 +175,19 @@ impl Merge {
     /// The entries, in the page's direction.
     #[must_use]
     pub fn into_entries(self) -> Vec<Entry> {
-        self.entries.into_values().collect()
+        self.into_entries_and(&mut Vec::new())
+    }
+
+    /// As [`into_entries`](Self::into_entries), and adds their decoded parts to `decoded`.
+    pub(crate) fn into_entries_and(self, decoded: &mut Vec<DecodedAt>) -> Vec<Entry> {
+        self.entries.into_values().map(|entry| entry.split(decoded)).collect()
     }
 }
 
 impl Sink for Merge {
     fn take(&mut self, item: Item) -> bool {
-        self.offer(item.place, || item.into())
+        let decoding = self.decoding.clone();
+        self.offer_decoded(item.place, || DecodedEntry::of(item, decoding.as_deref()))
     }
 }
 

@@ -3,12 +3,14 @@
 //!
 //! [`partitions`] reads batches, and [`batches`] walks their records. [`sinks`] and [`merge`] keep
 //! some, each as a [`record`] of text. [`messages`] carry them between nodes, and a [`cursor`] says
-//! where the next request goes on. [`outcomes`] tells which records are not committed.
+//! where the next request goes on. [`outcomes`] tells which records are not committed, and
+//! [`decoding`] adds the JSON of keys and values that name their type.
 //!
 //! [`read`] and [`read_isolated`] are for other crates: they return the batches of a local partition.
 
 pub mod batches;
 pub mod cursor;
+pub(crate) mod decoding;
 pub mod merge;
 pub mod messages;
 pub(crate) mod outcomes;

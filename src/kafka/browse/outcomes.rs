@@ -7,7 +7,10 @@ use millrace_engine::log::{Aborted, OpenTransaction};
 use millrace_records::fetched::take_batch;
 use serde::{Deserialize, Serialize};
 
-use super::messages::{Answer, Place};
+use super::{
+    decoding::{DecodedAt, Undecoded},
+    messages::{Answer, Place},
+};
 
 /// What is known of a record that may not be committed.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,13 +96,21 @@ pub(crate) fn marks(answer: &Answer, runs: &[Run]) -> Vec<Mark> {
 }
 
 /// An [`Answer`] as it travels between nodes.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Debug, Default)]
 pub(crate) struct MarkedAnswer {
     #[serde(flatten)]
     pub(crate) answer: Answer,
     /// The entries that are not committed. `None` from a node that does not tell them apart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) uncommitted: Option<Vec<Mark>>,
+    /// The entries whose key or value names its type.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) decoded: Vec<DecodedAt>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) undecoded: Option<Undecoded>,
+    /// The text of the description that was asked for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) description: Option<String>,
 }
 
 #[cfg(test)]

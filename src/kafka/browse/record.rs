@@ -79,6 +79,7 @@ pub enum Part {
 }
 
 /// Reads the encoded key, value and headers of a record, which were checked before.
+#[derive(Clone)]
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -94,6 +95,23 @@ impl<'a> Fields<'a> {
         let len = self.number()?;
         self.0.split_off(..len)
     }
+}
+
+/// A header's name and value.
+type Header<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// The key, value and headers in their encoding.
+pub(super) fn split(fields: &[u8]) -> (Option<&[u8]>, Option<&[u8]>, impl Iterator<Item = Header<'_>> + Clone) {
+    let mut fields = Fields(fields);
+    let (key, value, count) = (fields.field(), fields.field(), fields.number().unwrap_or(0));
+    let headers = (0..count).map_while(move |_| Some((fields.field()?, fields.field())));
+    (key, value, headers)
+}
+
+/// What is shown of some bytes, and whether that is only their start.
+pub(super) fn shown(bytes: &[u8]) -> (String, bool) {
+    let text = Text::of(Some(bytes));
+    (text.text.unwrap_or_default(), text.is_cut)
 }
 
 #[derive(Default)]
@@ -185,19 +203,20 @@ fn header_bytes(header: &(String, Option<String>)) -> usize {
 pub(super) fn find(finder: &Finder<'_>, fields: &[u8]) -> Option<Match> {
     // Most records fail here. One that passes may have the text only across two fields.
     finder.find(fields)?;
-    let look = |part, field: Option<&[u8]>| {
-        let field = field?;
-        let position = finder.find(field)?;
-        let excerpt = excerpt(field, position, position + finder.needle().len());
-        Some(Match {
-            part,
-            position,
-            excerpt,
-        })
-    };
+    let look = |part, field: Option<&[u8]>| find_in(finder, part, field?);
     let mut fields = Fields(fields);
     let found = look(Part::Key, fields.field()).or_else(|| look(Part::Value, fields.field()));
     found.or_else(|| (0..fields.number()?.saturating_mul(2)).find_map(|_| look(Part::Header, fields.field())))
+}
+
+/// Looks for a text in one field.
+pub(super) fn find_in(finder: &Finder<'_>, part: Part, field: &[u8]) -> Option<Match> {
+    let position = finder.find(field)?;
+    Some(Match {
+        part,
+        position,
+        excerpt: excerpt(field, position, position + finder.needle().len()),
+    })
 }
 
 fn excerpt(field: &[u8], start: usize, end: usize) -> String {

@@ -1,15 +1,17 @@
-//! What is kept of a walk through batches: the newest records, the matches of a search, or nothing
-//! up to a time.
+//! What is kept of a walk through batches: the newest records, the matches of a search, a description,
+//! or nothing up to a time.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use memchr::memmem::Finder;
+use millrace_layout::{DESCRIPTION_BYTES_MAX, LayoutId};
 
 use super::{
     batches::{Item, Sink},
+    decoding::{DecodedAt, DecodedEntry, Decoding, Searched, Undecoded},
     merge::{Direction, Merge, PAGE_BYTES, Rank},
     messages::{Entry, Place},
-    record,
+    record::{self, Match},
 };
 
 /// Refuses the first item at or after a time, ms.
@@ -22,17 +24,40 @@ impl Sink for Before {
     }
 }
 
+/// Keeps the first description that has the hash of its key, and then refuses. Anybody who may write
+/// the topic can add others.
+#[derive(Debug)]
+pub(crate) struct Described {
+    pub(crate) key: String,
+    pub(crate) text: Option<String>,
+}
+
+impl Sink for Described {
+    fn take(&mut self, item: Item) -> bool {
+        if let Ok(fields) = &item.fields
+            && let (Some(key), Some(text), _) = record::split(fields)
+            && key == self.key.as_bytes()
+            && text.len() <= DESCRIPTION_BYTES_MAX
+            && LayoutId::of_text(text).to_string() == self.key
+        {
+            self.text = String::from_utf8(text.to_vec()).ok();
+        }
+        self.text.is_none()
+    }
+}
+
 /// The last entries of some offsets, for a page that is read backward: a log can only be read forward.
 /// It keeps one more than the page holds, so that the page finds its cutoff.
 #[derive(Debug)]
 pub struct Newest {
     limit: usize,
     cutoff: Option<Rank>,
-    entries: VecDeque<Entry>,
+    entries: VecDeque<DecodedEntry>,
     /// The items of the current walk, which follow `entries`. Most are dropped before they get a text.
     items: VecDeque<Item>,
     /// The offset after the last item that was dropped.
     floor: Option<i64>,
+    decoding: Option<Arc<Decoding>>,
 }
 
 impl Newest {
@@ -45,6 +70,7 @@ impl Newest {
             entries: VecDeque::new(),
             items: VecDeque::new(),
             floor: None,
+            decoding: page.decoding.clone(),
         }
     }
 
@@ -52,9 +78,9 @@ impl Newest {
     /// offset from which on it was offered everything.
     pub fn offer_to(self, page: &mut Merge) -> Option<i64> {
         for entry in self.entries.into_iter().rev() {
-            let first_offset = entry.place.first_offset;
-            if !page.offer(entry.place, || entry) {
-                return Some(first_offset);
+            let place = entry.entry.place;
+            if !page.offer_decoded(place, || entry) {
+                return Some(place.first_offset);
             }
         }
         self.floor
@@ -86,14 +112,15 @@ impl Sink for Newest {
     fn finish(&mut self) {
         let (mut items, mut entries) = (std::mem::take(&mut self.items), std::mem::take(&mut self.entries));
         let mut bytes = 0;
+        let decoded = |item| DecodedEntry::of(item, self.decoding.as_deref());
         while self.entries.len() <= self.limit
             && (bytes <= PAGE_BYTES || self.entries.len() < 2)
-            && let Some(entry) = items.pop_back().map(Entry::from).or_else(|| entries.pop_back())
+            && let Some(entry) = items.pop_back().map(decoded).or_else(|| entries.pop_back())
         {
             bytes += entry.weight();
             self.entries.push_front(entry);
         }
-        if let Some(place) = (items.back().map(|item| item.place)).or(entries.back().map(|entry| entry.place)) {
+        if let Some(place) = (items.back().map(|item| item.place)).or(entries.back().map(|last| last.entry.place)) {
             self.note_dropped(place);
         }
     }
@@ -109,6 +136,13 @@ pub struct Matches {
     pub entries: Vec<Entry>,
     /// Records that were searched.
     pub records: u64,
+    decoding: Option<Arc<Decoding>>,
+    /// The buffer for the JSON of a key or value.
+    json: Vec<u8>,
+    /// Whether it has refused a record that it cannot decode now.
+    is_stopped: bool,
+    pub(crate) decoded: Vec<DecodedAt>,
+    pub(crate) undecoded: Option<Undecoded>,
 }
 
 impl Matches {
@@ -121,13 +155,41 @@ impl Matches {
             bytes: 0,
             entries: Vec::new(),
             records: 0,
+            decoding: None,
+            json: Vec::new(),
+            is_stopped: false,
+            decoded: Vec::new(),
+            undecoded: None,
         }
+    }
+
+    pub(crate) fn with_decoding(self, decoding: Option<Arc<Decoding>>) -> Self {
+        Self { decoding, ..self }
     }
 
     /// Whether it refuses further items.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.entries.len() >= self.limit || self.bytes >= PAGE_BYTES
+        self.entries.len() >= self.limit || self.bytes >= PAGE_BYTES || self.is_stopped
+    }
+
+    /// Looks in the JSON of a record. It stops the search before a record whose type is not loaded
+    /// yet, or for which there is no time, so that the next step misses nothing.
+    fn find_decoded(&mut self, fields: &[u8]) -> Option<Match> {
+        let decoding = self.decoding.as_deref()?;
+        let mut parts = decoding.framed(fields).peekable();
+        parts.peek()?;
+        // Each step searches at least one record.
+        let is_late = self.records > 0 && decoding.is_late();
+        let searched = (!is_late).then(|| decoding.search(parts, &self.finder, &mut self.json));
+        let Some(Searched::Done { found, failure }) = searched else {
+            self.is_stopped = true;
+            return None;
+        };
+        if let Some(reason) = failure {
+            self.undecoded.get_or_insert(Undecoded { records: 0, reason }).records += 1;
+        }
+        found
     }
 }
 
@@ -136,20 +198,27 @@ impl Sink for Matches {
         if self.is_full() {
             return false;
         }
-        let mut found = None;
+        let (mut found, mut decoded) = (None, None);
         if let Ok(fields) = &item.fields {
+            let in_json = self.find_decoded(fields);
+            if self.is_stopped {
+                return false;
+            }
             self.records += 1;
-            found = record::find(&self.finder, fields);
+            let is_in_json = in_json.is_some();
+            found = in_json.or_else(|| record::find(&self.finder, fields));
             if found.is_none() {
                 return true;
             }
+            decoded = (self.decoding.as_deref()).and_then(|decoding| decoding.of_match(fields, is_in_json));
         }
         let mut entry = Entry::from(item);
         if let Ok(record) = &mut entry.content {
             record.found = found;
         }
+        let entry = DecodedEntry { entry, decoded };
         self.bytes += entry.weight();
-        self.entries.push(entry);
+        self.entries.push(entry.split(&mut self.decoded));
         true
     }
 }

@@ -31,6 +31,7 @@ use super::{
     topic::TopicReplicas,
     topics::TopicSums,
     transactions::TransactionCopy,
+    types::Lookups,
 };
 use crate::{
     kafka::service::Service,
@@ -62,6 +63,7 @@ pub(in crate::monitoring) struct Console {
     unread: Unread,
     pub(super) unsent: Unsent,
     pub(super) readers: Readers,
+    pub(super) lookups: Lookups,
     pub(super) replicas: Replicas,
     pub(super) group_copier: Copier,
     pub(super) transaction_copier: Copier,
@@ -84,6 +86,7 @@ impl Console {
         Self {
             scraping: Budget::new(1),
             me: monitor.shared.node_id,
+            lookups: Lookups::new(&monitor.shared.static_settings),
             monitor,
             respond,
             memory: Budget::new((memory / MEMORY_DIVISOR).max(MEMORY_MIN)),

@@ -13,7 +13,7 @@ use super::{
     topic::TopicReplicas,
     topics::TopicSums,
 };
-use crate::kafka::browse::{messages, outcomes::MarkedAnswer};
+use crate::kafka::browse::{decoding::DecodingQuestion, messages, outcomes::MarkedAnswer};
 
 /// A kind of question or answer in JSON.
 #[derive(Debug)]
@@ -50,6 +50,9 @@ pub const FORMATS: &[Format] = &[
     format_of!(messages::Answer, "records"),
     format_of!(MarkedAnswer, "records"),
     format_of!(MarkedAnswer, "marked_records"),
+    format_of!(DecodingQuestion, "records_question"),
+    format_of!(DecodingQuestion, "decoding_question"),
+    format_of!(MarkedAnswer, "decoded_records"),
 ];
 
 /// Decodes the payload of a call as a request and as a response, and encodes each again.

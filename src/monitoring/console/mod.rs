@@ -31,6 +31,7 @@ mod state;
 mod topic;
 mod topics;
 mod transactions;
+mod types;
 mod viewer;
 
 pub(super) use self::{

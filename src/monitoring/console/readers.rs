@@ -50,7 +50,7 @@ impl Readers {
         if let Some(worker) = self.worker.get() {
             return Ok(worker);
         }
-        let worker = Worker::start()?;
+        let worker = Worker::start("console-records")?;
         Ok(self.worker.get_or_init(|| worker))
     }
 }
@@ -85,15 +85,15 @@ impl Pace {
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// The thread that decompresses and searches batches, so that neither shards nor health checks wait for
-/// that. It ends when this is dropped.
+/// A thread for work such as decompressing and searching batches, for which neither shards nor health
+/// checks may wait. It ends when this is dropped.
 pub(super) struct Worker(flume::Sender<Work>);
 
 impl Worker {
     /// Starts the thread, on the cores of the calling one.
-    fn start() -> io::Result<Self> {
+    pub(super) fn start(name: &str) -> io::Result<Self> {
         let (sender, receiver) = flume::unbounded::<Work>();
-        thread::Builder::new().name("console-records".into()).spawn(move || {
+        thread::Builder::new().name(name.into()).spawn(move || {
             // On Linux it applies to this thread alone, and lowering a priority needs no privilege.
             let _ = rustix::process::nice(NICE);
             receiver.iter().for_each(|work| work());

@@ -4,6 +4,7 @@ use std::{
     cmp::Reverse,
     ops::Range,
     rc::Rc,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -13,20 +14,26 @@ use millrace_cluster::{
     metadata::{NodeId, RECOVERY_LEVEL, TopicImage},
 };
 use millrace_engine::sync::concurrently;
+use millrace_layout::TOPIC;
+use millrace_values::TypeId;
 use uuid::Uuid;
 
-use super::reading::{Halt, READ_PATIENCE, Reading};
+use super::{
+    lookups,
+    reading::{Halt, READ_PATIENCE, Reading},
+};
 use crate::{
     kafka::{
         access,
         browse::{
             Start,
             batches::Sink,
+            decoding::{Decode, Decoding, DecodingQuestion},
             merge::{Direction, Merge, PAGE_BYTES},
             messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Span, Task, Walk},
             outcomes::{self, MarkedAnswer},
             partitions::{self, Led, Outline},
-            sinks::{Matches, Newest},
+            sinks::{Described, Matches, Newest},
         },
         service::Service,
     },
@@ -42,6 +49,9 @@ use crate::{
 
 /// Time that a shard has to tell its offsets. If one hangs, the others still have time for reads.
 const OUTLINE_PATIENCE: Duration = Duration::from_secs(2);
+/// Time after its arrival for which a question waits for the types of its records. It leaves time to
+/// read them again within the 5 s of a call.
+const LOOKUP_PATIENCE: Duration = Duration::from_millis(1_500);
 
 /// A partition of the question that can be read.
 struct Wanted {
@@ -62,11 +72,28 @@ impl Wanted {
 
 /// The handler of [`ConsoleRecords`](crate::replication::calls::CallKind::ConsoleRecords).
 pub(in crate::monitoring::console) async fn respond(console: &Rc<Console>, question: Bytes) -> Reply {
-    let question: Question = nodes::question(&question)?;
+    let DecodingQuestion { question, decode } = nodes::question(&question)?;
     if question.partitions.len() > PARTITIONS_MAX || question.limit > RECORDS_MAX {
         return Err(Failure::bad_request("too many partitions or records were asked for"));
     }
     let arrived = Instant::now();
+    loop {
+        // No turn is held during lookups, since that of a description is a question itself.
+        let (reply, missing) = pass(console, &question, decode.as_ref(), arrived).await?;
+        let deadline = arrived + LOOKUP_PATIENCE;
+        if !lookups::load(console, &question.reader, &missing, deadline).await || Instant::now() >= deadline {
+            return Ok(reply);
+        }
+    }
+}
+
+/// Reads the records once. Returns the answer, and the types that it has lacked.
+async fn pass(
+    console: &Rc<Console>,
+    question: &Question,
+    decode: Option<&Decode>,
+    arrived: Instant,
+) -> Result<(Bytes, Vec<TypeId>), Failure> {
     let _turn = console.readers.questions.acquire(1).await;
     // A page, and the entries that wait to be offered to it.
     let _memory = console.reserve(2 * PAGE_BYTES as u64).await?;
@@ -74,18 +101,40 @@ pub(in crate::monitoring::console) async fn respond(console: &Rc<Console>, quest
     let topic = view.image.topic_by_id(&Uuid::from_bytes(question.topic));
     let topic = topic.ok_or_else(|| Failure::not_found("it does not know the topic yet, or any longer"))?;
     admit(console, &view, &question.reader, &topic.name).await?;
-    let mut answer = Answer::default();
-    let wanted = outline(console, &view, topic, &question, &mut answer).await;
-    let mut reading = Reading::new(console, &question, arrived)?;
-    match &question.task {
-        Task::Forward => forward(&mut reading, &question, wanted, &mut answer).await,
-        Task::Backward | Task::Tail => backward(&mut reading, &question, wanted, &mut answer).await,
-        Task::Search { text, .. } => search(&mut reading, &question, text, wanted, &mut answer).await,
+    let mut marked = MarkedAnswer::default();
+    let wanted = outline(console, &view, topic, question, &mut marked.answer).await;
+    let mut reading = Reading::new(console, question, arrived)?;
+    let decoding = match decode {
+        Some(Decode::Records { may_read_layouts }) => {
+            let viewer = lookups::viewer(console, &question.reader, Arc::clone(&view));
+            let may_read_layouts = *may_read_layouts && viewer.may(Operation::Read, ResourceType::Topic, TOPIC);
+            let (types, has_registry) = (Arc::clone(&console.lookups.types), console.lookups.has_registry());
+            Some(Arc::new(Decoding::new(
+                types,
+                has_registry,
+                may_read_layouts,
+                reading.deadline,
+            )))
+        }
+        _ => None,
+    };
+    let page = |direction| Merge::new(direction, question.limit).with_decoding(decoding.clone());
+    match (decode, &question.task) {
+        (Some(Decode::Description(key)), _) => describe(&mut reading, question, key, wanted, &mut marked).await,
+        (_, Task::Forward) => forward(&mut reading, question, page(Direction::Forward), wanted, &mut marked).await,
+        (_, Task::Backward | Task::Tail) => {
+            backward(&mut reading, question, page(Direction::Backward), wanted, &mut marked).await;
+        }
+        (_, Task::Search { text, .. }) => {
+            let matches = Matches::new(text, question.limit).with_decoding(decoding.clone());
+            search(&mut reading, question, matches, wanted, &mut marked).await;
+        }
     }
-    answer.bytes = reading.bytes;
+    marked.answer.bytes = reading.bytes;
     let may_mark = NodeId(question.reader.node) == view.me || view.image.feature_level >= RECOVERY_LEVEL;
-    let uncommitted = may_mark.then(|| outcomes::marks(&answer, &reading.uncommitted));
-    json(&MarkedAnswer { answer, uncommitted })
+    marked.uncommitted = may_mark.then(|| outcomes::marks(&marked.answer, &reading.uncommitted));
+    let missing = decoding.map(|decoding| decoding.missing().clone());
+    Ok((json(&marked)?, missing.unwrap_or_default()))
 }
 
 /// Judges a reader of another node's console again. Listeners, the authorizer and super users are
@@ -168,18 +217,47 @@ async fn read_on<S: Sink + Send + 'static>(
     (sink, Some(Walk { start, reached }), outcome)
 }
 
-async fn forward(reading: &mut Reading<'_>, question: &Question, wanted: Vec<Wanted>, answer: &mut Answer) {
-    let mut page = Merge::new(Direction::Forward, question.limit);
+async fn describe(
+    reading: &mut Reading<'_>,
+    question: &Question,
+    key: &str,
+    wanted: Vec<Wanted>,
+    marked: &mut MarkedAnswer,
+) {
+    let Some(wanted) = wanted.first() else { return };
+    let sink = Described {
+        key: key.to_owned(),
+        text: None,
+    };
+    let (sink, walk, outcome) = read_on(reading, question, wanted, sink).await;
+    note(&mut marked.answer, wanted.span(walk), outcome);
+    marked.description = sink.text;
+}
+
+async fn forward(
+    reading: &mut Reading<'_>,
+    question: &Question,
+    mut page: Merge,
+    wanted: Vec<Wanted>,
+    marked: &mut MarkedAnswer,
+) {
+    let answer = &mut marked.answer;
     for wanted in wanted {
         let (walk, outcome);
         (page, walk, outcome) = read_on(reading, question, &wanted, page).await;
         note(answer, wanted.span(walk), outcome);
     }
-    fill(answer, page);
+    fill(marked, page);
 }
 
-async fn backward(reading: &mut Reading<'_>, question: &Question, mut wanted: Vec<Wanted>, answer: &mut Answer) {
-    let mut page = Merge::new(Direction::Backward, question.limit);
+async fn backward(
+    reading: &mut Reading<'_>,
+    question: &Question,
+    mut page: Merge,
+    mut wanted: Vec<Wanted>,
+    marked: &mut MarkedAnswer,
+) {
+    let answer = &mut marked.answer;
     // Once the partitions with the latest records have filled the page, the others need no read.
     wanted.sort_by_key(|wanted| Reverse((wanted.outline.max_timestamp, wanted.led.key.partition)));
     for wanted in wanted {
@@ -205,7 +283,7 @@ async fn backward(reading: &mut Reading<'_>, question: &Question, mut wanted: Ve
             outcome,
         );
     }
-    fill(answer, page);
+    fill(marked, page);
 }
 
 /// Offers the page a partition's records from the end of `offsets` down, and returns how far it came.
@@ -235,10 +313,11 @@ async fn read_back(
 async fn search(
     reading: &mut Reading<'_>,
     question: &Question,
-    text: &str,
+    mut matches: Matches,
     mut wanted: Vec<Wanted>,
-    answer: &mut Answer,
+    marked: &mut MarkedAnswer,
 ) {
+    let answer = &mut marked.answer;
     // The shortest first: a partition that grows faster than it is searched must not keep the others
     // waiting.
     wanted.sort_by_key(|wanted| {
@@ -248,7 +327,6 @@ async fn search(
             Start::Last(_) | Start::Time(_) => 0,
         }
     });
-    let mut matches = Matches::new(text, question.limit);
     for wanted in wanted {
         let (walk, outcome);
         (matches, walk, outcome) = read_on(reading, question, &wanted, matches).await;
@@ -266,6 +344,7 @@ async fn search(
     }
     answer.entries = matches.entries;
     answer.records = matches.records;
+    (marked.decoded, marked.undecoded) = (matches.decoded, matches.undecoded);
 }
 
 fn note(answer: &mut Answer, span: Span, outcome: Result<(), Halt>) {
@@ -273,8 +352,9 @@ fn note(answer: &mut Answer, span: Span, outcome: Result<(), Halt>) {
     (answer.problems).extend(outcome.err().map(|halt| (span.partition, halt.to_string())));
 }
 
-fn fill(answer: &mut Answer, page: Merge) {
+fn fill(marked: &mut MarkedAnswer, page: Merge) {
+    let answer = &mut marked.answer;
     page.rewind(&mut answer.spans);
     answer.cutoff = page.cutoff();
-    answer.entries = page.into_entries();
+    answer.entries = page.into_entries_and(&mut marked.decoded);
 }

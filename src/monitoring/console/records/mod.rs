@@ -4,9 +4,10 @@
 //! once ([`selection`]) and merges the answers. The leader's node does the work ([`leader`],
 //! [`reading`]), so only records that may be shown cross the network, however large their batches
 //! are. There a shard copies batches, and a thread of low priority decompresses and searches them
-//! ([`readers`](super::readers)).
+//! ([`readers`](super::readers)). It decodes keys and values with the types that [`lookups`] has loaded.
 
 mod leader;
+mod lookups;
 mod one_partition;
 mod pages;
 mod reading;

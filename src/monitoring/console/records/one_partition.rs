@@ -52,6 +52,7 @@ fn wanted(query: &str) -> Result<(Asked, Start), NotUnderstood> {
         partitions: Some(partition..partition + 1),
         isolation,
         limit: RECORDS_MAX,
+        decodes: false,
     };
     Ok((asked, start.ok_or(NotUnderstood)?))
 }
@@ -103,6 +104,7 @@ pub(in crate::monitoring::console) async fn read(console: &Rc<Console>, viewer: 
         outcomes,
         problems,
         memory: _memory,
+        ..
     } = selection.ask(&cursor, |_| (Task::Forward, RECORDS_MAX)).await;
     let answer = answers.pop().unwrap_or_default();
     let problem = problems.into_sentences().pop().map(|problem| problem.message);

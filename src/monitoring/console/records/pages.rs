@@ -76,8 +76,10 @@ pub(in crate::monitoring::console) async fn browse(console: &Rc<Console>, viewer
     let Answers {
         answers,
         outcomes,
+        decoded,
         problems,
         memory: _memory,
+        ..
     } = selection.ask(&cursor, |_| (task.clone(), selection.limit)).await;
 
     let direction = match task {
@@ -101,7 +103,7 @@ pub(in crate::monitoring::console) async fn browse(console: &Rc<Console>, viewer
         entries.reverse();
     }
 
-    let mut shown = Shown::new(entries, &outcomes);
+    let mut shown = Shown::new(entries, &outcomes, decoded);
     let (mut older, mut newer) = (cursor.clone(), cursor.clone());
     let (mut has_older, mut has_newer, mut skipped) = (false, false, 0_i64);
     for (span, walk) in spans.iter().filter_map(|span| Some((span, span.walk?))) {

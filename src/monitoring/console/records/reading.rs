@@ -92,7 +92,8 @@ pub(super) struct Reading<'a> {
     worker: &'a Worker,
     pace: &'a Pace,
     is_committed: bool,
-    deadline: Instant,
+    /// No read begins later.
+    pub(super) deadline: Instant,
     bytes_max: u64,
     /// The first read is made however late it is, so that every request gets further.
     has_begun: bool,

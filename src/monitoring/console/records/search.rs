@@ -14,7 +14,7 @@ use super::{
     shown::{Problem, Shown},
 };
 use crate::{
-    kafka::browse::{Start, cursor::Progress, messages::Task},
+    kafka::browse::{Start, cursor::Progress, decoding::Undecoded, messages::Task},
     monitoring::console::{
         context::Console,
         http::{
@@ -39,6 +39,9 @@ struct Step {
     #[serde(flatten)]
     shown: Shown,
     problems: Vec<Problem>,
+    /// In this step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    undecoded: Option<Undecoded>,
     progress: Totals,
     state: State,
     message: Option<String>,
@@ -113,6 +116,8 @@ pub(in crate::monitoring::console) async fn search(console: &Rc<Console>, viewer
     let Answers {
         answers,
         outcomes,
+        decoded,
+        undecoded,
         problems,
         memory: _memory,
     } = selection.ask(&cursor, share).await;
@@ -148,7 +153,7 @@ pub(in crate::monitoring::console) async fn search(console: &Rc<Console>, viewer
         entries.extend(answer.entries);
     }
     entries.sort_by_key(|entry| (entry.place.timestamp, entry.place.partition));
-    let mut shown = Shown::new(entries, &outcomes);
+    let mut shown = Shown::new(entries, &outcomes, decoded);
     let progress = &mut cursor.progress;
     progress.add(Progress {
         matches: shown.records.len() as u64,
@@ -188,6 +193,7 @@ pub(in crate::monitoring::console) async fn search(console: &Rc<Console>, viewer
     json(&Step {
         shown,
         problems,
+        undecoded,
         message: message(state, &totals, stuck.len() as u64),
         progress: totals,
         state,

@@ -4,13 +4,14 @@ use std::{collections::BTreeMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
-    metadata::{NodeId, PartitionImage, TopicImage},
+    metadata::{NodeId, PartitionImage, RECOVERY_LEVEL, TopicImage},
 };
 use millrace_engine::sync::{Permit, concurrently};
+use millrace_layout::{self as layout, LayoutId};
 
 use super::{
     reading::READ_PATIENCE,
-    shown::{Outcomes, Problems},
+    shown::{DecodedRecords, Outcomes, Problems},
 };
 use crate::{
     client::isolation::Isolation,
@@ -18,6 +19,7 @@ use crate::{
         browse::{
             Start,
             cursor::Cursor,
+            decoding::{Decode, DecodingQuestion, Undecoded},
             messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Task},
             outcomes::{MarkedAnswer, Outcome},
         },
@@ -46,6 +48,8 @@ pub(super) struct Asked {
     pub(super) partitions: Option<Range<i64>>,
     pub(super) isolation: Isolation,
     pub(super) limit: usize,
+    /// Whether the JSON of keys and values is wanted, too.
+    pub(super) decodes: bool,
 }
 
 impl Asked {
@@ -72,6 +76,7 @@ impl Asked {
             partitions: partitions.transpose()?,
             isolation: isolation.unwrap_or_default(),
             limit,
+            decodes: true,
         })
     }
 }
@@ -93,6 +98,7 @@ pub(super) struct Selection<'a> {
     partitions: Range<usize>,
     pub(super) is_committed: bool,
     pub(super) limit: usize,
+    decodes: bool,
 }
 
 /// What the leaders have answered.
@@ -100,6 +106,8 @@ pub(super) struct Selection<'a> {
 pub(super) struct Answers {
     pub(super) answers: Vec<Answer>,
     pub(super) outcomes: Outcomes,
+    pub(super) decoded: DecodedRecords,
+    pub(super) undecoded: Option<Undecoded>,
     pub(super) problems: Problems,
     /// The memory of the answers.
     pub(super) memory: Vec<Permit>,
@@ -145,6 +153,7 @@ impl<'a> Selection<'a> {
             partitions,
             is_committed: asked.isolation == Isolation::ReadCommitted,
             limit: asked.limit,
+            decodes: asked.decodes,
         })
     }
 
@@ -169,20 +178,10 @@ impl<'a> Selection<'a> {
             }
         }
         let (task, limit) = task(by_leader.len().max(1));
+        let may_read_layouts = self.viewer.may(Operation::Read, ResourceType::Topic, layout::TOPIC);
         let asked = by_leader.iter().map(|(node, partitions)| {
-            let question = Question {
-                reader: Reader {
-                    user: self.viewer.user.clone(),
-                    host: self.viewer.host,
-                    node: self.view.me.0,
-                },
-                topic: self.topic.id.into_bytes(),
-                is_committed: self.is_committed,
-                task: task.clone(),
-                limit,
-                partitions: partitions.clone(),
-            };
-            self.ask_node(*node, question)
+            let decode = (self.decodes && self.can_decode(*node)).then_some(Decode::Records { may_read_layouts });
+            self.ask_node(*node, self.question(task.clone(), limit, partitions.clone()), decode)
         });
         for (answered, partitions) in (concurrently(by_leader.len(), asked).await.into_iter()).zip(by_leader.values()) {
             match answered {
@@ -190,6 +189,9 @@ impl<'a> Selection<'a> {
                     MarkedAnswer {
                         mut answer,
                         uncommitted,
+                        decoded,
+                        undecoded,
+                        ..
                     },
                     memory,
                 )) => {
@@ -201,6 +203,13 @@ impl<'a> Selection<'a> {
                     });
                     for (partition, offset, outcome) in marks {
                         all.outcomes.insert((partition, offset), outcome);
+                    }
+                    for (partition, offset, parts) in decoded {
+                        all.decoded.insert((partition, offset), parts);
+                    }
+                    if let Some(Undecoded { records, reason }) = undecoded {
+                        let sum = all.undecoded.get_or_insert(Undecoded { records: 0, reason });
+                        sum.records = sum.records.saturating_add(records);
                     }
                     for (partition, reason) in answer.problems.drain(..) {
                         all.problems.note(partition, reason);
@@ -218,8 +227,48 @@ impl<'a> Selection<'a> {
         all
     }
 
-    async fn ask_node(&self, node: NodeId, question: Question) -> Result<(MarkedAnswer, Permit), String> {
-        let question = json(&question).map_err(|failure| failure.message)?;
+    /// Asks the leader of the selected topic, which is that of descriptions, for the text of one.
+    pub(super) async fn description(&self, id: LayoutId) -> Result<String, String> {
+        let (topic, partition) = (&self.topic.name, &self.topic.partitions[0]);
+        let leader = partition.leader;
+        let leader = leader.ok_or_else(|| format!("{topic} has no leader: {}", self.why_leaderless(partition)))?;
+        if !self.can_decode(leader) {
+            return Err("descriptions on other nodes need `millrace cluster upgrade`".to_owned());
+        }
+        let question = self.question(Task::Forward, 1, vec![(0, Start::Offset(0))]);
+        let (mut found, _memory) = (self.ask_node(leader, question, Some(Decode::Description(id.to_string())))).await?;
+        found.description.ok_or_else(|| match found.answer.problems.pop() {
+            Some((_, reason)) => format!("{topic} cannot be read: {reason}"),
+            None => format!("{topic} has no valid description of it"),
+        })
+    }
+
+    fn can_decode(&self, node: NodeId) -> bool {
+        node == self.view.me || self.view.image.feature_level >= RECOVERY_LEVEL
+    }
+
+    fn question(&self, task: Task, limit: usize, partitions: Vec<(u32, Start)>) -> Question {
+        Question {
+            reader: Reader {
+                user: self.viewer.user.clone(),
+                host: self.viewer.host,
+                node: self.view.me.0,
+            },
+            topic: self.topic.id.into_bytes(),
+            is_committed: self.is_committed,
+            task,
+            limit,
+            partitions,
+        }
+    }
+
+    async fn ask_node(
+        &self,
+        node: NodeId,
+        question: Question,
+        decode: Option<Decode>,
+    ) -> Result<(MarkedAnswer, Permit), String> {
+        let question = json(&DecodingQuestion { question, decode }).map_err(|failure| failure.message)?;
         // A call ends by itself before that. This node is asked without one.
         let patience = calls::TIMEOUT + Duration::from_secs(5);
         let asked = (self.console).ask_bytes(CallKind::ConsoleRecords, node, question, patience);

@@ -4,13 +4,16 @@ use std::{collections::BTreeMap, fmt::Display, ops::Range};
 
 use serde::Serialize;
 
-use crate::kafka::browse::{messages::Entry, outcomes::Outcome, record::Record};
+use crate::kafka::browse::{decoding::Decoded, messages::Entry, outcomes::Outcome, record::Record};
 
 /// Numbers that a sentence lists; it counts the others.
 const LISTED_MAX: usize = 10;
 
 /// The records that may not be committed, by partition and offset.
 pub(super) type Outcomes = BTreeMap<(u32, i64), Outcome>;
+
+/// The decoded keys and values, by partition and offset.
+pub(super) type DecodedRecords = BTreeMap<(u32, i64), Decoded>;
 
 /// Records, and the offsets among them that cannot be read.
 #[derive(Serialize, Default)]
@@ -28,6 +31,8 @@ pub(super) struct ShownRecord {
     transaction: Option<Outcome>,
     #[serde(flatten)]
     record: Record,
+    #[serde(flatten)]
+    decoded: Option<Decoded>,
 }
 
 #[derive(Serialize)]
@@ -39,7 +44,7 @@ pub(super) struct Unreadable {
 }
 
 impl Shown {
-    pub(super) fn new(entries: Vec<Entry>, outcomes: &Outcomes) -> Self {
+    pub(super) fn new(entries: Vec<Entry>, outcomes: &Outcomes, mut decoded: DecodedRecords) -> Self {
         let mut shown = Self::default();
         for Entry { place, content } in entries {
             match content {
@@ -49,6 +54,7 @@ impl Shown {
                     timestamp: place.timestamp,
                     transaction: outcomes.get(&(place.partition, place.first_offset)).copied(),
                     record,
+                    decoded: decoded.remove(&(place.partition, place.first_offset)),
                 }),
                 Err(reason) => shown.note_unreadable(place.partition, place.first_offset, place.last_offset, &reason),
             }

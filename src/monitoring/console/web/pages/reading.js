@@ -27,6 +27,8 @@ export class Reading {
   problems = []
   /** @type {string[]} Batches that cannot be read. */
   unreadable = []
+  /** @type {{ records: number, reason: string } | null} Those that a search has seen only as bytes. */
+  undecoded = null
   /** @type {Extent[]} */
   partitions = []
   /** @type {string | null} The cursor of the page before this one, if there is one. */
@@ -115,6 +117,9 @@ export class Reading {
         const from = this.newer ? { cursor: this.newer } : start
         const step = await get('search', { ...this.#common, text, ...from }, signal)
         this.#add(step)
+        if (step.undecoded) {
+          this.undecoded = { ...step.undecoded, records: step.undecoded.records + (this.undecoded?.records ?? 0) }
+        }
         found += step.records.length
         this.progress = step.progress
         this.outcome = step.message

@@ -7,6 +7,17 @@ import { jsonTokens } from '../ui/json.js'
 import { badge, name, soft } from '../ui/widgets.js'
 
 /**
+ * A key or value that names its type. It has either `error` or the other properties.
+ * @typedef {object} Decoded
+ * @property {string} [error]
+ * @property {string} [text] JSON.
+ * @property {boolean} [cut]
+ * @property {string} [format]
+ * @property {string} [type]
+ * @property {number} [version]
+ * @property {number | string} [schema_id]
+ */
+/**
  * @typedef {object} KafkaRecord
  * @property {number} partition
  * @property {number} offset
@@ -16,10 +27,12 @@ import { badge, name, soft } from '../ui/widgets.js'
  * @property {number} key_bytes
  * @property {'text' | 'hex'} key_format
  * @property {boolean} key_cut
+ * @property {Decoded} [key_decoded]
  * @property {string | null} value
  * @property {number} value_bytes
  * @property {'text' | 'hex'} value_format
  * @property {boolean} value_cut
+ * @property {Decoded} [value_decoded]
  * @property {[name: string, value: string | null][]} headers
  * @property {number} headers_left_out
  * @property {{ in: string, excerpt: string }} [match]
@@ -34,6 +47,8 @@ import { badge, name, soft } from '../ui/widgets.js'
 
 /** More than a line holds on a wide screen. */
 const PREVIEW_CHARACTERS = 300
+/** @type {Record<string, string>} */
+const FORMATS = { avro: 'Avro', protobuf: 'Protobuf', json: 'JSON Schema' }
 
 /**
  * @param {string} text
@@ -53,6 +68,12 @@ function preview(text, search) {
   return marked(text.length > PREVIEW_CHARACTERS ? `${text.slice(0, PREVIEW_CHARACTERS)}…` : text, search)
 }
 
+/** @param {Decoded} decoded */
+function typeOf({ format = '', type, version, schema_id }) {
+  const origin = [version !== undefined && `version ${version}`, schema_id !== undefined && `schema ${schema_id}`]
+  return [FORMATS[format] ?? format, type && [' ', name(type)], origin.filter(Boolean).map(text => `, ${text}`)]
+}
+
 /**
  * All that the broker has sent of a key or value.
  * @param {KafkaRecord} record
@@ -60,15 +81,21 @@ function preview(text, search) {
  * @param {string | null} search
  */
 function field(record, part, search) {
-  const text = record[part]
+  const decoded = record[`${part}_decoded`]
+  const json = decoded?.text
+  const text = json ?? record[part]
   const title = part === 'key' ? 'Key' : 'Value'
-  if (!text) return [h('dt', {}, title), h('dd', { class: 'data' }, preview(text, null))]
+  const failure = decoded?.error && h('dd', { class: 'undecoded soft' }, 'Not decoded: ', name(decoded.error), '.')
+  if (!text) return [h('dt', {}, title), failure, h('dd', { class: 'data' }, preview(text, null))]
   const tokens = jsonTokens(text)
-  const format = tokens ? 'JSON' : record[`${part}_format`] === 'hex' ? 'binary, in hexadecimal' : 'text'
-  const cut = record[`${part}_cut`] && '. Only its start is shown; millrace consume prints all of it.'
+  const stored = tokens ? 'JSON' : record[`${part}_format`] === 'hex' ? 'binary, in hexadecimal' : 'text'
+  const format = decoded && json ? typeOf(decoded) : stored
+  const isCut = json ? decoded?.cut : record[`${part}_cut`]
+  const cut = isCut && '. Only its start is shown; millrace consume prints all of it.'
   const content = tokens?.map(({ kind, text }) => h('span', { class: `json-${kind}` }, marked(text, search)))
   return [
-    h('dt', {}, title, ' ', soft(`${bytes(record[`${part}_bytes`])}, ${format}`, cut)),
+    h('dt', {}, title, ' ', soft(`${bytes(record[`${part}_bytes`])}, `, format, cut)),
+    failure,
     h('dd', {}, h('pre', { class: `data ${part}` }, content ?? marked(text, search))),
   ]
 }
@@ -118,9 +145,10 @@ export function recordItem(record, { topic, search, isOpen, toggle }) {
       cell('Partition', String(partition)),
       cell('Offset', String(offset)),
       cell('Time', dateTime(record.timestamp)),
-      cell('Key', preview(record.key, search), 'data'),
-      cell('Value', preview(record.value, search), 'data'),
+      cell('Key', preview(record.key_decoded?.text ?? record.key, search), 'data'),
+      cell('Value', preview(record.value_decoded?.text ?? record.value, search), 'data'),
       outcome(record),
+      record.value_decoded?.error && badge('not decoded', 'warning'),
       headerCount > 0 && h('span', { class: 'header-count soft' }, count(headerCount, 'header'))),
     match && h('p', { class: 'match' },
       soft(`In the ${match.in}: `), h('bdi', { class: 'data' }, marked(match.excerpt, search))),

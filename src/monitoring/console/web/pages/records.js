@@ -7,7 +7,7 @@ import { go, href } from '../ui/address.js'
 import { h } from '../ui/dom.js'
 import { bytes, count, dateTime, number, percent, sentence } from '../ui/format.js'
 import { patch } from '../ui/patch.js'
-import { code, empty, hint, notice, options, panel } from '../ui/widgets.js'
+import { code, empty, hint, name, notice, options, panel } from '../ui/widgets.js'
 import { KEPT_MAX, Reading } from './reading.js'
 import { recordItem, recordTitles } from './record.js'
 
@@ -145,12 +145,14 @@ function searchStatus(reading, resume) {
 }
 
 /** @param {Reading} reading */
-function notices({ error, problems, unreadable, records }) {
+function notices({ error, problems, unreadable, undecoded, records }) {
   const more = unreadable.length - UNREADABLE_MAX
   const unknown = records.filter(record => record.transaction === 'unknown').length
   return h('div', { class: 'notices', role: 'status' },
     error && notice('bad', error),
     [...problems, ...unreadable.slice(0, UNREADABLE_MAX)].map(message => notice('warning', sentence(message))),
+    undecoded && notice('warning',
+      `${count(undecoded.records, 'record')} could only be searched as bytes: `, name(undecoded.reason), '.'),
     unknown > 0 && notice('warning',
       `${count(unknown, 'record')} may be aborted without being marked. Choose "Committed only" to leave those out. `,
       'After an upgrade, the marks need ', code('millrace cluster upgrade'), '.'),
