@@ -11,7 +11,7 @@ tests and in the simulations, for 60 minutes unless stated. A failure names its 
 
 The second runs real programs that need transactions and compaction against one node and three,
 while brokers and programs are killed and partitions move. ROUNDS, 5 unless stated, is the number of
-times each fault comes, and scales the input.
+times each fault comes, and scales the input. It also runs a schema registry, Apicurio, on a broker.
 HELP
 }
 cd "$(dirname "$0")/.."

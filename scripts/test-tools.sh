@@ -85,11 +85,21 @@ java_programs() { # FOLDER IN tests/compat, SOURCES…
   javac -cp "$lib/*" -d "$lib" "${@:2}"
 }
 
+apicurio() {
+  local pom=tests/compat/java/apicurio/pom.xml folder="$WORK/java/apicurio"
+  if ! cmp -s "$pom" "$folder/pom.xml"; then
+    rm -rf "$folder"
+    mvn -q -B -f "$pom" dependency:unpack-dependencies -DoutputDirectory="$folder" -DmarkersDirectory="$folder/markers"
+    cp "$pom" "$folder/"
+  fi
+}
+
 java_clients() {
   java_programs java tests/compat/java/{Tools,Zombie}.java
   java_programs java/streams tests/compat/java/streams/SmokeDriver.java
   if [ -n "${MILLRACE_TEST_SOAK:-}" ]; then
     java_programs java/flink tests/compat/java/flink/FlinkCopy.java
+    apicurio
   fi
 }
 
