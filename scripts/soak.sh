@@ -6,8 +6,9 @@ usage() {
 usage: scripts/soak.sh [MINUTES]
        scripts/soak.sh programs [ROUNDS [PYTEST ARGUMENTS…]]
 
-The first form runs scripts/check-api.sh. Then it looks for seeds that fail in the engine's crash
-tests and in the simulations, for 60 minutes unless stated. A failure names its seed.
+The first form runs scripts/check-api.sh, builds the client's packages and tests its POSIX backend.
+Then it looks for seeds that fail in the engine's crash tests and in the simulations, for 60 minutes
+unless stated. A failure names its seed.
 
 The second runs real programs that need transactions and compaction against one node and three,
 while brokers and programs are killed and partitions move. ROUNDS, 5 unless stated, is the number of
@@ -28,6 +29,8 @@ if [ $# -gt 1 ] || [[ ! "${1:-60}" =~ ^[0-9]+$ ]]; then
   exit 2
 fi
 scripts/check-api.sh
+scripts/check-client.sh package
+scripts/check-client.sh portable
 until=$((SECONDS + ${1:-60} * 60))
 # More of the first seeds than CI runs.
 MILLRACE_SEEDS=60 cargo test --quiet -p millrace --test simulation

@@ -7,7 +7,7 @@ usage: scripts/test.sh [all | lint | rust | clients [PYTEST ARGUMENTS…]]
 
   all       everything, as CI does (default)
   lint      formatting, licences and banned crates; ruff, mypy, shellcheck, ESLint and tsc;
-            the client for macOS
+            the client for macOS, and its packages
   rust      clippy, docs; unit, property, crash and simulation tests
   clients   real clients and tools against brokers of this checkout
 
@@ -134,6 +134,7 @@ lint() {
   check "formatting" cargo fmt --all --check
   check "formatting of the examples" cargo fmt --manifest-path examples/Cargo.toml --check
   check "the client for macOS" scripts/check-client.sh macos
+  check "the client's packages" scripts/check-client.sh package --no-verify
   check "licences and banned crates" "$WORK/deny/bin/cargo-deny" --locked check licenses bans sources
   check "ruff, mypy and shellcheck" env PATH="$WORK/lint/bin:$PATH" scripts/lint-scripts.sh
   if [ -d "$WORK/js-lint" ]; then
