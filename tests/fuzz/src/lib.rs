@@ -10,6 +10,8 @@ pub mod answers;
 mod calls;
 mod console;
 mod console_records;
+mod key_stores;
+mod local_greeting;
 mod memory_journal;
 mod modern_group_record;
 mod schemas;
@@ -195,6 +197,16 @@ pub const TARGETS: &[Target] = &[
         name: "principal",
         run: certificate_name,
         seeds: principal_seeds,
+    },
+    Target {
+        name: "key_stores",
+        run: key_stores::run,
+        seeds: key_stores::seeds,
+    },
+    Target {
+        name: "local_greeting",
+        run: local_greeting::run,
+        seeds: local_greeting::seeds,
     },
     Target {
         name: "answers",
