@@ -280,6 +280,8 @@ fn main() -> ExitCode {
         other => other,
     };
     let _flushes_when_dropped = logging::start(LogFormat::Text, None);
+    // Commands report the client's events in their own words.
+    logging::set_levels("info,millrace_client=off");
     match command {
         Command::Serve(_) => unreachable!("it was run above"),
         Command::Doctor {
