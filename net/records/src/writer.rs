@@ -152,8 +152,25 @@ pub fn append_in_place<'a, H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Cl
     expected_len: Option<usize>,
     write_value: impl FnOnce(&mut BytesMut) -> Result<(), E>,
 ) -> Result<usize, E> {
+    append_with_headers(out, record, (0, &[]), expected_len, write_value)
+}
+
+/// As [`append_in_place`], with further headers after the record's own: their number, and their bytes
+/// as a record has them.
+///
+/// # Errors
+/// That of `write_value`.
+#[inline]
+pub fn append_with_headers<'a, H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone, E>(
+    out: &mut BytesMut,
+    record: &Envelope<'_, H>,
+    (encoded_count, encoded): (usize, &[u8]),
+    expected_len: Option<usize>,
+    write_value: impl FnOnce(&mut BytesMut) -> Result<(), E>,
+) -> Result<usize, E> {
     let len_of = |field: Option<&[u8]>| field_len(field.map(|field| [field]));
-    let (header_count, headers_len) = (record.headers.clone()).fold((0, 0), |(count, len), (name, value)| {
+    let of_encoded = (encoded_count as i64, encoded.len());
+    let (header_count, headers_len) = record.headers.clone().fold(of_encoded, |(count, len), (name, value)| {
         (count + 1, len + len_of(Some(name)) + len_of(value))
     });
     let offset_delta = i64::from(record.offset_delta);
@@ -199,6 +216,7 @@ pub fn append_in_place<'a, H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Cl
         tail.field(Some(name));
         tail.field(value);
     }
+    tail.0.copy_from_slice(encoded);
     Ok(value_len)
 }
 

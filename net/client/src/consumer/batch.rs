@@ -172,7 +172,7 @@ impl<T: Readable> Batch<T> {
     /// An error stands in for the records that it names, and the next call goes on after them.
     #[inline]
     pub fn next_record(&mut self) -> Option<Result<Record<'_, T>, Error>> {
-        self.has_next().then(|| self.take(|_| {}))
+        self.has_next().then(|| self.take(|_, _| {}))
     }
 
     /// Ends the batch before its first record that would be refused for its layout, and returns that
@@ -200,9 +200,10 @@ impl<T: Readable> Batch<T> {
         }
     }
 
-    /// Lends the record that [`Self::has_next`] found, and tells `note` the offset after it.
+    /// Lends the record that [`Self::has_next`] found, and tells `note` the offset after it, and
+    /// whether it is refused for its layout.
     #[inline]
-    pub(super) fn take(&mut self, note: impl FnOnce(i64)) -> Result<Record<'_, T>, Error> {
+    pub(super) fn take(&mut self, note: impl FnOnce(i64, bool)) -> Result<Record<'_, T>, Error> {
         let reader = &mut self.reader;
         let frame = reader.frame.as_ref().expect("has_next has opened a record batch");
         let partition = &reader.contents.partition;
@@ -222,20 +223,24 @@ impl<T: Readable> Batch<T> {
             Err(reason) => {
                 let offset = reader.next_offset.max(frame.base_offset).min(frame.next_offset - 1);
                 (reader.unread_count, reader.next_offset) = (0, frame.next_offset);
-                note(reader.next_offset);
+                note(reader.next_offset, false);
                 return Err(malformed(partition, offset..frame.next_offset, reason));
             }
         };
         reader.unread.start = reader.unread.end - unread.len();
         reader.unread_count -= 1;
         reader.next_offset = offset + 1;
-        note(reader.next_offset);
         let (aligned, shared) = (&mut reader.aligned, &*reader.shared);
         let value = fields.value.map(|bytes| {
             T::lend(bytes, Headers::of(&fields), self.checks, move |bytes| {
                 copy_aligned(bytes, aligned, shared)
             })
         });
+        let is_other_layout = |refusal: &Refusal| matches!(refusal.why, Refused::OtherLayout);
+        note(
+            reader.next_offset,
+            matches!(&value, Some(Err(refusal)) if is_other_layout(refusal)),
+        );
         Ok(Record {
             partition,
             after: Position {

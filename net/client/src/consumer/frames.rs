@@ -8,6 +8,7 @@ use millrace_records::{
 
 use super::position::TopicPartition;
 use crate::error::{ConsumeError, Error};
+use crate::typed::RecordHeaders;
 
 /// Bytes of a record batch before those that its length counts.
 const LENGTH_PREFIX: usize = 12;
@@ -131,23 +132,27 @@ fn missing_codec(codec: i16) -> Option<&'static str> {
 #[must_use]
 pub struct Headers<'a> {
     rest: &'a [u8],
-    /// Whether the key, the value and the number of headers are still in front.
-    is_at_key: bool,
 }
 
 impl<'a> Headers<'a> {
     #[inline]
     pub(super) fn of(record: &StoredRecord<'a>) -> Self {
-        Self::of_fields(record.fields)
+        let mut headers = Self::of_encoded(record.fields);
+        match record.value {
+            Some(value) => {
+                headers.rest = &record.fields[value.as_ptr_range().end.addr() - record.fields.as_ptr().addr()..]
+            }
+            None => _ = (headers.nullable(), headers.nullable()),
+        }
+        // Their number is not needed, since they end with the record.
+        headers.number();
+        headers
     }
 
-    /// From a checked record's encoded key, value and headers.
+    /// From [`RecordHeaders::encoded`].
     #[inline]
-    pub(super) fn of_fields(fields: &'a [u8]) -> Self {
-        Self {
-            rest: fields,
-            is_at_key: true,
-        }
+    pub(super) fn of_encoded(rest: &'a [u8]) -> Self {
+        Self { rest }
     }
 
     /// A zigzag number. The record was checked, so this fails only at its end.
@@ -170,9 +175,13 @@ impl<'a> Iterator for Headers<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        if std::mem::take(&mut self.is_at_key) {
-            _ = (self.nullable()?, self.nullable()?, self.number()?);
-        }
         Some((self.nullable()??, self.nullable()?))
+    }
+}
+
+impl<'a> RecordHeaders<'a> for Headers<'a> {
+    #[inline]
+    fn encoded(&self) -> &'a [u8] {
+        self.rest
     }
 }

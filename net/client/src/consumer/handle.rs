@@ -287,7 +287,11 @@ macro_rules! waiting_methods {
             while !self.lender.has_record() {
                 self.exchange(None, Unit::Record)$($await)*.transpose()?;
             }
-            self.take(None)$($await)*
+            let error = match self.lender.take() {
+                Ok(record) => return Ok(record),
+                Err(error) => error,
+            };
+            Err(Self::explained(&self.driver, &mut self.searches, error, None)$($await)*)
         }
 
         /// As [`recv`](Self::recv); `None` if no record comes in time.
@@ -303,7 +307,11 @@ macro_rules! waiting_methods {
                     return Ok(None);
                 }
             }
-            self.take(Some(limit))$($await)*.map(Some)
+            let error = match self.lender.take() {
+                Ok(record) => return Ok(Some(record)),
+                Err(error) => error,
+            };
+            Err(Self::explained(&self.driver, &mut self.searches, error, Some(limit))$($await)*)
         }
 
         /// Waits for the next record or other event; `None` if nothing comes in time.
@@ -321,7 +329,11 @@ macro_rules! waiting_methods {
                     Some(None) => {}
                 }
             }
-            self.take(Some(limit))$($await)*.map(|record| Some(Event::Data(record)))
+            let error = match self.lender.take() {
+                Ok(record) => return Ok(Some(Event::Data(record))),
+                Err(error) => error,
+            };
+            Err(Self::explained(&self.driver, &mut self.searches, error, Some(limit))$($await)*)
         }
 
         /// As [`poll`](Self::poll), with all fetched records of one partition at once. They count as handed
@@ -346,15 +358,6 @@ macro_rules! waiting_methods {
                 }
             }
             Ok(Some(Event::Data(batch)))
-        }
-
-        #[inline]
-        $($async)? fn take(&mut self, limit: Option<Limit>) -> Result<Record<'_, T>, Error> {
-            let error = match self.lender.take() {
-                Ok(record) => return Ok(record),
-                Err(error) => error,
-            };
-            Err(Self::explained(&self.driver, &mut self.searches, error, limit)$($await)*)
         }
 
         /// Adds to the error of a refused record how its layout differs, if that is found in time.

@@ -7,7 +7,7 @@ use std::{
 
 use super::{batch::Batch, event::Event, machine::ConsumerMachine, record::Record, shared::Shared};
 use crate::{
-    error::{ConsumeError, Error, RefusedRecord},
+    error::{Error, RefusedRecord},
     typed::Readable,
 };
 
@@ -52,13 +52,11 @@ impl<T: Readable> Lender<T> {
 
     #[inline]
     pub(super) fn take(&mut self) -> Result<Record<'_, T>, Error> {
-        let (batch, mut end) = (self.batch.as_mut().expect("has_record has found one"), 0);
-        let taken = batch.take(|next_offset| end = next_offset);
-        match &taken {
-            Err(Error::Consume(ConsumeError::OtherLayout(record))) => self.refused = Some(record.offset),
-            _ => self.shared.handed_out.store(end, Relaxed),
-        }
-        taken
+        let batch = self.batch.as_mut().expect("has_record has found one");
+        batch.take(|next_offset, is_refused| match is_refused {
+            true => self.refused = Some(next_offset - 1),
+            false => self.shared.handed_out.store(next_offset, Relaxed),
+        })
     }
 
     /// Goes on after the record that was just refused. False if that is not this one, or if its batch

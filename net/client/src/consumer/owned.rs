@@ -7,7 +7,7 @@ use super::{
     position::{Position, TopicPartition},
     record::Record,
 };
-use crate::typed::{AlignedBuffer, Checks, Raw, Readable, Versions};
+use crate::typed::{AlignedBuffer, Checks, Raw, Readable, RecordHeaders, Versions};
 
 /// A record that borrows nothing, so it can be kept or sent to another task. Its methods are those of
 /// [`Record`].
@@ -22,7 +22,7 @@ pub struct OwnedRecord<T = Raw> {
     /// Padding, and then the encoded key, value and headers. The padding gives the value the
     /// alignment with which it was validated.
     buffer: AlignedBuffer,
-    padding: usize,
+    headers_start: usize,
     key: Option<Range<usize>>,
     value: Option<Range<usize>>,
     values: PhantomData<fn() -> T>,
@@ -50,8 +50,8 @@ impl<T: Readable> Record<'_, T> {
             after: self.after,
             timestamp: self.timestamp(),
             lag: self.lag(),
+            headers_start: buffer.len() - self.headers().encoded().len(),
             buffer,
-            padding,
             key: self.fields.key.map(place),
             value: self.fields.value.map(place),
             values: PhantomData,
@@ -96,7 +96,7 @@ impl<T> OwnedRecord<T> {
 
     /// The names and values of the headers, in order.
     pub fn headers(&self) -> Headers<'_> {
-        Headers::of_fields(&self.buffer[self.padding..])
+        Headers::of_encoded(&self.buffer[self.headers_start..])
     }
 
     /// The timestamp, ms since 1970.

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     error::{Error, ProduceError},
     network::RequestId,
-    typed::{Encode, FINGERPRINT_HEADER, Fingerprint, ValueWriter},
+    typed::{Encode, TypeHeaders, ValueWriter},
 };
 
 /// Memory of a batch beside its buffers: itself, its outcome, and the allocator's share.
@@ -148,20 +148,19 @@ impl Batch {
     ) -> Result<Delivery, ProduceError> {
         // A record that failed or panicked has left bytes behind.
         self.plain.truncate(self.plain_len);
-        let fingerprint: Option<Fingerprint> = record.value.and(V::FINGERPRINT);
-        let fingerprint = (fingerprint.as_ref()).map(|it| (FINGERPRINT_HEADER.as_bytes(), Some(&it.as_bytes()[..])));
-        let layout = record.value.and(V::DESCRIPTION).map(|description| description().id());
-        let layout = layout.map(|id| (millrace_layout::HEADER.as_bytes(), Some(&id.as_bytes()[..])));
+        let layout = V::DESCRIPTION.map(|description| description().id());
+        let type_headers = record.value.and(V::FINGERPRINT).map(|it| TypeHeaders::new(it, layout));
         let envelope = Envelope {
             timestamp_delta: timestamp - self.base_timestamp,
             offset_delta: self.count,
             key: record.key,
-            headers: record.all_headers().chain(layout).chain(fingerprint),
+            headers: record.all_headers(),
         };
         let write_value = |out: &mut BytesMut| record.value.map_or(Ok(()), |it| it.encode(ValueWriter::new(out)));
-        let written = writer::append_in_place(
+        let written = writer::append_with_headers(
             &mut self.plain,
             &envelope,
+            type_headers.as_ref().map_or((0, &[]), TypeHeaders::encoded),
             record.value.map(|_| *value_len),
             write_value,
         )

@@ -4,10 +4,12 @@
 //! are safe to read as a type, not that they were written as one. So each record also has a header
 //! with the type's [`Fingerprint`], and that of a derived [`Value`](trait@Value) one with its [`LayoutId`].
 
+mod headers;
 mod read;
 mod versions;
 mod write;
 
+pub(crate) use headers::TypeHeaders;
 /// Implements [`Value`](trait@Value)(trait@Value) with the hash of the type's whole archived layout.
 ///
 /// | attribute | on | meaning |
@@ -24,7 +26,7 @@ pub use millrace_derive::Value;
 pub use millrace_layout as layout;
 pub use millrace_layout::{Description, LayoutId};
 pub use read::Readable;
-pub(crate) use read::{AlignedBuffer, Checks, Refusal, Refused};
+pub(crate) use read::{AlignedBuffer, Checks, RecordHeaders, Refusal, Refused};
 use rkyv::primitive::{ArchivedU16, ArchivedU32, FixedUsize};
 use thiserror::Error;
 pub use versions::{Version, Versions};

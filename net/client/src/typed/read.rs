@@ -12,7 +12,7 @@ use rkyv::{
     validation::{Validator, archive::ArchiveValidator, shared::SharedValidator},
 };
 
-use super::{FINGERPRINT_HEADER, Fingerprint, Mismatch, Raw, Value};
+use super::{FINGERPRINT_HEADER, Fingerprint, Mismatch, Raw, TypeHeaders, Value};
 
 /// Holds a value that lies at an unfit address. A cache line is the largest alignment in common use.
 pub(crate) type AlignedBuffer = AlignedVec<64>;
@@ -20,9 +20,10 @@ pub(crate) type AlignedBuffer = AlignedVec<64>;
 const RKYV_ALIGNMENT: usize = 16;
 
 /// The names and values of a record's headers.
-pub trait RecordHeaders<'a>: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone {}
-
-impl<'a, I: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone> RecordHeaders<'a> for I {}
+pub trait RecordHeaders<'a>: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone {
+    /// Those that are left, as the record has them.
+    fn encoded(&self) -> &'a [u8];
+}
 
 /// What a consumer can lend: bytes for [`Raw`], the archived form of each [`Value`](trait@Value), and
 /// several [`Versions`](super::Versions).
@@ -160,11 +161,11 @@ where
 
     #[inline]
     fn is_stated<'a>(headers: impl RecordHeaders<'a>) -> bool {
-        match (LayoutId::of_record(headers.clone()), T::LAYOUT) {
-            (Some(stated), Some(own)) => stated == *own().id(),
-            (None, None) => stated_fingerprint(headers) == Some(const { Fingerprint::of::<T>() }.as_bytes()),
-            _ => false,
-        }
+        let (fingerprint, layout) = (const { Fingerprint::of::<T>() }, T::LAYOUT.map(|own| own().id()));
+        // Most records have no other headers.
+        headers.encoded() == TypeHeaders::new(fingerprint, layout).encoded().1
+            || LayoutId::of_record(headers.clone()).as_ref() == layout
+                && (layout.is_some() || stated_fingerprint(headers) == Some(fingerprint.as_bytes()))
     }
 
     fn descriptions() -> Vec<&'static Description> {
@@ -179,9 +180,10 @@ where
         copy: impl FnOnce(&[u8]) -> &'a AlignedBuffer,
     ) -> Result<&'a Archived<T>, Refusal> {
         let refusal = |why| Refusal { expected: T::NAME, why };
-        let is_stated = match Self::STOPS_AT_OTHERS {
-            true if Self::is_stated(headers.clone()) => true,
-            true => return Err(refusal(Refused::OtherLayout)),
+        let is_stated = match Self::is_stated(headers.clone()) {
+            true => true,
+            false if Self::STOPS_AT_OTHERS => return Err(refusal(Refused::OtherLayout)),
+            // A type that is implemented by hand also reads its derived twin, and records without a fingerprint.
             false => {
                 let checked = stated_fingerprint(headers).map(|stated| const { Fingerprint::of::<T>() }.check(stated));
                 checked

@@ -123,7 +123,7 @@ impl<T: Readable> ShareBatch<T> {
     #[inline]
     pub(super) fn take(&mut self) -> Result<(Record<'_, T>, Lease), Error> {
         let mut end = 0;
-        let taken = self.records.take(|next_offset| end = next_offset);
+        let taken = self.records.take(|next_offset, _| end = next_offset);
         let record = taken.inspect_err(|_| self.waiting.settle_before(end, Verdict::Return))?;
         let delivery_count = self.waiting.runs[0].delivery_count;
         self.waiting.pass(end);
