@@ -99,6 +99,8 @@ pub struct Letters {
     batch: BatchWriter,
     /// The values of the headers that all letters share: topic, partition and group.
     origin: [Bytes; 3],
+    /// Headers that go with the next content.
+    type_headers: Vec<(Bytes, Option<Bytes>)>,
     now_ms: i64,
     bytes_max: usize,
     without_copy: usize,
@@ -106,13 +108,13 @@ pub struct Letters {
 
 /// Most bytes of a batch whose only letter has these headers, and no key or value.
 fn bytes_without_content(headers: &[(Bytes, Option<Bytes>)]) -> usize {
-    let of_header =
-        |(name, value): &(Bytes, Option<Bytes>)| HEADER_BYTES + name.len() + value.as_ref().map_or(0, Bytes::len);
-    BATCH_HEADER_LEN + RECORD_BYTES + headers.iter().map(of_header).sum::<usize>()
+    BATCH_HEADER_LEN + RECORD_BYTES + header_bytes(headers)
 }
 
-fn bytes_of((key, value): Content<'_>) -> usize {
-    key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len)
+fn header_bytes(headers: &[(Bytes, Option<Bytes>)]) -> usize {
+    let of_header =
+        |(name, value): &(Bytes, Option<Bytes>)| HEADER_BYTES + name.len() + value.as_ref().map_or(0, Bytes::len);
+    headers.iter().map(of_header).sum()
 }
 
 impl Letters {
@@ -122,18 +124,25 @@ impl Letters {
         Self {
             batch: BatchWriter::new(now_ms, 0),
             origin: [topic.to_owned(), partition.to_string(), group.to_owned()].map(Bytes::from),
+            type_headers: Vec::new(),
             now_ms,
             bytes_max,
             without_copy: 0,
         }
     }
 
+    /// Sets the headers that state the type of the next letter's value. They are copied with that value,
+    /// since a typed consumer would refuse it without them.
+    pub fn set_type_headers(&mut self, headers: Vec<(Bytes, Option<Bytes>)>) {
+        self.type_headers = headers;
+    }
+
     /// Adds the letter for an offset of a run; false if it has to go into the next batch. Content
     /// that no batch has room for is left out, since the headers still say where the record is.
     #[must_use]
     pub fn push(&mut self, offset: i64, run: &Undelivered, content: Content<'_>) -> bool {
-        let headers = self.headers(offset, run);
-        let (alone, content_bytes) = (bytes_without_content(&headers), bytes_of(content));
+        let mut headers = self.headers(offset, run).to_vec();
+        let (alone, content_bytes) = (bytes_without_content(&headers), self.bytes_of(content));
         let is_copied = self.fits(alone, content_bytes);
         let ((key, value), bytes) = match is_copied {
             true => (content, alone + content_bytes),
@@ -143,6 +152,7 @@ impl Letters {
             return false;
         }
         self.without_copy += usize::from(!is_copied);
+        headers.extend(self.type_headers.drain(..).filter(|_| is_copied));
         self.batch.push(self.now_ms, key, value.map(|value| [value]), &headers);
         true
     }
@@ -150,7 +160,14 @@ impl Letters {
     /// Whether [`push`](Self::push) would keep this content.
     #[must_use]
     pub fn copies(&self, offset: i64, run: &Undelivered, content: Content<'_>) -> bool {
-        self.fits(bytes_without_content(&self.headers(offset, run)), bytes_of(content))
+        self.fits(
+            bytes_without_content(&self.headers(offset, run)),
+            self.bytes_of(content),
+        )
+    }
+
+    fn bytes_of(&self, (key, value): Content<'_>) -> usize {
+        key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len) + header_bytes(&self.type_headers)
     }
 
     /// Whether a batch has room for the content of a letter that takes `alone` bytes without it.

@@ -262,11 +262,12 @@ impl<P: Platform> DeadLetters<P> {
                     Err(Outage::Passing) => break,
                     Err(Outage::NotLeader) => return Err(DeadLetterError::NotLeader),
                 },
-                None => Ok((None, None)),
+                None => Ok(source::Copied::default()),
             };
-            let (key, value) = content.map_err(|reason| unread = Some(reason)).unwrap_or_default();
-            let content = (key.as_deref(), value.as_deref());
-            if needs_keys && (key.is_none() || !letters.copies(offset, run, content)) {
+            let copied = content.map_err(|reason| unread = Some(reason)).unwrap_or_default();
+            let content = (copied.key.as_deref(), copied.value.as_deref());
+            letters.set_type_headers(copied.type_headers);
+            if needs_keys && (copied.key.is_none() || !letters.copies(offset, run, content)) {
                 // There may be thousands, and finding each by a refusal would take too long.
                 taken.keyless.add(offset);
             } else if letters.push(offset, run, content) {

@@ -8,7 +8,9 @@ use millrace_engine::{
     host::Host,
     kafka_batch::{self, BATCH_HEADER_LEN, BatchInfo, stored},
 };
+use millrace_layout::{FINGERPRINT_HEADER, HEADER};
 use millrace_net::kafka::compression;
+use millrace_records::fetched;
 
 use super::PATIENCE;
 use crate::{
@@ -20,8 +22,20 @@ use crate::{
     },
 };
 
-/// Key and value of a record, or why it cannot be read.
-type Content = Result<(Option<Bytes>, Option<Bytes>), String>;
+/// What a dead letter copies of a record.
+#[derive(Default)]
+pub(super) struct Copied {
+    pub(super) key: Option<Bytes>,
+    pub(super) value: Option<Bytes>,
+    /// The layout and the fingerprint of a derived rkyv value, or nothing.
+    pub(super) type_headers: Vec<(Bytes, Option<Bytes>)>,
+}
+
+/// That, or why the record cannot be read.
+type Content = Result<Copied, String>;
+
+/// The headers of a record among which those of its type are looked for.
+const HEADERS_MAX: usize = 1024;
 
 /// Why the content of a record is not known yet.
 pub(super) enum Outage {
@@ -158,8 +172,13 @@ impl Batch {
             let record = record.map_err(|error| error.to_string())?;
             let found = self.base_offset + i64::from(record.offset_delta);
             if found == offset {
-                let field = |field: Option<&[u8]>| field.map(|field| all.slice_ref(field));
-                return Ok((field(record.key), field(record.value)));
+                let read = fetched::read_record(&mut all.slice_ref(record.bytes), HEADERS_MAX);
+                let (_, record, _) = read.map_err(|error| error.to_string())?;
+                return Ok(Copied {
+                    type_headers: type_headers(&record.headers).to_vec(),
+                    key: record.key,
+                    value: record.value,
+                });
             } else if found > offset {
                 break;
             }
@@ -170,5 +189,13 @@ impl Batch {
             }
         }
         Err("compaction has removed it".to_owned())
+    }
+}
+
+/// The last fingerprint and the header before it, if that is a layout.
+fn type_headers(headers: &[(Bytes, Option<Bytes>)]) -> &[(Bytes, Option<Bytes>)] {
+    match headers.iter().rposition(|(name, _)| name == FINGERPRINT_HEADER) {
+        Some(last @ 1..) if headers[last - 1].0 == HEADER => &headers[last - 1..=last],
+        _ => &[],
     }
 }
