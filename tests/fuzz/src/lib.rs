@@ -11,6 +11,7 @@ mod calls;
 mod console;
 mod console_records;
 mod key_stores;
+mod layouts;
 mod local_greeting;
 mod memory_journal;
 mod modern_group_record;
@@ -142,6 +143,11 @@ pub const TARGETS: &[Target] = &[
         name: "console",
         run: console::run,
         seeds: console::seeds,
+    },
+    Target {
+        name: "layouts",
+        run: layouts::run,
+        seeds: layouts::seeds,
     },
     Target {
         name: "schema_values",
