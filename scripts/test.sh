@@ -156,7 +156,7 @@ rust() {
 documentation() {
   in_spare_time "documentation, and the cores without I/O" env RUSTDOCFLAGS="-D warnings" sh -ec '
     cargo doc --workspace --lib --no-deps --quiet
-    cargo check --quiet -p millrace-engine -p millrace-net --no-default-features'
+    cargo check --quiet -p millrace-engine -p millrace-net -p millrace-client --no-default-features'
 }
 
 run_pytest() { # ARGUMENTS…

@@ -9,7 +9,8 @@ pub const TICKS: &str = "ticks";
 pub const BARS: &str = "bars";
 
 /// One trade.
-#[derive(rkyv::Archive, rkyv::Serialize)]
+#[derive(rkyv::Archive, rkyv::Serialize, Value)]
+#[value(name = "examples.Tick")]
 pub struct Tick {
     /// What was traded.
     pub symbol: String,
@@ -19,13 +20,9 @@ pub struct Tick {
     pub shares: u32,
 }
 
-impl Value for Tick {
-    const NAME: &str = "examples.Tick";
-    const VERSION: u32 = 1;
-}
-
 /// A summary of one symbol's trades.
-#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy)]
+#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Value)]
+#[value(name = "examples.Bar")]
 pub struct Bar {
     /// How many trades it covers.
     pub ticks: u64,
@@ -35,11 +32,6 @@ pub struct Bar {
     pub low_cents: u64,
     /// The highest price.
     pub high_cents: u64,
-}
-
-impl Value for Bar {
-    const NAME: &str = "examples.Bar";
-    const VERSION: u32 = 1;
 }
 
 impl Bar {

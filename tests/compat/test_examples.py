@@ -1,6 +1,8 @@
 """The programs of examples/, which scripts/test.sh builds beside the broker."""
 
+import json
 import re
+import signal
 import struct
 
 import kafka_tools
@@ -45,6 +47,49 @@ def test_the_readme_shows_the_example_that_runs(tmp_path):
     assert printed == "ACME costs 1250 cents\n"
 
 
+def read(cluster, topic, is_enough):
+    """The keys and values of a topic with one partition, as soon as they are enough."""
+    consumer, records = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "reader"}), []
+    consumer.assign([TopicPartition(topic, 0, 0)])
+    cluster.wait(f"records of {topic}", lambda: records.extend(consumer.consume(10_000, 0.1)) or is_enough(records))
+    consumer.close()
+    return records
+
+
+def test_the_service_of_the_clients_readme_loses_no_order_and_repeats_none_after_sigterm(make_cluster):
+    shown = re.search(r"```rust\n(.*?)```", (ROOT / "net/client/README.md").read_text(), re.DOTALL)[1]
+    assert shown == (ROOT / "examples/src/bin/service.rs").read_text()
+    cluster, count = start_cluster(make_cluster, 1), 3_000
+    for topic in ("orders", "orders.invalid"):
+        cluster.create(topic, partitions=1, replicas=1)
+    cluster.create("invoices", partitions=1, replicas=1, **{"max.message.bytes": "1000"})
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    producer.produce("orders", b"no JSON", b"key")
+    # The broker refuses the invoice of the last order.
+    for number, order in enumerate([*map(str, range(count)), "x" * 2000]):
+        producer.produce("orders", json.dumps({"id": order, "cents": number}))
+    assert producer.flush(30) == 0
+
+    def committed():
+        consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "billing"})
+        (found,) = consumer.committed([TopicPartition("orders", 0)], 30)
+        consumer.close()
+        return found.offset
+
+    service = example(cluster, "service")
+    service.wait("the backlog is begun", lambda: "not an order" in service.printed())
+    service.process.send_signal(signal.SIGTERM)
+    service.finish()
+    assert 1 <= committed() <= count
+
+    service.start()
+    assert service.process.wait(120) == 1 and "NotDelivered" in service.printed(), service.context()
+    assert committed() <= count + 1, "the order that has failed is read again"
+    invoices = read(cluster, "invoices", lambda records: len(records) >= count)
+    assert [json.loads(invoice.value()) for invoice in invoices] == [{"order": str(n), "cents": n} for n in range(count)]
+    assert [(record.key(), record.value()) for record in read(cluster, "orders.invalid", len)] == [(b"key", b"no JSON")]
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("nodes", sizes(in_ci=1))
 def test_the_pipeline_counts_each_tick_once_through_kills(make_cluster, nodes):
@@ -77,9 +122,11 @@ def test_java_and_librdkafka_write_and_read_the_same_bytes(make_cluster):
         # rkyv keeps a string of up to eight bytes inline.
         return struct.pack("<8sQI", symbol, cents, shares)
 
+    # Another client states a type by the headers that the type's own producer writes.
+    headers = [("rkyv.layout", bytes.fromhex("6b8109dab027891d")), ("rkyv", bytes.fromhex("91ddd1b90000000114"))]
     producer = Producer({"bootstrap.servers": cluster.bootstrap})
     producer.produce("ticks", b"no tick", partition=0)
-    producer.produce("ticks", tick(b"RDKAFKA1", 1_000, 3), partition=0)
+    producer.produce("ticks", tick(b"RDKAFKA1", 1_000, 3), partition=0, headers=headers)
     assert producer.flush(30) == 0
     line = tick(b"FROMJAVA", 65, 66).decode() + "\n"
     kafka_tools.run(kafka_tools.TOOLS + "ConsoleProducer", "--bootstrap-server", cluster.bootstrap, "--topic", "ticks", stdin=line)

@@ -7,9 +7,11 @@
 use std::{collections::BTreeMap, error::Error, time::Duration};
 
 use millrace_client::{
-    Consumer, ConsumerConfig, Producer, ProducerConfig,
-    consumer::Isolation,
-    exactly_once::{Outcome, Pipeline},
+    Consumer, ConsumerConfig,
+    Error::Consume,
+    Producer, ProducerConfig,
+    consumer::{ConsumeError::OtherLayout, Isolation},
+    exactly_once::{Outcome, Pipeline, PipelineError},
     producer::Record,
 };
 use millrace_examples::{BARS, Bar, TICKS, Tick, config};
@@ -26,14 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let outcome = pipeline.process(Duration::from_secs(1), |input, output| {
             let mut bars = BTreeMap::<String, Bar>::new();
             while let Some(record) = input.next_record() {
-                let tick = match record {
-                    Ok(record) => record.value(),
-                    Err(error) => {
-                        eprintln!("skipped: {error}");
-                        continue;
-                    }
-                };
-                let Some(tick) = tick else { continue };
+                let Some(tick) = record?.value() else { continue };
                 match bars.get_mut(tick.symbol.as_str()) {
                     Some(bar) => bar.add(tick.into()),
                     None => drop(bars.insert(tick.symbol.to_string(), tick.into())),
@@ -43,11 +38,17 @@ fn main() -> Result<(), Box<dyn Error>> {
                 output.send(Record::new(BARS, bar).key(symbol))?;
             }
             Ok(())
-        })?;
+        });
         match outcome {
-            Outcome::Committed { records } => println!("committed {records} ticks"),
-            Outcome::Aborted { cause: Some(cause) } => eprintln!("aborted, and will be repeated: {cause}"),
-            _ => {}
+            Ok(Outcome::Committed { records }) => println!("committed {records} ticks"),
+            Ok(Outcome::Aborted { cause: Some(cause) }) => eprintln!("aborted, and will be repeated: {cause}"),
+            Ok(_) => {}
+            // A record with a layout is a tick of another version, which an upgraded program must count.
+            Err(PipelineError::Client(Consume(OtherLayout(record)))) if record.layout().is_none() => {
+                eprintln!("skipped: offset {} of partition {} is not a tick", record.offset, record.partition);
+                pipeline.skip_record(&record)?;
+            }
+            Err(error) => return Err(error.into()),
         }
     }
 }

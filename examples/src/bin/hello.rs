@@ -1,15 +1,10 @@
 use millrace_client::producer::Record;
 use millrace_client::{Config, Consumer, ConsumerConfig, Producer, ProducerConfig, Value};
 
-#[derive(rkyv::Archive, rkyv::Serialize)]
+#[derive(rkyv::Archive, rkyv::Serialize, Value)]
 struct Quote {
     symbol: String,
     cents: u64,
-}
-
-impl Value for Quote {
-    const NAME: &str = "Quote";
-    const VERSION: u32 = 1;
 }
 
 fn main() -> Result<(), millrace_client::Error> {

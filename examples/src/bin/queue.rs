@@ -9,14 +9,10 @@ use millrace_client::{
 };
 use millrace_examples::config;
 
-#[derive(rkyv::Archive, rkyv::Serialize)]
+#[derive(rkyv::Archive, rkyv::Serialize, Value)]
+#[value(name = "examples.Mail")]
 struct Mail {
     to: String,
-}
-
-impl Value for Mail {
-    const NAME: &str = "examples.Mail";
-    const VERSION: u32 = 1;
 }
 
 enum Failure {

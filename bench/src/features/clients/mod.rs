@@ -36,17 +36,13 @@ pub(crate) struct Options {
 }
 
 /// The value of a record.
-#[derive(rkyv::Archive, rkyv::Serialize)]
+#[derive(rkyv::Archive, rkyv::Serialize, Value)]
+#[value(name = "millrace-bench.Order")]
 struct Order {
     number: u32,
     price: u32,
     quantity: u32,
     note: String,
-}
-
-impl Value for Order {
-    const NAME: &'static str = "millrace-bench.Order";
-    const VERSION: u32 = 1;
 }
 
 impl Order {
