@@ -3,8 +3,11 @@
 //! A [`Config`] says where the cluster is and how to connect. A [`Producer`] writes records, a
 //! [`Consumer`] reads them, and [`exactly_once`] joins the two. A [`ShareConsumer`] takes them as
 //! from a work queue, and [`Admin`] manages topics. Their methods block, or are async if they are
-//! created with an async [`Runtime`]. Every call fails with the one [`Error`] type, which says
-//! whether to retry.
+//! created with an async [`Runtime`]. Every call fails with the one [`Error`] type, whose
+//! [`handling`](Error::handling) says whether to go on, retry or stop.
+//!
+//! To consume, call [`Consumer`]'s `recv` in a loop, with [`ConsumerConfig::auto_commit`]. The README has
+//! a complete service. [`Value`](trait@Value) is for typed values. The crate logs through `tracing`.
 //!
 //! # Features
 //!
