@@ -128,8 +128,8 @@ def test_java_and_librdkafka_write_and_read_the_same_bytes(make_cluster):
     producer.produce("ticks", b"no tick", partition=0)
     producer.produce("ticks", tick(b"RDKAFKA1", 1_000, 3), partition=0, headers=headers)
     assert producer.flush(30) == 0
-    line = tick(b"FROMJAVA", 65, 66).decode() + "\n"
-    kafka_tools.run(kafka_tools.TOOLS + "ConsoleProducer", "--bootstrap-server", cluster.bootstrap, "--topic", "ticks", stdin=line)
+    stated = [part for name, value in headers for part in (name, value.hex())]
+    kafka_tools.run_alone(ROOT / "tests/compat/java/ProduceBytes.java", cluster.bootstrap, "ticks", tick(b"FROMJAVA", 65, 66).hex(), *stated)
 
     aggregate, totals = example(cluster, "aggregate"), example(cluster, "totals")
     totals.wait("the totals", lambda: latest(totals) == {"RDKAFKA1": (1, 3, 1_000, 1_000), "FROMJAVA": (1, 66, 65, 65)})
