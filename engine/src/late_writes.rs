@@ -1,6 +1,9 @@
 //! Writes that a killed process has left in flight. They may reach a file seconds after that process
 //! is gone, over whatever the next one has written there. So the engine opens all files through
 //! [`open`], which waits for them (kernel-notes.md#writes-of-a-killed-process).
+//!
+//! Invariant: a file is opened only after all writes of a killed process to that file have
+//! finished.
 
 use std::{io, path::Path, time::Duration};
 

@@ -7,6 +7,9 @@
 //! ```
 //! With the header the engine need not parse the payload. Journal and segment hold the same bytes:
 //! the header states the batch's position in its segment, so that replay writes it there.
+//!
+//! Invariant: a payload's checksum is computed or checked once, when the batch arrives. The
+//! checksums of later writes are derived from it, and debug builds verify them.
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]

@@ -1,5 +1,14 @@
 //! The state of one partition's log: assigns offsets and segment positions, and keeps the offsets
 //! in order. Does no I/O.
+//!
+//! Invariants:
+//!
+//! - A record is acknowledged or visible only when it and all earlier records are as durable as the
+//!   topic requires. So log start ≤ high watermark ≤ durable end ≤ log end.
+//! - A batch gets its segment position together with its offsets, and its header stores both. So
+//!   replay is idempotent and never scans a segment.
+//! - The end of a log comes from this state, never from the length of a file. Segments are
+//!   preallocated, and their unused part reads as zeros.
 
 use crate::{
     format::{
@@ -176,8 +185,8 @@ impl Truncation {
 
 /// One partition's log.
 ///
-/// Invariants: `log_start ≤ high_watermark ≤ durable_end ≤ log_end`; segments are ordered by base,
-/// the last is the one appended to; the first segment's base is at or below `log_start`.
+/// Segments are ordered by base offset, and the last one takes appends. The first segment's base
+/// offset is at or below the log start.
 #[derive(Clone, Debug)]
 pub struct LogState {
     /// The partition.

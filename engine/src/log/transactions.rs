@@ -4,6 +4,9 @@
 //! A transaction is *open* from its first batch to its marker. It is then *closed*, and a truncation
 //! can still reopen it. Once the high watermark has passed the marker it is *settled* and forgotten.
 //! Replay never settles anything, because it does not know the high watermark.
+//!
+//! Invariant: the state that a marker replaced is kept, also in checkpoints, until the high
+//! watermark has passed the marker. So a truncation can reopen the transaction.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

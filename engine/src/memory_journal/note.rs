@@ -2,7 +2,8 @@
 //!
 //! A topic is in a durable note before its first batch is staged. A clean stop removes the note, and
 //! so does a recovery that has replayed the whole memory journal. So a note of an earlier start means
-//! that acknowledged records may be [`Lost`]. It stays until the cluster has been told.
+//! that acknowledged records may be [`Lost`]. Such a note stays until the node has registered, which
+//! takes the node out of the ISRs and ELRs of those topics.
 
 use std::{
     collections::BTreeSet,

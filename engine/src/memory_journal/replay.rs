@@ -1,4 +1,7 @@
 //! Reads a memory journal back after a crash, and removes it once recovery has stored its batches.
+//!
+//! Invariant: a staged batch is replayed only at the end of its log, and only if the journal has no
+//! later truncation of that log.
 
 use std::path::{Path, PathBuf};
 

@@ -25,6 +25,15 @@
 //!
 //! 1. If they do not come, an acknowledged batch is missing: corruption.
 //! 2. The partition had left the shard.
+//!
+//! Invariants:
+//!
+//! - Each start of a broker is a new *incarnation*. Once recovery completes, the journals of
+//!   earlier incarnations are invalid.
+//! - A data folder that lacks its base checkpoint or one of its journal files is refused, because
+//!   nothing says what the file held. A shard's checkpoint records the number of journal files.
+//! - A broker can start on a full disk. Recovery reclaims the space of journal files that have no
+//!   live records.
 
 pub mod checkpoint;
 pub mod high_watermark_checkpoint;

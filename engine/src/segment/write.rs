@@ -1,4 +1,10 @@
 //! Writes batches to segment files in whole blocks.
+//!
+//! Invariants:
+//!
+//! - A disk block that holds acknowledged bytes is never rewritten, so a torn write cannot damage
+//!   them.
+//! - Writes to a file never overlap.
 
 use std::{cell::Cell, io, path::Path, rc::Rc};
 

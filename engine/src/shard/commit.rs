@@ -1,4 +1,7 @@
 //! The group commit: writes the journal's groups, a few in flight, and completes them in order.
+//!
+//! Invariant: a failed write or flush of the journal is never retried. It takes the whole shard
+//! offline.
 
 use std::{
     cell::{Cell, RefCell},

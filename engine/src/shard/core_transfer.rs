@@ -16,6 +16,8 @@
 //! Up to `persist` a transfer can be given up ([`resume`](Shard::resume) on the source). After a
 //! failure further on it is unknown which checkpoints are on the disk: the log must not change
 //! before the next start, and goes offline ([`fail_transfer`](Shard::fail_transfer)).
+//!
+//! Invariant: at most one journal holds live records of a partition.
 
 use std::{cell::Cell, rc::Rc};
 

@@ -1,4 +1,6 @@
 //! Free space on the disk, and which appends it allows.
+//!
+//! Invariant: a full disk is not a failure. Appends are rejected until there is space again.
 
 use std::{cell::Cell, path::PathBuf};
 

@@ -1,5 +1,12 @@
 //! What replication needs of a log: batches as they are sent to followers, appends at the offsets
 //! that a leader gave, and truncations where a follower's log differs from its leader's.
+//!
+//! Invariants:
+//!
+//! - A truncation is durable before the next append.
+//! - A log is never truncated below its high watermark, below the end of a cleaned or repaired
+//!   segment, or below records that replaced those that compaction removed. The partition goes
+//!   offline instead, and the replica is copied again.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 

@@ -15,6 +15,10 @@
 //! Until the next start every checkpoint says that a purged partition is empty, since that of the
 //! start may say otherwise. A partition whose topic was deleted does not come back: recovery leaves
 //! its records out, and its files are removed when there is time.
+//!
+//! Invariant: a removed replica may return to the node only after its old journal records are
+//! invalid and its files are gone. It must return to the same shard, whose journal holds those
+//! records. The cluster crate's `Homes` ensures that.
 
 use std::{
     cell::{Cell, RefCell},

@@ -1,4 +1,7 @@
 //! Reads of segment files, through the read cache, and what happens when they are damaged.
+//!
+//! Invariant: damage that a read finds stops appends to the partition, unless other replicas can
+//! repair the segment.
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,4 +1,11 @@
 //! Writes to segments: large batches on their way in, and what write-back moves from memory.
+//!
+//! Invariants:
+//!
+//! - A failed write or flush is never retried. A failed flush loses the earlier writes of every
+//!   task, yet the next flush succeeds.
+//! - So a failed segment takes its partition offline before any other task runs. The partition's
+//!   acknowledged batches stay in the journal.
 
 use std::{path::Path, rc::Rc, time::Duration};
 

@@ -4,6 +4,9 @@
 //! A staged batch is durable as soon as all earlier ones of its partition are. A batch that cannot be
 //! staged, for whatever reason, is durable once the journal has written it. Batches that must be
 //! flushed, such as those of transactions, and those that go straight to their segments are never staged.
+//!
+//! Invariant: a batch is staged only after a durable note names its topic and the memory journal's
+//! file, and after the journal has the feature bit.
 
 use std::{
     cell::{Cell, OnceCell, RefCell},

@@ -1,5 +1,8 @@
 //! Transactions on a shard: markers, the coordinators' own batches, the limit of open transactions,
 //! and `read_committed` reads with their aborted transactions.
+//!
+//! Invariant: a segment without an index is scanned for abort markers. A missing index never means
+//! that no transaction was aborted.
 
 use std::rc::Rc;
 

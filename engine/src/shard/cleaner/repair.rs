@@ -1,5 +1,11 @@
 //! Rewrites a damaged segment with other replicas' batches in its holes, and [swaps](super::swap) it
 //! in as a cleaned one. Until then the old file stays as it is, and serves other replicas' repairs.
+//!
+//! Invariants:
+//!
+//! - A repair keeps every sound batch of its segment. So concurrent repairs on several replicas
+//!   cannot remove the last copy of a batch.
+//! - Only a segment whose records are all committed is repaired.
 
 use std::rc::Rc;
 

@@ -9,6 +9,12 @@
 //!
 //! Recovery removes whichever files the checkpoint does not name. If the checkpoint fails, both old
 //! and new files stay until then.
+//!
+//! Invariants:
+//!
+//! - Only the checkpoint says which generation of a segment is part of the log.
+//! - No segment is swapped while its partition is held for a core transfer, offline or being
+//!   truncated.
 
 use std::{ops::Range, path::PathBuf};
 
