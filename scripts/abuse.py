@@ -28,7 +28,7 @@ from confluent_kafka.admin import AdminClient, NewTopic  # noqa: E402
 
 from conftest import clean_environment, free_port  # noqa: E402
 from kafka_messages import random_request, served_apis  # noqa: E402
-from test_bad_input import crc32c  # noqa: E402
+from record_batches import crc32c  # noqa: E402
 
 RECORDS_A_SECOND = 100
 PARTITIONS = 3

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Checks Python files with ruff, those outside tests also with mypy, and shell files with shellcheck.
+# Also checks that no Python file imports a test file.
 # Files in scripts/lint-exempt.txt are left out. `scripts/test.sh lint` installs the three tools.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -17,6 +18,11 @@ while read -r file; do
 done <<<"$files"
 
 status=0
+# Exempt files count here, too.
+if git grep --untracked -nE '^\s*(from|import) test_' -- '*.py'; then
+  echo "lint-scripts.sh: these lines import a test file; move what they need to a helper module" >&2
+  status=1
+fi
 ruff check --quiet --no-cache "${python[@]}" || status=1
 shellcheck "${shell[@]}" || status=1
 if [ ${#typed[@]} != 0 ]; then

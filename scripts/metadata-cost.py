@@ -14,8 +14,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests/compat"))
 
 import conftest  # noqa: E402
-from test_bad_input import answer, connect  # noqa: E402
-from test_many_elements import create, delete, metadata  # noqa: E402
+from frames import answer, connect  # noqa: E402
+from raw_requests import create, delete, metadata  # noqa: E402
 
 AT_ONCE = 1_000
 

@@ -2,11 +2,13 @@
 saw."""
 
 import collections
+import contextlib
 import pathlib
 import re
 import selectors
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 import threading
@@ -18,6 +20,7 @@ from conftest import BINARY, clean_environment, free_port
 from kafka import KafkaAdminClient
 from kafka import TopicPartition as KafkaPythonPartition
 from kafka_tools import TOOLS, run
+from timing import wait
 
 PARTITIONS = 6
 # Errors that tell a consumer that its position does not exist: the log was truncated, or ends
@@ -368,3 +371,44 @@ def voters(cluster):
     shown = run(TOOLS + "MetadataQuorumCommand", "--bootstrap-server", cluster.bootstrap, "describe", "--replication")
     roles = [line.split() for line in shown.splitlines()[1:] if line.strip()]
     return {role: sorted(int(r[0]) for r in roles if role in r) for role in ("Leader", "Follower", "Observer")}
+
+
+def produce_to_each_partition(cluster, count=60):
+    failed, waiting = [], collections.Counter()
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all"})
+
+    def done(error, message):
+        waiting[message.partition()] -= 1
+        if error:
+            failed.append(str(error))
+
+    for number in range(count):
+        waiting[number % 6] += 1
+        producer.produce("t", str(number), partition=number % 6, on_delivery=done)
+    assert producer.flush(20) == 0 and not failed, f"{failed}, waiting by partition: {+waiting}\n{told_by_each(cluster, 't')}{cluster.logs()}"
+
+
+@contextlib.contextmanager
+def waiting_node(folder, *settings):
+    """A node whose peers never start, and its port for HTTP."""
+    kafka, *peers = free_ports(4)
+    admin = free_port()
+    nodes = ",".join(f"{n}@127.0.0.1:{port}" for n, port in enumerate(peers, 1))
+    process = subprocess.Popen(
+        [BINARY, "serve", "--data-dir", folder, "--kafka-listen", f"127.0.0.1:{kafka}", "--node-id", "1",
+         "--cluster-listen", f"127.0.0.1:{peers[0]}", "--peers", nodes, "--memory", "256MiB", "--cores", "2",
+         "--admin-listen", f"127.0.0.1:{admin}", *(part for setting in settings for part in ("--set", setting))],
+        stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, env=clean_environment(),
+    )
+
+    def answers():
+        assert process.poll() is None, process.stderr.read()
+        with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", admin)):
+            return True
+
+    try:
+        wait("it answers HTTP", answers)
+        yield process, admin
+    finally:
+        process.kill()
+        process.wait()

@@ -16,6 +16,13 @@ import time
 
 import pytest
 
+# A failed assertion in a helper module shows its values, as one in a test does.
+pytest.register_assert_rewrite(
+    *(path.stem for path in pathlib.Path(__file__).parent.glob("*.py") if not path.stem.startswith(("test_", "conftest")))
+)
+# Helper modules that have fixtures.
+pytest_plugins = ["console_cluster", "disks", "logins"]
+
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = pathlib.Path(os.environ.get("MILLRACE_TEST_BINARY", ROOT / "target" / "debug" / "millrace"))
 

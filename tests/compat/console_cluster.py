@@ -12,8 +12,8 @@ import urllib.parse
 import pytest
 from cluster import Cluster, free_ports
 from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, ResourcePatternType, ResourceType
-from test_monitoring import get
-from test_security import AUTHORIZER
+from logins import AUTHORIZER
+from monitoring import get
 
 
 class ConsoleCluster(Cluster):

@@ -4,8 +4,8 @@ import random
 import subprocess
 import time
 
-from conftest import SOAK
-from test_core_moves import CORES, Cores
+from conftest import BINARY, SOAK
+from cores import CORES, Cores
 from transaction_requests import Client
 
 ROUNDS = max(SOAK, 1)
@@ -129,3 +129,7 @@ class Program:
         self.wait("its end", lambda: self.process.poll() is not None, timeout)
         assert self.process.returncode == 0, self.context()
         return self.printed()
+
+
+def example(cluster, name, *arguments):
+    return Program(cluster, name, "env", f"BOOTSTRAP={cluster.bootstrap}", BINARY.parent / name, *arguments)

@@ -1,9 +1,9 @@
 """Requests of consumer and share groups, encoded from the table of messages: kafka-python has no
 encoders for them. Fields have Kafka's names."""
 
+from frames import answer
 from kafka.protocol.metadata import MetadataRequest
 from kafka_messages import WIDTHS, Api, RandomMessage, decode_response, framed, served_apis
-from test_bad_input import answer
 from transaction_requests import ERRORS, GROUP, OK, Client, unique, wait
 
 APIS = {api.name: api for api in served_apis().values()}

@@ -13,10 +13,10 @@ import frozen_coordinators
 from cluster import Cluster
 from confluent_kafka import Consumer, Producer
 from conftest import BINARY, Broker, clean_environment, free_port
+from fake_host import make_host
 from frozen_coordinators import JOBS, LETTERS, MODERN, PAYMENTS, PIPELINE, WORKERS
 from frozen_folders import AUTHORIZER, OPEN_TO_ALL
 from group_requests import APIS, GroupClient
-from test_tune import make_host
 from transaction_requests import wait
 
 ROUTES = ["/", "/console.css", "/console.js", "/console/state", "/delays", "/livez", "/readyz", "/metrics",

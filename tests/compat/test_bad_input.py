@@ -6,50 +6,11 @@ import struct
 import time
 
 import pytest
+from clients import assert_serving
 from confluent_kafka import Consumer, Producer
-
-
-def connect(broker):
-    connection = socket.create_connection(("127.0.0.1", broker.port), 10)
-    connection.settimeout(10)
-    return connection
-
-
-def frame(payload):
-    return struct.pack(">i", len(payload)) + payload
-
-
-def request(key, version, body, correlation=7):
-    return frame(struct.pack(">hhih", key, version, correlation, -1) + body)
-
-
-def answer(connection):
-    head = receive(connection, 4)
-    return receive(connection, struct.unpack(">i", head)[0])
-
-
-def receive(connection, count):
-    got = b""
-    while len(got) < count:
-        piece = connection.recv(count - len(got))
-        if not piece:
-            raise ConnectionError("closed")
-        got += piece
-    return got
-
-
-def is_closed(connection):
-    try:
-        return connection.recv(1) == b""
-    except ConnectionResetError:
-        return True
-
-
-def assert_serving(broker):
-    failed = []
-    producer = Producer({"bootstrap.servers": broker.bootstrap})
-    producer.produce("others", b"x", on_delivery=lambda e, m: e and failed.append(e))
-    assert producer.flush(10) == 0 and not failed
+from frames import answer, connect, frame, is_closed, request, string
+from raw_requests import fetch, produce
+from record_batches import plain_batch
 
 
 @pytest.mark.parametrize("sent", [
@@ -102,11 +63,6 @@ def test_a_frame_that_never_ends_costs_only_what_was_sent(make_broker):
     for connection in connections:
         connection.close()
     assert_serving(broker)
-
-
-def fetch(topic, offset=0, max_wait_ms=100, max_bytes=1 << 20):
-    partition = struct.pack(">iqi", 0, offset, max_bytes)
-    return request(1, 4, struct.pack(">iiiibi", -1, max_wait_ms, 1, max_bytes, 0, 1) + string(topic) + struct.pack(">i", 1) + partition)
 
 
 def fill(broker, topic, megabytes):
@@ -182,78 +138,41 @@ def test_random_bytes_for_every_api(broker):
     assert_serving(broker)
 
 
-def batch(records=b"\x0e\0\0\0\1\2x\0", count=1, delta=0, magic=2, attributes=0, length=None, crc=None,
-          producer=(-1, -1, -1)):
-    body = struct.pack(">hiqqqhii", attributes, delta, 0, 0, *producer, count) + records
-    crc = crc32c(body) if crc is None else crc
-    inner = struct.pack(">ibI", -1, magic, crc) + body
-    return struct.pack(">qi", 0, len(inner) if length is None else length) + inner
-
-
-def crc32c(data):
-    crc = 0xffffffff
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ (0x82f63b78 if crc & 1 else 0)
-    return crc ^ 0xffffffff
-
-
-def string(s):
-    return struct.pack(">h", len(s)) + s
-
-
-def produce(connection, topic, *partitions, acks=1):
-    body = struct.pack(">hhii", -1, acks, 5000, 1) + string(topic) + struct.pack(">i", len(partitions))
-    for index, records in partitions:
-        body += struct.pack(">ii", index, len(records)) + records
-    connection.sendall(request(0, 7, body))
-    if acks == 0:
-        return None
-    reply = answer(connection)
-    at = 4 + 4 + 2 + len(topic) + 4
-    errors = []
-    for _ in partitions:
-        errors.append(struct.unpack(">ih", reply[at:at + 6])[1])
-        at += 4 + 2 + 8 + 8 + 8
-    return errors
-
-
 @pytest.mark.parametrize("bad, error", [
-    (batch(crc=1), 2),
-    (batch(magic=1), 43),
-    (batch(count=2), 87),
-    (batch(count=0, delta=-1), 87),
-    (batch(count=-1), 87),
-    (batch(delta=3), 87),
-    (batch(length=5), 87),
-    (batch(length=-1), 87),
-    (batch(length=10_000), 2),
-    (batch(records=b"\xff\xff"), 87),
-    (batch(attributes=0x20), 87),
-    (batch(attributes=0x10), 53),
-    (batch(attributes=0x08), 32),
-    (batch(attributes=0x07), 87),
-    (batch(producer=(5, -1, 0)), 87),
-    (batch() + batch(), 87),
+    (plain_batch(crc=1), 2),
+    (plain_batch(magic=1), 43),
+    (plain_batch(count=2), 87),
+    (plain_batch(count=0, delta=-1), 87),
+    (plain_batch(count=-1), 87),
+    (plain_batch(delta=3), 87),
+    (plain_batch(length=5), 87),
+    (plain_batch(length=-1), 87),
+    (plain_batch(length=10_000), 2),
+    (plain_batch(records=b"\xff\xff"), 87),
+    (plain_batch(attributes=0x20), 87),
+    (plain_batch(attributes=0x10), 53),
+    (plain_batch(attributes=0x08), 32),
+    (plain_batch(attributes=0x07), 87),
+    (plain_batch(producer=(5, -1, 0)), 87),
+    (plain_batch() + plain_batch(), 87),
     (b"", 87),
     (b"short", 2),
-    (batch(), 0),
+    (plain_batch(), 0),
 ], ids=range(19))
 def test_bad_batches_get_kafkas_codes(broker, bad, error):
     assert_serving(broker)
     with connect(broker) as connection:
         assert produce(connection, b"others", (0, bad)) == [error]
-        assert produce(connection, b"others", (0, batch())) == [0], "the connection goes on"
+        assert produce(connection, b"others", (0, plain_batch())) == [0], "the connection goes on"
 
 
 def test_partition_errors_stay_with_their_partition(broker):
     assert_serving(broker)
     with connect(broker) as connection:
-        errors = produce(connection, b"others", (0, batch()), (99, batch()), (-1, batch()), (1, batch(crc=0)))
+        errors = produce(connection, b"others", (0, plain_batch()), (99, plain_batch()), (-1, plain_batch()), (1, plain_batch(crc=0)))
         assert errors == [0, 3, 3, 2]
-        assert produce(connection, b"nowhere", (0, batch())) == [3]
-        assert produce(connection, b"others", (0, batch()), acks=9) == [21]
+        assert produce(connection, b"nowhere", (0, plain_batch())) == [3]
+        assert produce(connection, b"others", (0, plain_batch()), acks=9) == [21]
 
 
 def test_sequences_of_idempotent_producers(broker):
@@ -261,7 +180,7 @@ def test_sequences_of_idempotent_producers(broker):
     rng = random.Random()
     producer = rng.randrange(1 << 40, 1 << 41)
     with connect(broker) as connection:
-        send = lambda epoch, sequence: produce(connection, b"others", (2, batch(producer=(producer, epoch, sequence))))
+        send = lambda epoch, sequence: produce(connection, b"others", (2, plain_batch(producer=(producer, epoch, sequence))))
         assert send(0, 0) == [0]
         assert send(0, 0) == [0], "a retry is answered, not appended"
         # NOT_LEADER_OR_FOLLOWER: for some seconds a new leader expects earlier batches to be
@@ -278,7 +197,7 @@ def test_sequences_of_idempotent_producers(broker):
 
 def test_acks_0_with_an_error_closes_the_connection(broker):
     with connect(broker) as connection:
-        produce(connection, b"others", (0, batch(crc=0)), acks=0)
+        produce(connection, b"others", (0, plain_batch(crc=0)), acks=0)
         assert is_closed(connection)
 
 
@@ -288,8 +207,8 @@ def test_pipelined_requests_are_answered_in_order(broker):
         sent = b""
         for n in range(200):
             if n % 3:
-                body = struct.pack(">hhii", -1, -1, 5000, 1) + string(b"others") + struct.pack(">iii", 1, n % 3, len(batch()))
-                sent += request(0, 7, body + batch(), correlation=n)
+                body = struct.pack(">hhii", -1, -1, 5000, 1) + string(b"others") + struct.pack(">iii", 1, n % 3, len(plain_batch()))
+                sent += request(0, 7, body + plain_batch(), correlation=n)
             else:
                 sent += request(18, 0, b"", correlation=n)
         connection.sendall(sent)

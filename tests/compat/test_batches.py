@@ -2,8 +2,6 @@
 by the records."""
 
 import contextlib
-import functools
-import gzip
 import os
 import pathlib
 import select
@@ -13,55 +11,16 @@ import time
 
 import lz4.frame
 import pytest
-import snappy
 import zstandard
+from clients import create_topics, read
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
-from test_bad_input import answer, connect, crc32c, produce, request
+from confluent_kafka.admin import AdminClient
+from frames import answer, connect, request
+from raw_requests import produce
+from record_batches import CODECS, batch, crc32c, record
 from timing import limit
 
 DAY_MS = 24 * 3_600_000
-# Java's consumers read no LZ4 frames with linked blocks.
-LZ4 = functools.partial(lz4.frame.compress, block_linked=False)
-CODECS = {1: gzip.compress, 2: snappy.compress, 3: LZ4, 4: zstandard.ZstdCompressor().compress}
-
-
-def zigzag(number):
-    number = (number << 1) ^ (number >> 63)
-    out = b""
-    while number > 0x7F:
-        out += bytes([number & 0x7F | 0x80])
-        number >>= 7
-    return out + bytes([number])
-
-
-def record(offset, time_delta=0, value=b"x"):
-    body = b"\0" + zigzag(time_delta) + zigzag(offset) + zigzag(-1) + zigzag(len(value)) + value + zigzag(0)
-    return zigzag(len(body)) + body
-
-
-def batch(records, codec=0, count=None, base_offset=0, times=(0, 0), pack=None):
-    """A record batch; `times` are the base and the maximum timestamp in its header."""
-    count = len(records) if count is None else count
-    payload = b"".join(records)
-    payload = (pack or CODECS.get(codec, bytes))(payload)
-    body = struct.pack(">hiqqqhii", codec, count - 1, *times, -1, -1, -1, count) + payload
-    inner = struct.pack(">ibI", -1, 2, crc32c(body)) + body
-    return struct.pack(">qi", base_offset, len(inner)) + inner
-
-
-def create(broker, *topics, **config):
-    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
-    for made in admin.create_topics([NewTopic(t, 1, config=config) for t in topics]).values():
-        made.result(10)
-
-
-def read(broker, topic, count, seconds=10):
-    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "g", "enable.auto.commit": False})
-    consumer.assign([TopicPartition(topic, 0, 0)])
-    found = consumer.consume(count, seconds)
-    consumer.close()
-    return [(m.value(), m.timestamp()) if not m.error() else m.error() for m in found]
 
 
 def offset_at(broker, topic, timestamp):
@@ -85,7 +44,7 @@ def unreadable(codec):
 @pytest.mark.parametrize("codec", [1, 2, 3, 4])
 def test_what_nobody_could_read_is_refused(broker, codec):
     topic = f"unreadable-{codec}"
-    create(broker, topic)
+    create_topics(broker, topic)
     with connect(broker) as connection:
         assert produce(connection, topic.encode(), (0, batch([record(0, value=b"first")], codec))) == [0]
         for what, bad, error in unreadable(codec):
@@ -100,7 +59,7 @@ def compact(data):
 
 
 def test_records_with_times_out_of_range_are_named(broker):
-    create(broker, "named")
+    create_topics(broker, "named")
     now = int(time.time() * 1000)
     for codec in [0, 3]:
         records = [record(0), record(1, 2 * DAY_MS), record(2), record(3, 3 * DAY_MS)]
@@ -135,7 +94,7 @@ def zigzag_free_length(length):
 
 def test_lz4_batches_that_java_cannot_read_are_refused(make_broker):
     broker = make_broker()
-    create(broker, "t")
+    create_topics(broker, "t")
     invalid_record, blocks = 87, [record(0, value=os.urandom(200_000))]
     with connect(broker) as connection:
         assert produce(connection, b"t", (0, batch(blocks, 3, pack=lz4.frame.compress))) == [invalid_record]
@@ -144,7 +103,7 @@ def test_lz4_batches_that_java_cannot_read_are_refused(make_broker):
 
 def test_a_compacted_topic_takes_no_records_without_a_key(make_broker):
     broker = make_broker()
-    create(broker, "state", **{"cleanup.policy": "compact"})
+    create_topics(broker, "state", **{"cleanup.policy": "compact"})
     for codec in ("none", "zstd"):
         refused, producer = [], Producer({"bootstrap.servers": broker.bootstrap, "compression.type": codec})
         for key in (b"k", None):
@@ -155,7 +114,7 @@ def test_a_compacted_topic_takes_no_records_without_a_key(make_broker):
 
 def test_records_of_a_compacted_topic_are_not_deleted_by_offset(make_broker):
     broker = make_broker()
-    create(broker, "state", **{"cleanup.policy": "compact"})
+    create_topics(broker, "state", **{"cleanup.policy": "compact"})
     first, admin = TopicPartition("state", 0, 0), AdminClient({"bootstrap.servers": broker.bootstrap})
     with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
         admin.delete_records([first])[first].result(10)
@@ -175,13 +134,13 @@ def test_records_are_kept_for_as_long_as_retention_says_whatever_headers_state(m
         "old": batch([record(0)], 3, times=(now - 30 * DAY_MS, now)),
         "told-too-late": batch([record(0)], times=(now - 30 * DAY_MS, now)),
     }
-    create(broker, *kept, *gone)
+    create_topics(broker, *kept, *gone)
     with connect(broker) as connection:
         for topic, sent in {**kept, **gone}.items():
             assert produce(connection, topic.encode(), (0, sent)) == [0], topic
     codecs = ["gzip", "snappy", "lz4", "zstd"]
     if (go := os.environ.get("MILLRACE_TEST_GO")) is not None:
-        create(broker, *codecs)
+        create_topics(broker, *codecs)
         for codec in codecs:
             subprocess.run([pathlib.Path(go) / "old-sarama", broker.bootstrap, codec, codec, "10"], check=True, timeout=30)
     begun = time.monotonic()
@@ -204,7 +163,7 @@ def test_records_are_kept_for_as_long_as_retention_says_whatever_headers_state(m
 
 
 def test_the_largest_timestamp_is_stated_as_the_records_have_it(broker):
-    create(broker, "stated")
+    create_topics(broker, "stated")
     now = int(time.time() * 1000)
     with connect(broker) as connection:
         for codec in [0, 1, 2, 3, 4]:
@@ -226,7 +185,7 @@ def test_the_largest_timestamp_is_stated_as_the_records_have_it(broker):
 
 def test_what_is_packed_anew_is_held_to_the_topics_limit(make_broker):
     broker = make_broker()
-    create(broker, "plain", **{"compression.type": "uncompressed"})
+    create_topics(broker, "plain", **{"compression.type": "uncompressed"})
     packed = batch([record(0, value=b"\0" * 8_000_000)], 4)
     assert len(packed) < 10_000
     small = batch([record(0, value=b"\0" * 500_000)], 4)
@@ -239,8 +198,8 @@ def test_what_is_packed_anew_is_held_to_the_topics_limit(make_broker):
 @pytest.mark.parametrize("codec", [1, 2, 3, 4])
 def test_a_compression_bomb_is_refused(make_broker, codec):
     broker = make_broker(settings={"decompress.max.bytes": 1 << 20, "message.max.bytes": 10_000_000})
-    create(broker, "bomb")
-    create(broker, "repacked", **{"compression.type": "zstd" if codec != 4 else "lz4"})
+    create_topics(broker, "bomb")
+    create_topics(broker, "repacked", **{"compression.type": "zstd" if codec != 4 else "lz4"})
     bomb = batch([record(0, value=b"\0" * (64 << 20))], codec)
     with connect(broker) as connection:
         for topic in [b"bomb", b"repacked"]:
@@ -251,7 +210,7 @@ def test_a_compression_bomb_is_refused(make_broker, codec):
 
 def test_long_windows_of_many_batches_share_the_memory_for_them(make_broker):
     broker = make_broker(settings={"cores": 1})
-    create(broker, "t")
+    create_topics(broker, "t")
     parameters = zstandard.ZstdCompressionParameters(window_log=27, write_content_size=False)
     pack = lambda plain: (packer := zstandard.ZstdCompressor(compression_params=parameters).compressobj()).compress(plain) + packer.flush()
     large = batch([record(n, value=b"\0" * 1_000_000) for n in range(100)], 4, pack=pack)
@@ -273,7 +232,7 @@ def test_long_windows_of_many_batches_share_the_memory_for_them(make_broker):
 @pytest.mark.alone
 def test_a_batch_that_takes_long_to_open_does_not_hold_up_others_nor_is_overtaken(make_broker):
     broker = make_broker(settings={"cores": 1})
-    create(broker, "long", "other")
+    create_topics(broker, "long", "other")
     large = batch([record(n, value=b"\0" * 1_000_000) for n in range(100)], 4)
     assert len(large) < 100_000
     slowest, producer = 0.0, Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 0})
@@ -301,7 +260,7 @@ def test_a_batch_that_takes_long_to_open_does_not_hold_up_others_nor_is_overtake
 @pytest.mark.alone
 def test_a_look_up_by_time_in_a_long_batch_does_not_hold_up_others(make_broker):
     broker = make_broker(settings={"cores": 1})
-    create(broker, "long", "other")
+    create_topics(broker, "long", "other")
     # The look-up has to decompress 100 MB to find the last record.
     now = int(time.time() * 1000)
     long = batch([record(n, time_delta=n, value=b"\0" * 1_000_000) for n in range(100)], 4, times=(now, now + 99))

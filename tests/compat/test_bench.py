@@ -3,13 +3,11 @@ consistent."""
 
 import json
 import os
-import pathlib
 import subprocess
 
 import pytest
 from conftest import BINARY, ROOT
-
-BENCH = BINARY.with_name("millrace-bench")
+from programs import BENCH
 
 
 def short_workloads(folder, warm_up):

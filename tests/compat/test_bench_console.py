@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 from conftest import BINARY
-from test_bench_groups import BENCH
+from programs import BENCH
 
 
 @pytest.mark.skipif(not BENCH.exists(), reason="the workspace's binaries are not built")

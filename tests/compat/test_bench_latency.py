@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 from conftest import BINARY
+from programs import BENCH
 
-BENCH = BINARY.with_name("millrace-bench")
 pytestmark = pytest.mark.skipif(not BENCH.exists(), reason="the workspace's binaries are not built")
 
 

@@ -5,17 +5,14 @@ import ssl
 import struct
 
 import pytest
-import test_security
+from commands import run
 from conftest import ROOT
+from frames import answer, connect, request, text
 from kafka_judge import users_in_kafka
 from kafka_tools import needs_java
-from test_bad_input import answer, connect, produce, request
-from test_batches import batch, record
-from test_command_line import run
-from test_hang_ups import text
-from test_security import AUTHORIZER, client, command_config, issue, start
-
-certificates = test_security.certificates
+from logins import AUTHORIZER, client, command_config, issue, start
+from raw_requests import produce
+from record_batches import batch, record
 
 JAVA, PLAIN = r"CN=app,OU=env\=prod", "CN=app,OU=env=prod"
 TOPIC_AUTHORIZATION_FAILED = 29

@@ -1,6 +1,5 @@
 """Certificates of nodes: expiry and revocation."""
 
-import os
 import pathlib
 import subprocess
 import time

@@ -6,9 +6,8 @@ import time
 
 import pytest
 from confluent_kafka import Consumer
+from frames import answer, connect, request, text
 from probe import Probe
-from test_bad_input import answer, connect, request
-from test_hang_ups import text
 from timing import limit
 
 MEMORY = "256MiB"

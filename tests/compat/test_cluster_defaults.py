@@ -3,15 +3,15 @@
 import pathlib
 
 import pytest
+from clients import change, configured_topic, described, earliest
+from commands import on_terminal_with_errors, run, shown
 from compacted import PROMPT, latest, read, versions, wait_for, write
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 from conftest import Broker
 from kafka_tools import needs_java
 from kafka_tools import run as java
-from test_command_input import on_terminal
-from test_command_line import run, shown, wait
-from test_topic_settings import change, create, described, earliest
+from timing import wait
 
 STATIC = {"cores": 2, "log.retention.check.interval.ms": "1s", "log.retention.hours": 1000,
           "offsets.topic.num.partitions": 1, **PROMPT}
@@ -58,7 +58,7 @@ def test_kafkas_tool_changes_the_retention_of_topics_without_their_own(broker, a
         return java("kafka.admin.ConfigCommand", "--bootstrap-server", broker.bootstrap, *arguments)
 
     # Consecutive topics are on different shards.
-    plain, with_other, own = create(admin), create(admin, segment_ms="1h"), create(admin, retention_ms="1d")
+    plain, with_other, own = configured_topic(admin), configured_topic(admin, segment_ms="1h"), configured_topic(admin, retention_ms="1d")
     written = {topic: write(broker, topic, versions(10)) for topic in (plain, with_other, own)}
     member = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "g"})
     member.commit(offsets=[TopicPartition(own, 0, 7)], asynchronous=False)
@@ -84,7 +84,7 @@ def test_kafkas_tool_changes_the_retention_of_topics_without_their_own(broker, a
 
 
 def test_segments_and_the_cleanup_policy_follow_the_defaults(broker, admin):
-    topic, deleting = create(admin), create(admin, cleanup_policy="delete")
+    topic, deleting = configured_topic(admin), configured_topic(admin, cleanup_policy="delete")
     written = {name: write(broker, name, versions(50)) for name in (topic, deleting)}
     run(broker, "config", "set", *ALL, "log.cleanup.policy=compact", "log.cleaner.max.compaction.lag.ms=200ms")
     wait_for(broker, topic, latest(written[topic]))
@@ -101,7 +101,7 @@ def test_segments_and_the_cleanup_policy_follow_the_defaults(broker, admin):
 
 
 def test_new_batches_follow_the_defaults(broker, admin):
-    topic = create(admin)
+    topic = configured_topic(admin)
     run(broker, "produce", topic, input="before\n")
     run(broker, "config", "set", *ALL, "message.max.bytes=2KiB", "log.message.timestamp.type=LogAppendTime")
     assert outcome(broker, topic, bytes(3000)) == "MSG_SIZE_TOO_LARGE"
@@ -115,7 +115,7 @@ def test_new_batches_follow_the_defaults(broker, admin):
 
 
 def test_a_node_remembers_that_it_has_acknowledged_without_a_flush(broker, admin):
-    topic, note = create(admin), pathlib.Path(broker.data_dir, "millrace.boot")
+    topic, note = configured_topic(admin), pathlib.Path(broker.data_dir, "millrace.boot")
     assert "unflushed" not in note.read_text()
     # The first write of the note fails, because a folder has the name of its temporary file.
     obstacle = note.with_name("millrace.new")
@@ -152,7 +152,7 @@ def test_what_cannot_change_is_refused_with_a_reason(broker, admin):
 
 
 def test_the_older_request_replaces_all_dynamic_settings(broker, admin):
-    topic = create(admin)
+    topic = configured_topic(admin)
     alter(admin, "0", "log.roll.ms", "60000")
     resource = ConfigResource(ResourceType.BROKER, "0", set_config={"message.max.bytes": "100"})
     admin.alter_configs([resource])[resource].result(30)
@@ -166,8 +166,8 @@ def test_units_are_stored_as_numbers_and_shown_beside_them(broker, admin):
     change(admin, "units", "retention.bytes", "1.5 GiB", AlterConfigOpType.SET)
     wanted = {"retention.ms": "129600000", "segment.bytes": "1073741824", "retention.bytes": "1610612736"}
     assert wanted.items() <= described(admin, "units").items()
-    assert "retention.ms=129600000 (1d12h)" in on_terminal(broker, "topic", "describe", "units")
-    assert "1610612736 (1.5GiB)" in on_terminal(broker, "config", "get", "topic", "units")
+    assert "retention.ms=129600000 (1d12h)" in on_terminal_with_errors(broker, "topic", "describe", "units")
+    assert "1610612736 (1.5GiB)" in on_terminal_with_errors(broker, "config", "get", "topic", "units")
     assert "retention.ms=129600000\n" in run(broker, "topic", "describe", "units"), "scripts get the number alone"
     changed = shown(broker, "config", "set", "group", "units", "consumer.session.timeout.ms=1m")
     assert changed == [{"name": "consumer.session.timeout.ms", "value": "60000", "source": "group"}]
@@ -175,14 +175,14 @@ def test_units_are_stored_as_numbers_and_shown_beside_them(broker, admin):
     assert changed == [{"name": "retention.ms", "value": "3600000000", "source": "static"}]
     run(broker, "config", "set", *ALL, "log.roll.ms=12h")
     assert run(broker, "config", "get", *ALL).split()[3:] == ["log.roll.ms", "43200000", "dynamic"]
-    assert "dynamic, all brokers" in on_terminal(broker, "config", "get", *ALL)
+    assert "dynamic, all brokers" in on_terminal_with_errors(broker, "config", "get", *ALL)
     assert shown(broker, "config", "get", *ALL) == [{"name": "log.roll.ms", "value": "43200000", "readable": "12h",
                                                     "source": "dynamic", "is_cluster_default": True, "read_only": False}]
     for setting, why in [("retention.ms=1M", "minutes or months"), ("retention.ms=1GiB", "expected a time"),
                          ("retention.bytes=99999999999GiB", "too large"), ("segment.bytes=2GiB", "between 16384 and")]:
         assert why in run(broker, "config", "set", "topic", "units", setting, code=1)
     with pytest.raises(KafkaException, match="months and years differ"):
-        create(admin, retention_ms="1y")
+        configured_topic(admin, retention_ms="1y")
 
 
 def test_three_nodes_follow_the_defaults_also_after_a_restart(make_cluster):

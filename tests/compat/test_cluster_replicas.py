@@ -13,11 +13,9 @@ import pytest
 from cluster import PARTITIONS, Load, read_segments
 from confluent_kafka import OFFSET_BEGINNING, Consumer, ElectionType, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
-from test_bad_input import connect
-from test_fetch import fetch
+from frames import asked, compact, connect, flexible, uvarint
 from kafka_tools import TOOLS, needs_java, run
-from test_large_changes import compact, uvarint
-from test_short_requests_long_answers import asked, flexible
+from raw_requests import fetch_partitions
 
 
 @pytest.mark.alone
@@ -136,7 +134,7 @@ def test_a_fetch_that_waits_is_answered_when_another_leads(make_cluster):
     assert waits_at is not preferred
     with connect(waits_at) as connection, ThreadPoolExecutor() as pool:
         begun = time.monotonic()
-        not_leader = pool.submit(fetch, connection, "t", {0: 0}, wait_ms=9_000, expected_error=6)
+        not_leader = pool.submit(fetch_partitions, connection, "t", {0: 0}, wait_ms=9_000, expected_error=6)
         time.sleep(0.5)
         assert not not_leader.done()
         admin.elect_leaders(ElectionType.PREFERRED, None).result(20)

@@ -13,6 +13,7 @@ import pytest
 from cluster import PARTITIONS, Cluster, Load
 from confluent_kafka import Consumer
 from conftest import BINARY, ROOT, clean_environment, fail_writes_beyond
+from disks import loop_mounts_can_be_made
 from kafka.protocol.metadata import MetadataRequest
 from transaction_requests import Client
 
@@ -108,18 +109,6 @@ def test_a_node_behind_a_slow_link_holds_up_nobody_for_long():
         assert load.finish() > 500
     finally:
         cluster.cleanup()
-
-
-def loop_mounts_can_be_made():
-    if os.geteuid() != 0 or not shutil.which("mkfs.ext4"):
-        return False
-    with tempfile.TemporaryDirectory() as folder:
-        image, mount = os.path.join(folder, "image"), os.path.join(folder, "mount")
-        os.mkdir(mount)
-        made = subprocess.run(f"truncate -s 16M {image} && mkfs.ext4 -q {image} && mount -o loop {image} {mount}", shell=True)
-        if made.returncode == 0:
-            subprocess.run(["umount", mount], check=True)
-        return made.returncode == 0
 
 
 @pytest.mark.skipif(not loop_mounts_can_be_made(), reason="needs root and loop devices")

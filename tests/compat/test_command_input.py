@@ -1,30 +1,15 @@
 """Input and arguments of commands as people save and type them, and what commands print to people."""
 
 import json
-import os
 import pathlib
-import pty
-import subprocess
 import time
 
 import pytest
+from clients import consumer
+from commands import BOM, completed, on_terminal_with_errors, produce, run, shown, start
 from confluent_kafka import Producer
-from conftest import BINARY, clean_environment
-from test_command_line import consumer, run, shown, start, wait
-
-BOM = b"\xef\xbb\xbf"
-
-
-def millrace(*arguments, **options):
-    command = [BINARY, *map(str, arguments)]
-    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=clean_environment(), **options)
-
-
-def produce(broker, topic, data, *options):
-    """The exit code of `produce` for these bytes, and its standard error."""
-    process = start(broker, "produce", topic, *options, text=False)
-    _, error = process.communicate(data, timeout=60)
-    return process.returncode, error.decode()
+from conftest import clean_environment
+from timing import wait
 
 
 def records(broker, topic):
@@ -104,12 +89,12 @@ def test_brokers_are_named_by_the_file_unless_the_option_names_them(broker, tmp_
     describe = ["topic", "describe", "found", "--command-config"]
     for name in ("bootstrap.servers", "metadata.broker.list"):
         file.write_text(f"{name} = PLAINTEXT://{broker.bootstrap},\n")
-        assert millrace(*describe, file).returncode == 0, name
+        assert completed(*describe, file).returncode == 0, name
     # A pipe can be read only once.
-    assert millrace(*describe, "/dev/stdin", input=file.read_text()).returncode == 0
+    assert completed(*describe, "/dev/stdin", input=file.read_text()).returncode == 0
     file.write_text("bootstrap.servers=127.0.0.1\n")
-    assert millrace(*describe, file, "--bootstrap", broker.bootstrap).returncode == 0
-    assert f'{file}: bootstrap.servers "127.0.0.1": it has no port' in millrace(*describe, file).stderr
+    assert completed(*describe, file, "--bootstrap", broker.bootstrap).returncode == 0
+    assert f'{file}: bootstrap.servers "127.0.0.1": it has no port' in completed(*describe, file).stderr
 
 
 def test_the_client_id_of_the_file_is_sent(broker, tmp_path):
@@ -128,9 +113,9 @@ def test_the_client_id_of_the_file_is_sent(broker, tmp_path):
 
 def test_an_address_may_have_a_protocol(broker):
     for protocol in ("PLAINTEXT", "plaintext", "INTERNAL"):
-        assert millrace("topic", "list", "--bootstrap", f"{protocol}://{broker.bootstrap}").returncode == 0
-    assert millrace("cluster", "status", "--bootstrap", f"PLAINTEXT://{broker.bootstrap}").returncode == 0
-    refused = millrace("topic", "list", "--bootstrap", f"SSL://{broker.bootstrap}")
+        assert completed("topic", "list", "--bootstrap", f"{protocol}://{broker.bootstrap}").returncode == 0
+    assert completed("cluster", "status", "--bootstrap", f"PLAINTEXT://{broker.bootstrap}").returncode == 0
+    refused = completed("topic", "list", "--bootstrap", f"SSL://{broker.bootstrap}")
     assert refused.returncode == 1 and "security.protocol=SSL" in refused.stderr, refused
 
 
@@ -153,26 +138,9 @@ def test_a_time_is_not_taken_for_an_offset(broker):
         assert spelled in run(broker, "consume", "sought", "--from", number, code=1)
     assert rows(run(broker, *seek, spelled)) == [["0", "1", "0"]]
     # Any other number beyond the end means the end.
-    moved = millrace(*seek, 20260131, "--bootstrap", broker.bootstrap)
+    moved = completed(*seek, 20260131, "--bootstrap", broker.bootstrap)
     assert (moved.returncode, rows(moved.stdout)) == (0, [["0", "3", "1"]])
     assert "no partition has reached offset 20260131" in moved.stderr
-
-
-def on_terminal(broker, *arguments):
-    """What a command prints to a terminal, on both of its streams."""
-    screen, terminal = pty.openpty()
-    process = start(broker, *arguments, stdout=terminal, stderr=terminal)
-    os.close(terminal)
-    printed = b""
-    try:
-        while piece := os.read(screen, 65536):
-            printed += piece
-    except OSError:
-        # Linux ends a terminal with EIO.
-        pass
-    os.close(screen)
-    process.communicate(timeout=30)
-    return printed.decode().replace("\r\n", "\n")
 
 
 def test_control_characters_in_names_do_not_reach_a_terminal(make_broker):
@@ -191,12 +159,12 @@ def test_control_characters_in_names_do_not_reach_a_terminal(make_broker):
             ["config", "set", "topic", "t", f"cleanup.policy={name}\nforged"],
             ["cluster", "status"],
         ):
-            printed = on_terminal(broker, *command)
+            printed = on_terminal_with_errors(broker, *command)
             assert escaped in printed and "\nforged" not in printed, (command, printed)
             assert not {"\x1b", "\x9b", "\r"} & set(printed), (command, printed)
         listed = shown(broker, "group", "list")
         assert [group["group"] for group in listed] == [f"{name}\nforged"]
-        assert json.loads(on_terminal(broker, "group", "list", "--output", "json")) == listed
+        assert json.loads(on_terminal_with_errors(broker, "group", "list", "--output", "json")) == listed
 
 
 def test_export_is_log_export_and_damage_is_told_by_partition(make_broker, tmp_path):
@@ -210,7 +178,7 @@ def test_export_is_log_export_and_damage_is_told_by_partition(make_broker, tmp_p
     assert broker.start().stop() == 0
 
     def export(*command, to):
-        return millrace(*command, "--data-dir", broker.data_dir, "--to", tmp_path / to, "--topic", "saved")
+        return completed(*command, "--data-dir", broker.data_dir, "--to", tmp_path / to, "--topic", "saved")
 
     def saved(folder):
         return (tmp_path / folder / "saved-0" / "00000000000000000000.log").read_bytes()
@@ -223,7 +191,7 @@ def test_export_is_log_export_and_damage_is_told_by_partition(make_broker, tmp_p
     (segment,) = (p for p in pathlib.Path(broker.data_dir).glob("logs/*/0/*.segment") if b"saved 1" in p.read_bytes())
     segment.write_bytes(segment.read_bytes().replace(b"saved 1", b"spoiled"))
     assert (export("export", to="rest").returncode, export("log", "export", to="again").returncode) == (2, 3)
-    in_file, lost = millrace("log", "verify", "--data-dir", broker.data_dir).stderr.splitlines()
+    in_file, lost = completed("log", "verify", "--data-dir", broker.data_dir).stderr.splitlines()
     assert in_file.startswith(f"damage: partition saved-0: {segment} at byte "), in_file
     assert lost == "damage: partition saved-0: offsets 1 to 1 are lost"
 

@@ -11,51 +11,13 @@ import threading
 import time
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from clients import consumer
+from commands import run, shown, start
+from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
-from conftest import BINARY, clean_environment, free_port
-from test_bad_input import answer, connect, request
-from test_hang_ups import text
-from timing import limit
-
-
-def start(broker, *arguments, **options):
-    """Starts `millrace …` for a broker, with pipes for its input and output."""
-    command = [BINARY, *map(str, arguments), "--bootstrap", broker.bootstrap]
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
-    return subprocess.Popen(command, env=clean_environment(), **{**pipes, **options})
-
-
-def run(broker, *arguments, input="", code=0):
-    """Runs `millrace …` and returns what it prints, on standard error if it fails."""
-    process = start(broker, *arguments)
-    out, error = process.communicate(input, timeout=60)
-    assert process.returncode == code, (out, error)
-    if code == 0:
-        assert error == ""
-        return out
-    assert error.startswith("millrace: ") and error.count("\n") == 1, "one clear line"
-    return error
-
-
-def shown(broker, *arguments, code=0):
-    return json.loads(run(broker, *arguments, "--output", "json", code=code))
-
-
-@contextlib.contextmanager
-def consumer(broker, topic, group, **conf):
-    conf = {"bootstrap.servers": broker.bootstrap, "group.id": group, "auto.offset.reset": "earliest", **conf}
-    consumer = Consumer({**conf, "heartbeat.interval.ms": 500, "session.timeout.ms": 6000})
-    consumer.subscribe([topic])
-    yield consumer
-    consumer.close()
-
-
-def wait(what, holds, timeout=30):
-    until = time.monotonic() + timeout
-    while not holds():
-        assert time.monotonic() < until, what
-        time.sleep(0.05)
+from conftest import BINARY, free_port
+from frames import answer, connect, request, text
+from timing import limit, wait
 
 
 def test_topics_are_created_shown_changed_and_deleted(broker):

@@ -10,8 +10,9 @@ import threading
 import types
 
 import pytest
+from commands import run, start
 from conftest import Broker
-from test_command_line import run, start, wait
+from timing import wait
 
 LIST_GROUPS = 16
 

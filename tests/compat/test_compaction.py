@@ -3,10 +3,11 @@
 import time
 
 import pytest
+from commands import shown
+from commands import run as command
 from compacted import PROMPT, WHOLE_LOG, latest, read, versions, wait_for, write
 from confluent_kafka.admin import AdminClient
-from test_command_line import run as command
-from test_command_line import shown, wait
+from timing import wait
 
 COMPACT = {"cleanup.policy": "compact", **WHOLE_LOG}
 

@@ -3,8 +3,8 @@
 import contextlib
 import socket
 
-from test_bad_input import answer, request
-from test_command_line import wait
+from frames import answer, request
+from timing import wait
 
 
 def test_the_limit_for_each_address(make_broker):

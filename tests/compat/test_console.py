@@ -10,12 +10,12 @@ import pytest
 from browser import console_tab, needs_chromium
 from confluent_kafka import Producer
 from conftest import free_port
+from frames import connect
+from logins import ADMIN, AUTHORIZER, client, start
+from monitoring import get, records
 from playwright.sync_api import expect
-from test_bad_input import connect
-from test_bad_input import produce as send
-from test_batches import batch, zigzag
-from test_monitoring import get
-from test_security import ADMIN, AUTHORIZER, client, start
+from raw_requests import produce as send
+from record_batches import batch, zigzag
 
 
 @pytest.fixture
@@ -50,12 +50,6 @@ def test_the_page_shows_the_state_and_records(console):
                 expect(page.locator("main")).to_contain_text(text)
         tab.open("#/cores")
         expect(tab.column("API").filter(has_text=re.compile("^Produce$"))).to_have_count(1)
-
-
-def records(port, query, status=200):
-    found, text = get(port, f"/console/records?{query}")
-    assert found == status, text
-    return json.loads(text) if status == 200 else text
 
 
 def test_a_record_with_millions_of_headers_is_not_unpacked_for_the_console(console):

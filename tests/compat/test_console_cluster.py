@@ -10,13 +10,13 @@ import time
 
 import pytest
 from cluster import free_ports
+from commands import run
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import NewTopic
-from console_cluster import console_cluster, own_console_cluster  # noqa: F401
 from frozen_folders import SETTINGS, THREE_NODES_AT_LEVEL_2, unpack
-from test_command_line import run, wait
-from test_monitoring import get
-from test_security import ADMIN, AUTHORIZER, certificates, client, command_config, get_by_tls, start  # noqa: F401
+from logins import ADMIN, AUTHORIZER, client, command_config, start
+from monitoring import get, get_by_tls
+from timing import wait
 
 # Records in the partitions of "orders".
 RECORDS = [10, 20, 30]
@@ -46,7 +46,7 @@ def filled(cluster):
 
 
 @pytest.fixture(scope="module")
-def cluster(console_cluster):  # noqa: F811
+def cluster(console_cluster):
     return filled(console_cluster)
 
 
@@ -160,7 +160,7 @@ def test_a_normal_join_is_no_error(cluster):
     cluster.until("history", lambda found: any(found["cluster"]["bytes_out"]))
 
 
-def test_a_paused_node_and_a_killed_node_are_named_and_the_rest_is_shown(own_console_cluster):  # noqa: F811
+def test_a_paused_node_and_a_killed_node_are_named_and_the_rest_is_shown(own_console_cluster):
     cluster = filled(own_console_cluster)
     cluster.node(3).signal(signal.SIGSTOP)
     found = cluster.until("topics", missing=[3], filter="notes")
@@ -220,7 +220,7 @@ def test_a_node_of_a_version_without_calls_is_named(make_cluster):
     cluster.wait("it is named", lambda: "node 1 runs an older version" in json.loads(get(port, "/console/overview")[1])["problems"])
 
 
-def test_a_connection_in_use_ends_with_a_response_that_says_so(console_cluster):  # noqa: F811
+def test_a_connection_in_use_ends_with_a_response_that_says_so(console_cluster):
     """The limit on a connection's time would otherwise cut a request."""
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", console_cluster.admin_ports[1], timeout=30)) as connection:
         is_last = []
@@ -252,7 +252,7 @@ def test_an_answer_larger_than_a_call_arrives_in_parts(make_cluster):
     assert len(json.dumps(shown, separators=",:")) > 1 << 20
 
 
-def test_a_viewer_with_a_password_has_the_rights_of_that_user(make_broker, certificates, tmp_path):  # noqa: F811
+def test_a_viewer_with_a_password_has_the_rights_of_that_user(make_broker, certificates, tmp_path):
     (port,) = free_ports(1)
     broker = start(make_broker, "SASL_SSL", ssl_keystore_location=certificates / "broker.pem", authorizer_class_name=AUTHORIZER,
                    super_users="User:admin", admin_listen=f"127.0.0.1:{port}", admin_security_protocol="SASL_SSL")

@@ -7,6 +7,7 @@ import signal
 import types
 
 import pytest
+from commands import run
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import (
     AclBinding, AclBindingFilter, AclOperation, AclPermissionType, NewTopic, ResourcePatternType, ResourceType,
@@ -14,10 +15,9 @@ from confluent_kafka.admin import (
 from conftest import free_port
 from console_cluster import ConsoleCluster
 from group_requests import GroupClient
+from logins import ADMIN, AUTHORIZER, client, command_config, start
+from monitoring import get, get_by_tls
 from share_requests import ACCEPT, Queue
-from test_command_line import run
-from test_monitoring import get
-from test_security import ADMIN, AUTHORIZER, certificates, client, command_config, get_by_tls, start  # noqa: F401
 from transaction_requests import COMMIT, GROUP, OK, Writer, batch, wait
 
 SETTINGS = {
@@ -267,7 +267,7 @@ def test_acls_hide_groups_and_topics_from_lists_and_sums(site):
             assert "to describe the cluster" in site.refusal(403, route)
 
 
-def test_users_are_shown_to_those_who_may_describe_the_cluster(make_broker, certificates, tmp_path):  # noqa: F811
+def test_users_are_shown_to_those_who_may_describe_the_cluster(make_broker, certificates, tmp_path):
     port = free_port()
     broker = start(make_broker, "SASL_SSL", ssl_keystore_location=certificates / "broker.pem", authorizer_class_name=AUTHORIZER,
                    super_users="User:admin", admin_listen=f"127.0.0.1:{port}", admin_security_protocol="SASL_SSL")

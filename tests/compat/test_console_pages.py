@@ -12,11 +12,11 @@ import urllib.parse
 
 import pytest
 from browser import DESKTOP, PHONE, Tab, chromium, needs_chromium
+from commands import run
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from console_cluster import ConsoleCluster
 from playwright.sync_api import expect
-from test_command_line import run
 
 pytestmark = needs_chromium
 

@@ -12,10 +12,10 @@ from compacted import PROMPT, WHOLE_LOG
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import NewPartitions, NewTopic
 from console_cluster import ConsoleCluster
-from test_bad_input import connect
-from test_bad_input import produce as send
-from test_batches import batch, record
-from test_monitoring import get
+from frames import connect
+from monitoring import get
+from raw_requests import produce as send
+from record_batches import batch, record
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 # Each node leads one partition, and has the only replica.

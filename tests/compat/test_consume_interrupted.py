@@ -11,8 +11,9 @@ import threading
 import time
 
 import pytest
+from commands import run, shown, start
 from conftest import Broker, free_port
-from test_command_line import run, shown, start, wait
+from timing import wait
 
 # Lines of this length fill a fetch, and the pipe behind `consume`, with a few thousand records.
 WIDTH = 1000

@@ -15,7 +15,7 @@ from conftest import BINARY, SOAK
 from faults import ROUNDS, Faults, Program, sizes, start_cluster
 from group_requests import LEAVE, GroupClient, Member, ShareMember, settle
 from kafka_tools import JAVA, TOOLS, needs_java, run
-from test_go_and_suites import GO
+from programs import GO
 from transaction_requests import GROUP, OK, batch, unique, wait
 
 QUICK = {

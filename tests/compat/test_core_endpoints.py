@@ -9,9 +9,8 @@ import uuid
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, ResourceType
-
 from conftest import Broker, free_port
-from test_bad_input import answer, connect, request
+from frames import answer, connect, request
 from kafka_tools import TOOLS, needs_java, run
 
 CORES = 2

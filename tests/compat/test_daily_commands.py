@@ -11,12 +11,13 @@ import types
 
 import interface
 import pytest
+from clients import consumer
 from cluster import Cluster
+from commands import rows, run, shown, start
 from confluent_kafka import Producer
 from conftest import BINARY, clean_environment, free_port
 from group_requests import GroupClient, Member, settle
-from test_command_line import consumer, run, shown, start, wait
-from test_group_commands import rows
+from timing import wait
 
 HOUR_MS = 3_600_000
 

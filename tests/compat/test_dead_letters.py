@@ -8,9 +8,9 @@ from confluent_kafka import Producer
 from conftest import Broker, free_port
 from group_requests import APIS
 from kafka.record import MemoryRecords
+from monitoring import samples
+from share_offsets import SETTINGS, Offsets, Worker
 from share_requests import ACCEPT, REJECT, RELEASE
-from test_monitoring import samples
-from test_share_offsets import SETTINGS, Offsets, Worker
 from transaction_requests import OK, unique, wait
 
 TOPIC, GROUP = 2, 32

@@ -1,99 +1,20 @@
 """A node that is paused or cut off does not answer from state that another node has taken over."""
 
 import signal
-import struct
 import time
 
 import pytest
-from confluent_kafka import ElectionType, Producer
-from test_bad_input import answer, connect, request
+from clients import produce_to_node
+from confluent_kafka import ElectionType
+from exchanges import (
+    ask, commit, committed, delete_records, end_of_epoch, fetch, find_coordinator, heartbeat, latest_offset,
+    list_groups, producers,
+)
+from frames import answer, connect
 
 NOT_LEADER_OR_FOLLOWER, LOAD_IN_PROGRESS, NOT_COORDINATOR, UNKNOWN_MEMBER_ID = 6, 14, 16, 25
 # Longer than a lease with the default broker.session.timeout.ms.
 BEYOND_THE_LEASE = 3
-
-
-def string(text):
-    return struct.pack(">h", len(text)) + text.encode()
-
-
-def partition_0(topic, fields=b""):
-    return struct.pack(">i", 1) + string(topic) + struct.pack(">ii", 1, 0) + fields
-
-
-def fields(response, topic, layout):
-    """What follows the index of the only partition of a response."""
-    return struct.unpack_from(layout, response, response.index(string(topic)) + len(string(topic)) + 8)
-
-
-# Each of these is a request and a function from its response to (error code, value).
-
-
-def latest_offset(topic):
-    asked = request(2, 1, struct.pack(">i", -1) + partition_0(topic, struct.pack(">q", -1)))
-    return asked, lambda response: fields(response, topic, ">h8xq")
-
-
-def fetch(topic, offset):
-    body = struct.pack(">iiiib", -1, 0, 1, 1 << 20, 0) + partition_0(topic, struct.pack(">qi", offset, 1 << 20))
-    return request(1, 4, body), lambda response: fields(response, topic, ">hq")
-
-
-def end_of_epoch(topic):
-    asked = request(23, 2, partition_0(topic, struct.pack(">ii", -1, 0)))
-    return asked, lambda response: (struct.unpack(">h", response[-18:-16])[0], None)
-
-
-def delete_records(topic, offset):
-    asked = request(21, 0, partition_0(topic, struct.pack(">q", offset)) + struct.pack(">i", 1000))
-    return asked, lambda response: fields(response, topic, ">qh")[::-1]
-
-
-def producers(topic):
-    name = bytes([len(topic) + 1]) + topic.encode()
-    asked = request(61, 0, b"\0\2" + name + b"\2" + struct.pack(">i", 0) + b"\0\0")
-    return asked, lambda response: (struct.unpack_from(">h", response, response.index(name) + len(name) + 5)[0], None)
-
-
-def committed(group, topic):
-    asked = request(9, 1, string(group) + partition_0(topic))
-    return asked, lambda response: fields(response, topic, ">q2xh")[::-1]
-
-
-def commit(group, topic, offset):
-    body = string(group) + struct.pack(">i", -1) + string("") + struct.pack(">q", -1)
-    asked = request(8, 2, body + partition_0(topic, struct.pack(">q", offset) + string("")))
-    return asked, lambda response: (fields(response, topic, ">h")[0], None)
-
-
-def heartbeat(group):
-    asked = request(12, 0, string(group) + struct.pack(">i", 1) + string("nobody"))
-    return asked, lambda response: (struct.unpack_from(">h", response, 4)[0], None)
-
-
-def list_groups():
-    return request(16, 0, b""), lambda response: (struct.unpack_from(">h", response, 4)[0], None)
-
-
-def find_coordinator(group):
-    return request(10, 0, string(group)), lambda response: struct.unpack_from(">hi", response, 4)
-
-
-def ask(node, exchange):
-    asked, parse = exchange
-    with connect(node) as connection:
-        connection.sendall(asked)
-        return parse(answer(connection))
-
-
-def produce(node, topic, count, **settings):
-    """Returns the errors of the records that were not acknowledged."""
-    errors = []
-    producer = Producer({"bootstrap.servers": f"127.0.0.1:{node.port}", "log_level": 0, **settings})
-    for _ in range(count):
-        producer.produce(topic, b"x", partition=0, on_delivery=lambda error, _: error and errors.append(error))
-    assert producer.flush(30) == 0
-    return errors
 
 
 @pytest.fixture
@@ -111,7 +32,7 @@ def led(make_cluster):
     admin.elect_leaders(ElectionType.PREFERRED).result(20)
     cluster.wait("the leader", lambda: cluster.partitions("orders")[0].leader == node.number)
     cluster.wait_in_sync("__consumer_offsets")
-    assert produce(node, "orders", 10) == produce(node, "single", 10) == []
+    assert produce_to_node(node, "orders", 10) == produce_to_node(node, "single", 10) == []
     cluster.wait("a commit", lambda: ask(node, commit("g", "orders", 10))[0] == 0)
     return cluster, node, others
 
@@ -136,7 +57,7 @@ def test_requests_that_waited_during_a_pause_are_refused(led):
     cluster.wait("another coordinator", lambda: ask(other, find_coordinator("g"))[1] not in (-1, node.number))
     successor = cluster.node(ask(other, find_coordinator("g"))[1])
     cluster.wait("a commit", lambda: ask(successor, commit("g", "orders", 20))[0] == 0)
-    assert produce(other, "orders", 10) == []
+    assert produce_to_node(other, "orders", 10) == []
     for name, ((asked, _), _) in exchanges.items():
         connections[name].sendall(asked)
     node.signal(signal.SIGCONT)
@@ -154,9 +75,9 @@ def test_a_node_that_hears_nobody_serves_only_what_no_other_can_take_over(led):
     assert ask(node, list_groups())[0] == LOAD_IN_PROGRESS
     for exchange in (latest_offset("orders"), fetch("orders", 0), end_of_epoch("orders"), producers("orders")):
         assert ask(node, exchange)[0] == NOT_LEADER_OR_FOLLOWER
-    assert len(produce(node, "orders", 1, acks=1, **{"message.timeout.ms": 2000})) == 1
+    assert len(produce_to_node(node, "orders", 1, acks=1, **{"message.timeout.ms": 2000})) == 1
     assert ask(node, latest_offset("single")) == ask(node, fetch("single", 0)) == (0, 10)
-    assert produce(node, "single", 1, acks=1) == []
+    assert produce_to_node(node, "single", 1, acks=1) == []
 
     for other in others:
         other.signal(signal.SIGCONT)
@@ -170,10 +91,10 @@ def test_a_leader_that_is_alone_in_sync_acknowledges_nothing_if_any_replica_may_
     cluster.command("reassign", "loose-0", "--to", f"{node.number},{follower.number}")
     follower.signal(signal.SIGSTOP)
     cluster.wait("it is alone", lambda: cluster.partitions("loose")[0].isrs == [node.number])
-    assert produce(node, "loose", 1) == []
+    assert produce_to_node(node, "loose", 1) == []
     third.signal(signal.SIGSTOP)
     time.sleep(BEYOND_THE_LEASE)
-    assert len(produce(node, "loose", 1, **{"message.timeout.ms": 2000})) == 1
+    assert len(produce_to_node(node, "loose", 1, **{"message.timeout.ms": 2000})) == 1
 
 
 def test_a_node_that_sees_the_others_die_goes_on_serving_reads(led):
@@ -192,7 +113,7 @@ def test_the_death_of_those_that_took_over_does_not_bring_a_leadership_back(led)
     time.sleep(1.2)
     node.signal(signal.SIGSTOP)
     cluster.wait("another leader", lambda: cluster.partitions("orders")[0].leader != node.number)
-    assert produce(others[0], "orders", 10) == []
+    assert produce_to_node(others[0], "orders", 10) == []
     for other in others:
         other.kill()
     node.signal(signal.SIGCONT)

@@ -1,22 +1,13 @@
 """`millrace cluster drain`: a refused drain changes nothing and says what is missing."""
 
 import contextlib
-import subprocess
 
 import pytest
 from cluster import voters
-from conftest import BINARY
+from commands import refused
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 from kafka import KafkaAdminClient, TopicPartition
-
-
-def refused(cluster, *arguments):
-    live = ",".join(f"127.0.0.1:{n.port}" for n in cluster.nodes if n.process.poll() is None)
-    command = [BINARY, "cluster", *map(str, arguments), "--bootstrap", live]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
-    assert done.returncode == 1, done.stdout + done.stderr
-    return done.stderr
 
 
 def test_a_refused_drain_leaves_the_node_as_it_was(make_cluster):

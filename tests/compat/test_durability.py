@@ -7,9 +7,10 @@ import tempfile
 import time
 
 import pytest
+from commands import run, shown
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
-from test_command_line import run, shown, wait
+from timing import wait
 
 # The feature bit of memory journals, and where a file's header has the bits (engine/src/format/layout.rs).
 MEMORY_JOURNAL, FEATURES_AT = 4, 12

@@ -13,7 +13,7 @@ from confluent_kafka import Consumer, TopicPartition
 from conftest import SOAK, free_port
 from faults import INTERNAL, ROUNDS, Faults, Program, sizes, start_cluster
 from kafka_tools import JAVA, JAVA_OPTIONS, LIB, TOOLS, needs_java, run
-from test_go_and_suites import GO
+from programs import GO
 from transaction_requests import ABORT, COMMIT, OK, Client, Writer, batch, wait
 
 # The cleaner then works on the programs' state topics within the seconds of a test.

@@ -8,15 +8,11 @@ import struct
 import kafka_tools
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from conftest import BINARY
-from faults import ROUNDS, Faults, Program, sizes, start_cluster
-from test_readme import ROOT, run
+from conftest import BINARY, ROOT
+from faults import ROUNDS, Faults, example, sizes, start_cluster
+from shell import run
 
 SYMBOLS = ["ACME", "GLOBEX", "INITECH", "UMBRELLA"]
-
-
-def example(cluster, name, *arguments):
-    return Program(cluster, name, "env", f"BOOTSTRAP={cluster.bootstrap}", BINARY.parent / name, *arguments)
 
 
 def create_topics(cluster):

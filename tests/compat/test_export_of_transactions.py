@@ -4,10 +4,10 @@ import json
 import re
 import subprocess
 
+from clients import create_topics
 from compacted import PROMPT, WHOLE_LOG, latest, read, versions, write
 from conftest import BINARY
 from kafka_tools import TOOLS, needs_java, run
-from test_batches import create
 from transaction_requests import ABORT, COMMIT, OK, Client, Writer, wait
 
 pytestmark = needs_java
@@ -45,7 +45,7 @@ def test_an_export_has_the_markers(make_broker, tmp_path):
 
 def test_an_export_of_a_compacted_topic_has_its_records_at_their_offsets(make_broker, tmp_path):
     broker = make_broker(settings=PROMPT)
-    create(broker, "t", **{"cleanup.policy": "compact", **{name: str(value) for name, value in WHOLE_LOG.items()}})
+    create_topics(broker, "t", **{"cleanup.policy": "compact", **{name: str(value) for name, value in WHOLE_LOG.items()}})
     left = latest(write(broker, "t", [(b"early", b"kept"), *versions(400)]))
     wait("the topic is compacted", lambda: read(broker, "t") == left)
     kinds, printed = inspect(broker, tmp_path / "export")

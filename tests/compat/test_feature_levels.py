@@ -7,14 +7,16 @@ import subprocess
 import frozen_coordinators
 import pytest
 from cluster import Load
+from commands import shown
+from commands import run as command
 from compacted import PROMPT, WHOLE_LOG, latest, read, versions, wait_for, write
 from confluent_kafka import KafkaException, Producer
 from conftest import BINARY
-from frozen_folders import NEWEST_LEVEL, PREVIOUS, PREVIOUS_LEVEL, RELEASE, THREE_NODES_AT_LEVEL_2
-from frozen_folders import needs_previous, open_cluster, replace_build
+from frozen_folders import (
+    NEWEST_LEVEL, PREVIOUS, PREVIOUS_LEVEL, RELEASE, THREE_NODES_AT_LEVEL_2, needs_previous, open_cluster,
+    replace_build,
+)
 from frozen_folders import read as read_frozen
-from test_command_line import run as command
-from test_command_line import shown
 
 
 def replace(cluster, node, binary):

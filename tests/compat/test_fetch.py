@@ -8,34 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+from frames import answer, connect, request
 from kafka_messages import decode_response, error_codes, served_apis
-from test_bad_input import answer, connect, request
+from raw_requests import fetch_partitions
 
 FETCH = served_apis()[1]
-
-
-def fetch(connection, topic, offsets, wait_ms=500, min_bytes=1, expected_error=0, partition_bytes=1 << 20):
-    """Sends a Fetch 4 without a session; returns bytes of records by partition."""
-    name = topic.encode()
-    body = struct.pack(">iiiibi", -1, wait_ms, min_bytes, 8 << 20, 0, 1) + struct.pack(">h", len(name)) + name
-    body += struct.pack(">i", len(offsets))
-    for partition, offset in offsets.items():
-        body += struct.pack(">iqi", partition, offset, partition_bytes)
-    connection.sendall(request(1, 4, body))
-    got = answer(connection)
-    # Correlation id, throttle time, one topic with its name.
-    at = 4 + 4 + 4 + 2 + len(name)
-    count, = struct.unpack_from(">i", got, at)
-    at += 4
-    sizes = {}
-    for _ in range(count):
-        partition, error, _hw, _lso, aborted, size = struct.unpack_from(">ihqqii", got, at)
-        assert error == expected_error and aborted <= 0
-        at += 30
-        sizes[partition] = size
-        at += size
-    assert at == len(got)
-    return sizes
 
 
 @pytest.mark.parametrize("partitions", [2, 3, 4])
@@ -58,7 +35,7 @@ def test_partitions_with_a_backlog_take_turns(broker, partitions, step):
         # ten million fails by chance.
         for n in range(60):
             order = [(i + n * step) % partitions for i in range(partitions)]
-            sizes = fetch(connection, topic, dict.fromkeys(order, 0))
+            sizes = fetch_partitions(connection, topic, dict.fromkeys(order, 0))
             # fetch.max.bytes is 1 MiB, whatever the client asks for.
             assert 0 < sum(sizes.values()) <= 1 << 20, sizes
             gave |= {partition for partition, size in sizes.items() if size > 0}
@@ -78,7 +55,7 @@ def test_a_batch_larger_than_what_is_taken_of_a_partition_comes_from_every_core(
         for _ in range(4):
             for behind in range(8):
                 offsets = {partition: int(partition != behind) for partition in range(8)}
-                sizes = fetch(connection, topic, offsets, partition_bytes=512)
+                sizes = fetch_partitions(connection, topic, offsets, partition_bytes=512)
                 assert [p for p, size in sizes.items() if size > 0] == [behind]
 
 
@@ -90,7 +67,7 @@ def test_what_several_cores_have_together_is_enough(broker):
     producer = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 0})
     with connect(broker) as connection, ThreadPoolExecutor() as pool:
         begun = time.monotonic()
-        answered = pool.submit(fetch, connection, topic, dict.fromkeys(range(8), 0), wait_ms=9_000, min_bytes=1_500)
+        answered = pool.submit(fetch_partitions, connection, topic, dict.fromkeys(range(8), 0), wait_ms=9_000, min_bytes=1_500)
         time.sleep(0.5)
         for partition in range(8):
             producer.produce(topic, bytes(200), partition=partition)

@@ -6,15 +6,17 @@ import re
 import time
 
 import pytest
+from commands import shown
+from commands import run as command
 from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import AdminClient
 from conftest import clean_environment
 from frozen_coordinators import check_aborted, check_continued, check_groups
-from frozen_folders import AUTHORIZER, FROZEN, PASSWORDS, PREVIOUS, RELEASE, SETTINGS
-from frozen_folders import expected_in, needs_previous, open_broker, open_cluster, partition, read
+from frozen_folders import (
+    AUTHORIZER, FROZEN, PASSWORDS, PREVIOUS, RELEASE, SETTINGS, expected_in, needs_previous, open_broker, open_cluster,
+    partition, read,
+)
 from kafka_tools import TOOLS, needs_java, run
-from test_command_line import run as command
-from test_command_line import shown
 
 ONE_NODE = sorted(path.name for path in FROZEN.glob("*-one-node.tar.xz"))
 THREE_NODES = sorted(path.name for path in FROZEN.glob("*-three-nodes.tar.xz"))

@@ -1,54 +1,13 @@
 """A full disk: the broker starts, and topics can be deleted, with their committed offsets."""
 
-import os
 import shutil
-import subprocess
-import time
 
 import pytest
 from confluent_kafka import OFFSET_INVALID, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from test_cluster_surroundings import loop_mounts_can_be_made
+from disks import KEPT_FREE, fill, loop_mounts_can_be_made
 
 pytestmark = pytest.mark.skipif(not loop_mounts_can_be_made(), reason="needs root and loop devices")
-
-KEPT_FREE = 30_000_000
-
-
-@pytest.fixture
-def small_disk(tmp_path):
-    image, mount = tmp_path / "image", tmp_path / "mount"
-    mount.mkdir()
-    subprocess.run(["truncate", "-s", "200M", image], check=True)
-    subprocess.run(["mkfs.ext4", "-qF", "-m", "0", image], check=True)
-    subprocess.run(["mount", "-o", "loop", image, mount], check=True)
-    yield mount
-    # What an io_uring refers to outlives its process for a moment.
-    until = time.monotonic() + 10
-    while subprocess.run(["umount", mount]).returncode:
-        assert time.monotonic() < until, "the disk is still in use"
-        time.sleep(0.1)
-
-
-def fill(mount, leave=0):
-    """Fills the disk except for `leave` bytes, and waits until the broker has noticed, which checks
-    once a second."""
-    before = None
-    # Records that are still on their way from the journal to their segments need space, too.
-    while before != (before := shutil.disk_usage(mount).free):
-        time.sleep(0.5)
-    name = mount / f"filler-{len(list(mount.iterdir()))}"
-    with open(name, "wb", 0) as file:
-        left = shutil.disk_usage(mount).free - leave
-        if leave:
-            os.posix_fallocate(file.fileno(), 0, left)
-        for piece in () if leave else (1 << 20, 4096):
-            try:
-                while True:
-                    file.write(bytes(piece))
-            except OSError:
-                pass
-    time.sleep(1.2)
 
 
 def produce(bootstrap, topic, megabytes, seconds=3):

@@ -6,13 +6,9 @@ import subprocess
 import sys
 
 import pytest
-from test_security import ADMIN, AUTHORIZER, certificates, start  # noqa: F401 (a fixture)
+from logins import ADMIN, AUTHORIZER, start
+from programs import GO, HERE, JS, MODULES, RUST
 
-HERE = pathlib.Path(__file__).parent
-GO = os.environ.get("MILLRACE_TEST_GO", "")
-JS = os.environ.get("MILLRACE_TEST_JS", "")
-MODULES = str(pathlib.Path(JS) / "node_modules")
-RUST = os.environ.get("MILLRACE_TEST_RUST", "")
 SUITE = os.environ.get("MILLRACE_TEST_KAFKA_PYTHON", "")
 
 

@@ -6,12 +6,13 @@ import subprocess
 import sys
 
 from browser import CHROMIUM, console_tab
+from commands import rows, run, shown
 from confluent_kafka import Producer
 from conftest import free_port
 from group_requests import LEAVE, GroupClient, Member, settle
+from monitoring import get, samples
 from playwright.sync_api import expect
-from test_command_line import run, shown, wait
-from test_monitoring import get, samples
+from timing import wait
 from transaction_requests import OK
 
 # It acquires ten records, keeps the first and the last, rejects the second and accepts the others.
@@ -48,10 +49,6 @@ def monitored_broker(make_broker, topic, partitions):
 
 def console(port):
     return json.loads(get(port, "/console/state")[1])
-
-
-def rows(text):
-    return [line.split() for line in text.splitlines()]
 
 
 def test_a_group_with_the_consumer_protocol(make_broker):

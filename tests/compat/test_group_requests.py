@@ -8,15 +8,15 @@ their errors.
 import time
 
 import pytest
+from commands import run
 from confluent_kafka import ConsumerGroupType
 from conftest import SOAK, Broker
 from frozen_folders import THREE_NODES_AT_LEVEL_2, open_cluster
 from group_requests import APIS, JOIN, LEAVE, LEAVE_FOR_NOW, GroupClient, Member, ShareMember, settle
 from kafka.protocol.consumer import OffsetDeleteRequest
 from kafka_tools import apache_kafka
-from test_command_line import run
-from test_security import ADMIN, AUTHORIZER, command_config, start
-from test_security import client as client_settings
+from logins import ADMIN, AUTHORIZER, command_config, start
+from logins import client as client_settings
 from transaction_requests import COMMIT, ERRORS, GROUP, OK, Writer, unique, wait
 
 SETTINGS = {

@@ -5,14 +5,15 @@ import re
 import subprocess
 import threading
 
+from commands import run, shown
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from frozen_folders import AUTHORIZER, NEWEST_LEVEL, PREVIOUS, needs_previous
 from group_requests import GroupClient, Member
 from kafka_tools import needs_java
 from kafka_tools import run as java
-from test_command_line import run, shown, wait
-from test_security import ADMIN, client, command_config, start
+from logins import ADMIN, client, command_config, start
+from timing import wait
 
 TOPIC = "errors.deadletterqueue.topic.name"
 COPY = "errors.deadletterqueue.copy.record.enable"

@@ -5,9 +5,9 @@ import threading
 import time
 
 import pytest
+from clients import new_topic, unique_name
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions
-from test_python_clients import create, name
 
 # Bytes of metadata with each commit: so many that the log needs a new snapshot after a few commits
 # of all partitions.
@@ -38,7 +38,7 @@ def test_groups_are_after_a_restart_what_they_were(make_broker):
     broker = make_broker(settings={"offsets.topic.num.partitions": "1"})
     conf = {"bootstrap.servers": broker.bootstrap, "metadata.recovery.strategy": "none"}
     admin = AdminClient(conf)
-    topic, stem = create(admin, PARTITIONS), name("g")
+    topic, stem = new_topic(admin, PARTITIONS), unique_name("g")
     going = [f"{stem}-going-{n}" for n in range(GOING)]
     groups, failed = set(going), []
 

@@ -10,8 +10,7 @@ import time
 
 import pytest
 from confluent_kafka import Producer
-from test_bad_input import answer, connect, request
-from test_hang_ups import text
+from frames import answer, connect, request, text
 
 VALUE = b"v" * 900_000
 

@@ -9,10 +9,10 @@ import time
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from test_bad_input import answer, connect, request
+from frames import answer, connect, request, text
+from raw_requests import FOR_EVER, heartbeat, joined, waiting_fetch
 
 PLACES = 40
-FOR_EVER = 0x7FFFFFFF
 REBALANCE_IN_PROGRESS = 27
 
 
@@ -44,37 +44,10 @@ def sockets(broker):
     return sum(1 for line in lines if line[1].endswith(port) and line[3] != "0A" and f"socket:[{line[9]}]" in ours)
 
 
-def text(s):
-    return struct.pack(">h", len(s)) + s.encode()
-
-
-def fetch(wait_ms=FOR_EVER):
-    """A Fetch that waits for one byte from an empty partition."""
-    head = struct.pack(">iiiibi", -1, wait_ms, 1, 1 << 20, 0, 1)
-    return request(1, 4, head + text("quiet") + struct.pack(">iiqi", 1, 0, 0, 1 << 20))
-
-
 def join(member=""):
     protocols = struct.pack(">i", 1) + text("range") + struct.pack(">i", 1) + b"x"
     timeouts = struct.pack(">ii", 6_000, FOR_EVER)
     return request(11, 3, text("g") + timeouts + text(member) + text("consumer") + protocols)
-
-
-def joined(connection):
-    """Error code, generation and member id of a JoinGroup response."""
-    got = answer(connection)
-    code, generation = struct.unpack(">hi", got[8:14])
-    at, names = 14, []
-    for _ in range(3):
-        length = struct.unpack(">h", got[at : at + 2])[0]
-        names.append(got[at + 2 : at + 2 + length].decode())
-        at += 2 + length
-    return code, generation, names[2], struct.unpack(">i", got[at : at + 4])[0]
-
-
-def heartbeat(connection, generation, member):
-    connection.sendall(request(12, 1, text("g") + struct.pack(">i", generation) + text(member)))
-    return struct.unpack(">h", answer(connection)[8:10])[0]
 
 
 def assert_takes_all(broker):
@@ -88,11 +61,11 @@ def assert_takes_all(broker):
 
 
 def test_fetches_of_those_who_have_gone(small):
-    for more in [b"", fetch() * 200]:
+    for more in [b"", waiting_fetch() * 200]:
         wait("all places are free", lambda: sockets(small) == 0)
         gone = [connect(small) for _ in range(PLACES)]
         for connection in gone:
-            connection.sendall(fetch() + more)
+            connection.sendall(waiting_fetch() + more)
         wait("they are accepted", lambda: sockets(small) == PLACES)
         time.sleep(0.3)
         assert sockets(small) == PLACES, "they wait"
@@ -103,7 +76,7 @@ def test_fetches_of_those_who_have_gone(small):
 
 def test_a_peer_that_only_sends_no_more_is_answered(small):
     with connect(small) as connection:
-        connection.sendall(fetch() + request(18, 0, b""))
+        connection.sendall(waiting_fetch() + request(18, 0, b""))
         time.sleep(0.2)
         connection.shutdown(socket.SHUT_WR)
         answer(connection)

@@ -1,7 +1,6 @@
 """Kafka's Java clients and tools, unmodified, against a broker of this checkout."""
 
 import json
-import os
 import pathlib
 import subprocess
 import time
@@ -9,7 +8,6 @@ import urllib.request
 import uuid
 
 import pytest
-
 from conftest import BINARY, free_port
 from kafka_tools import JAVA, TOOLS, needs_java, run, run_alone
 from timing import limit

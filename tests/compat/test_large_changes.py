@@ -5,16 +5,9 @@ import time
 
 import pytest
 from confluent_kafka import KafkaException
-from confluent_kafka.admin import (
-    AdminClient,
-    ConfigResource,
-    NewPartitions,
-    NewTopic,
-    ResourceType,
-)
-
+from confluent_kafka.admin import AdminClient, ConfigResource, NewPartitions, NewTopic, ResourceType
+from frames import answer, compact, connect, request
 from probe import Probe
-from test_bad_input import answer, connect, request
 from timing import limit
 
 CONFIG_VALUE_MAX = 32_767
@@ -27,18 +20,6 @@ def refusal(future):
     with pytest.raises(KafkaException) as refused:
         future.result(30)
     return refused.value.args[0]
-
-
-def uvarint(n):
-    out = bytearray()
-    while n >= 0x80:
-        out.append(n & 0x7F | 0x80)
-        n >>= 7
-    return bytes(out) + bytes([n])
-
-
-def compact(text):
-    return b"\0" if text is None else uvarint(len(text) + 1) + text.encode()
 
 
 def alter(broker, name, operation, value):

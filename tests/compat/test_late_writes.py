@@ -8,13 +8,15 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from clients import create_topics, read
 from confluent_kafka import Producer
 from conftest import BINARY, Broker
+from disks import loop_mounts_can_be_made
+from frames import connect
 from mock_file import FSYNC, READ, WRITE, MockFile
-from test_bad_input import connect, produce
-from test_batches import batch, create, read, record
-from test_cluster_surroundings import loop_mounts_can_be_made
-from test_hang_ups import wait
+from raw_requests import produce
+from record_batches import batch, record
+from timing import wait
 
 pytestmark = pytest.mark.skipif(
     not (os.path.exists("/dev/fuse") and loop_mounts_can_be_made()), reason="needs root, FUSE and loop devices"
@@ -87,7 +89,7 @@ def test_a_start_waits_for_the_writes_of_a_killed_broker(slow, kill, file, kille
         # After a rollback. The previous release founds the cluster, at a feature level that it knows.
         builds = [PREVIOUS, BINARY, PREVIOUS]
     broker.process_options = {"executable": builds[0]}
-    create(broker.start(), "t")
+    create_topics(broker.start(), "t")
     for build in builds[1:]:
         assert broker.stop() == 0
         broker.process_options = {"executable": build}
@@ -114,7 +116,7 @@ def test_a_start_waits_for_the_writes_of_a_killed_broker(slow, kill, file, kille
 
 def test_log_commands_wait_for_the_writes_of_a_killed_broker(slow):
     broker, disk = slow
-    create(broker.start(), "t")
+    create_topics(broker.start(), "t")
     values = kill_during_journal_write(broker, disk)
     command = [BINARY, "log", "dump", "t-0", "--data-dir", broker.data_dir]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as dump:
@@ -129,7 +131,7 @@ def test_log_commands_wait_for_the_writes_of_a_killed_broker(slow):
 def test_interrupted_and_short_operations_on_the_journal_are_completed(make_broker, tmp_path):
     folder = tmp_path / "data"
     broker = make_broker(settings=SETTINGS, data_dir=str(folder))
-    create(broker, "t")
+    create_topics(broker, "t")
     assert broker.stop() == 0
     journal = MockFile(folder / "journal" / "0000-0000.journal")
     try:

@@ -17,14 +17,15 @@ import time
 import uuid
 
 import pytest
+from clients import assert_serving
+from commands import run
 from conftest import Broker, clean_environment, free_port
+from frames import answer, is_closed, request, text
+from logins import ADMIN, AUTHORIZER, client, command_config
+from monitoring import samples
 from pki import Pki, refusal
-from test_bad_input import answer, assert_serving, is_closed, request
-from test_batches import batch, record
-from test_command_line import run, wait
-from test_hang_ups import text
-from test_monitoring import samples
-from test_security import ADMIN, AUTHORIZER, client, command_config
+from record_batches import batch, record
+from timing import wait
 
 BOOT_ID = uuid.UUID(pathlib.Path("/proc/sys/kernel/random/boot_id").read_text().strip())
 SOCKETS, TICKET, PROOF = 10100, 10101, 10102

@@ -7,16 +7,14 @@ import subprocess
 
 import pytest
 from browser import CHROMIUM, console_tab, needs_chromium
+from cluster import Cluster
+from commands import run
 from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
 from conftest import ROOT, free_port
+from frames import answer, connect, request, text
+from monitoring import get, records, samples
 from playwright.sync_api import expect
-from test_bad_input import answer, connect, request
-from test_command_line import run, wait
-from test_console import records
-from test_hang_ups import text
-from test_monitoring import get, samples
-
-from cluster import Cluster
+from timing import wait
 
 GROUPS, PARTITIONS = 1_100, 10
 FIND_COORDINATOR, OFFSET_COMMIT = 10, 8

@@ -4,26 +4,13 @@ import struct
 import time
 
 import pytest
+from frames import answer, connect, request, text
 from kafka_messages import long_request, served_apis
 from probe import Probe
-from test_bad_input import answer, connect, request
-from test_hang_ups import text
+from raw_requests import create, delete, metadata
 from timing import is_within, limit
 
 UNKNOWN_TOPIC_OR_PARTITION = 3
-
-
-def create(names):
-    topics = b"".join(text(name) + struct.pack(">ihii", 1, 1, 0, 0) for name in names)
-    return request(19, 2, struct.pack(">i", len(names)) + topics + struct.pack(">i?", 60_000, False))
-
-
-def delete(names):
-    return request(20, 1, struct.pack(">i", len(names)) + b"".join(map(text, names)) + struct.pack(">i", 60_000))
-
-
-def metadata(names):
-    return request(3, 1, struct.pack(">i", len(names)) + b"".join(map(text, names)))
 
 
 @pytest.mark.alone

@@ -18,34 +18,10 @@ from cluster import Cluster
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BINARY, ROOT, fail_writes_beyond, free_port
-from prometheus_client.openmetrics.parser import text_string_to_metric_families
-from test_command_line import wait
-from timing import limit
+from monitoring import get, samples
+from timing import limit, wait
 
 RECORDS = 500
-
-
-def get(port, path):
-    """Status and text of a response."""
-    try:
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=10) as response:
-            return response.status, response.read().decode()
-    except urllib.error.HTTPError as refused:
-        return refused.code, refused.read().decode()
-
-
-def samples(port, path="/metrics"):
-    """Values of all samples, by name and labels."""
-    status, text = get(port, path)
-    assert status == 200, text
-    found = {}
-    for family in text_string_to_metric_families(text):
-        assert family.documentation, family.name
-        for sample in family.samples:
-            key = (sample.name, *sorted(sample.labels.items()))
-            assert key not in found, key
-            found[key] = sample.value
-    return found
 
 
 @pytest.fixture

@@ -1,26 +1,9 @@
 """Nodes return at other cluster addresses, as pods and restored machines do."""
 
-import collections
 import signal
 
 import pytest
-from cluster import free_ports, told_by_each
-from confluent_kafka import Producer
-
-
-def produce(cluster, count=60):
-    failed, waiting = [], collections.Counter()
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all"})
-
-    def done(error, message):
-        waiting[message.partition()] -= 1
-        if error:
-            failed.append(str(error))
-
-    for number in range(count):
-        waiting[number % 6] += 1
-        producer.produce("t", str(number), partition=number % 6, on_delivery=done)
-    assert producer.flush(20) == 0 and not failed, f"{failed}, waiting by partition: {+waiting}\n{told_by_each(cluster, 't')}{cluster.logs()}"
+from cluster import free_ports, produce_to_each_partition
 
 
 def move(node):
@@ -40,7 +23,7 @@ def leader_of_quorum(cluster):
 def test_a_node_that_moves_says_where_it_is(make_cluster, which):
     cluster = make_cluster(cores=2)
     cluster.create("t")
-    produce(cluster)
+    produce_to_each_partition(cluster)
     leader = leader_of_quorum(cluster)
     node = cluster.node(leader if which == "the leader" else leader % 3 + 1)
     node.signal(signal.SIGTERM)
@@ -48,20 +31,20 @@ def test_a_node_that_moves_says_where_it_is(make_cluster, which):
     move(node)
     node.launch().wait_ready()
     cluster.wait_in_sync("t")
-    produce(cluster)
+    produce_to_each_partition(cluster)
 
     # Restarted nodes with the old `--peers` find it at its registered address.
     for other in [n for n in cluster.nodes if n is not node]:
         other.kill()
         other.launch().wait_ready()
         cluster.wait_in_sync("t")
-    produce(cluster)
+    produce_to_each_partition(cluster)
 
 
 def test_all_nodes_move_at_once(make_cluster):
     cluster = make_cluster()
     cluster.create("t")
-    produce(cluster)
+    produce_to_each_partition(cluster)
     for node in cluster.nodes:
         node.kill()
     peers = cluster.peers
@@ -74,7 +57,7 @@ def test_all_nodes_move_at_once(make_cluster):
     for node in cluster.nodes:
         node.wait_ready()
     cluster.wait_in_sync("t")
-    produce(cluster)
+    produce_to_each_partition(cluster)
 
 
 def test_nodes_that_joined_later_move_one_after_the_other(make_cluster):
@@ -89,4 +72,4 @@ def test_nodes_that_joined_later_move_one_after_the_other(make_cluster):
         move(node)
         node.launch().wait_ready()
         cluster.wait_in_sync("t")
-    produce(cluster)
+    produce_to_each_partition(cluster)

@@ -5,9 +5,9 @@ import struct
 
 import pytest
 from cluster import Node, free_ports
+from commands import shown
+from frames import answer, connect, request
 from kafka_tools import TOOLS, needs_java, run
-from test_bad_input import answer, connect, request
-from test_command_line import shown
 
 API_VERSIONS, DELETE_GROUPS, ADD_RAFT_VOTER = 18, 42, 80
 REQUEST_TIMED_OUT, INVALID_REQUEST, GROUP_ID_NOT_FOUND, REBOOTSTRAP_REQUIRED = 7, 42, 69, 129

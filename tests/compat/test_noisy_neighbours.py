@@ -5,12 +5,11 @@ import socket
 import struct
 from concurrent.futures import ThreadPoolExecutor
 
-from test_bad_input import answer, connect, request
-from test_bad_input import batch as plain_batch
-from test_batches import batch, create, record
-from test_command_line import run
-from test_hang_ups import text
-from test_security import ADMIN, client, command_config, start
+from clients import create_topics
+from commands import run
+from frames import answer, connect, request, text
+from logins import ADMIN, client, command_config, start
+from record_batches import batch, plain_batch, record
 
 
 def produce_request(topic, batches):
@@ -28,7 +27,7 @@ def first_offset(connection, topic):
 
 def test_few_tiny_segments_wait_in_the_journal(make_broker):
     broker = make_broker()
-    create(broker, "tiny", **{"segment.bytes": 16 << 10})
+    create_topics(broker, "tiny", **{"segment.bytes": 16 << 10})
     count = 600
     # Each fills a segment.
     sent = produce_request("tiny", [batch([record(0, value=bytes(10_000))])])

@@ -5,7 +5,7 @@ import time
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
-from test_bad_input import answer, connect, request
+from frames import answer, connect, request
 
 
 def produce(broker, topic, *timestamps, **settings):

@@ -10,12 +10,12 @@ import time
 
 import compacted
 import pytest
+from commands import BOM, completed, produce, run, start
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from conftest import Broker
-from test_bad_input import answer, connect, fetch
-from test_command_input import BOM, millrace, produce
-from test_command_line import run, start, wait
-from test_hang_ups import text
+from frames import answer, connect, text
+from raw_requests import fetch
+from timing import wait
 
 HOUR_MS = 3_600_000
 
@@ -89,7 +89,7 @@ def test_several_topics_are_printed_with_their_names_and_committed_each(broker):
     assert consumed(broker, "north", "south", "--group", "both") == ["north\tnew"]
 
     for mode in ([], ["--group", "g"], ["--share", "s"]):
-        failed = millrace("consume", "north", "west", *mode, "--bootstrap", broker.bootstrap)
+        failed = completed("consume", "north", "west", *mode, "--bootstrap", broker.bootstrap)
         assert (failed.returncode, failed.stdout) == (1, "") and "topic west does not exist" in failed.stderr, failed
 
 
@@ -129,7 +129,7 @@ def test_the_last_records_are_counted_without_markers_and_aborted_records(broker
     assert consumed(broker, *committed, 0) == []
     assert consumed(broker, "marked", "--partition", 0, "--last", 2) == ["open0", "x29"]
     producer.abort_transaction(30)
-    assert millrace("consume", "marked", "--last", 1, "--group", "g").returncode == 2
+    assert completed("consume", "marked", "--last", 1, "--group", "g").returncode == 2
 
 
 def test_the_last_records_are_counted_without_the_gaps_of_compaction(broker):
@@ -148,7 +148,7 @@ def test_a_duration_counts_back_from_now_and_the_format_has_headers(broker):
     assert consumed(broker, "timed", "--from", "-1h30m", "--group", "timed") == ["0h"]
     assert consumed(broker, "timed", "--from", "1h", "--format", "%h|%h{id}|%h{absent}|%v") == ["id=1,none,id=2|2||0h"]
     for option, wrong, said in [("--from", "-5", "--last"), ("--from", "2026-01-31T12:00", "zone"), ("--format", "%h{%k}", "NAME")]:
-        refused = millrace("consume", "timed", option, wrong)
+        refused = completed("consume", "timed", option, wrong)
         assert refused.returncode == 2 and said in refused.stderr, refused
 
 
@@ -206,7 +206,7 @@ def test_lines_go_to_the_topics_and_partitions_that_they_name(broker):
     assert [[value for _, value, _, _ in it] for it in stored(broker, "left") + stored(broker, "right")] == [
         [], [b"l"] * 5, [b"r"] * 5, []]
     for wrong in (["left", "--keep-partition"], ["left", "--input", "json", "--raw"], ["--input", "json"], ["--keep-topic"]):
-        assert millrace("produce", *wrong, input="").returncode == 2, wrong
+        assert completed("produce", *wrong, input="").returncode == 2, wrong
 
 
 def codecs_of(broker, topic):
@@ -280,7 +280,7 @@ def test_no_partition_gets_a_line_after_one_that_the_broker_refuses(broker, sett
     create(broker, topic, 4, setting)
     records = [{"key": str(n), "value": f"{n:04}"} for n in range(1000)]
     records[300] |= change
-    failed = millrace("produce", topic, "--input", "json", "--output", "json", "--bootstrap", broker.bootstrap, input=lines(*records))
+    failed = completed("produce", topic, "--input", "json", "--output", "json", "--bootstrap", broker.bootstrap, input=lines(*records))
     assert failed.returncode == 1 and failed.stderr.startswith("millrace: line 301 is refused"), failed
     assert failed.stderr.endswith("lines 1 to 300 were written, and no later line\n"), failed
     summary = json.loads(failed.stdout)

@@ -7,26 +7,20 @@ import uuid
 
 import kafka.admin
 import pytest
-from confluent_kafka import (Consumer, ConsumerGroupTopicPartitions, KafkaException, OFFSET_BEGINNING, Producer,
-                             TopicPartition)
-from confluent_kafka.admin import (AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic,
-                                   OffsetSpec, ResourceType)
-from test_bad_input import answer, batch, connect, request, string
-
-
-def name(prefix="t"):
-    return f"{prefix}-{uuid.uuid4().hex[:8]}"
+from clients import new_topic, unique_name
+from confluent_kafka import (
+    OFFSET_BEGINNING, Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer, TopicPartition,
+)
+from confluent_kafka.admin import (
+    AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec, ResourceType,
+)
+from frames import answer, connect, request, string
+from record_batches import plain_batch
 
 
 @pytest.fixture(scope="module")
 def admin(broker):
     return AdminClient({"bootstrap.servers": broker.bootstrap})
-
-
-def create(admin, partitions=1, **config):
-    topic = name()
-    admin.create_topics([NewTopic(topic, partitions, config=config)])[topic].result(10)
-    return topic
 
 
 def produce(broker, topic, values, partition=0, **config):
@@ -40,7 +34,7 @@ def produce(broker, topic, values, partition=0, **config):
 
 
 def read(broker, topic, count, partition=0, offset=OFFSET_BEGINNING, timeout=20):
-    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": name("g"), "check.crcs": True})
+    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": unique_name("g"), "check.crcs": True})
     consumer.assign([TopicPartition(topic, partition, offset)])
     got, until = [], time.monotonic() + timeout
     while len(got) < count and time.monotonic() < until:
@@ -54,7 +48,7 @@ def read(broker, topic, count, partition=0, offset=OFFSET_BEGINNING, timeout=20)
 @pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
 @pytest.mark.parametrize("idempotent", [False, True])
 def test_every_codec_comes_back_as_sent(broker, admin, codec, idempotent):
-    topic = create(admin)
+    topic = new_topic(admin)
     values = [b"%d " % n * 50 for n in range(2000)]
     assert not produce(broker, topic, values, **{"compression.type": codec, "enable.idempotence": idempotent})
     assert [m.value() for m in read(broker, topic, len(values))] == values
@@ -62,7 +56,7 @@ def test_every_codec_comes_back_as_sent(broker, admin, codec, idempotent):
 
 @pytest.mark.parametrize("stored", ["gzip", "snappy", "lz4", "zstd", "uncompressed"])
 def test_a_topic_can_store_with_its_own_codec(broker, admin, stored):
-    topic = create(admin, **{"compression.type": stored})
+    topic = new_topic(admin, **{"compression.type": stored})
     values = [b"%d " % n * 50 for n in range(300)]
     assert not produce(broker, topic, values, **{"compression.type": "lz4"})
     assert [m.value() for m in read(broker, topic, len(values))] == values
@@ -70,13 +64,13 @@ def test_a_topic_can_store_with_its_own_codec(broker, admin, stored):
 
 @pytest.mark.parametrize("acks", [0, 1, -1])
 def test_all_acks_append(broker, admin, acks):
-    topic = create(admin)
+    topic = new_topic(admin)
     assert not produce(broker, topic, [b"a", b"b"], acks=acks)
     assert [m.value() for m in read(broker, topic, 2)] == [b"a", b"b"]
 
 
 def test_large_batches_go_straight_to_segments_and_come_back(broker, admin):
-    topic = create(admin)
+    topic = new_topic(admin)
     values = [bytes([n % 251]) * 300_000 for n in range(40)]
     small = [b"small %d" % n for n in range(40)]
     mixed = [v for pair in zip(values, small) for v in pair]
@@ -85,7 +79,7 @@ def test_large_batches_go_straight_to_segments_and_come_back(broker, admin):
 
 
 def test_a_fetch_in_the_middle_of_a_batch_begins_where_asked(broker, admin):
-    topic = create(admin)
+    topic = new_topic(admin)
     values = [b"%d" % n for n in range(100)]
     assert not produce(broker, topic, values, **{"linger.ms": 200})
     got = read(broker, topic, 40, offset=60)
@@ -93,7 +87,7 @@ def test_a_fetch_in_the_middle_of_a_batch_begins_where_asked(broker, admin):
 
 
 def test_offsets_by_time_are_exact(broker, admin):
-    topic = create(admin)
+    topic = new_topic(admin)
     base = int(time.time() * 1000) - 100_000
     for codec in ("none", "zstd"):
         producer = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 100, "compression.type": codec})
@@ -102,7 +96,7 @@ def test_offsets_by_time_are_exact(broker, admin):
         producer.flush(10)
         base += 10_000
     base -= 20_000
-    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": name("g")})
+    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": unique_name("g")})
     for time_ms, expected in [(0, 0), (base + 1, 1), (base + 500, 50), (base + 991, 100), (base + 10_505, 151),
                               (base + 99_999, -1)]:
         found = consumer.offsets_for_times([TopicPartition(topic, 0, time_ms)], timeout=10)[0]
@@ -113,7 +107,7 @@ def test_offsets_by_time_are_exact(broker, admin):
 
 
 def test_log_append_time_is_the_brokers(broker, admin):
-    topic = create(admin, **{"message.timestamp.type": "LogAppendTime"})
+    topic = new_topic(admin, **{"message.timestamp.type": "LogAppendTime"})
     before = int(time.time() * 1000)
     producer = Producer({"bootstrap.servers": broker.bootstrap})
     producer.produce(topic, b"x", timestamp=1)
@@ -122,7 +116,7 @@ def test_log_append_time_is_the_brokers(broker, admin):
     assert kind == 2 and before - 1 <= stamp <= int(time.time() * 1000) + 1
 
     # A retry is not answered with a time of its own.
-    sent = batch(producer=(1 << 50, 0, 0))
+    sent = plain_batch(producer=(1 << 50, 0, 0))
     body = struct.pack(">hhii", -1, 1, 5000, 1) + string(topic.encode()) + struct.pack(">iii", 1, 0, len(sent)) + sent
     times = []
     with connect(broker) as connection:
@@ -133,7 +127,7 @@ def test_log_append_time_is_the_brokers(broker, admin):
 
 
 def test_message_size_and_timestamps_are_limited(broker, admin):
-    topic = create(admin, **{"max.message.bytes": "1000", "message.timestamp.after.max.ms": "1000"})
+    topic = new_topic(admin, **{"max.message.bytes": "1000", "message.timestamp.after.max.ms": "1000"})
     assert produce(broker, topic, [b"x" * 2000])[0].name() == "MSG_SIZE_TOO_LARGE"
     failed = []
     producer = Producer({"bootstrap.servers": broker.bootstrap})
@@ -143,14 +137,14 @@ def test_message_size_and_timestamps_are_limited(broker, admin):
 
 
 def test_all_topics_are_listed(broker, admin):
-    topic = create(admin, partitions=2)
+    topic = new_topic(admin, partitions=2)
     listed = admin.list_topics(timeout=10)
     assert len(listed.topics[topic].partitions) == 2 and listed.cluster_id
-    assert topic in Consumer({"bootstrap.servers": broker.bootstrap, "group.id": name("g")}).list_topics(timeout=10).topics
+    assert topic in Consumer({"bootstrap.servers": broker.bootstrap, "group.id": unique_name("g")}).list_topics(timeout=10).topics
 
 
 def test_topics_grow_are_described_and_deleted(broker, admin):
-    topic = create(admin, 2)
+    topic = new_topic(admin, 2)
     admin.create_partitions([NewPartitions(topic, 5)])[topic].result(10)
     assert len(admin.list_topics(topic, timeout=10).topics[topic].partitions) == 5
     with pytest.raises(KafkaException, match="INVALID_PARTITIONS"):
@@ -185,7 +179,7 @@ def test_validation_tells_the_settings_that_a_topic_would_have(broker):
 
 
 def test_configs_are_altered_and_described(broker, admin):
-    topic = create(admin)
+    topic = new_topic(admin)
     entry = ConfigEntry("retention.ms", "12345", incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
     admin.incremental_alter_configs([resource])[resource].result(10)
@@ -200,7 +194,7 @@ def test_configs_are_altered_and_described(broker, admin):
 
 
 def test_deleted_records_are_gone(broker, admin):
-    topic = create(admin)
+    topic = new_topic(admin)
     assert not produce(broker, topic, [b"%d" % n for n in range(50)])
     deleted = admin.delete_records([TopicPartition(topic, 0, 30)])
     assert list(deleted.values())[0].result(10).low_watermark == 30
@@ -210,7 +204,7 @@ def test_deleted_records_are_gone(broker, admin):
 
 
 def test_groups_rebalance_commit_and_are_deleted(broker, admin):
-    topic, group = create(admin, 4), name("g")
+    topic, group = new_topic(admin, 4), unique_name("g")
     config = {"bootstrap.servers": broker.bootstrap, "group.id": group, "auto.offset.reset": "earliest",
               "session.timeout.ms": 6000, "enable.auto.commit": False}
     for p in range(4):
@@ -240,8 +234,8 @@ def test_groups_rebalance_commit_and_are_deleted(broker, admin):
 
 @pytest.mark.parametrize("strategy", ["range", "roundrobin", "cooperative-sticky"])
 def test_static_members_keep_their_partitions_over_a_restart(broker, admin, strategy):
-    topic = create(admin, 2)
-    config = {"bootstrap.servers": broker.bootstrap, "group.id": name("g"), "session.timeout.ms": 10000,
+    topic = new_topic(admin, 2)
+    config = {"bootstrap.servers": broker.bootstrap, "group.id": unique_name("g"), "session.timeout.ms": 10000,
               "partition.assignment.strategy": strategy, "group.instance.id": "one"}
     consumer = Consumer(config)
     consumer.subscribe([topic])
@@ -264,7 +258,7 @@ def test_offsets_and_groups_survive_kill_and_restart(make_broker):
     # (KIP-899). If metadata arrives before the answer to its FindCoordinator, it drops that
     # request, and the caller waits for a minute: in one of 30 restarts on a busy machine.
     admin = AdminClient({"bootstrap.servers": broker.bootstrap, "metadata.recovery.strategy": "none"})
-    topic, group = create(admin, 3), name("g")
+    topic, group = new_topic(admin, 3), unique_name("g")
     assert not produce(broker, topic, [b"x"] * 100, **{"enable.idempotence": True})
     consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": group})
     consumer.commit(offsets=[TopicPartition(topic, 0, 42)], asynchronous=False)
@@ -281,7 +275,7 @@ def test_kafka_python_and_aiokafka(broker, admin):
     import aiokafka
     import kafka
 
-    topic = create(admin, 2)
+    topic = new_topic(admin, 2)
     producer = kafka.KafkaProducer(bootstrap_servers=broker.bootstrap, compression_type="gzip", linger_ms=5)
     futures = [producer.send(topic, b"%d" % n, key=b"k%d" % (n % 7)) for n in range(500)]
     assert len({(f.get(10).partition, f.get(10).offset) for f in futures}) == 500
@@ -289,7 +283,7 @@ def test_kafka_python_and_aiokafka(broker, admin):
 
     async def consume():
         consumer = aiokafka.AIOKafkaConsumer(
-            topic, bootstrap_servers=broker.bootstrap, group_id=name("g"), auto_offset_reset="earliest")
+            topic, bootstrap_servers=broker.bootstrap, group_id=unique_name("g"), auto_offset_reset="earliest")
         await consumer.start()
         got = [await asyncio.wait_for(consumer.getone(), 20) for _ in range(500)]
         await consumer.stop()

@@ -6,8 +6,9 @@ import signal
 import subprocess
 
 import pytest
+from clients import produce_to_node
 from conftest import BINARY
-from test_deposed_nodes import ask, fetch, find_coordinator, produce
+from exchanges import ask, fetch, find_coordinator
 
 WEST = 3
 
@@ -51,7 +52,7 @@ def test_a_rack_that_is_down_gets_its_replicas_of_new_partitions(cluster):
     assert millrace(cluster.node(1), "topic", "create", "t", "--partitions", 6, "--replicas", 2).returncode == 0
     cluster.wait("a coordinator", lambda: ask(cluster.node(1), find_coordinator("g"))[0] == 0)
     assert in_one_rack(cluster, "t") == in_one_rack(cluster, "__consumer_offsets") == []
-    assert produce(cluster.node(1), "t", 1) == []
+    assert produce_to_node(cluster.node(1), "t", 1) == []
     # Nor does a rebalance take them away.
     cluster.command("rebalance")
     assert in_one_rack(cluster, "t") == []

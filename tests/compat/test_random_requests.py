@@ -6,8 +6,9 @@ import random
 import socket
 import struct
 
+from clients import assert_serving
+from frames import answer, connect, receive, request
 from kafka_messages import random_request, served_apis
-from test_bad_input import answer, assert_serving, connect, receive, request
 
 ROUNDS = 20
 

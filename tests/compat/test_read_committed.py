@@ -8,7 +8,7 @@ from collections import namedtuple
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from test_bad_input import answer, connect, request
+from frames import answer, connect, request
 
 Told = namedtuple("Told", "high_watermark last_stable aborted records")
 

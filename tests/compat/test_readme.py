@@ -1,38 +1,17 @@
 """Runs the commands of README.md, in network and process namespaces of their own, because they use
 fixed ports."""
 
-import os
-import pathlib
 import re
-import subprocess
 
 import pytest
-from conftest import BINARY, clean_environment
+from conftest import ROOT
+from shell import run
 
-ROOT = pathlib.Path(__file__).parents[2]
-NAMESPACES = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]
 SERVE = "cargo run --release -- serve"
 
 
 def blocks():
     return re.findall(r"```sh\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
-
-
-def run(folder, script):
-    """Runs commands in bash with `millrace` on the PATH; returns what they print."""
-    if subprocess.run([*NAMESPACES, "true"], capture_output=True).returncode:
-        pytest.skip("namespaces cannot be made here")
-    (folder / "bin").mkdir()
-    (folder / "bin" / "millrace").symlink_to(BINARY)
-    prepare = "set -eo pipefail; ip link set lo up; for n in 1 2 3; do ip address add 10.0.0.$n/32 dev lo; done\n"
-    wait = "listens() { until (echo > /dev/tcp/${1/:/\\/}) 2> /dev/null; do sleep 0.05; done; }\n"
-    environment = {**clean_environment(), "PATH": f"{folder / 'bin'}:{os.environ['PATH']}", "HOME": str(folder)}
-    done = subprocess.run(
-        [*NAMESPACES, "bash", "-c", prepare + wait + script],
-        cwd=folder, env=environment, capture_output=True, text=True, timeout=200,
-    )
-    assert done.returncode == 0, f"{done.stdout[-2000:]}\n{done.stderr[-4000:]}"
-    return done.stdout
 
 
 def test_the_first_commands_and_the_examples_of_one_broker(tmp_path):

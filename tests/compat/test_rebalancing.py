@@ -4,8 +4,8 @@ import json
 import subprocess
 
 from cluster import Load
+from commands import refused
 from conftest import BINARY
-from test_draining import refused
 
 
 def counts(cluster, topic, of=lambda p: p.replicas):

@@ -11,7 +11,7 @@ from commands import millrace, on_terminal
 from confluent_kafka.admin import NewTopic
 from confluent_kafka.schema_registry import header_schema_id_serializer
 from conftest import ROOT, free_port
-from console_cluster import ConsoleCluster, own_console_cluster  # noqa: F401
+from console_cluster import ConsoleCluster
 from pki import Pki
 from playwright.sync_api import expect
 from schemas import AVRO_JSON, SAMPLES, Registry, avro_order, client, hang, write
@@ -244,7 +244,7 @@ def test_the_page_shows_the_type_the_json_and_the_reason(cluster, registry):
         expect(page.locator(".notice")).to_contain_text("1 record could only be searched as bytes")
 
 
-def test_descriptions_need_the_right_to_read_their_topic(own_console_cluster):  # noqa: F811
+def test_descriptions_need_the_right_to_read_their_topic(own_console_cluster):
     cluster = own_console_cluster
     create(cluster, LAYOUTS)
     create(cluster, "rkyv")

@@ -13,8 +13,8 @@ from cluster import Cluster, free_ports
 from confluent_kafka import Consumer, ElectionType, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from frozen_folders import ONE_NODE_AT_LEVEL_2, OPEN_TO_ALL, PREVIOUS, needs_previous, open_broker
+from monitoring import samples
 from pki import millrace
-from test_monitoring import samples
 
 COUNT = 60
 RATE = "log.scrubber.io.max.bytes.per.second"

@@ -4,8 +4,7 @@ it is gone."""
 import signal
 
 import pytest
-from cluster import Node, free_ports
-from test_moved_nodes import produce
+from cluster import Node, free_ports, produce_to_each_partition
 
 
 def second(cluster, number):
@@ -30,7 +29,7 @@ def second_with_its_configuration(cluster, number):
 def paused(make_cluster, request):
     cluster = make_cluster()
     cluster.create("t")
-    produce(cluster)
+    produce_to_each_partition(cluster)
     third = cluster.node(3)
     third.signal(signal.SIGSTOP)
     cluster.wait("it is fenced", lambda: all(3 not in p.isrs for p in cluster.partitions("t").values()))
@@ -48,7 +47,7 @@ def test_a_paused_node_keeps_its_place(paused):
     cluster.wait("it is told so", lambda: "is in use by a broker with another data folder" in double.log_text(), timeout=30)
     double.kill()
     cluster.nodes.remove(double)
-    produce(cluster)
+    produce_to_each_partition(cluster)
 
 
 def test_an_operator_gives_a_paused_nodes_place_away(paused):
@@ -63,13 +62,13 @@ def test_an_operator_gives_a_paused_nodes_place_away(paused):
     assert third.process.wait(30) == 1
     assert "has since joined the cluster with another data folder" in third.log_text()
     cluster.wait_in_sync("t")
-    produce(cluster)
+    produce_to_each_partition(cluster)
 
 
 def test_a_process_that_is_gone_needs_no_word(make_cluster):
     cluster = make_cluster()
     cluster.create("t")
-    produce(cluster)
+    produce_to_each_partition(cluster)
     third = cluster.node(3)
     third.kill()
     cluster.wait("it is fenced", lambda: all(3 not in p.isrs for p in cluster.partitions("t").values()))
@@ -77,4 +76,4 @@ def test_a_process_that_is_gone_needs_no_word(make_cluster):
     cluster.nodes.remove(third)
     double.launch().wait_ready()
     cluster.wait_in_sync("t")
-    produce(cluster)
+    produce_to_each_partition(cluster)

@@ -21,72 +21,21 @@ import urllib.request
 
 import aiokafka
 import kafka
-import pytest
 import kafka_tools as java
+import pytest
+from cluster import waiting_node
+from commands import run, shown
+from commands import start as start_process
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BINARY, clean_environment, free_port
+from frames import answer, connect, is_closed, request, text
 from kafka_messages import decode_response, error_codes, long_request, served_apis
-from test_bad_input import answer, connect, is_closed, request
-from test_command_line import run, shown, wait
-from test_command_line import start as start_process
-from test_hang_ups import text
-from test_monitoring import samples
-from test_waiting_for_peers import waiting_node
-from timing import limit
+from logins import ADMIN, AUTHORIZER, client, command_config, issue, openssl, start
+from monitoring import get_by_tls, samples
+from programs import JS
+from timing import limit, wait
 
-ADMIN = {"sasl.username": "admin", "sasl.password": "admin:secret"}
-JS = os.environ.get("MILLRACE_TEST_JS")
-AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-
-
-def openssl(*arguments, cwd):
-    subprocess.run(["openssl", *arguments], cwd=cwd, check=True, capture_output=True)
-
-
-def issue(folder, name, subject, extension):
-    """Makes a certificate of the CA in a folder, and one file with its key and chain."""
-    openssl("req", "-newkey", "rsa:2048", "-nodes", "-keyout", f"{name}.key", "-out", f"{name}.csr", "-subj", subject, cwd=folder)
-    (folder / f"{name}.ext").write_text(extension)
-    openssl("x509", "-req", "-in", f"{name}.csr", "-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial", "-days", "30",
-            "-out", f"{name}.crt", "-extfile", f"{name}.ext", cwd=folder)
-    store = folder / f"{name}.pem"
-    store.write_text((folder / f"{name}.key").read_text() + (folder / f"{name}.crt").read_text())
-    return store
-
-
-@pytest.fixture(scope="module")
-def certificates(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("certificates")
-    openssl("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "ca.key", "-out", "ca.pem", "-days", "30",
-            "-subj", "/CN=CA of a test", cwd=folder)
-    issue(folder, "broker", "/CN=broker", "subjectAltName=IP:127.0.0.1,DNS:localhost")
-    issue(folder, "alice", "/C=DE/O=Acme/CN=alice", "extendedKeyUsage=clientAuth")
-    return folder
-
-
-def start(make_broker, protocol, environment=(), **settings):
-    environment = {**clean_environment(), "MILLRACE_BOOTSTRAP_USER": "admin:admin:secret", **dict(environment)}
-    settings = {name.replace("_", "."): value for name, value in settings.items()}
-    return make_broker(settings={"security.protocol": protocol, **settings}, env=environment)
-
-
-def client(broker, certificates=None, mechanism="SCRAM-SHA-256", **conf):
-    protocol = ("SASL_" if "sasl.username" in conf else "") + ("SSL" if certificates else "PLAINTEXT")
-    conf = {"bootstrap.servers": f"127.0.0.1:{broker.port}", "security.protocol": protocol, "log_level": 0, **conf}
-    if certificates:
-        conf["ssl.ca.location"] = str(certificates / "ca.pem")
-    if "sasl.username" in conf:
-        conf["sasl.mechanism"] = mechanism
-    return conf
-
-
-def command_config(folder, conf):
-    """A file for `millrace --command-config` and `kcat -F`."""
-    path = folder / f"{conf.get('sasl.username', 'client')}.properties"
-    leave_out = ("bootstrap.servers", "log_level")
-    path.write_text("".join(f"{name}={value}\n" for name, value in conf.items() if name not in leave_out))
-    return "--command-config", str(path)
 
 
 def produce(conf, topic, value=b"x", timeout=10):
@@ -709,17 +658,6 @@ def test_addresses_have_quotas_of_new_connections(make_broker):
     assert "too many from 127.0.0.2 a second" in broker.log_text()
     wrong = start_process(broker, "quota", "set", "--ip", "127.0.0.2", "--user", "a", "--connections", "5")
     assert "cannot be used with" in wrong.communicate()[1] and wrong.returncode == 2
-
-
-def get_by_tls(certificates, port, path, login=None):
-    """Status and text of a response to a user."""
-    headers = {"Authorization": "Basic " + base64.b64encode(login.encode()).decode()} if login else {}
-    asked = urllib.request.Request(f"https://127.0.0.1:{port}{path}", headers=headers)
-    try:
-        with urllib.request.urlopen(asked, timeout=20, context=ssl.create_default_context(cafile=certificates / "ca.pem")) as response:
-            return response.status, response.read().decode()
-    except urllib.error.HTTPError as refused:
-        return refused.code, refused.read().decode()
 
 
 def test_metrics_ask_for_a_password(make_broker, certificates, tmp_path):

@@ -11,8 +11,8 @@ import pytest
 from conftest import SOAK
 from faults import ROUNDS, Faults, Program, sizes, start_cluster
 from kafka_tools import JAVA, TOOLS, needs_java
+from programs import GO
 from share_requests import SETTINGS, Queue
-from test_go_and_suites import GO
 
 PARTITIONS, BATCH = 2, 50
 

@@ -5,14 +5,14 @@ import time
 from concurrent.futures import ThreadPoolExecutor, as_completed
 
 import pytest
+from acls import GROUP_DENIED, TOPIC_DENIED, Secured
+from commands import run
 from compacted import PROMPT, WHOLE_LOG, latest, versions, wait_for, write
 from conftest import Broker
 from faults import Faults, start_cluster
 from group_requests import APIS, LEAVE
+from logins import ADMIN
 from share_requests import ACCEPT, CLOSING, GAP, REJECT, RELEASE, RENEW, SETTINGS, Queue
-from test_command_line import run
-from test_security import ADMIN
-from test_transaction_limits import GROUP_DENIED, TOPIC_DENIED, Secured
 from transaction_requests import ABORT, COMMIT, ERRORS, OK, Writer, unique, wait
 
 NOT_HELD, INVALID, NOT_LEADER = "INVALID_RECORD_STATE", "INVALID_REQUEST", "NOT_LEADER_OR_FOLLOWER"

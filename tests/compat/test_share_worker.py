@@ -5,11 +5,11 @@ import signal
 import time
 
 import pytest
+from commands import run, start
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
-from faults import start_cluster
-from test_command_line import run, start, wait
-from test_examples import example
+from faults import example, start_cluster
+from timing import wait
 
 QUICK = {"group.share.heartbeat.interval.ms": 200, "group.share.min.record.lock.duration.ms": 1000}
 

@@ -1,6 +1,6 @@
 """A node takes no connections from another broker of the same host."""
 
-from test_bad_input import answer, connect, request
+from frames import answer, connect, request
 
 
 def test_a_cluster_port_that_is_another_brokers_client_port_is_not_shared(make_broker, make_cluster):

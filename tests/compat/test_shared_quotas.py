@@ -4,11 +4,11 @@ import struct
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from commands import run, shown
 from confluent_kafka import Consumer, Producer, TopicPartition
-from test_bad_input import answer, connect, frame, is_closed
-from test_batches import batch, record
-from test_command_line import run, shown, wait
-from test_hang_ups import text
+from frames import answer, connect, frame, is_closed, text
+from record_batches import batch, record
+from timing import wait
 
 PRODUCE, FETCH, METADATA, CREATE_TOPICS = 0, 1, 3, 19
 TOLD_MAX_MS = 10_000

@@ -2,10 +2,10 @@
 
 import itertools
 
+from commands import run
 from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from test_command_line import run
-from test_security import ADMIN, client, command_config, start
+from logins import ADMIN, client, command_config, start
 
 PARTITIONS = 200
 

@@ -6,11 +6,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from frames import asked, compact, connect, flexible, is_closed, request, text, uvarint
 from probe import Probe
-from test_bad_input import answer, batch, connect, is_closed, produce, request
-from test_hang_ups import text
-from test_large_changes import compact, uvarint
-from test_many_elements import create, metadata
+from raw_requests import create, metadata, produce
+from record_batches import plain_batch
 from timing import limit
 
 MEMORY = "256MiB"
@@ -18,21 +17,10 @@ OFFSETS_TOO_LARGE = 28
 POLICY_VIOLATION = 44
 
 
-def flexible(key, version, body):
-    return request(key, version, b"\0" + body + b"\0")
-
-
 def describe_configs(resources):
     """DescribeConfigs 4 of topics (2) and brokers (4), with synonyms and documentation."""
     named = b"".join(bytes([kind]) + compact(name) + b"\0\0" for kind, name in resources)
     return flexible(32, 4, uvarint(len(resources) + 1) + named + b"\1\1")
-
-
-def asked(broker, message):
-    with connect(broker) as connection:
-        connection.settimeout(60)
-        connection.sendall(message)
-        return answer(connection)
 
 
 @pytest.mark.alone
@@ -74,7 +62,7 @@ def test_producers_of_a_partition_that_is_named_many_times(make_broker):
     with connect(broker) as connection:
         connection.settimeout(60)
         for producer in range(1_000):
-            assert produce(connection, b"probe", (0, batch(producer=(producer, 0, 0)))) == [0]
+            assert produce(connection, b"probe", (0, plain_batch(producer=(producer, 0, 0)))) == [0]
     before = broker.rss_mib()
     describe = lambda times: flexible(61, 0, uvarint(2) + compact("probe") + uvarint(times + 1) + struct.pack(">i", 0) * times + b"\0")
     once = asked(broker, describe(1))

@@ -8,8 +8,8 @@ import time
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from test_bad_input import connect, frame, is_closed, request
-from test_hang_ups import fetch, heartbeat, joined, text
+from frames import connect, frame, request, text
+from raw_requests import heartbeat, joined, waiting_fetch
 from timing import limit
 
 # Of which a few MB are for requests.
@@ -98,7 +98,7 @@ def test_requests_that_are_half_there(narrow, stated, sent, longest):
 def test_a_fetch_that_waits_holds_what_it_asks_for_only(narrow):
     waits = [connect(narrow) for _ in range(3)]
     for connection in waits:
-        connection.sendall(frame(fetch()[4:] + b"\0" * LARGE))
+        connection.sendall(frame(waiting_fetch()[4:] + b"\0" * LARGE))
     time.sleep(0.5)
     assert slowest(narrow) < limit(1)
     for connection in waits:

@@ -8,7 +8,8 @@ import uuid
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicCollection, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, ResourceType
-from test_bad_input import answer, batch, connect, request, string
+from frames import answer, connect, request, string
+from record_batches import plain_batch
 
 INVALID_REQUEST, INVALID_CONFIG, ILLEGAL_GENERATION, INVALID_GROUP_ID, UNKNOWN_MEMBER_ID = 42, 40, 22, 24, 25
 LIST_OFFSETS, METADATA, OFFSET_COMMIT, OFFSET_FETCH, JOIN, SYNC, DESCRIBE, ALTER, ALTER_INCREMENTALLY = 2, 3, 8, 9, 11, 14, 15, 33, 44
@@ -194,7 +195,7 @@ def test_a_partition_that_is_asked_for_twice_is_refused_once(broker, topic):
 def test_of_a_partition_that_is_written_or_shortened_twice_the_last_counts(broker, topic):
     client = Client(broker)
     value = lambda letter: b"\x0e\0\0\0\1\2" + letter + b"\0"
-    written = [struct.pack(">i", 0) + with_length(batch(records=value(letter))) for letter in (b"a", b"b")]
+    written = [struct.pack(">i", 0) + with_length(plain_batch(records=value(letter))) for letter in (b"a", b"b")]
     twice_and_apart = [[text(topic) + array(written)], [text(topic) + array([w]) for w in written]]
     for n, topics in enumerate(twice_and_apart * 2):
         r = client.ask(PRODUCE, 7, NULL + struct.pack(">hi", -1, 5_000) + array(topics))
@@ -265,7 +266,7 @@ def test_only_brokers_write_to_internal_topics(broker, admin):
     admin.create_topics([NewTopic(internal, 1, 1)])[internal].result(10)
     [described] = admin.describe_topics(TopicCollection([internal])).values()
     assert described.result(10).is_internal
-    written = struct.pack(">i", 0) + with_length(batch())
+    written = struct.pack(">i", 0) + with_length(plain_batch())
     r = Client(broker).ask(PRODUCE, 7, NULL + struct.pack(">hi", -1, 5_000) + array([text(internal) + array([written])]))
     part = lambda: (r.number("i"), r.number("h"), r.number("q"), r.number("q"), r.number("q"))
     [(_, [(_, error, *_)])] = r.list(lambda: (r.text(), r.list(part)))

@@ -10,10 +10,11 @@ import subprocess
 import time
 
 import pytest
+from clients import assert_serving
 from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BINARY, clean_environment
-from test_bad_input import answer, assert_serving, connect, frame, is_closed, request
+from frames import answer, connect, frame, is_closed, request
 
 
 def test_the_name_of_the_metadata_log_is_reserved(broker):

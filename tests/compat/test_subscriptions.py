@@ -8,16 +8,15 @@ import time
 import uuid
 
 import pytest
+from commands import run
 from conftest import free_port
+from cores import Cores, alone
+from frames import answer, connect, is_closed, request, text
 from kafka.protocol.consumer import FetchResponse
 from kafka.protocol.metadata import MetadataRequest
 from kafka.protocol.sasl import SaslAuthenticateRequest, SaslHandshakeRequest
-from test_bad_input import answer, connect, is_closed, request
-from test_command_line import run
-from test_core_moves import Cores, alone
-from test_hang_ups import text
-from test_monitoring import samples
-from test_security import ADMIN, AUTHORIZER, client, command_config, start
+from logins import ADMIN, AUTHORIZER, client, command_config, start
+from monitoring import samples
 from transaction_requests import ABORT, COMMIT, ERRORS, OK, Client, Writer, batch, visible, wait
 
 FETCH, API_VERSIONS, SUBSCRIBE, GRANT_CREDIT = 1, 18, 10000, 10001

@@ -9,11 +9,10 @@ import subprocess
 import time
 
 import pytest
+from frames import answer, connect, request, text
 from kafka_judge import users_in_kafka
 from kafka_tools import needs_java
-from test_bad_input import answer, connect, request
-from test_command_line import wait
-from test_hang_ups import text
+from timing import wait
 
 pytestmark = pytest.mark.skipif(not shutil.which("node"), reason="Node.js signs the tokens")
 

@@ -1,19 +1,11 @@
 """Topic settings are parsed as in Kafka, so that existing topic definitions work unchanged."""
 
 import time
-import uuid
 
 import pytest
-from confluent_kafka import KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import (
-    AdminClient,
-    AlterConfigOpType,
-    ConfigEntry,
-    ConfigResource,
-    NewTopic,
-    OffsetSpec,
-    ResourceType,
-)
+from clients import change, configured_topic, described, earliest
+from confluent_kafka import KafkaException, Producer
+from confluent_kafka.admin import AdminClient, AlterConfigOpType
 from conftest import Broker
 from kafka.admin import KafkaAdminClient
 
@@ -31,34 +23,11 @@ def admin(broker):
     return AdminClient({"bootstrap.servers": broker.bootstrap})
 
 
-def create(admin, **config):
-    topic = f"t-{uuid.uuid4()}"
-    config = {name.replace("_", "."): value for name, value in config.items()}
-    admin.create_topics([NewTopic(topic, 1, 1, config=config)])[topic].result(10)
-    return topic
-
-
-def described(admin, topic):
-    (entries,) = admin.describe_configs([ConfigResource(ResourceType.TOPIC, topic)]).values()
-    return {name: entry.value for name, entry in entries.result(10).items()}
-
-
-def change(admin, topic, name, value, operation):
-    entry = ConfigEntry(name, value, incremental_operation=operation)
-    resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
-    admin.incremental_alter_configs([resource])[resource].result(10)
-
-
 def produce(broker, topic, values):
     producer = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 0, "batch.num.messages": 1})
     for value in values:
         producer.produce(topic, value)
         assert producer.flush(10) == 0
-
-
-def earliest(admin, topic):
-    asked = admin.list_offsets({TopicPartition(topic, 0): OffsetSpec.earliest()})
-    return list(asked.values())[0].result(10).offset
 
 
 def test_all_settings_of_a_kafka_topic_are_taken(admin):
@@ -102,13 +71,13 @@ def test_all_settings_of_a_kafka_topic_are_taken(admin):
         "segment.jitter.ms": "0",
         "segment.ms": "604800000",
     }
-    topic = create(admin, **defaults)
+    topic = configured_topic(admin, **defaults)
     told = described(admin, topic)
     assert {name: told[name] for name in defaults} == defaults
 
 
 def test_values_are_kept_in_one_form(broker, admin):
-    topic = create(
+    topic = configured_topic(
         admin,
         unclean_leader_election_enable="True",
         preallocate=" FALSE ",
@@ -142,12 +111,12 @@ def test_values_are_kept_in_one_form(broker, admin):
 ])
 def test_what_cannot_be_is_refused_with_a_reason(admin, name, value, why):
     with pytest.raises(KafkaException, match=why) as refused:
-        create(admin, **{name: value})
+        configured_topic(admin, **{name: value})
     assert refused.value.args[0].name() == "INVALID_CONFIG"
 
 
 def test_lists_are_added_to_and_taken_from(admin):
-    topic = create(admin)
+    topic = configured_topic(admin)
     throttled = "leader.replication.throttled.replicas"
     change(admin, topic, throttled, "0:1,1:2", AlterConfigOpType.APPEND)
     change(admin, topic, throttled, "2:3", AlterConfigOpType.APPEND)
@@ -160,7 +129,7 @@ def test_lists_are_added_to_and_taken_from(admin):
 
 def test_a_topic_without_a_cleanup_policy_keeps_all(broker, admin):
     short = dict(segment_bytes="16384", retention_bytes="0", retention_ms="1000")
-    kept, cut = create(admin, cleanup_policy="", **short), create(admin, **short)
+    kept, cut = configured_topic(admin, cleanup_policy="", **short), configured_topic(admin, **short)
     assert described(admin, kept)["cleanup.policy"] == ""
     for topic in (kept, cut):
         produce(broker, topic, [bytes(10_000)] * 4)
@@ -181,14 +150,14 @@ def test_levels_of_compression_are_acted_on(broker, admin):
     sizes = {}
     for codec, levels in {"gzip": ("1", "9"), "lz4": ("9", "12"), "zstd": ("-100", "19")}.items():
         for level in levels:
-            topic = create(admin, **{"compression.type": codec, f"compression.{codec}.level": level})
+            topic = configured_topic(admin, **{"compression.type": codec, f"compression.{codec}.level": level})
             produce(broker, topic, [text])
             sizes[codec, level] = stored(broker, topic)
         assert sizes[codec, levels[0]] > 1.05 * sizes[codec, levels[1]], sizes
 
 
 def test_what_a_batch_unpacks_to_is_bounded_by_the_topic(broker, admin):
-    topic = create(admin, max_decompressed_message_bytes="20000")
+    topic = configured_topic(admin, max_decompressed_message_bytes="20000")
     producer = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 0, "compression.type": "zstd"})
     told = []
     for size in (15_000, 25_000):

@@ -1,12 +1,12 @@
 """What users and operators see of transactions: `consume`, `txn`, the console and metrics."""
 
 import pytest
+from clients import FEW_COORDINATORS, transactional
+from commands import run, shown
 from confluent_kafka import KafkaException
 from conftest import free_port
-from test_command_line import run, shown, wait
-from test_console import records
-from test_monitoring import samples
-from test_transactional_offsets import SETTINGS, transactional
+from monitoring import records, samples
+from timing import wait
 
 COMMITTED = ["--isolation", "read_committed"]
 
@@ -22,7 +22,7 @@ def write(producer, *values):
 def story(make_broker):
     """Offsets: 0 and 1 aborted, 2 its marker, 3 committed, 4 its marker, 5 open, 6 plain."""
     port = free_port()
-    broker = make_broker(settings={**SETTINGS, "admin.listen": f"127.0.0.1:{port}"})
+    broker = make_broker(settings={**FEW_COORDINATORS, "admin.listen": f"127.0.0.1:{port}"})
     run(broker, "topic", "create", "t", "--partitions", 1)
     producer = transactional(broker, "shop", **{"compression.type": "zstd"})
     write(producer, "aborted", "aborted")

@@ -5,33 +5,10 @@ from concurrent.futures import ThreadPoolExecutor
 from copy import copy
 
 import pytest
-from test_cluster_surroundings import loop_mounts_can_be_made
-from test_command_line import run
-from test_full_disk import KEPT_FREE, fill, small_disk  # noqa: F401 (a fixture)
-from test_security import ADMIN, AUTHORIZER, command_config, start
-from test_security import client as client_settings
+from acls import CLUSTER_DENIED, GROUP_DENIED, ID_DENIED, TOPIC_DENIED, Secured, wait_for_audit
+from commands import run
+from disks import KEPT_FREE, fill, loop_mounts_can_be_made
 from transaction_requests import ABORT, COMMIT, OK, Client, Writer, batch, wait
-
-ID_DENIED, TOPIC_DENIED = "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", "TOPIC_AUTHORIZATION_FAILED"
-GROUP_DENIED, CLUSTER_DENIED = "GROUP_AUTHORIZATION_FAILED", "CLUSTER_AUTHORIZATION_FAILED"
-
-
-class Secured:
-    """A broker with ACLs, the topics "t" and "secret", a super user, and alice without any right."""
-
-    def __init__(self, make_broker, folder):
-        self.audit = folder / "audit.jsonl"
-        self.broker = start(make_broker, "SASL_PLAINTEXT", sasl_plain_without_tls="true", authorizer_class_name=AUTHORIZER,
-                            super_users="User:admin", audit_log_path=self.audit)
-        self.as_admin = command_config(folder, client_settings(self.broker, **ADMIN))
-        run(self.broker, "user", "add", "alice", *self.as_admin, input="a\n")
-        self.admin, self.alice = (Client(self.broker.bootstrap, login) for login in (ADMIN.values(), ("alice", "a")))
-        for topic in ("t", "secret"):
-            self.admin.create(name=topic)
-        assert self.admin.group_offset("g", "t") == -1
-
-    def allow(self, operation, *resource):
-        run(self.broker, "acl", "add", "--user", "alice", *resource, "--operation", operation, *self.as_admin)
 
 
 @pytest.fixture
@@ -44,13 +21,6 @@ def through(client, writer):
     writer = copy(writer)
     writer.client = client
     return writer
-
-
-def wait_for_audit(path, **fields):
-    def is_there():
-        return any(fields.items() <= json.loads(line).items() for line in path.read_text().splitlines())
-
-    wait(f"the audit log has {fields}", is_there)
 
 
 @pytest.mark.parametrize("protocol", [1, 2])
@@ -199,7 +169,7 @@ def test_an_unused_id_expires_and_an_open_transaction_keeps_its_id(make_broker):
 
 @pytest.mark.skipif(not loop_mounts_can_be_made(), reason="needs root and loop devices")
 @pytest.mark.parametrize("protocol", [1, 2])
-def test_transactions_end_on_a_full_disk(small_disk, make_broker, protocol):  # noqa: F811
+def test_transactions_end_on_a_full_disk(small_disk, make_broker, protocol):
     settings = {"cores": "1", "journal.bytes": "33554432", "disk.free.bytes.min": KEPT_FREE, "transaction.state.log.num.partitions": 1}
     broker = make_broker(data_dir=str(small_disk / "data"), settings=settings, args=["--memory", "256MiB"])
     client = Client(broker.bootstrap)

@@ -21,7 +21,7 @@ import kafka
 import kafka_tools
 import pytest
 from cluster import Cluster
-from test_go_and_suites import GO, HERE, JS, MODULES, RUST
+from programs import GO, HERE, JS, MODULES, RUST
 from transaction_requests import Client, unique
 
 PARTITIONS = range(3)

@@ -2,18 +2,13 @@
 coordinator's log, a restart and a failover."""
 
 import pytest
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from test_command_line import run, shown, wait
+from clients import FEW_COORDINATORS, transactional
+from commands import run, shown
+from confluent_kafka import Consumer, KafkaException, TopicPartition
+from timing import wait
 
 OFFSETS = "__consumer_offsets"
-SETTINGS = {"offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 2}
 NOTHING = -1001
-
-
-def transactional(brokers, name, **conf):
-    producer = Producer({"bootstrap.servers": brokers.bootstrap, "transactional.id": name, "transaction.timeout.ms": 300_000, **conf})
-    producer.init_transactions(60)
-    return producer
 
 
 @pytest.fixture
@@ -78,7 +73,7 @@ def check_across(brokers, reader, interrupt):
 
 
 def test_pending_offsets_survive_a_snapshot_and_a_restart(make_broker, reader):
-    broker = make_broker(settings={**SETTINGS, "offset.metadata.max.bytes": 30_000})
+    broker = make_broker(settings={**FEW_COORDINATORS, "offset.metadata.max.bytes": 30_000})
 
     def restart():
         broker.kill()
@@ -90,12 +85,12 @@ def test_pending_offsets_survive_a_snapshot_and_a_restart(make_broker, reader):
 
 
 def test_pending_offsets_survive_a_snapshot_and_a_failover(make_cluster, reader):
-    cluster = make_cluster(settings={**SETTINGS, "offset.metadata.max.bytes": 30_000})
+    cluster = make_cluster(settings={**FEW_COORDINATORS, "offset.metadata.max.bytes": 30_000})
     check_across(cluster, reader, lambda: cluster.node(cluster.partitions(OFFSETS)[0].leader).kill())
 
 
 def test_offsets_of_a_member_that_has_left_are_refused(make_broker, reader):
-    broker = make_broker(settings=SETTINGS)
+    broker = make_broker(settings=FEW_COORDINATORS)
     run(broker, "topic", "create", "t", "--partitions", 3)
     member, producer = reader(broker), transactional(broker, "id")
     member.subscribe(["t"])

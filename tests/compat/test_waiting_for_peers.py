@@ -1,44 +1,13 @@
 """A node that waits for the others in `--peers`."""
 
-import contextlib
 import signal
-import socket
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from cluster import free_ports
-from conftest import BINARY, clean_environment, free_port
-from test_command_line import wait
-from test_monitoring import get
+from cluster import waiting_node
+from monitoring import get
 from timing import limit
-
-
-@contextlib.contextmanager
-def waiting_node(folder, *settings):
-    """A node whose peers never start, and its port for HTTP."""
-    kafka, *peers = free_ports(4)
-    admin = free_port()
-    nodes = ",".join(f"{n}@127.0.0.1:{port}" for n, port in enumerate(peers, 1))
-    process = subprocess.Popen(
-        [BINARY, "serve", "--data-dir", folder, "--kafka-listen", f"127.0.0.1:{kafka}", "--node-id", "1",
-         "--cluster-listen", f"127.0.0.1:{peers[0]}", "--peers", nodes, "--memory", "256MiB", "--cores", "2",
-         "--admin-listen", f"127.0.0.1:{admin}", *(part for setting in settings for part in ("--set", setting))],
-        stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, env=clean_environment(),
-    )
-
-    def answers():
-        assert process.poll() is None, process.stderr.read()
-        with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", admin)):
-            return True
-
-    try:
-        wait("it answers HTTP", answers)
-        yield process, admin
-    finally:
-        process.kill()
-        process.wait()
 
 
 @pytest.mark.alone

@@ -27,3 +27,10 @@ def limit(seconds):
 def is_within(took, seconds):
     """As `took < limit(seconds)`. Looks at the machine only if that matters: a look takes 0.1 s."""
     return took < seconds or took < limit(seconds)
+
+
+def wait(what, holds, timeout=30):
+    until = time.monotonic() + timeout
+    while not holds():
+        assert time.monotonic() < until, what
+        time.sleep(0.05)

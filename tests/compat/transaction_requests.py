@@ -7,19 +7,22 @@ import time
 import types
 import uuid
 
-from kafka.protocol.admin import CreateTopicsRequest, DeleteTopicsRequest, DescribeProducersRequest
-from kafka.protocol.admin import DescribeTransactionsRequest, ListTransactionsRequest
+from conftest import ROOT
+from frames import answer
+from kafka.protocol.admin import (
+    CreateTopicsRequest, DeleteTopicsRequest, DescribeProducersRequest, DescribeTransactionsRequest,
+    ListTransactionsRequest,
+)
 from kafka.protocol.api_header import ResponseClassRegistry
 from kafka.protocol.consumer import FetchRequest, ListOffsetsRequest, OffsetFetchRequest
 from kafka.protocol.metadata import FindCoordinatorRequest, MetadataRequest
-from kafka.protocol.producer import AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest
-from kafka.protocol.producer import InitProducerIdRequest, ProduceRequest, TxnOffsetCommitRequest
-from kafka.protocol.producer import WriteTxnMarkersRequest
+from kafka.protocol.producer import (
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, ProduceRequest,
+    TxnOffsetCommitRequest, WriteTxnMarkersRequest,
+)
 from kafka.protocol.sasl import SaslAuthenticateRequest, SaslHandshakeRequest
 from kafka.record import MemoryRecords
 from kafka.record.default_records import DefaultRecordBatchBuilder
-from conftest import ROOT
-from test_bad_input import answer
 
 COMMIT, ABORT = True, False
 GROUP, TRANSACTION = 0, 1

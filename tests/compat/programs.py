@@ -1,0 +1,13 @@
+"""Where the programs are that `scripts/test.sh` builds and installs for the tests."""
+
+import os
+import pathlib
+
+from conftest import BINARY
+
+HERE = pathlib.Path(__file__).parent
+GO = os.environ.get("MILLRACE_TEST_GO", "")
+JS = os.environ.get("MILLRACE_TEST_JS", "")
+MODULES = str(pathlib.Path(JS) / "node_modules")
+RUST = os.environ.get("MILLRACE_TEST_RUST", "")
+BENCH = BINARY.with_name("millrace-bench")
