@@ -1,8 +1,9 @@
-//! What programs outside this crate rely on, and our own code does not use: other paths of
-//! modules, earlier clients, and that each layer dereferences to the one below it.
+//! What programs outside this crate rely on: other paths of modules, earlier clients, and that each
+//! layer dereferences to the one below it.
 //!
-//! The unit tests are built without this module, so code of the library that uses it fails to
-//! compile there.
+//! The commands use one part of it: [`client`] re-exports `millrace_client::requests`. The unit
+//! tests are built without this module, and with that re-export alone, so library code that uses
+//! anything else of it fails to compile there.
 
 pub mod client;
 
