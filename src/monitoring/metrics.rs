@@ -1,4 +1,5 @@
-//! What metrics there are, made from the reports of the shards. `docs/operations.md` explains them.
+//! Builds the metrics from the shards' reports. After a change, `scripts/metrics-reference.py` writes
+//! their reference, `docs/metrics.md`.
 
 use std::{
     collections::{BTreeMap, HashMap},
