@@ -5,6 +5,9 @@
 //! same checks of records that come out of a decompressor. [`writer`] builds batches, and [`fetched`]
 //! reads them as a consumer does. [`stored`] reads what a log holds, such as the [`Marker`] that ends
 //! a transaction, and [`rewrite`] removes records from it. [`checksum`] combines checksums.
+//!
+//! The times, counts and offsets in a client's batch header are not trusted. Time lookups and
+//! retention use those of the records, and a segment without timestamps ages from when it was written.
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]

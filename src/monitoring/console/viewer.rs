@@ -1,4 +1,8 @@
 //! Who looks at the console, and what the ACLs let them see.
+//!
+//! Invariant: the console names only the topics and groups that ACLs let the viewer list, and counts
+//! no others. A viewer without a password is `User:ANONYMOUS`, and sees those names even where clients
+//! must log in, as in the metrics. A node's rates and latencies include all traffic.
 
 use std::{net::IpAddr, sync::Arc};
 

@@ -5,6 +5,13 @@
 //! `subscription` fill that queue, and `lookups` finds the offsets that seeks stand for. `group` decides
 //! which partitions are read, and commits their offsets. A [`Batch`] is decompressed and parsed by
 //! whoever holds it, outside the machine.
+//!
+//! Invariants:
+//! - An automatic commit covers a record only once the application has asked for the next record, or
+//!   has closed the consumer.
+//! - A follower supplies only records. Only the leader can make the consumer reset or truncate.
+//! - A batch with a wrong checksum, or with a codec that is not built in, is never skipped. Neither is
+//!   a record whose layout differs from a derived type's, unless the application asks for that.
 
 mod batch;
 mod config;

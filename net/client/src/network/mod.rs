@@ -3,6 +3,9 @@
 //! A [`Machine`] owns a [`Network`] and sends its requests through it. A driver, or a simulation,
 //! carries out the network's [`Action`]s and moves its bytes. This file has the methods for machines,
 //! `events.rs` those for drivers, and `lookups.rs` those for metadata and coordinators.
+//!
+//! Invariant: the network never repeats a machine's request. Each request gets exactly one outcome,
+//! in the order of its connection.
 
 mod buffers;
 mod connection;

@@ -7,6 +7,9 @@
 //!   could overtake a first one that is refused. Until one is acknowledged, only one is in flight.
 //! - A batch gets a new stamp only if the log cannot have it, and then under a new epoch, which
 //!   fences attempts that are still on their way.
+//!
+//! A batch that the log may have is retried with the same sequence numbers, or its records fail as
+//! possibly written.
 
 use std::{
     collections::VecDeque,

@@ -10,6 +10,8 @@
 //! A transaction in which anything fails is aborted at once, which frees consumers early and shows
 //! whether the producer was fenced. The failure stays until the application calls `abort`. One request
 //! is in flight at a time.
+//!
+//! Invariant: a commit that may have reached the coordinator is never reported as an abort.
 
 use std::{
     collections::{BTreeSet, VecDeque},

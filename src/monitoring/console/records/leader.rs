@@ -1,4 +1,7 @@
 //! Answers a question for records of the partitions that this node leads.
+//!
+//! Invariant: access to records is checked both on the viewer's node and here, because listeners and
+//! super users are settings of each node.
 
 use std::{
     cmp::Reverse,

@@ -3,6 +3,9 @@
 //! The coordinator's target waits here until the consumer has finished with the one before.
 //! Heartbeats claim a partition from when it is taken until its revocation is complete, and the
 //! coordinator gives it to no other member in that time.
+//!
+//! Invariant: the member takes no target while a heartbeat awaits its response, because the
+//! coordinator may at once free the partitions that this heartbeat does not claim.
 
 use std::{collections::BTreeSet, time::Instant};
 

@@ -8,6 +8,11 @@
 //! Inside the machine, `sources` knows the assigned partitions and their leaders, `session` speaks
 //! to one leader, and `ledger` keeps what was acquired until its verdicts have an outcome. `demand`
 //! decides when and how much is fetched.
+//!
+//! Invariants:
+//! - A record is accepted only by [`Lease::accept`].
+//! - An acquired offset counts as a gap only if sound batches show that it has no record. Every other
+//!   offset that is not handed to the application is released.
 
 mod batch;
 mod config;
