@@ -26,12 +26,12 @@ pub fn show<T: Serialize>(output: Output, shown: &T, as_text: impl FnOnce(&T) ->
     }
 }
 
-/// What a command has done: `facts` for scripts, `text` for people.
+/// Reports a command's result: `facts` for scripts, `text` for people.
 pub fn report(output: Output, facts: &impl Serialize, text: String) -> String {
     show(output, facts, |_| text)
 }
 
-/// A table with a head, and a line for each row whatever its cells hold. Columns of numbers are
+/// A table with a header, and a line for each row whatever its cells hold. Columns of numbers are
 /// aligned to the right.
 pub(crate) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     let rows: Vec<_> = (rows.iter())

@@ -1,4 +1,4 @@
-//! Finds damaged replicas. Only its own node knows of one, so every node is asked.
+//! Finds damaged replicas. Only a replica's own node knows of its damage, so every node is asked.
 
 use std::thread;
 
@@ -14,7 +14,7 @@ use crate::{
 /// Ranges of offsets that the text names for one replica.
 const NAMED_MAX: usize = 5;
 
-/// What the nodes know.
+/// The damage that the nodes report.
 #[derive(Serialize, Default)]
 pub(super) struct Damage {
     pub damaged: Vec<DamagedReplica>,

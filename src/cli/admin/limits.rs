@@ -1,4 +1,4 @@
-//! Finds limits that are nearly reached. Only its own node knows of most, so every node is asked.
+//! Finds limits that are nearly reached. Most limits are per node, so every node is asked.
 
 use std::{fmt, thread};
 
@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// What the nodes know.
+/// The limits that the nodes report.
 #[derive(Serialize)]
 pub(super) struct Limits {
     near_limits: Vec<NearLimit>,
@@ -49,7 +49,7 @@ pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker]) -> Limit
     }
 }
 
-/// Apache Kafka and older versions have no table.
+/// Apache Kafka and older versions report no table of limits.
 fn ask(target: &Target, broker: &MetadataResponseBroker) -> Result<Vec<LimitUsage>, ClientError> {
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {

@@ -259,7 +259,8 @@ fn with_count(
     let mut replicas = nodes(&partition.replica_nodes);
     let mut loses_one_in_sync = false;
     while replicas.len() > count {
-        // Who is alone in a rack stays, then who is in sync, the preferred leader, and who has less.
+        // Replicas are kept in this order: alone in a rack, in sync, the preferred leader, least
+        // loaded.
         let last_to_stay = |i: &usize| {
             let node = replicas[*i];
             (

@@ -24,11 +24,11 @@ use crate::{
 /// Topics per DescribeConfigs request. A broker refuses requests whose response needs much memory.
 const TOPICS_AT_ONCE: usize = 50;
 
-/// The feature levels as one broker knows them.
+/// The feature levels that one broker reports.
 struct Known {
-    /// That of the cluster.
+    /// The cluster's level.
     current: u16,
-    /// The highest that its build supports.
+    /// The highest level that the broker's build supports.
     highest: u16,
 }
 
@@ -118,7 +118,7 @@ impl Step {
         }))
     }
 
-    /// Lines for `cluster status`; none if nothing waits.
+    /// Lines for `cluster status`; none if no feature waits for a higher level.
     pub(super) fn write_waiting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.level < self.target_level {
             writeln!(
@@ -234,7 +234,7 @@ fn nodes_below(target: &Target, brokers: &[MetadataResponseBroker], level: u16) 
     })
 }
 
-/// Empty after a refusal, which belongs on standard error.
+/// The text is empty after a refusal, which belongs on standard error.
 impl fmt::Display for Upgrade {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (from, to) = (self.step.level, self.step.target_level);

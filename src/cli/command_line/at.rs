@@ -1,7 +1,7 @@
 //! Which cluster a command is for: options come first, then variables, then the current profile.
 //!
-//! A profile's security settings are only ever used with that profile's brokers. Those of a file go
-//! to a profile's brokers only if `--profile` names it, and the file names no others.
+//! A profile's security settings are only ever used with that profile's brokers. The settings of a
+//! file go to a profile's brokers only if `--profile` names it, and the file names no others.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +26,7 @@ pub const PROFILE_VARIABLE: &str = "MILLRACE_PROFILE";
 
 /// The broker that is asked if none is named.
 pub(super) const LOCAL_BROKER: &str = "127.0.0.1:9092";
-/// Stands for `--bootstrap` where it is not given. It is no address.
+/// The placeholder for a missing `--bootstrap`. It is not a valid address.
 const NOT_GIVEN: &str = "bootstrap.servers";
 
 /// A process runs one command, for one cluster.
@@ -58,15 +58,15 @@ pub struct At {
 
 /// The brokers of a command, and where they come from.
 enum Choice {
-    /// They are in the command's options, or are the default.
+    /// The brokers are in the command's options, or are the default.
     Plain(String),
     Variable(String),
     Profile(String, Properties),
 }
 
 impl At {
-    /// The cluster, and how to connect to it. If a profile or a variable has chosen it, a terminal
-    /// is told which it is.
+    /// The cluster, and how to connect to it. If a profile or a variable has chosen the cluster,
+    /// prints its name on a terminal.
     ///
     /// # Errors
     /// [`ClientError::Refused`] if a file, a variable or the profile cannot be used.
@@ -145,7 +145,8 @@ impl At {
             return Ok(Choice::Plain(brokers.to_owned()));
         }
         match (variable(BOOTSTRAP_VARIABLE), variable(PROFILE_VARIABLE)) {
-            // Either may be left from earlier work, and the wrong guess changes the wrong cluster.
+            // Either variable may be left from earlier work, and a wrong guess would change the
+            // wrong cluster.
             (Some(_), Some(_)) => Err(ClientError::Refused(format!(
                 "both {BOOTSTRAP_VARIABLE} and {PROFILE_VARIABLE} are set: unset one, or name the cluster with \
                  --bootstrap or --profile"

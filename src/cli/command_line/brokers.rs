@@ -7,10 +7,10 @@ use crate::client::{ClientError, Cluster, Connection, terminal};
 /// Brokers that are asked at the same time.
 const AT_ONCE: usize = 64;
 
-/// What the brokers have answered.
+/// The brokers' responses.
 pub(super) struct Answers<T> {
     pub(super) by_broker: BTreeMap<i32, T>,
-    /// For each broker that gave no answer, a phrase that names it and the reason.
+    /// For each broker that did not respond, a phrase that names it and the reason.
     pub(super) silent: Vec<String>,
 }
 

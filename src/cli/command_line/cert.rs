@@ -69,7 +69,8 @@ pub enum Cert {
 /// Folder of the CA.
 const DIR: &str = "millrace-clients";
 
-/// Refuses what no client would find in a certificate, such as a list or an address with a port.
+/// Rejects a host name that no client could match in a certificate, such as a list or an address
+/// with a port.
 fn host(text: &str) -> Result<String, &'static str> {
     let is_name = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-*".contains(c));
     match is_name || text.parse::<IpAddr>().is_ok() {
@@ -104,7 +105,7 @@ impl Issue {
     }
 }
 
-/// Whose the certificate at the end of a file's chain is, and until when it is valid.
+/// The subject and expiry of the certificate at the end of a file's chain.
 #[derive(Serialize)]
 struct Described {
     file: String,
@@ -113,7 +114,7 @@ struct Described {
     not_after: i64,
     #[serde(skip)]
     until: String,
-    /// Its user as a client, before `ssl.principal.mapping.rules`.
+    /// The certificate's user name, before `ssl.principal.mapping.rules`.
     principal: Option<String>,
 }
 

@@ -1,4 +1,5 @@
-//! The errors of `millrace-client` in the words of the commands, which name flags and other commands.
+//! Rewords the errors of `millrace-client` for the commands, so that they name flags and other
+//! commands.
 
 use std::io;
 

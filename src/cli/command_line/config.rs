@@ -1,4 +1,4 @@
-//! `millrace config`: settings of topics, brokers and groups that can be changed while they serve.
+//! `millrace config`: settings of topics, brokers and groups that can be changed at run time.
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +24,7 @@ use crate::{
     config::{registry::find_broker_setting, units},
 };
 
-/// Stands for the id of a broker to name the defaults of all brokers.
+/// The word that replaces a broker id to name the defaults of all brokers.
 const DEFAULT: &str = "default";
 
 /// `millrace config …`
@@ -105,7 +105,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The [source](Setting::source) of values that are set on it.
+    /// The [source](Setting::source) of values that are set on this resource.
     fn source(self) -> &'static str {
         match self {
             Self::Topic => "topic",
@@ -119,12 +119,12 @@ impl Kind {
         self == Self::Broker && name == DEFAULT
     }
 
-    /// The name that requests have for it.
+    /// The resource's name in requests.
     fn resource_name(self, name: &str) -> ByteString {
         ByteString::from(if self.is_cluster(name) { "" } else { name })
     }
 
-    /// The name that messages have for it.
+    /// The resource's name in messages.
     fn subject(self, name: &str) -> &str {
         if self.is_cluster(name) { "all brokers" } else { name }
     }
@@ -138,10 +138,10 @@ pub(super) struct Setting {
     pub(super) value: Option<String>,
     /// A time or size with a unit.
     readable: Option<String>,
-    /// Where it was set: `topic`, `group`, `dynamic` for brokers that serve, `static` at their
-    /// start, or `default`.
+    /// Where the value was set: `topic`, `group`, `dynamic` for a running broker, `static` at
+    /// startup, or `default`.
     source: &'static str,
-    /// It is `dynamic`, and was set for all brokers.
+    /// Whether the value is `dynamic` and was set for all brokers.
     is_cluster_default: bool,
     read_only: bool,
 }
@@ -314,7 +314,7 @@ fn unset(cluster: &mut Cluster, kind: Kind, name: &str, settings: Vec<String>) -
     alter(cluster, kind, name, settings.into_iter().map(change).collect())
 }
 
-/// Fails if the answer about a topic, broker or group has an error code.
+/// Fails if the response about a topic, broker or group has an error code.
 fn check(kind: Kind, name: &str, code: i16, message: Option<&ByteString>) -> Result<(), ClientError> {
     if kind == Kind::Topic && code == ResponseError::UnknownTopicOrPartition.code() {
         return Err(ClientError::UnknownTopic(ByteString::from(name)));

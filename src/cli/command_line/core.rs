@@ -141,12 +141,12 @@ fn log_dirs(
 ) -> Result<DescribeLogDirsResponse, ClientError> {
     let mut answer = connection.call(4, &DescribeLogDirsRequest { topics })?;
     ClientError::check_about(&format!("broker {broker}"), answer.error_code, None)?;
-    // Damaged replicas are listed again, in directories that are no cores.
+    // Damaged replicas are listed again, in directories that are not cores.
     (answer.results).retain(|dir| dir.error_code == 0 || !dir.log_dir.contains(DAMAGED_DIR_SUFFIX));
     Ok(answer)
 }
 
-/// The cores of the brokers that answer, and why others are missing.
+/// The cores of the brokers that respond, and why others are missing.
 fn list(cluster: &mut Cluster) -> Result<(Vec<CoreOfBroker>, Vec<String>), ClientError> {
     let topics = cluster.metadata(None)?.topics;
     let up = cluster.brokers();

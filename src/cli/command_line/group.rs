@@ -176,7 +176,7 @@ type Assigned = ByPartition<Vec<String>>;
 #[derive(Clone, Copy, Default)]
 struct Position {
     offset: Option<i64>,
-    /// Only share groups report it: records behind their start offset may be done.
+    /// Only share groups report lag, because records after their start offset may be finished.
     lag: Option<i64>,
     /// Why a share group's offset could not be read, or 0.
     error_code: i16,

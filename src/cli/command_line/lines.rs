@@ -11,7 +11,7 @@ const BLOCK_BYTES: usize = 64 << 10;
 const LINE_MAX: u64 = 64 << 20;
 /// The byte order mark of UTF-8.
 const BOM: &[u8] = b"\xef\xbb\xbf";
-/// Those of UTF-16.
+/// The byte order marks of UTF-16.
 const WIDE_BOMS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 
 /// Why the input cannot be read further.
@@ -49,7 +49,7 @@ pub(super) struct Lines<R> {
 /// Whole lines, each with one line feed at its end.
 pub(super) struct Block {
     pub(super) bytes: Bytes,
-    /// Why no line follows them, if the input has not just ended.
+    /// The error that ended the input after these lines, if any.
     pub(super) error: Option<LineError>,
 }
 
@@ -107,7 +107,8 @@ impl<R: Read> Lines<R> {
             block.pop();
         }
         if !self.is_raw {
-            // Of any line: files that are joined with `cat` each bring theirs.
+            // Any line may have a byte order mark, because files joined with `cat` each bring their
+            // own.
             if block[start..].starts_with(BOM) {
                 block.drain(start..start + BOM.len());
             }

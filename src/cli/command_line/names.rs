@@ -3,7 +3,7 @@
 
 use crate::client::tell;
 
-/// Warns if the name of a user is probably a slip.
+/// Warns if the name of a user is probably a mistake.
 pub(super) fn warn_of_user(name: &str) {
     let has_prefix = name.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("User:"));
     let slip = match has_prefix {
@@ -15,7 +15,7 @@ pub(super) fn warn_of_user(name: &str) {
     warn("user", name, slip);
 }
 
-/// Warns if an id is probably a slip. `kind` says what it is the id of.
+/// Warns if an id is probably a mistake. `kind` names the kind of id.
 pub(super) fn warn_of_id(kind: &str, id: &str) {
     warn(kind, id, slip(id));
 }

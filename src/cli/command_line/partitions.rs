@@ -1,4 +1,4 @@
-//! The partitions that an option names, and those whose leaders do not answer.
+//! The partitions that an option names, and those whose leaders do not respond.
 
 use std::collections::BTreeSet;
 

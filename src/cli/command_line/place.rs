@@ -1,4 +1,4 @@
-//! Places in partitions as options name them: words, offsets, times, and durations before now.
+//! Positions in partitions as options name them: words, offsets, times, and durations before now.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::{
 /// How far the clock that a time comes from may be ahead of this machine's.
 const CLOCK_MARGIN_MS: i64 = 60_000;
 
-/// Why a text names no place.
+/// Why a text is not a valid position.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub(super) enum PlaceError {
     #[error(
@@ -53,7 +53,7 @@ fn place_at(text: &str, now_ms: i64) -> Result<Place, PlaceError> {
     if text == "now" {
         return Ok(Place::Time(now_ms));
     }
-    // A guess of the zone would move a group or delete records by some hours too many.
+    // Guessing the zone could move a group, or delete records, by hours too far.
     if completed("Z").or_else(|| completed(":00Z")).is_some() {
         return Err(PlaceError::NoZone);
     }

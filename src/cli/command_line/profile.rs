@@ -175,8 +175,8 @@ impl Contents {
     }
 }
 
-/// Refuses a property of `--set` that commands would ignore. As a value parser it would print the
-/// value, which may be a password.
+/// Refuses a property of `--set` that commands would ignore. A value parser would print the value,
+/// which may be a password.
 fn check_effect(name: &str, protocol: &str) -> Result<(), ClientError> {
     let reason = match name.split_once('.') {
         Some(("ssl", _)) if !protocol.ends_with("SSL") => "it needs security.protocol=SSL or SASL_SSL",
@@ -323,7 +323,7 @@ fn create(name: &str, contents: Contents, is_used: bool, replaces: bool) -> Resu
         true => Err(ProfileError::Exists(name.to_owned())),
         false => Ok(()),
     };
-    // The password is not asked for in vain, nor while the file is locked.
+    // Check first, so that the password is not requested in vain or while the file is locked.
     check_free(&Profiles::read()?)?;
     let properties = contents.properties(name)?;
     let created = Profiles::change(|profiles| {

@@ -1,6 +1,7 @@
 //! The file with a user's profiles: TOML, with a table of Kafka's client properties for each.
 //!
-//! It has passwords. So only its owner may read it, and no error quotes a value other than an address.
+//! The file holds passwords, so only its owner may read it, and no error quotes a value other than
+//! an address.
 
 use std::{
     collections::BTreeMap,
@@ -28,7 +29,7 @@ pub(super) const BROKERS: &str = "bootstrap.servers";
 const CURRENT: &str = "current";
 const PROFILES: &str = "profiles";
 const HEADER: &str = "# Written by `millrace profile`, which keeps no other comments. It may hold passwords.\n\n";
-/// How long a change waits for that of another process.
+/// How long a change waits for another process's lock.
 const LOCK_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Why profiles cannot be read or changed.
@@ -227,7 +228,8 @@ fn properties_of(value: Value) -> Result<Properties, String> {
     };
     let mut properties = Properties(BTreeMap::new());
     flatten("", table, &mut properties.0)?;
-    // At the end of the file it belongs to the last table, and commands would go to another cluster.
+    // At the end of the file this key belongs to the last table, and commands would go to another
+    // cluster.
     if properties.0.contains_key(CURRENT) {
         return Err(format!("{CURRENT} must stand before the first table"));
     }
@@ -264,7 +266,7 @@ fn flatten(prefix: &str, table: Table, properties: &mut BTreeMap<String, String>
     Ok(())
 }
 
-/// Fails with the first address in the list that is none, and the reason.
+/// Fails with the first invalid address in the list, and the reason.
 pub(super) fn check_brokers(list: &str) -> Result<(), String> {
     for (_, address) in address::of_brokers(list) {
         address::split_told(address).map_err(|reason| format!("{address:?}: {reason}"))?;

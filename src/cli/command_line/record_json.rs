@@ -55,7 +55,7 @@ struct JsonHeader<'a> {
     key_base64: Option<String>,
 }
 
-/// Tells a field that is null from one that is missing.
+/// Distinguishes a null field from a missing one.
 fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(field: D) -> Result<Option<T>, D::Error> {
     T::deserialize(field).map(Some)
 }
@@ -151,7 +151,7 @@ pub(super) struct Parsed {
     pub(super) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
-/// Why a line is no record.
+/// Why a line is not a valid record.
 #[derive(PartialEq, Eq, Debug, Error)]
 pub(super) enum JsonError {
     #[error("it has zero bytes, as UTF-16 does: convert the input with `iconv -f UTF-16LE -t UTF-8`")]

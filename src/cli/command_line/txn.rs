@@ -1,4 +1,4 @@
-//! `millrace txn`: transactions, and those that hang.
+//! `millrace txn`: lists, describes and aborts transactions, including hanging ones.
 
 use std::collections::BTreeSet;
 
@@ -102,7 +102,7 @@ struct Hanging {
     start_offset: i64,
     producer_id: i64,
     producer_epoch: i32,
-    /// Of the producer's last record, ms since 1970.
+    /// Timestamp of the producer's last record, ms since 1970.
     last_timestamp: Option<i64>,
 }
 
@@ -281,7 +281,7 @@ fn known(timestamp: i64) -> Option<i64> {
     (timestamp >= 0).then_some(timestamp)
 }
 
-/// Producers choose their timestamps: one that is no date stays a number.
+/// Producers choose their timestamps: a timestamp that is not a valid date stays a number.
 fn time_text(timestamp: i64) -> String {
     let Ok(time) = OffsetDateTime::from_unix_timestamp(timestamp / 1000) else {
         return timestamp.to_string();

@@ -29,7 +29,7 @@ pub(super) struct Dumped {
     /// `records`, `commit`, `abort`, or `gap` for batches that compaction has removed.
     kind: &'static str,
     transactional: bool,
-    /// Of a marker.
+    /// Set only for a marker.
     #[serde(skip_serializing_if = "Option::is_none")]
     coordinator_epoch: Option<i32>,
     /// When its tombstones, or the marker, may be removed; ms since 1970.

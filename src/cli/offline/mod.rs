@@ -170,7 +170,7 @@ struct Found {
     from: Option<i64>,
     /// Offset after the last record.
     until: i64,
-    /// Without markers.
+    /// The number of records, without markers.
     records: u64,
     bytes: u64,
     /// Markers of transactions.

@@ -17,7 +17,7 @@ const NAMED_MAX: usize = 10;
 #[derive(Serialize, Debug)]
 pub(super) struct UnknownOutcome {
     producer_id: ProducerId,
-    /// Of its first batch that was read.
+    /// The first offset of the transaction's first readable batch.
     first_offset: i64,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Tracker {
     end: Offset,
     /// First offsets of the transactions without a marker and without lost offsets since.
     open: BTreeMap<ProducerId, Offset>,
-    /// Those that were open at lost offsets.
+    /// The transactions that were open at lost offsets.
     interrupted: BTreeSet<(ProducerId, Offset)>,
 }
 

@@ -42,7 +42,7 @@ pub(super) struct Proposal {
     /// Threads that wanted to run in the minute before, from `/proc/loadavg`.
     load_average: Option<f64>,
     cores: Vec<Core>,
-    /// Another set-up, for clients on this host; none if spinning would not help here.
+    /// Another setup, for clients on this host; none if spinning would not help here.
     spinning: Option<Spinning>,
 }
 

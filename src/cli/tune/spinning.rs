@@ -1,4 +1,4 @@
-//! Proposes a set-up in which shards and clients on one host poll instead of sleeping.
+//! Proposes a setup in which shards and clients on one host poll instead of sleeping.
 
 use std::fmt;
 
@@ -37,7 +37,7 @@ pub(super) fn cores_for_clients(usable: usize) -> usize {
 }
 
 impl Spinning {
-    /// The set-up beside these shards. None if the host cannot give each spinning thread a whole
+    /// The setup beside these shards. None if the host cannot give each spinning thread a whole
     /// core: it has only one, or a CPU quota would pause the threads.
     pub(super) fn propose(cores: &[Candidate], usable: usize, shards: &[usize]) -> Option<Self> {
         let mut free: Vec<&Candidate> = cores.iter().filter(|c| !shards.contains(&c.core)).collect();

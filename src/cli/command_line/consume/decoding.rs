@@ -1,5 +1,5 @@
 //! Turns keys and values that name their type into JSON. It looks each type up when a record first
-//! names it, and tells on standard error why records are printed as bytes.
+//! names it, and reports on standard error why records are printed as bytes.
 
 use std::{
     collections::BTreeMap,
@@ -20,10 +20,10 @@ use crate::{
 
 /// Bytes of the JSON of one key or value.
 const JSON_BYTES_MAX: usize = 16 << 20;
-/// Time to find a description, which its producer may still be writing. One that is missing does not
-/// yet make the cache pause the lookups of others.
+/// Timeout for finding a description, which its producer may still be writing. One missing
+/// description does not make the cache pause other lookups.
 const DESCRIPTION_TIME: Duration = Duration::from_secs(3);
-/// Failures whose reason is told; the others are counted.
+/// Failures whose reason is printed; the others are only counted.
 const TOLD_MAX: u64 = 10;
 
 /// What is printed of a record's type.

@@ -50,14 +50,14 @@ use crate::{
 
 /// Time between looks for new partitions.
 const REFRESH: Duration = Duration::from_secs(30);
-/// Time after which a broker that does not answer is given up. It may pause for 10 s because of a
-/// quota.
+/// Timeout for a broker's response. A broker may pause for 10 s because of a quota.
 const SILENCE: Duration = Duration::from_secs(12);
 /// How long a broker holds a fetch while the last records are counted, which delays the next seek.
 const COUNTING: Duration = Duration::from_millis(20);
 /// How long a rebalance waits for the output to be read.
 const REBALANCE: Duration = Duration::from_secs(45);
-/// However slowly the output is read, a member stays in its group. This is the most that a consumer takes.
+/// The maximum poll interval, so that a member stays in its group however slowly the output is
+/// read.
 const STAYING: Duration = Duration::from_millis(i32::MAX as u64);
 
 /// The partitions that are read, by topic.
@@ -145,7 +145,8 @@ impl Consume {
         let mut cluster = Cluster::connect(&target)?;
         let (mut topics, mut partitions) = (BTreeMap::new(), Partitions::new());
         for topic in self.topics.iter().map(|topic| ByteString::from(topic.as_str())) {
-            // Before the ends are asked for, so that they are not taken for those of a later topic.
+            // This precedes the lookup of the end offsets, so that they are not mistaken for those
+            // of a re-created topic.
             let found = cluster.topic(&topic)?;
             let indexes = match self.partition {
                 Some(partition) => [cluster.partition(&topic, partition)?.partition_index].into(),

@@ -14,9 +14,9 @@ pub(super) struct Plan {
     pub(super) topics: BTreeMap<ByteString, Uuid>,
     pub(super) group: Option<ByteString>,
     pub(super) is_one_partition: bool,
-    /// Where the partitions start, unless a group says so.
+    /// The start offsets, unless a group's commits decide them.
     pub(super) starts: Option<Places>,
-    /// Where they ended at the start, unless they are followed.
+    /// The end offsets when the command started, unless it follows the topics.
     pub(super) ends: Option<Places>,
 }
 

@@ -41,7 +41,7 @@ pub(super) struct Printer {
     pub(super) stdout: File,
     /// What is not written yet.
     pub(super) out: Vec<u8>,
-    /// Positions after the records in it.
+    /// The positions after the buffered records.
     pub(super) ends: Offsets,
     form: Form,
     encoding: Encoding,
@@ -51,7 +51,7 @@ pub(super) struct Printer {
     value: Decoded,
     /// How many may still be printed.
     pub(super) left: u64,
-    /// How many were printed.
+    /// The number of printed records.
     pub(super) count: u64,
 }
 

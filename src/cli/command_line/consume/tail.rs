@@ -31,10 +31,10 @@ struct Search {
     window: Range<i64>,
     /// Records that are wanted from before the window's end.
     wanted: u64,
-    /// Records that this reading of the window has met.
+    /// Records counted in this reading of the window.
     met: u64,
-    /// Once the window is known to have too many records: how many. It is then read again, which
-    /// needs no memory for their offsets.
+    /// The number of excess records, once the window is known to have too many. The window is then
+    /// read again, so their offsets need no memory.
     surplus: Option<u64>,
 }
 
@@ -57,7 +57,7 @@ impl Search {
         (search, step)
     }
 
-    /// Takes the offset of the next record. True if it is the first of those wanted.
+    /// Takes the offset of the next record. Returns true if it is the first wanted record.
     fn meet(&mut self, offset: i64) -> bool {
         if !self.window.contains(&offset) {
             return false;
@@ -89,7 +89,7 @@ impl Search {
         Step::ReadFrom(self.window.start)
     }
 
-    /// `None` if the window goes on after the batch.
+    /// `None` if the window continues after the batch.
     fn read(&mut self, batch: &mut Batch) -> Result<Option<Step>, ClientError> {
         while let Some(record) = batch.next_record() {
             let offset = record.map_err(explained)?.offset();
@@ -141,7 +141,8 @@ pub(super) fn starts(
                 _ => return Err(changed(&partition.topic)),
             },
             Some(Event::TopicRecreated(topic)) => return Err(changed(&topic)),
-            // The consumer reports a silent leader before this. One that answers has a shorter log.
+            // The consumer reports a silent leader earlier. A leader that responds has a shorter
+            // log.
             _ if read_at.elapsed() > PATIENCE + LEAVING => return Err(changed(&first.topic)),
             _ => continue,
         };

@@ -41,7 +41,7 @@ pub(super) fn start_at_beginning(cluster: &mut Cluster, config: &Config, group: 
         ..Default::default()
     };
     let code = |answer: &ShareGroupDescribeResponse| answer.groups.first().map_or(0, |group| group.error_code);
-    // Any other refusal meets the consumer, too, which reports it.
+    // The consumer gets any other refusal too, and reports it.
     if code(&cluster.ask_coordinator(&id, 1, &request, code)?) != ResponseError::GroupIdNotFound.code() {
         return Ok(());
     }
@@ -63,7 +63,7 @@ pub(super) struct Working {
     printer: Printer,
     /// The leases of the records in the printer's buffer, each with the end of its bytes there.
     unwritten: VecDeque<(usize, Lease)>,
-    /// How many the topics have.
+    /// The number of partitions in the topics.
     partitions: usize,
     follows: bool,
     /// Whether the user was told that reading fails, and no record has come since.
@@ -162,8 +162,8 @@ impl Working {
         self.write()
     }
 
-    /// Fails with an error of the consumer, unless it only repeats records, or the topic is
-    /// followed and the cause may pass.
+    /// Returns a consumer error, unless the error only causes redeliveries, or the topic is
+    /// followed and the cause may be temporary.
     fn bear(&mut self, error: Error) -> Result<(), ClientError> {
         if let Error::Consume(ConsumeError::NotAcknowledged { .. }) = error {
             // The flush at the end is then only about later records.

@@ -33,7 +33,7 @@ pub(super) struct Listed {
 pub(super) struct Listing {
     pub(super) groups: Vec<Listed>,
     pub(super) missing: Vec<String>,
-    /// All brokers answer, and some are not ready, as after a start.
+    /// All brokers respond, but some are not ready, as after a start.
     is_loading: bool,
 }
 

@@ -30,7 +30,7 @@ use crate::{
 /// How long the search for a group with a similar name may delay a command whose work is done.
 const HINT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where a group is to go on.
+/// Where a group is to resume.
 pub(super) enum Destination {
     /// A place in a topic.
     Place(ByteString, Place),
@@ -246,7 +246,7 @@ fn commit(cluster: &mut Cluster, group: &ByteString, offsets: &ByPartition<i64>)
     ClientError::check_about(&about, refused, None)
 }
 
-/// Scripts create groups in this way, so they are told only of a name that looks mistyped.
+/// Scripts create groups in this way, so they get a message only if the name looks mistyped.
 fn tell_of_new_group(mut cluster: Cluster, group: &str, dry_run: bool) {
     let (sender, listed) = mpsc::channel();
     // If a broker hangs, the thread is left to end with its timeout, or with the process.

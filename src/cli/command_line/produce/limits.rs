@@ -1,6 +1,6 @@
 //! What a topic may refuse, or delete at once.
 //!
-//! Partitions are written side by side, so lines after a refused one would reach the others. A
+//! Partitions are written in parallel, so lines after a refused one would reach the others. A
 //! record that is near a limit of its topic is therefore acknowledged before the next is sent.
 
 use std::ops::Range;
@@ -10,9 +10,9 @@ use crate::{
     client::Cluster,
 };
 
-/// The most that a batch of one record takes beside its key, value and headers, bytes.
+/// Maximum overhead of a batch with one record, beside its key, value and headers, in bytes.
 const BATCH_OVERHEAD: usize = 96;
-/// The most that the two lengths of a header take, bytes.
+/// Maximum size of a header's two length fields, in bytes.
 const HEADER_OVERHEAD: usize = 8;
 /// How far the broker's clock may differ, or move on until it sees a record.
 const CLOCK_MARGIN_MS: i64 = 60_000;
@@ -82,7 +82,8 @@ impl Limits {
         }
     }
 
-    /// Whether the broker may refuse the record. It decides: compression can make a large one fit.
+    /// Whether the broker may refuse the record. Only the broker can tell, because compression can
+    /// make a large record fit.
     pub(super) fn may_refuse(&self, record: &Shape<'_>) -> bool {
         let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
         let headers = (record.headers.iter()).map(|(name, value)| HEADER_OVERHEAD + name.len() + len(*value));

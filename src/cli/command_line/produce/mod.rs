@@ -168,7 +168,8 @@ impl Produce {
         }
     }
 
-    /// An option that does not go with the form of the input. Clap compares no values.
+    /// Finds an option that conflicts with the input format. Clap's conflict rules cannot compare
+    /// values.
     fn conflict(&self) -> Option<String> {
         let options = [
             ("--key-separator", self.key_separator.is_some(), Input::Text),

@@ -33,7 +33,7 @@ const TOPIC_BYTES_MAX: usize = 249;
 
 pub(super) struct Sending<'a> {
     options: &'a Produce,
-    /// Those of `--header`.
+    /// The headers of `--header`.
     headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
     target: Target,
     writing: Writing,
@@ -41,7 +41,7 @@ pub(super) struct Sending<'a> {
     topics: BTreeMap<ByteString, (usize, Limits)>,
     /// Number of the current line, from 1.
     line: u64,
-    /// When its block was taken.
+    /// The time at which the current block was read.
     now_ms: i64,
     has_keys: bool,
     has_warned_of_timestamp: bool,
@@ -177,7 +177,7 @@ impl<'a> Sending<'a> {
         let added = Cluster::connect(&self.target).and_then(|mut cluster| self.add_topic(&mut cluster, topic.into()));
         added.map_err(|error| self.writing.refuse(number, error))?;
         self.send(topic, partition, timestamp_ms, &shape)?;
-        // The user may not be allowed to write to this topic, and other topics would go on.
+        // The user may not be allowed to write to this topic, and other topics would continue.
         self.writing.finish()
     }
 

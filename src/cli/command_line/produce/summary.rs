@@ -15,7 +15,7 @@ pub(super) struct Summary {
     /// Records that were acknowledged.
     pub(super) records: u64,
     written_lines: Vec<LineRange>,
-    /// Sent without an answer, so the log may have them.
+    /// Lines that were sent without a response, so the log may have them.
     uncertain_lines: Vec<LineRange>,
     #[serde(serialize_with = "values")]
     partitions: BTreeMap<(usize, i32), Partition>,
@@ -25,7 +25,7 @@ pub(super) struct Summary {
     line: u64,
 }
 
-/// Both ends belong to it, as do blank lines in it or just before it.
+/// An inclusive range of lines. Blank lines in it or just before it belong to it.
 #[derive(Serialize)]
 struct LineRange {
     first: u64,

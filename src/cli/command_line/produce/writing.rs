@@ -25,9 +25,9 @@ const BATCH_BYTES: usize = 512 << 10;
 const RECORD_BYTES_MAX: usize = 128 << 20;
 /// How long the first line of a batch waits for more.
 const LINGER: Duration = Duration::from_millis(5);
-/// Time after which a silent broker is given up for the next leader.
+/// Timeout after which the producer gives up on a silent broker and tries the next leader.
 const SILENCE: Duration = Duration::from_secs(12);
-/// Failures for less time than this are not worth telling: longer than an election.
+/// Failures are reported only after this time, which is longer than an election.
 const QUIET: Duration = Duration::from_secs(3);
 /// Lines after the oldest one that is not acknowledged, at 32 bytes each.
 const OPEN_LINES_MAX: usize = 1 << 20;
@@ -37,9 +37,10 @@ pub(super) struct Writing {
     producer: Producer,
     /// The topics that are written to, in the order of [`Self::add_topic`].
     topics: Vec<ByteString>,
-    /// From the oldest line that is not acknowledged on, each with its number and that of its topic.
+    /// The lines from the oldest unacknowledged one on, each with its number and its topic's
+    /// number.
     open: VecDeque<(u64, usize, Delivery)>,
-    /// Has the lines before those.
+    /// The outcomes of all earlier lines.
     summary: Summary,
     /// When the oldest line first met a failure, and whether the user was told.
     failing: Option<(Instant, bool)>,
@@ -126,7 +127,7 @@ impl Writing {
         self.summary
     }
 
-    /// Fails if a line has, or is taking too long. Does not wait otherwise.
+    /// Fails if a line has failed or is taking too long. Does not wait otherwise.
     pub(super) fn check(&mut self) -> Result<(), ClientError> {
         self.forget_acknowledged();
         match self.open.front().and_then(|(.., delivery)| delivery.result()) {
@@ -165,7 +166,7 @@ impl Writing {
     }
 }
 
-/// Fails once failures have lasted too long, and tells the user once before.
+/// Fails once failures have lasted too long, and warns the user once before that.
 fn endure(failing: &mut Option<(Instant, bool)>, failure: ClientError) -> Result<(), ClientError> {
     let (since, is_told) = failing.get_or_insert_with(|| (Instant::now(), false));
     let Some(left) = PATIENCE.checked_sub(since.elapsed()) else {
@@ -194,7 +195,7 @@ fn failure_of(line: u64, error: Error) -> ClientError {
     }
 }
 
-/// The producer's errors in the words of the commands.
+/// Rewords the producer's errors for the command.
 fn worded(error: Error) -> ClientError {
     use ProduceError as P;
     match error {

@@ -1,4 +1,4 @@
-//! `millrace topic delete`, and the question before an internal topic goes.
+//! `millrace topic delete`, with its confirmation for internal topics.
 
 use bytestring::ByteString;
 use millrace_net::kafka::messages::DeleteTopicsRequest;

@@ -1,4 +1,4 @@
-//! The question before a command deletes what cannot be brought back.
+//! The confirmation prompt before a command deletes data for good.
 
 use std::io::{self, IsTerminal};
 
@@ -7,7 +7,7 @@ use crate::{
     client::{ClientError, Target, terminal},
 };
 
-/// Whether somebody can see a question and answer it. Scripts are not asked.
+/// Whether a user can see a prompt and reply to it. Scripts are not asked.
 pub(super) fn can_ask() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }

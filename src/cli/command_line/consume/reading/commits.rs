@@ -16,7 +16,7 @@ use crate::{
     client::{ClientError, cluster::PATIENCE, tell},
 };
 
-/// Time between looks at a commit that is waited for.
+/// Interval at which a pending commit is polled.
 const COMMIT_TICK: Duration = Duration::from_millis(2);
 
 impl Reading {
@@ -42,7 +42,8 @@ impl Reading {
         }
     }
 
-    /// Takes the result of the commit that is under way, and starts the next if there is something to commit.
+    /// Takes the result of the commit in progress, and starts the next if there is something to
+    /// commit.
     fn advance_commit(&mut self) -> Result<(), Error> {
         if let Some((id, offsets)) = self.commit.take() {
             match self.consumer.commit_result(id) {
@@ -69,7 +70,7 @@ impl Reading {
         Ok(())
     }
 
-    /// Passes over the failures of a commit that an event will explain.
+    /// Ignores commit failures that a later event will explain.
     fn note_refusal(&mut self, error: Error) -> Result<(), Error> {
         match error {
             Error::Consume(ConsumeError::MembershipLost { .. } | ConsumeError::NotAssigned { .. }) => {
@@ -100,7 +101,7 @@ impl Reading {
         }
     }
 
-    /// Commits what was printed. If the group has gone on without this member, it joins again for that.
+    /// Commits what was printed. If the group has rebalanced without this member, rejoins first.
     pub(super) fn commit_last(&mut self) -> Result<(), ClientError> {
         let Some(group) = self.plan.group.clone() else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! A running `consume`: prints what the consumer hands out, and commits what has been written.
+//! A running `consume`: prints what the consumer returns, and commits what has been written.
 
 mod commits;
 
@@ -35,7 +35,7 @@ use crate::{
 
 /// Time between commits.
 const COMMIT: Duration = Duration::from_secs(1);
-/// Longest wait before signals, the output and the ends are looked at.
+/// Longest wait between checks of signals, the output and the end offsets.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 /// How long a member without partitions waits for others to give some up.
 const SHARING: Duration = Duration::from_secs(4);
@@ -50,7 +50,7 @@ pub(super) const LEAVING: Duration = Duration::from_secs(5);
 pub(super) struct Reading {
     plan: Plan,
     consumer: Consumer,
-    /// For the ends of partitions.
+    /// Used to look up end offsets.
     cluster: Cluster,
     printer: Printer,
     /// Positions after the records that were written out. They outlast a rebalance, so that a member
@@ -61,7 +61,7 @@ pub(super) struct Reading {
     /// Partitions for which the consumer has not yet said where it starts.
     unsettled: BTreeSet<TopicPartition>,
     committed: BTreeMap<TopicPartition, i64>,
-    /// The commit that is under way, and what it stores.
+    /// The commit in progress, and what it stores.
     commit: Option<(CommitId, Offsets)>,
     /// When a commit was last due.
     committed_at: Instant,
@@ -154,7 +154,7 @@ impl Reading {
                     }
                     self.is_told = false;
                     if !is_same_topic {
-                        // It was replaced before the consumer first looked.
+                        // The topic was re-created before the consumer's first lookup.
                         let topic = key.topic.clone();
                         self.note_new_topic(&topic);
                         self.plan.topics.insert(topic, after.topic_id);
@@ -215,7 +215,8 @@ impl Reading {
             && (self.printed.iter()).all(|(key, printed)| printed.offset >= self.plan.end(key))
     }
 
-    /// Moves on over offsets without records to print. All that was handed out must have been written.
+    /// Advances past offsets that have no records to print. All consumed records must have been
+    /// written.
     fn pass_markers(&mut self) {
         for (key, position) in self.consumer.positions() {
             let end = self.plan.end(&key);
@@ -239,7 +240,7 @@ impl Reading {
                 // Others commit the offsets of the other partitions.
                 self.printed.retain(|partition, _| share.contains(partition));
                 self.committed.clear();
-                // Its refusal would be about the earlier share.
+                // A refusal of that commit would concern the previous assignment.
                 self.commit = None;
                 (self.is_assigned, self.unsettled, self.begun) = (true, share, Some(Instant::now()));
             }
@@ -276,7 +277,7 @@ impl Reading {
         self.printed.insert(key, position);
     }
 
-    /// What the topic had at the start is gone, and all its other records are new.
+    /// Handles a re-created topic: its earlier records are gone, and all its other records are new.
     fn note_new_topic(&mut self, topic: &ByteString) {
         tell(format_args!("millrace: topic {topic} was deleted and made again"));
         self.printed.retain(|key, _| key.topic != *topic);
@@ -326,7 +327,7 @@ impl Reading {
         Ok(())
     }
 
-    /// Fails with an error of the consumer, unless the topic is followed and the cause may pass.
+    /// Returns a consumer error, unless the topic is followed and the cause may be temporary.
     fn bear(&mut self, error: Error) -> Result<(), ClientError> {
         let is_patient = self.plan.ends.is_none() && (self.plan.group.is_none() || self.begun.is_some());
         // The consumer reports a missing topic again each `PATIENCE`.
