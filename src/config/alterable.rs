@@ -16,8 +16,8 @@ use super::{
     suggestions,
 };
 
-/// Beginnings of the names of the dynamic settings that need no feature level: every build that has
-/// such a setting acts on its changes. An older build would ignore a change of any other.
+/// Prefixes of the dynamic settings that need no feature level: every build that has such a setting
+/// acts on its changes. An older build would ignore a change of any other.
 const OF_ALL_LEVELS: &[&str] = &[
     "broker.draining",
     "broker.replaceable",
@@ -57,8 +57,8 @@ fn unknown(scope: &str, name: &str, suggestion: Option<&str>) -> ControllerError
     ))
 }
 
-/// The refusal of a name that is no broker setting here. As in Kafka, names such as
-/// `log.retention.hours` are only for the start.
+/// The error for a name that is not a broker setting. As in Kafka, names such as
+/// `log.retention.hours` are valid only at startup.
 fn unknown_to_brokers(name: &str, value: &str) -> ControllerError {
     let Some(Meaning::Alias(alias)) = meaning(name) else {
         return unknown("broker", name, suggestions::for_broker(name));
@@ -119,8 +119,9 @@ impl Registry for Alterable {
     }
 }
 
-/// [`Alterable`] with the defaults in force. Appending to a list that is not set starts from those:
-/// from the built-in `cleanup.policy`, it would turn on deletion where the default is `compact`.
+/// [`Alterable`] with the defaults in force. Appending to a list that is not set starts from those
+/// defaults. Starting from the built-in `cleanup.policy` would turn on deletion where the default
+/// is `compact`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AlterableWith<'a> {
     pub(crate) given: &'a StaticSettings,
@@ -164,7 +165,7 @@ impl Registry for AlterableWith<'_> {
 /// stands in for the static settings of all brokers.
 ///
 /// # Errors
-/// [`ControllerError::InvalidConfig`].
+/// [`ControllerError::InvalidConfig`] if the defaults conflict.
 pub(crate) fn check_defaults(
     given: &StaticSettings,
     image: &Image,

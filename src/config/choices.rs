@@ -1,4 +1,4 @@
-//! The words that settings take, each set of them as an enum.
+//! The enums for settings that take one of several words.
 
 use super::value::words;
 

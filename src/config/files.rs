@@ -13,7 +13,7 @@ use super::{errors::ConfigError, kafka_names::of_listener, registry::find_broker
 /// What to do about two names of which TOML takes one only.
 const NAME_HINT: &str = "Remove the line if the setting is there twice. If the name continues that of another \
                          setting, put it in quotes: \"max.connections.per.ip\" = 100";
-/// What to do about a file that is no TOML, though it has lines that look so.
+/// The hint for a file that is not valid TOML, although some lines look like it.
 const FORMAT_HINT: &str = "If the file has Java properties, call it ….properties";
 const QUOTES: [char; 2] = ['"', '\''];
 
@@ -30,8 +30,8 @@ fn read_text(path: &Path) -> Result<String, ConfigError> {
 
 /// Reads a file as TOML, where `[log] retention.ms` is `log.retention.ms`, or as Java properties.
 ///
-/// The content says which. The extension counts only where both readings are possible: quotes
-/// belong to the value in `….properties`, and a name must not be there twice in `….toml`.
+/// The content decides the format. The extension counts only where both readings are possible:
+/// quotes belong to the value in `….properties`, and a name must not be there twice in `….toml`.
 pub(super) fn read(path: &Path) -> Result<Vec<Line>, ConfigError> {
     let text = read_text(path)?;
     let is_called = |extension| path.extension().is_some_and(|e| e.eq_ignore_ascii_case(extension));
@@ -103,7 +103,7 @@ fn flatten(prefix: &str, table: &DeTable<'_>, text: &str, lines: &mut Vec<Line>)
     Ok(())
 }
 
-/// What is between the elements of a setting's list; `None` if it takes one value.
+/// The separator of a list setting's elements; `None` if the setting takes one value.
 fn separator(name: &str) -> Option<&'static str> {
     let name = of_listener(name).map_or(name, |(_, setting)| setting);
     match (name, find_broker_setting(name).map(|entry| entry.kind)) {

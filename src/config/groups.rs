@@ -31,7 +31,7 @@ const TIMINGS: [[&str; 2]; 2] = [
 /// All that the settings of one group depend on.
 #[derive(Clone, Copy)]
 pub struct GroupSources<'a> {
-    /// The broker's settings from its start.
+    /// The broker's static settings.
     pub given: &'a StaticSettings,
     /// The metadata, for the broker's dynamic settings.
     pub image: &'a Image,
@@ -48,7 +48,8 @@ impl<'a> GroupSources<'a> {
         let broker = self.given.broker(|name| self.dynamic(name));
         let [consumer, share] = TIMINGS.map(|[session, heartbeat]| {
             let (session, heartbeat): (i32, i32) = (self.read(session), self.read(heartbeat));
-            // Brokers can have other defaults than the one that has checked the group's settings.
+            // Other brokers can have different defaults from the broker that validated the group's
+            // settings.
             (session, if heartbeat < session { heartbeat } else { session / 3 })
         });
         let assignors = broker.group_consumer_assignors.iter().map(|assignor| match assignor {
@@ -135,7 +136,8 @@ impl<'a> GroupSources<'a> {
         }
     }
 
-    /// The names of each session timeout and heartbeat interval with which no member would stay.
+    /// The names of each pair of session timeout and heartbeat interval with which every member
+    /// would expire.
     fn late_heartbeats(self) -> impl Iterator<Item = [&'static str; 2]> {
         (TIMINGS.into_iter()).filter(move |[session, heartbeat]| self.read::<i32>(heartbeat) >= self.read(session))
     }
@@ -163,7 +165,7 @@ impl<'a> GroupSources<'a> {
     }
 }
 
-/// What is wrong with the broker's defaults for groups, taken together.
+/// Checks the broker's defaults for groups against each other, and returns the problems.
 pub(super) fn invalid_defaults(given: &StaticSettings) -> Vec<String> {
     let defaults = GroupSources {
         given,

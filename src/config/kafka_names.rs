@@ -214,9 +214,9 @@ pub(super) fn elements(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|e| !e.is_empty())
 }
 
-/// Prefixes of names without effect: log-ins of brokers and by Kerberos, and streams groups,
-/// which are not supported yet; ZooKeeper; threads, buffers and timers that Millrace does not have.
-/// A name that is a setting of ours has its effect.
+/// Prefixes of names without effect: logins of brokers and by Kerberos, and streams groups, which
+/// are not supported yet; ZooKeeper; threads, buffers and timers that Millrace does not have. A
+/// name that is a setting of ours has its effect.
 const IGNORED_PREFIXES: &[&str] = &[
     "controller.performance.",
     "delegation.token.",

@@ -38,8 +38,8 @@ pub(super) fn read_listeners(of_kafka: &BTreeMap<String, Given>) -> Result<Vec<A
     })
 }
 
-/// The mechanism and the setting in `MECHANISM.SETTING`. Variables of the environment have dots for
-/// the dashes of SCRAM.
+/// The mechanism and the setting in `MECHANISM.SETTING`. Environment variables have dots for the
+/// dashes of SCRAM.
 fn of_mechanism(name: &str) -> Option<(&'static str, &str)> {
     SaslMechanism::WORDS.iter().chain(&["GSSAPI"]).find_map(|mechanism| {
         let (start, rest) = name.split_at_checked(mechanism.len())?;
@@ -48,9 +48,9 @@ fn of_mechanism(name: &str) -> Option<(&'static str, &str)> {
     })
 }
 
-/// Values of `listener.name.LISTENER.SETTING`, which count before those of `SETTING`, and those of
-/// `listener.name.LISTENER.MECHANISM.SETTING`, which count before both. `broker` has the values for
-/// all listeners. Names without effect are added to `ignored`.
+/// Values of `listener.name.LISTENER.SETTING`, which override those of `SETTING`, and those of
+/// `listener.name.LISTENER.MECHANISM.SETTING`, which override both. `broker` has the values for all
+/// listeners. Names without effect are added to `ignored`.
 pub(super) fn settings_of(
     listener: &str,
     broker: &BTreeMap<&'static str, String>,

@@ -1,5 +1,5 @@
-//! Settings of Kafka that have no effect here, though some of their values would restrict or
-//! identify somebody, or change what is kept. Those values are refused.
+//! Kafka settings that have no effect here. Values that would restrict or identify clients, or
+//! change what is retained, are refused.
 
 use millrace_net::settings::{
     jaas,
@@ -62,7 +62,7 @@ const OF_BROKERS: &[Restriction] = &[
     ),
 ];
 
-/// Longest request that a broker takes before the log-in.
+/// Longest request that a broker accepts before login.
 pub(crate) const LOGIN_REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// Whether [`check_broker`] knows a name.

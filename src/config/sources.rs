@@ -23,7 +23,7 @@ pub(super) struct Given {
     pub(super) value: String,
 }
 
-/// Without the value, which may be a password.
+/// Omits the value, which may be a password.
 impl fmt::Debug for Given {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.origin.fmt(f)
@@ -37,7 +37,7 @@ pub struct Sources {
     ours: BTreeMap<&'static str, Given>,
     /// Under names that only Kafka has.
     of_kafka: BTreeMap<String, Given>,
-    /// Why values were left out that are invalid and tolerated.
+    /// The reasons why invalid values were ignored.
     invalid: Vec<String>,
 }
 

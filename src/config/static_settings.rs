@@ -12,7 +12,7 @@ use super::{
 
 /// Broker settings from file, environment and command line, as checked text. DescribeConfigs
 /// reports it; everything else reads [`BrokerSettings`] and [`TopicSettings`]. Passwords and keys
-/// leave it only in those, where they are secrets, and for the client of the schema registry.
+/// are exposed only as secrets in those two types, and to the schema registry's client.
 #[derive(Clone, Default)]
 pub struct StaticSettings {
     set: BTreeMap<&'static str, String>,
@@ -91,7 +91,8 @@ impl StaticSettings {
         &self.invalid
     }
 
-    /// Whether a `log.cleaner.*` value is invalid. Its default might remove what was meant to stay.
+    /// Whether a `log.cleaner.*` value is invalid. The default might remove records that were meant
+    /// to stay.
     #[must_use]
     pub fn stops_cleaner(&self) -> bool {
         self.invalid().iter().any(|reason| reason.contains("log.cleaner."))
@@ -167,8 +168,8 @@ impl StaticSettings {
         self.topic_with_defaults(configured, |_| None)
     }
 
-    /// As [`topic`](Self::topic), where `dynamic` gives the broker settings that were set while it
-    /// runs: some are defaults of topic settings.
+    /// As [`topic`](Self::topic), where `dynamic` gives the broker settings that were set at run
+    /// time: some are defaults of topic settings.
     #[must_use]
     pub fn topic_with_defaults<'a>(
         &'a self,

@@ -1,4 +1,4 @@
-//! What a broker's `ssl.…` settings say.
+//! Builds key stores, trust stores and TLS policy from a broker's `ssl.…` settings.
 
 use millrace_net::{
     certificates::{KeyStore, Policy, TrustStore},
@@ -8,10 +8,10 @@ use millrace_net::{
 use super::{choices::TlsVersion, entries::BrokerSettings};
 
 impl BrokerSettings {
-    /// The key and the certificates that clients are shown, if any are set.
+    /// The key and certificate chain that the broker presents to clients, if any are set.
     ///
     /// # Errors
-    /// [`StoreError`].
+    /// [`StoreError`] if the configured key or certificates cannot be loaded.
     pub fn key_store(&self) -> Result<Option<KeyStore>, StoreError> {
         let file = "ssl.keystore.location";
         let chain = (
@@ -26,10 +26,10 @@ impl BrokerSettings {
         )
     }
 
-    /// The certificates that those of clients are checked against, if any are set.
+    /// The trusted certificates for verifying clients, if any are set.
     ///
     /// # Errors
-    /// [`StoreError`].
+    /// [`StoreError`] if the configured certificates cannot be loaded.
     pub fn trust_store(&self) -> Result<Option<TrustStore>, StoreError> {
         let source = source(
             ("ssl.truststore.location", self.ssl_truststore_location.clone()),

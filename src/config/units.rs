@@ -53,7 +53,8 @@ pub enum UnitError {
 /// Reads a time such as `500ms`, `1.5h`, `1h30m` or `7 days`. Every number needs a unit.
 ///
 /// # Errors
-/// [`UnitError`]. Nothing is rounded, and the length of a month is not guessed.
+/// [`UnitError`] if the text is not a time with units, is ambiguous or too large, or would have to
+/// be rounded.
 pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     let mut rest = text.trim();
     let mut total_us = 0_u64;
@@ -108,7 +109,7 @@ pub(super) fn has_unit(value: &str) -> bool {
 /// is returned as it is.
 ///
 /// # Errors
-/// [`UnitError`].
+/// [`UnitError`] if the value has a unit and cannot be converted.
 pub fn plain<'a>(name: &str, value: &'a str) -> Result<Cow<'a, str>, UnitError> {
     let Some(unit) = Unit::of(name).filter(|_| has_unit(value)) else {
         return Ok(value.into());

@@ -205,7 +205,7 @@ impl Unit {
     /// The unit that a setting's name states.
     #[must_use]
     pub(super) fn of(name: &str) -> Option<Self> {
-        // Kafka's names for these leave it out.
+        // Kafka's names for these settings omit the unit.
         if name.ends_with(".throttled.rate") || name.ends_with(".buffer.size") {
             return Some(Self::Bytes);
         }
@@ -219,7 +219,7 @@ impl Unit {
         })
     }
 
-    /// Its name in the plural.
+    /// The unit's name in the plural.
     #[must_use]
     pub(super) fn name(self) -> &'static str {
         match self {
