@@ -8,7 +8,7 @@ use super::{
 };
 use crate::shard::cleaner_stats::CleanerStats;
 
-/// Adds them. Every shard must have reported, or counters would go back.
+/// Adds the cleaner's metrics. Every shard must have reported, or counters would decrease.
 pub(super) fn add(page: &mut Page, reports: &Reports) {
     let all = || reports.iter().flatten().map(|report| &report.cleaner);
     let sum = |value: fn(&CleanerStats) -> u64| all().map(value).sum::<u64>() as f64;

@@ -1,5 +1,5 @@
-//! How far groups are behind. This part runs on the first shard, after all shards have reported
-//! where their partitions end. The start offsets of a share group count as its committed offsets.
+//! The lag of groups. This part runs on the first shard, after all shards have reported where their
+//! partitions end. The start offsets of a share group count as its committed offsets.
 
 use std::{
     cell::RefCell,
@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use crate::kafka::service::Service;
 
-/// Offsets and groups that are looked at before other tasks run: each takes some 100 ns.
+/// Offsets and groups that are visited before other tasks run: each takes some 100 ns.
 const LOOKED_AT_ONCE: usize = 1_000;
 /// Committed offsets that are reported one by one.
 pub(super) const COMMITS_MAX: usize = 5_000;
@@ -31,7 +31,7 @@ pub(super) const GROUP_ID_MAX: usize = 249;
 pub(super) const SHARED_MAX: usize = 10_000;
 /// Share groups that are asked for at the same time.
 const SHARED_AT_ONCE: usize = 16;
-/// Time for all these calls, so that a missing share coordinator does not hide the other groups.
+/// Timeout for all these calls, so that a missing share coordinator does not hide the other groups.
 const SHARED_PATIENCE: Duration = Duration::from_secs(1);
 
 /// High watermarks of the partitions with a replica on this broker.
@@ -71,7 +71,7 @@ pub(super) struct GroupReport {
     pub members: usize,
     /// Number of committed offsets.
     pub offsets: usize,
-    /// Records behind them, of the partitions with a replica on this broker.
+    /// The lag behind those offsets, in partitions with a replica on this broker.
     pub lag: i64,
     /// Offsets of other partitions, and share states that are not known: `lag` lacks them.
     pub offsets_without_lag: usize,
@@ -120,8 +120,8 @@ impl Position<'_> {
 
 pub(super) type ShareState = (PartitionKey, Result<Option<Summary>, StateError>);
 
-/// Asks the share coordinators for the state of these groups in these partitions. A group is missing
-/// from the result if they have not answered within `patience`.
+/// Asks the share coordinators for the state of these groups in these partitions. A group is
+/// missing from the result if they have not responded within `patience`.
 pub(super) async fn share_states(
     service: &Service,
     wanted: Vec<(String, Vec<PartitionKey>)>,
@@ -140,7 +140,7 @@ pub(super) async fn share_states(
     states.into_inner()
 }
 
-/// What the share coordinators have answered, by group.
+/// The share coordinators' responses, by group.
 struct ShareStates(BTreeMap<String, Vec<ShareState>>);
 
 impl ShareStates {
@@ -191,7 +191,7 @@ fn shared_partitions(group: &Group, image: &Image) -> impl Iterator<Item = Parti
     topics.flat_map(|(topic, _, count)| (0..count as u32).map(move |partition| PartitionKey { topic, partition }))
 }
 
-/// Looks at every group, a few at a time.
+/// Visits every group, a few at a time.
 pub(super) async fn of_node(service: Rc<Service>, ends: Ends, counted: Counted) -> Groups {
     let (groups, view) = (&service.node.coordinator().groups, service.context.view());
     let shares = ShareStates::ask(&service, &view.image).await;
@@ -253,7 +253,7 @@ fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates, cou
     let offsets: Vec<_> = shares.positions(group, image).collect();
     report.offsets = offsets.len();
     for of_topic in offsets.chunk_by(|one, other| one.topic == other.topic) {
-        // Nobody is behind in a topic that was deleted.
+        // A deleted topic has no lag.
         let Some(topic) = image.topic(of_topic[0].topic).filter(|topic| counted.has(&topic.id)) else {
             continue;
         };

@@ -3,7 +3,7 @@
 use super::{metrics::Reports, page::Page};
 use crate::kafka::common::usage::{self, LimitUsage};
 
-/// Adds them, from the shards that have reported.
+/// Adds the limits' metrics, from the shards that have reported.
 pub(super) fn add(page: &mut Page, reports: &Reports) {
     let table = usage::fullest(reports.iter().flatten().flat_map(|report| report.limits.clone()));
     let of = |value: fn(&LimitUsage) -> u64| {

@@ -1,8 +1,8 @@
 //! Metrics, health and the console over HTTP, on a thread of its own beside the shards.
 //!
-//! For a scrape, [`report`] has each shard report itself: a message, which the shard answers between
-//! its other tasks. [`metrics`] makes metrics of the reports, and [`page`] their text. Shards
-//! therefore share no counters, and a shard that hangs is seen by its silence. The lag of
+//! For a scrape, [`report`] has each shard report itself: a message, which the shard handles
+//! between its other tasks. [`metrics`] makes metrics of the reports, and [`page`] their text.
+//! Shards therefore share no counters, and a shard that hangs is seen by its silence. The lag of
 //! consumer groups takes a second message ([`group_report`], [`group_metrics`]).
 //!
 //! The thread also runs without `admin.listen`, because the [`console`] of another node asks it,
@@ -78,8 +78,8 @@ use crate::{
 const NICE: i32 = 3;
 /// Time for a connection from its start to its end.
 const CONNECTION: Duration = Duration::from_secs(30);
-/// Age of a connection from which a response is its last. So a request starts at most [`HEADERS`]
-/// later, and has the rest of [`CONNECTION`] for itself.
+/// Age at which a connection is closed after its next response. So a request starts at most
+/// [`HEADERS`] later, and has the rest of [`CONNECTION`] for itself.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Time for the headers of a request, from the start of the connection or the last response on.
 const HEADERS: Duration = Duration::from_secs(5);

@@ -22,7 +22,7 @@ use crate::{
 
 /// Time that a shard has to report.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
-/// Time that the first shard has to look at all committed offsets: half of Prometheus's time-out.
+/// Time that the first shard has to visit all committed offsets: half of Prometheus's timeout.
 const GROUPS_PATIENCE: Duration = Duration::from_secs(5);
 /// Time to check a password, or to read records.
 const ANSWER_MAX: Duration = Duration::from_secs(10);

@@ -146,7 +146,7 @@ pub(super) fn obstacles(node: &Node, for_readiness: bool) -> Vec<String> {
     obstacles
 }
 
-/// Looks at this shard.
+/// Builds this shard's report.
 pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
     let (engine, counters) = (&service.context.engine, service.context.engine.counters());
     let mut partitions = Vec::new();

@@ -44,7 +44,7 @@ impl ScrubberReport {
     }
 }
 
-/// Adds them. Every shard must have reported, or counters would go back.
+/// Adds the scrubber's metrics. Every shard must have reported, or counters would decrease.
 pub(super) fn add<'a>(page: &mut Page, all: impl Iterator<Item = &'a ScrubberReport> + Clone, view: Option<&View>) {
     let sum = |value: fn(&ScrubberStats) -> u64| all.clone().map(|r| value(&r.stats)).sum::<u64>() as f64;
     let counters = [
@@ -100,7 +100,7 @@ pub(super) fn add<'a>(page: &mut Page, all: impl Iterator<Item = &'a ScrubberRep
         Some((labels, replica.segments as f64))
     });
     let mut series: Vec<_> = series.collect();
-    // A rule on a metric without series cannot be told from one with a wrong name.
+    // A rule on a metric without series cannot be distinguished from one with a wrong name.
     if series.is_empty() {
         series.push((Vec::new(), 0.0));
     }

@@ -81,7 +81,7 @@ const COUNTERS: [Metric; 8] = [
     ),
 ];
 
-/// Adds them. Every shard must have reported, or counters would go back.
+/// Adds the share groups' metrics. Every shard must have reported, or counters would decrease.
 pub(super) fn add(page: &mut Page, reports: &Reports) {
     let sum = |value: fn(&Totals) -> u64| reports.iter().flatten().map(|r| value(&r.shares)).sum::<u64>() as f64;
     for (name, help, value) in GAUGES {

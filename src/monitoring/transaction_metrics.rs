@@ -9,7 +9,7 @@ use super::{
     report::PartitionReport,
 };
 
-/// Adds them. Every shard must have reported, or counters would go back.
+/// Adds the transactions' metrics. Every shard must have reported, or counters would decrease.
 pub(super) fn add(page: &mut Page, reports: &Reports) {
     let all = || reports.iter().flatten().map(|report| &report.transactions);
     let sum = |value: fn(&Totals) -> u64| one(all().map(value).sum::<u64>() as f64);

@@ -1,4 +1,4 @@
-//! Latencies in a form that is small, and that can be added across nodes as percentiles cannot.
+//! Compact latency histograms. Unlike percentiles, they can be added across nodes.
 
 use std::collections::BTreeMap;
 

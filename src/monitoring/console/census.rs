@@ -1,4 +1,4 @@
-//! What the metadata alone says about topics and nodes.
+//! Counts of topics and nodes that need only the metadata.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,7 +24,7 @@ pub(super) fn client_address(broker: &Broker) -> String {
 pub(super) struct Layout<'a> {
     pub name: &'a str,
     pub partitions: usize,
-    /// Of the partition that has the most.
+    /// The largest replica count of any partition.
     pub replicas: usize,
     pub offline: usize,
     pub under_replicated: usize,

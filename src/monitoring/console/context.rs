@@ -1,4 +1,4 @@
-//! The state that the console's routes share, its memory, and its way to the shards.
+//! The state that the console's routes share, its memory, and its access to the shards.
 
 use std::{
     rc::Rc,
@@ -42,14 +42,14 @@ use crate::{
 
 /// The console uses `memory` divided by this.
 const MEMORY_DIVISOR: u64 = 32;
-/// What it may use in any case: enough to decompress a large batch.
+/// The console's minimum memory: enough to decompress a large batch.
 const MEMORY_MIN: u64 = 32 << 20;
-/// Responses that browsers have yet to read take that divided by this, in addition.
+/// Unread responses may additionally use the console's memory divided by this.
 const UNREAD_DIVISOR: u64 = 2;
 /// Longest wait for memory.
 const MEMORY_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Answers a question of this node or another one.
+/// Responds to a question of this node or another one.
 pub(super) type Responder = fn(Rc<Console>, CallKind, Bytes) -> BoxedLocal<Reply>;
 
 /// The console of one node. It lives on the monitoring thread.
@@ -131,7 +131,7 @@ impl Console {
         permit.map_err(|_| self.busy())
     }
 
-    /// Lets a response wait for its browser, unless too many bytes do.
+    /// Admits a response to wait for its browser, unless too many bytes are already unread.
     pub(super) fn admit(&self, response: Bytes) -> Reply {
         let limit = self.memory.usage().limit / UNREAD_DIVISOR;
         self.unread.admit(response, limit).ok_or_else(|| self.busy())

@@ -1,7 +1,7 @@
 //! Questions to the coordinators of groups and transactions on all nodes.
 //!
-//! A node answers for each partition of the internal topic that it serves. So the node that asks
-//! can tell which partitions nobody has answered for, and says so instead of showing a short list.
+//! A node responds for each partition of the internal topic that it serves. So the requesting node
+//! can tell which partitions are missing, and says so instead of showing a short list.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{replication::calls::CallKind, shard::view::View};
 
-/// What one node asks another. Questions and answers are JSON, and nodes of different versions
+/// What one node asks another. Questions and responses are JSON, and nodes of different versions
 /// exchange them: add variants and optional fields only.
 #[derive(Serialize, Deserialize, Debug, PartialEq)]
 pub(super) enum Question {
@@ -38,14 +38,14 @@ pub(super) struct Served<T> {
     pub entries: Vec<T>,
 }
 
-/// What all nodes have answered.
+/// The responses of all nodes.
 pub(super) struct Coordinated<T> {
     /// The internal topic.
     topic: &'static str,
     gathered: Gathered<Vec<Served<T>>>,
 }
 
-/// Answers the question of a node, which may be this one.
+/// Responds to the question of a node, which may be this one.
 pub(super) async fn respond(console: &Rc<Console>, question: Bytes) -> Reply {
     match nodes::question(&question)? {
         Question::Groups => group_copies::of_all(console).await,
@@ -77,7 +77,7 @@ impl<T> Coordinated<T> {
         &self.gathered.unanswered
     }
 
-    /// Whether a node has answered for this partition.
+    /// Whether a node has responded for this partition.
     pub(super) fn has(&self, partition: u32) -> bool {
         newest(&self.gathered.answers).contains_key(&partition)
     }
@@ -107,7 +107,7 @@ impl<T> Coordinated<T> {
     }
 }
 
-/// The answer for each partition. While its leader changes, two nodes may have answered for it.
+/// The newest response for each partition. During a leader change, two nodes may respond for it.
 fn newest<T>(answers: &[(NodeId, Vec<Served<T>>)]) -> BTreeMap<u32, (NodeId, &Served<T>)> {
     let mut newest = BTreeMap::new();
     for (node, partitions) in answers {
@@ -121,7 +121,7 @@ fn newest<T>(answers: &[(NodeId, Vec<Served<T>>)]) -> BTreeMap<u32, (NodeId, &Se
     newest
 }
 
-/// Why these partitions of an internal topic, which have the same leader, have no answer.
+/// Why these partitions of an internal topic, which have the same leader, have no response.
 pub(super) fn why_unserved(topic: &str, partitions: &[u32], leader: Option<NodeId>, has_answered: bool) -> String {
     let numbers: Vec<String> = partitions.iter().map(u32::to_string).collect();
     let plural = if partitions.len() == 1 { "" } else { "s" };

@@ -1,7 +1,7 @@
 //! Bounds the work and the memory of copying all that a node coordinates.
 //!
-//! The size of a copy is known only when it is made, so its memory cannot be reserved before. In
-//! return a shard makes one copy at a time, and all nodes that ask share the answer.
+//! The size of a copy is known only when it is made, so its memory cannot be reserved before.
+//! Instead a shard makes one copy at a time, and all requesting nodes share the response.
 
 use std::{rc::Rc, sync::Arc};
 
@@ -16,12 +16,12 @@ use super::{
 };
 use crate::kafka::service::Service;
 
-/// An encoded answer with its memory.
+/// An encoded response with its memory.
 pub(super) type Answer = Result<(Bytes, Permit), Failure>;
 
 /// Makes the copies of one kind: groups, or transactional ids.
 pub(super) struct Copier {
-    /// By shard. A copy holds the lock to its end, even if nobody waits for it any more.
+    /// One lock per shard. A copy holds the lock until it ends, even if its requester has given up.
     turns: Vec<Arc<Mutex<()>>>,
     answer: Recent<(), Answer>,
 }
@@ -34,7 +34,7 @@ impl Copier {
         }
     }
 
-    /// The recent answer, or else the result of `make`.
+    /// The recent response, or else the result of `make`.
     pub(super) async fn share(&self, make: impl AsyncFnOnce() -> Answer) -> Reply {
         match &*self.answer.get((), make).await {
             Ok((answer, _)) => Ok(answer.clone()),

@@ -29,7 +29,7 @@ const REPLICAS_MAX: usize = 3_000;
 /// Replicas that are shown of each node, beside those of the others.
 const REPLICAS_MAX_EACH: usize = 1_000;
 
-/// A node's answer to [`Question::Cores`].
+/// A node's response to [`Question::Cores`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct NodeCores {
     node: i32,
@@ -41,7 +41,7 @@ pub(super) struct NodeCores {
     partitions_left_out: usize,
     requests: Vec<Requests>,
     shares: Shares,
-    /// Those that were given at the start, if the viewer may describe them.
+    /// The static settings, if the viewer may describe them.
     settings: Option<Vec<(String, String)>>,
 }
 
@@ -54,7 +54,7 @@ struct Core {
     replicas: usize,
     busy: Option<f64>,
     flush: Option<Latency>,
-    /// Also what its followers get from their leaders.
+    /// Includes the bytes that its followers get from their leaders.
     bytes_in: Option<f64>,
     bytes_out: Option<f64>,
 }
@@ -139,7 +139,7 @@ fn busiest(viewer: &Viewer, mut replicas: Vec<(&Replica, &Log)>, count: usize) -
     rows
 }
 
-/// Answers [`Question::Cores`].
+/// Responds to [`Question::Cores`].
 pub(super) async fn own(console: &Console, viewer: &Viewer, replicas_max: usize) -> Reply {
     let baseline = console.history.baseline();
     let gauges = console.on_shards(|service: Rc<Service>| async move {

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::kafka::browse::{decoding::DecodingQuestion, messages, outcomes::MarkedAnswer};
 
-/// A kind of question or answer in JSON.
+/// A kind of question or response in JSON.
 #[derive(Debug)]
 pub struct Format {
     /// Messages that every later version must read and write unchanged, one per line.

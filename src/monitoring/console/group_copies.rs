@@ -32,9 +32,10 @@ use crate::{
 
 /// Offsets that are copied before other tasks run: some 20 µs.
 const COPIED_AT_ONCE: usize = 1_024;
-/// What a group, member or topic counts as, in offsets: each takes allocations and cache misses.
+/// The cost of copying a group, member or topic, in offsets: each takes allocations and cache
+/// misses.
 const ENTRY_WEIGHT: usize = 16;
-/// Time for the share coordinators. It leaves the rest of the answer time to arrive.
+/// Timeout for the share coordinators. It leaves time for the rest of the response to arrive.
 const SHARED_PATIENCE: Duration = Duration::from_millis(500);
 /// Protocol type of the classic groups whose assignments have a known format.
 const CONSUMER: &str = "consumer";
@@ -51,13 +52,13 @@ pub(super) struct GroupCopy {
     pub assigned: Vec<String>,
     /// By topic.
     pub positions: Vec<(String, Vec<Position>)>,
-    /// Only if this group was asked for.
+    /// Set only if this group was requested.
     pub details: Option<Box<Details>>,
 }
 
-/// Where a group is in a partition: the index; the committed offset or a share group's start offset,
-/// which is `None` if its share coordinator has not answered; and how many later records a share
-/// group has finished. It is a tuple because there may be millions in one answer.
+/// Where a group is in a partition: the index; the committed offset or a share group's start
+/// offset, which is `None` if its share coordinator has not responded; and how many later records a
+/// share group has finished. It is a tuple because there may be millions in one response.
 #[derive(Serialize, Deserialize, Debug, PartialEq, Clone, Copy)]
 pub(super) struct Position(pub u32, pub Option<i64>, pub u32);
 
@@ -111,14 +112,14 @@ struct Cursor {
     topic: String,
 }
 
-/// Answers with all groups.
+/// Responds with all groups.
 pub(super) async fn of_all(console: &Rc<Console>) -> Reply {
     let copier = &console.group_copier;
     let copy = |service| copy_all(service, None);
     (copier.share(async || encode(console, copier.on_shard(console, 0, copy).await?).await)).await
 }
 
-/// Answers with one group in detail: with just its partition, if this node serves that.
+/// Responds with one group in detail: with just its partition, if this node serves that.
 pub(super) async fn of_one(console: &Rc<Console>, id: String) -> Reply {
     let drafts = console.on_shard(0, move |service| copy_all(service, Some(id))).await?;
     Ok(encode(console, drafts).await?.0)
@@ -178,8 +179,8 @@ async fn copy_all(service: Rc<Service>, only: Option<String>) -> Vec<Served<Draf
     partitions
 }
 
-/// Copies about [`COPIED_AT_ONCE`] offsets, and returns where to go on. The members of a group are
-/// copied in one piece, so that no partition appears with two of them.
+/// Copies about [`COPIED_AT_ONCE`] offsets, and returns where to continue. The members of a group
+/// are copied in one piece, so that no partition appears with two of them.
 fn copy_some<'a>(
     groups: impl Iterator<Item = &'a Group>,
     from: &Cursor,
@@ -249,7 +250,7 @@ impl Draft {
         draft
     }
 
-    /// About its memory, bytes.
+    /// Its approximate memory, in bytes.
     fn bytes(&self) -> usize {
         let of_topic = |(topic, all): &(String, Vec<Position>)| {
             size_of::<(String, Vec<Position>)>() + topic.len() + size_of_val(all.as_slice())

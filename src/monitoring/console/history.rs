@@ -33,7 +33,7 @@ const STEP_MS: i64 = 5_000;
 const POINTS_MAX: i64 = 120;
 /// Shortest time that a load is computed over.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// Time between two looks at whether the broker has started.
+/// Interval between checks of whether the broker has started.
 const START_POLL: Duration = Duration::from_millis(100);
 
 /// The loads of a node by the step at which they ended, which counts from 1970.
@@ -47,7 +47,7 @@ pub(super) struct History {
     samples: RefCell<VecDeque<(Instant, Rc<Sample>)>>,
 }
 
-/// A node's answer to [`Question::History`].
+/// A node's response to [`Question::History`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct NodeHistory {
     /// Its wall clock.
@@ -70,7 +70,7 @@ impl History {
 
     fn add(&self, step: i64, sample: Sample) {
         let mut points = self.points.borrow_mut();
-        // Later steps are there if the clock was set back.
+        // Later steps exist if the clock was set back.
         points.retain(|known, _| (step - POINTS_MAX..step).contains(known));
         points.extend(Load::between(&self.baseline(), &sample).map(|load| (step, load)));
         let mut samples = self.samples.borrow_mut();

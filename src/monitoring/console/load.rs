@@ -1,5 +1,5 @@
-//! The load of a node: the difference between two samples of its shards' counters. A sample takes as
-//! long however many partitions there are.
+//! The load of a node: the difference between two samples of its shards' counters. The cost of a
+//! sample does not depend on the number of partitions.
 
 use std::{
     collections::BTreeMap,
@@ -87,7 +87,7 @@ pub(super) struct Interval<'a> {
 }
 
 impl<'a> Interval<'a> {
-    /// Of one shard, if it is in both samples.
+    /// The interval of one shard, if it is in both samples.
     pub(super) fn of(earlier: &'a Sample, later: &'a Sample, shard: usize) -> Option<Self> {
         let (earlier, later) = (earlier.get(shard)?.as_ref()?, later.get(shard)?.as_ref()?);
         (later.at > earlier.at).then_some(Self { earlier, later })
@@ -160,7 +160,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Of a node, unless a shard is missing from one of the samples.
+    /// The load of a node, unless a shard is missing from one of the samples.
     pub(super) fn between(earlier: &Sample, later: &Sample) -> Option<Self> {
         let shards = (0..later.len()).map(|shard| Some(Interval::of(earlier, later, shard)?.load()));
         Self::sum(&shards.collect::<Option<Vec<_>>>()?)

@@ -23,12 +23,12 @@ use crate::{
     shard::view::View,
 };
 
-/// Time that a node has for its answer. It is longer than the node waits for its shards, so that one
-/// hung shard does not hide the others.
+/// Timeout for a node's response. It is longer than the node waits for its shards, so that one hung
+/// shard does not hide the others.
 const PATIENCE: Duration = Duration::from_millis(1_500);
-/// Memory of an answer in JSON and of what it is decoded to, as a multiple of its length.
+/// Memory of a response in JSON and of what it is decoded to, as a multiple of its length.
 const DECODED_FACTOR: u64 = 3;
-/// Calls of other nodes that are answered at the same time, and again as many that may wait.
+/// Calls from other nodes that are handled at the same time. As many more may wait.
 const CALLS_MAX: usize = 256;
 
 const NOT_UNDERSTOOD: &str = "has sent an answer that this version cannot read";
@@ -59,13 +59,13 @@ impl From<Unanswered> for Failure {
     }
 }
 
-/// What several nodes have answered.
+/// The responses of several nodes.
 pub(super) struct Gathered<A> {
     /// When they were asked, ms since 1970.
     pub at_ms: i64,
     pub answers: Vec<(NodeId, A)>,
     pub unanswered: Vec<Unanswered>,
-    /// The memory of the answers.
+    /// The memory of the responses.
     pub memory: Vec<Permit>,
 }
 
@@ -111,7 +111,7 @@ impl Console {
         gathered
     }
 
-    /// Asks one node in JSON. Returns the answer with its memory.
+    /// Asks one node in JSON. Returns the response with its memory.
     pub(super) async fn ask<A: DeserializeOwned>(
         self: &Rc<Self>,
         kind: CallKind,
@@ -125,7 +125,7 @@ impl Console {
         Ok((answer, memory))
     }
 
-    /// Asks one node in any encoding. Returns the answer with its memory.
+    /// Asks one node in any encoding. Returns the response with its memory.
     pub(super) async fn ask_bytes(
         self: &Rc<Self>,
         kind: CallKind,
@@ -136,7 +136,7 @@ impl Console {
         within(patience, node, self.fetch(kind, node, question, 1)).await
     }
 
-    /// Gets all parts of an answer, and reserves `factor` times its length.
+    /// Gets all parts of a response, and reserves `factor` times its length.
     async fn fetch(
         self: &Rc<Self>,
         kind: CallKind,
@@ -166,7 +166,8 @@ impl Console {
         }
     }
 
-    /// Has the first shard make one call. Returns the id and the length of the answer, and a part.
+    /// Has the first shard make one call. Returns the id and the length of the response, and a
+    /// part.
     async fn call(&self, kind: CallKind, node: NodeId, request: Request) -> Result<(u64, u64, Bytes), Unanswered> {
         let request = request.encode();
         let call =
@@ -194,7 +195,7 @@ impl Console {
                 part: answer,
             });
         }
-        // Pages ask again and again, so answers that their callers gave up on must not pile up.
+        // Pages refresh all the time, so abandoned responses must not pile up.
         let patience = match kind {
             CallKind::ConsoleRecords => TIMEOUT,
             _ => PATIENCE,
@@ -213,7 +214,8 @@ async fn within<T>(
     tokio::time::timeout(patience, answer).await.map_err(late)?
 }
 
-/// A call on its way from the first shard to the monitoring thread, with the way back.
+/// A call on its way from the first shard to the monitoring thread, with the channel for its
+/// response.
 type Forwarded = (CallKind, Bytes, flume::Sender<Bytes>);
 
 /// Responds to other nodes' calls of these kinds, until the broker stops.
@@ -239,7 +241,7 @@ pub(super) async fn serve(console: Rc<Console>, kinds: &'static [CallKind]) {
         let (console, turn) = (Rc::clone(&console), running.acquire(1).await);
         tokio::task::spawn_local(async move {
             let response = console.respond_to(kind, payload).await;
-            // It fails if the shard has given up.
+            // Sending fails if the shard has given up.
             let _ = back.send(
                 response
                     .unwrap_or_else(|failure| Response::Failed(failure.message))

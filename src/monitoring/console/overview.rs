@@ -46,7 +46,7 @@ impl Process {
     }
 }
 
-/// A node's answer to [`Question::Summary`].
+/// A node's response to [`Question::Summary`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct NodeSummary {
     process: Process,
@@ -257,7 +257,8 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
     let load = Load::sum(summaries.values().filter_map(|summary| summary.load.as_ref()));
     let unanswered = gathered.gaps();
     let mut problems: Vec<String> = unanswered.iter().map(|gap| gap.reason.clone()).collect();
-    // A node may answer although the cluster has fenced it: this one, or one that was up a second ago.
+    // A node may respond although the cluster has fenced it: this one, or one that was up a second
+    // ago.
     let fenced = nodes
         .iter()
         .filter(|node| node.state == "down" && node.version.is_some());

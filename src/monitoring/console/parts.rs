@@ -1,4 +1,4 @@
-//! The payloads of the console's calls. An answer may be larger than a call allows, so the caller
+//! The payloads of the console's calls. A response may be larger than a call allows, so the caller
 //! gets its first part, and asks for the others while the responder keeps them.
 //!
 //! A payload starts with a tag. Numbers are big-endian `u64`.
@@ -71,14 +71,15 @@ impl Response {
     }
 }
 
-/// Answers whose callers have yet to ask for further parts, with their memory.
+/// Responses whose callers have yet to request further parts, with their memory.
 #[derive(Default)]
 pub(super) struct Unsent(Rc<RefCell<HashMap<u64, (Bytes, Permit)>>>);
 
 impl Unsent {
-    /// Keeps an answer until its last part is taken, or for as long as its caller waits. Returns its id.
+    /// Keeps a response until its last part is taken, or for as long as its caller waits. Returns
+    /// its id.
     pub(super) fn keep(&self, answer: Bytes, memory: Permit, patience: Duration) -> u64 {
-        // A random id cannot name an answer of this node's previous start.
+        // A random id cannot name a response of this node's previous start.
         let (id, answers) = (fastrand::u64(..), Rc::clone(&self.0));
         answers.borrow_mut().insert(id, (answer, memory));
         tokio::task::spawn_local(async move {

@@ -1,4 +1,4 @@
-//! What nodes ask each other in calls of the kind `ConsoleState`. Questions and answers are JSON.
+//! What nodes ask each other in calls of the kind `ConsoleState`. Questions and responses are JSON.
 //! Later versions may add questions and optional fields, and change nothing else.
 
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use super::viewer::Visitor;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Question {
-    /// Of the partitions that the node leads.
+    /// The high watermarks of the partitions that the node leads.
     HighWatermarks,
     /// The node's load, and the size of the topics that the visitor may see.
     Summary { visitor: Visitor },

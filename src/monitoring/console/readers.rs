@@ -1,4 +1,5 @@
-//! What keeps readers of records from disturbing clients: turns, rates and a thread of low priority.
+//! Keeps the console's record reads from delaying clients: one read at a time, rate limits and a
+//! thread of low priority.
 
 use std::{
     cell::{Cell, OnceCell},
@@ -15,7 +16,7 @@ use millrace_engine::sync::Budget;
 const NICE: i32 = 7;
 /// Bytes per second, after decompression, that all searches on a node read together.
 const SEARCH_RATE: u32 = 64 << 20;
-/// The same for pages, which are short and have somebody waiting.
+/// The same for pages, which are short and have a user waiting.
 const PAGE_RATE: u32 = 256 << 20;
 /// Questions that a node works on at once; others wait.
 const QUESTIONS_MAX: u64 = 4;
@@ -55,7 +56,7 @@ impl Readers {
     }
 }
 
-/// Holds reads to a rate.
+/// A rate limiter for reads.
 pub(super) struct Pace {
     bytes_per_second: u32,
     next_read: Cell<Instant>,

@@ -25,11 +25,12 @@ use super::{
 };
 use crate::{kafka::service::Service, replication::calls::CallKind, shard::view::View};
 
-/// Replicas that a shard looks at before other tasks run: each takes some 500 ns in a cold cache.
+/// Replicas that a shard visits before other tasks run: each takes some 500 ns in a cold cache.
 const LOOKED_AT_ONCE: usize = 64;
 /// Shortest time that a rate is computed over.
 const RATE_TIME_MIN: Duration = Duration::from_millis(500);
-/// Longest such time: after it a page has been closed, and its counters are dropped.
+/// Longest time that a rate is computed over. After it the page counts as closed, and its counters
+/// are dropped.
 const RATE_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Traffic per second.
@@ -52,7 +53,7 @@ pub(super) struct Replica {
     pub is_leader: bool,
     /// None while it moves to another core.
     pub log: Option<Log>,
-    /// None at the first look.
+    /// `None` at the first sample.
     pub rates: Option<Rates>,
 }
 
@@ -84,14 +85,14 @@ impl Collected {
         (self.by_core.iter().flatten()).filter_map(|replica| Some((replica, replica.log.as_ref()?)))
     }
 
-    /// Encodes an answer that was computed from these replicas.
+    /// Encodes a response that was computed from these replicas.
     pub(super) fn answer(&self, found: impl Serialize) -> Reply {
         let silent_cores = self.silent_cores.clone();
         json(&Partial { found, silent_cores })
     }
 }
 
-/// A node's answer, which lacks the replicas of some cores.
+/// A node's response, which lacks the replicas of some cores.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Partial<T> {
     pub found: T,
@@ -99,7 +100,7 @@ pub(super) struct Partial<T> {
 }
 
 impl<T> Gathered<Partial<T>> {
-    /// The nodes that did not answer, and those that did for some of their cores only.
+    /// The nodes that did not respond, and those that responded for only some of their cores.
     pub(super) fn gaps(&self) -> Vec<Unanswered> {
         let partial = self.answers.iter().filter_map(|(node, answer)| {
             let cores: Vec<String> = answer.silent_cores.iter().map(usize::to_string).collect();
@@ -110,7 +111,7 @@ impl<T> Gathered<Partial<T>> {
     }
 }
 
-/// The counters of a replica at an earlier look, and its rates until then.
+/// A replica's counters at an earlier sample, and its rates until then.
 struct Earlier {
     at: Instant,
     core: usize,
@@ -137,7 +138,7 @@ impl Replicas {
         let (traffic, core) = (replica.log?.traffic, replica.core);
         let mut all = self.earlier.borrow_mut();
         let mut rates = None;
-        // A replica's counters begin again on another core.
+        // A replica's counters restart on another core.
         if let Some(earlier) = all.get(&replica.key).filter(|earlier| earlier.core == core) {
             let time = at.saturating_duration_since(earlier.at);
             if time < RATE_TIME_MIN {
@@ -188,7 +189,7 @@ async fn collect(
     placed: impl Iterator<Item = (PartitionKey, ShardId)>,
     count_max: usize,
 ) -> Result<Collected, Failure> {
-    // Each replica leaves its counters behind, for the next rates.
+    // Each replica's counters are kept, for the next rates.
     let bytes_each = size_of::<Replica>() + size_of::<(PartitionKey, Earlier)>();
     let memory = console.reserve((count_max * bytes_each) as u64).await?;
     // The lists are made here, so that the shards neither allocate nor touch new pages.
@@ -230,7 +231,7 @@ async fn collect(
     Ok(collected)
 }
 
-/// Fills in the logs, and says when. This runs on a shard.
+/// Fills in the logs, and returns the time. This runs on a shard.
 async fn copy_logs(service: Rc<Service>, mut replicas: Vec<Replica>) -> (Instant, Vec<Replica>) {
     for some in replicas.chunks_mut(LOOKED_AT_ONCE) {
         for replica in some {
@@ -256,7 +257,7 @@ async fn copy_logs(service: Rc<Service>, mut replicas: Vec<Replica>) -> (Instant
 /// Partitions with their high watermarks, by topic id.
 pub(super) type Ends = BTreeMap<u128, Vec<(u32, i64)>>;
 
-/// The high watermarks of the partitions whose leaders have answered.
+/// The high watermarks of the partitions whose leaders have responded.
 pub(super) struct HighWatermarks {
     known: PartitionMap<i64>,
     pub unanswered: Vec<Unanswered>,
@@ -279,7 +280,7 @@ pub(super) async fn high_watermarks(console: &Rc<Console>, view: &View) -> Rc<Hi
         for (topic, ends) in gathered.answers.iter().flat_map(|(_, answer)| &answer.found) {
             let topic = Uuid::from_u128(*topic);
             for &(partition, end) in ends {
-                // During an election two nodes may answer for one partition.
+                // During an election two nodes may respond for one partition.
                 let highest = known.entry(PartitionKey { topic, partition }).or_insert(end);
                 *highest = end.max(*highest);
             }
@@ -293,7 +294,7 @@ pub(super) async fn high_watermarks(console: &Rc<Console>, view: &View) -> Rc<Hi
     console.high_watermarks.get((), collect).await
 }
 
-/// Answers [`Question::HighWatermarks`].
+/// Responds to [`Question::HighWatermarks`].
 pub(super) async fn own_high_watermarks(console: &Console, view: &View) -> Reply {
     let all = all(console, view).await?;
     let mut ends = Ends::new();

@@ -69,7 +69,7 @@ async fn route(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &
     }
 }
 
-/// Answers a question of this node or another one.
+/// Responds to a question of this node or another one.
 async fn respond(console: Rc<Console>, kind: CallKind, question: Bytes) -> Reply {
     match kind {
         CallKind::ConsoleGroups => coordinators::respond(&console, question).await,

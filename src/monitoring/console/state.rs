@@ -88,7 +88,7 @@ struct ClusterState<'a> {
     topics_left_out: usize,
     partitions: Vec<Partition>,
     partitions_left_out: usize,
-    /// Partitions without a leader, also of topics that are left out.
+    /// Partitions without a leader, including those of topics that are left out.
     offline: usize,
     groups: Vec<Group>,
     groups_left_out: usize,

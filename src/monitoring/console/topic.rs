@@ -49,10 +49,10 @@ const COLUMNS: &[&str] = &[
 /// The columns that the metadata has. Sorting by another takes the numbers of all partitions.
 const METADATA_COLUMNS: &[&str] = COLUMNS.split_at(3).0;
 
-/// A node's answer to [`Question::Topic`].
+/// A node's response to [`Question::Topic`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct TopicReplicas {
-    /// Of all partitions that it leads.
+    /// The sums of all partitions that the node leads.
     sums: Option<Sums>,
     replicas: Vec<ReplicaState>,
 }
@@ -75,7 +75,7 @@ struct Offsets {
     last_stable_offset: Option<i64>,
 }
 
-/// Answers [`Question::Topic`].
+/// Responds to [`Question::Topic`].
 pub(super) async fn own_replicas(console: &Console, view: &View, id: u128, partitions: Option<&[u32]>) -> Reply {
     let all = replicas::of_topic(console, view, Uuid::from_u128(id)).await?;
     let is_wanted = |partition| partitions.is_none_or(|wanted| wanted.binary_search(&partition).is_ok());

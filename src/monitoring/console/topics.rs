@@ -36,8 +36,9 @@ const COLUMNS: &[&str] = &[
     "bytes_out",
 ];
 
-/// Of some leaders' replicas: their number, their records, their bytes, and their rates of bytes in,
-/// records in and bytes out if all are known. Without field names 10,000 of them take half as much.
+/// Sums of some leaders' replicas: their number, their records, their bytes, and their rates of
+/// bytes in, records in and bytes out if all are known. Without field names 10,000 of them take
+/// half the bytes.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Sums(usize, u64, u64, Option<[f64; 3]>);
 
@@ -59,7 +60,7 @@ impl Sums {
     }
 }
 
-/// A node's answer to [`Question::Topics`], by topic id.
+/// A node's response to [`Question::Topics`], by topic id.
 pub(super) type TopicSums = HashMap<u128, Sums>;
 
 /// [`Sums`] as a page shows them.
@@ -131,7 +132,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Answers [`Question::Topics`].
+/// Responds to [`Question::Topics`].
 pub(super) async fn own_sums(console: &Console, view: &View) -> Reply {
     let all = replicas::all(console, view).await?;
     let mut topics = TopicSums::new();

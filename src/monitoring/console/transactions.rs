@@ -53,7 +53,7 @@ struct Transactions<'a> {
     at_ms: i64,
     unanswered: &'a [Unanswered],
     warnings: Vec<String>,
-    /// Of all ids that the viewer may see.
+    /// The open transactions among all ids that the viewer may see.
     open: usize,
     #[serde(flatten)]
     page: Page<Row<'a>>,
@@ -127,8 +127,8 @@ fn key<'a>(row: &'a Row<'_>, column: &'static str) -> Key<'a> {
     }
 }
 
-/// Answers with the ids that this node coordinates. The partitions of a shard that does not respond
-/// are missing.
+/// Responds with the ids that this node coordinates. The partitions of a shard that does not
+/// respond are missing.
 pub(super) async fn respond(console: &Rc<Console>) -> Reply {
     console.transaction_copier.share(async || copy_all(console).await).await
 }
@@ -181,7 +181,7 @@ fn copy(id: &str, transaction: &Transaction, now: i64) -> TransactionCopy {
 }
 
 impl TransactionCopy {
-    /// About its memory, bytes.
+    /// Its approximate memory, in bytes.
     fn bytes(&self) -> usize {
         let of_topic = |t: &TopicPartitions| size_of_val(t) + t.topic.len() + size_of_val(t.partitions.as_slice());
         size_of::<Self>() + self.id.len() + self.topics.iter().map(of_topic).sum::<usize>()

@@ -1,5 +1,5 @@
-//! What the console has for looking up the types of records: the cache, the registry, and the lookups
-//! that are under way.
+//! What the console has for looking up the types of records: the cache, the registry, and the
+//! lookups that are in progress.
 
 use std::{
     cell::{OnceCell, RefCell},

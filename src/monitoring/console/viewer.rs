@@ -1,4 +1,4 @@
-//! Who looks at the console, and what the ACLs let them see.
+//! The console's viewer, and what the ACLs let that viewer see.
 //!
 //! Invariant: the console names only the topics and groups that ACLs let the viewer list, and counts
 //! no others. A viewer without a password is `User:ANONYMOUS`, and sees those names even where clients
@@ -25,10 +25,10 @@ use crate::{
 /// The sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::monitoring) struct Visitor {
-    /// Who has given a password, if `admin.listen` asks for one.
+    /// The authenticated user, if `admin.listen` requires a password.
     pub user: Option<String>,
     pub host: IpAddr,
-    /// It gave no password, and could not connect as a client without one.
+    /// Whether the visitor gave no password, and could not connect as a client without one.
     pub is_locked_out: bool,
 }
 
@@ -55,7 +55,7 @@ impl Viewer {
         }
     }
 
-    /// For another node, which then judges by its own metadata.
+    /// The visitor, for another node to check against its own metadata.
     pub(super) fn visitor(&self) -> Visitor {
         Visitor {
             user: self.user.clone(),
@@ -75,13 +75,12 @@ impl Viewer {
         rules.is_on && !rules.super_users.contains(&*self.principal())
     }
 
-    /// Whether the viewer may do this. It leaves no line in the audit log, so lists can ask for each
-    /// row.
+    /// Checks an ACL without auditing, so that lists can check each row.
     pub(super) fn may(&self, wanted: Operation, resource: ResourceType, name: &str) -> bool {
         (self.access).judge(&self.clients.authorizer, self.view.image.acls(), wanted, resource, name)
     }
 
-    /// Fails unless the viewer may do this, and notes the decision in the audit log.
+    /// Checks an ACL, audits the decision, and fails on a denial.
     pub(super) fn require(&self, wanted: Operation, resource: ResourceType, name: &str) -> Result<(), Failure> {
         let may = self.may(wanted, resource, name);
         self.access.note(wanted, resource.name(), name, may);
@@ -132,8 +131,8 @@ impl Viewer {
     }
 }
 
-/// Whether this node would serve a client without a password that is at `host` for the console of `node`.
-/// Listeners are settings of each node.
+/// Whether this node would serve an unauthenticated client at `host` that uses the console of
+/// `node`. Listeners are settings of each node.
 pub(super) fn serves_stranger(console: &Console, view: &View, node: NodeId, host: IpAddr) -> bool {
     let is_on_this_host = host.to_canonical().is_loopback() && shares_host(view, node);
     let is_reachable = |listener: &IpAddr| is_on_this_host || !listener.is_loopback();

@@ -39,7 +39,7 @@ struct Groups<'a> {
     at_ms: i64,
     unanswered: Vec<&'a Unanswered>,
     warnings: Vec<String>,
-    /// Of all matching rows, on any page.
+    /// The total lag of all matching rows, on any page.
     lag: Option<i64>,
     is_lag_partial: bool,
     #[serde(flatten)]
@@ -54,7 +54,7 @@ struct Row<'a> {
     protocol_type: Option<&'a str>,
     state: &'a str,
     coordinator: i32,
-    /// Without it the row has only what ListGroups tells.
+    /// Without this right the row has only what ListGroups returns.
     may_describe: bool,
     members: Option<usize>,
     topics: Option<usize>,

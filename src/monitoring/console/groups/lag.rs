@@ -32,7 +32,7 @@ pub(super) struct Lag {
 }
 
 impl Lag {
-    /// Of one position in a partition that ends at `end`.
+    /// The lag of one position in a partition that ends at `end`.
     pub(super) fn at(Position(_, offset, finished): Position, end: Option<i64>) -> Self {
         // Clients may commit any offset, and the end may be older than the commit.
         let behind = |(end, offset): (i64, i64)| end.saturating_sub(offset).saturating_sub(finished.into()).max(0);
@@ -66,7 +66,7 @@ impl Sum for Lag {
     }
 }
 
-/// Judges the topics of groups for one viewer, each topic once.
+/// Checks one viewer's access to the topics of groups, once per topic.
 pub(super) struct VisibleTopics<'a> {
     viewer: &'a Viewer,
     judged: HashMap<&'a str, Option<&'a TopicImage>>,
@@ -92,7 +92,7 @@ impl<'a> VisibleTopics<'a> {
     /// As ConsumerGroupDescribe and ShareGroupDescribe, shows no member if one has a hidden topic.
     pub(super) fn shows_members(&mut self, group: &'a GroupCopy) -> bool {
         let viewer = self.viewer;
-        // A topic that this node does not know yet is judged by its name.
+        // A topic that this node does not know yet is checked by its name.
         let mut may_describe =
             |name: &'a String| self.get(name).is_some() || viewer.may(Operation::Describe, ResourceType::Topic, name);
         group.is(GroupType::Classic) || group.assigned.iter().all(&mut may_describe)
@@ -115,7 +115,7 @@ impl<'a> VisibleTopics<'a> {
     }
 }
 
-/// The nodes that have not told their groups or the ends of their partitions, each once.
+/// The nodes that have not reported their groups or their end offsets, each once.
 pub(super) fn unanswered<'a>(of_groups: &'a [Unanswered], ends: &'a HighWatermarks) -> Vec<&'a Unanswered> {
     let mut all: Vec<&Unanswered> = of_groups.iter().chain(&ends.unanswered).collect();
     all.sort_by_key(|silent| silent.node);

@@ -29,8 +29,8 @@ impl Drop for Counted {
 }
 
 impl Unread {
-    /// Counts a response until it is sent or its connection ends. Returns none if it would bring
-    /// others over `limit`; alone it may have any size.
+    /// Counts a response until it is sent or its connection ends. Returns `None` if the total would
+    /// exceed `limit`. A single response may have any size.
     pub(in crate::monitoring::console) fn admit(&self, response: Bytes, limit: u64) -> Option<Bytes> {
         let length = response.len() as u64;
         let others = self.0.fetch_add(length, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Answers a question for records of the partitions that this node leads.
+//! Responds to a question for records of the partitions that this node leads.
 //!
 //! Invariant: access to records is checked both on the viewer's node and here, because listeners and
 //! super users are settings of each node.
@@ -50,7 +50,8 @@ use crate::{
     shard::view::View,
 };
 
-/// Time that a shard has to tell its offsets. If one hangs, the others still have time for reads.
+/// Timeout for a shard to report its offsets. If one shard hangs, the others still have time for
+/// reads.
 const OUTLINE_PATIENCE: Duration = Duration::from_secs(2);
 /// Time after its arrival for which a question waits for the types of its records. It leaves time to
 /// read them again within the 5 s of a call.
@@ -81,7 +82,7 @@ pub(in crate::monitoring::console) async fn respond(console: &Rc<Console>, quest
     }
     let arrived = Instant::now();
     loop {
-        // No turn is held during lookups, since that of a description is a question itself.
+        // No turn is held during lookups, because looking up a description is itself a question.
         let (reply, missing) = pass(console, &question, decode.as_ref(), arrived).await?;
         let deadline = arrived + LOOKUP_PATIENCE;
         if !lookups::load(console, &question.reader, &missing, deadline).await || Instant::now() >= deadline {
@@ -90,7 +91,7 @@ pub(in crate::monitoring::console) async fn respond(console: &Rc<Console>, quest
     }
 }
 
-/// Reads the records once. Returns the answer, and the types that it has lacked.
+/// Reads the records once. Returns the response, and the types that were missing.
 async fn pass(
     console: &Rc<Console>,
     question: &Question,
@@ -140,8 +141,8 @@ async fn pass(
     Ok((json(&marked)?, missing.unwrap_or_default()))
 }
 
-/// Judges a reader of another node's console again. Listeners, the authorizer and super users are
-/// settings of each node, and a client would have to pass this node's.
+/// Checks access again for a viewer of another node's console. Listeners, the authorizer and super
+/// users are settings of each node, and a client would have to pass this node's.
 async fn admit(console: &Rc<Console>, view: &View, reader: &Reader, topic: &str) -> Result<(), Failure> {
     if NodeId(reader.node) == view.me {
         return Ok(());
@@ -160,7 +161,8 @@ async fn admit(console: &Rc<Console>, view: &View, reader: &Reader, topic: &str)
     }
 }
 
-/// Asks each shard once for the offsets of its partitions. Those without any go into the answer.
+/// Asks each shard once for the offsets of its partitions. Partitions without any go into the
+/// response.
 async fn outline(
     console: &Rc<Console>,
     view: &View,
@@ -289,8 +291,8 @@ async fn backward(
     fill(marked, page);
 }
 
-/// Offers the page a partition's records from the end of `offsets` down, and returns how far it came.
-/// Compaction and transactions leave offsets without records, so it reads ever longer stretches.
+/// Offers the page a partition's records from the end of `offsets` down, and returns how far it has
+/// read. Compaction and transactions leave offsets without records, so it reads ever longer ranges.
 async fn read_back(
     reading: &mut Reading<'_>,
     wanted: &Wanted,

@@ -1,5 +1,5 @@
 //! Loads the types that records name: schemas from the registry, and rkyv descriptions from the
-//! leader of their topic. A lookup goes on when the question that started it has its answer.
+//! leader of their topic. A lookup continues after the question that started it has its response.
 
 use std::{
     rc::Rc,
@@ -21,9 +21,10 @@ use crate::{
     shard::view::View,
 };
 
-/// Lookups that may be under way or wait for their turn. Further types are left to later questions.
+/// Lookups that may be in progress or wait for their turn. Further types are left to later
+/// questions.
 const PENDING_MAX: usize = 64;
-/// Time between two looks at the lookups that a question waits for.
+/// Interval at which a question polls its pending lookups.
 const POLL: Duration = Duration::from_millis(5);
 
 /// Starts the lookups of `missing`, and waits for them until `deadline`. Returns whether any has ended.

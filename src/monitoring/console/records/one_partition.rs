@@ -81,8 +81,8 @@ struct ShownRecord {
     headers_left_out: Option<NonZeroUsize>,
 }
 
-/// Scripts know this route's status for whatever keeps a partition from being read, and Kafka's name
-/// for an unknown one.
+/// Scripts rely on this route's status for any unreadable partition, and on Kafka's error name for
+/// an unknown one.
 fn conflict(failure: Failure) -> Failure {
     match failure.status {
         StatusCode::NOT_FOUND => {

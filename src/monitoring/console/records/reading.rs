@@ -33,7 +33,7 @@ pub(super) const PAGE_TIME: Duration = Duration::from_secs(3);
 const STEP_TIME: Duration = Duration::from_secs(1);
 /// No read begins later than this after a question has arrived: a call may take 5 s.
 const QUESTION_TIME: Duration = Duration::from_secs(4);
-/// Time that a shard has for one read.
+/// Timeout for one read on a shard.
 pub(super) const READ_PATIENCE: Duration = Duration::from_secs(4);
 /// Bytes of a scan's first read: of most partitions a page needs only one batch.
 const READ_BYTES_MIN: usize = 8 << 10;
@@ -82,7 +82,7 @@ impl From<Failure> for Halt {
 pub(super) struct Scan {
     /// The first offset that it has covered.
     pub(super) first: i64,
-    /// The first one after that which it has not.
+    /// The first later offset that the scan has not covered.
     pub(super) next: i64,
 }
 
@@ -95,7 +95,7 @@ pub(super) struct Reading<'a> {
     /// No read begins later.
     pub(super) deadline: Instant,
     bytes_max: u64,
-    /// The first read is made however late it is, so that every request gets further.
+    /// The first read is made however late it is, so that every request makes progress.
     has_begun: bool,
     /// Bytes that scans have covered.
     pub(super) bytes: u64,
@@ -140,7 +140,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// The offset that a start comes to, within the records that the reader may see.
+    /// Resolves a start to an offset, within the records that the reader may see.
     pub(super) async fn resolve(&mut self, led: Led, bounds: Bounds, start: Start) -> Result<i64, Halt> {
         let visible = bounds.log_start..bounds.end(self.is_committed);
         let offset = match start {
@@ -267,7 +267,7 @@ impl<'a> Reading<'a> {
         };
         let (sink, walked) = on_worker(offsets.clone(), DECOMPRESSED_USUAL, sink).await;
         let (before, codec_memory) = match walked {
-            // The leader has less than it had a moment ago.
+            // The leader's log has become shorter since its offsets were read.
             Ok(walked) if walked.base_offset.is_none() => return (sink, Err(Halt::Moving)),
             Ok(
                 walked @ Walked {
@@ -283,7 +283,7 @@ impl<'a> Reading<'a> {
             Ok(memory) => memory,
             Err(failure) => return (sink, Err(failure.into())),
         };
-        // Waiting for all of it could mean waiting for what this question itself holds.
+        // Waiting for all of that memory could deadlock on memory that this question already holds.
         memory.resize(memory.bytes() + codec_memory + batches.bytes.len() as u64);
         on_worker(before.next..offsets.end, DECOMPRESSED_MAX, sink).await
     }

@@ -56,7 +56,7 @@ struct Totals {
     unreadable_batches: u64,
     deleted_offsets: u64,
     offsets_done: u64,
-    /// In the partitions whose leaders have answered.
+    /// In the partitions whose leaders have responded.
     offsets_left: u64,
 }
 
@@ -65,7 +65,7 @@ struct Totals {
 enum State {
     Running,
     Done,
-    /// It has reached its bytes or its time.
+    /// The search has reached its limit of bytes or time.
     Bounded,
     /// Only partitions with a problem are left.
     Incomplete,

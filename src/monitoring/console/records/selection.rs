@@ -41,7 +41,7 @@ use crate::{
 /// Records in a response unless `limit` says otherwise.
 const RECORDS_DEFAULT: usize = 50;
 
-/// What all requests for records say.
+/// The parameters that all requests for records share.
 pub(super) struct Asked {
     pub(super) topic: String,
     /// `None` for all.
@@ -83,7 +83,7 @@ impl Asked {
 
 /// Where a request starts.
 pub(super) enum Origin {
-    /// At the same in each partition.
+    /// The same start in each partition.
     Start(Start),
     /// At a cursor that is not checked yet.
     Cursor(String),
@@ -101,7 +101,7 @@ pub(super) struct Selection<'a> {
     decodes: bool,
 }
 
-/// What the leaders have answered.
+/// The leaders' responses.
 #[derive(Default)]
 pub(super) struct Answers {
     pub(super) answers: Vec<Answer>,
@@ -109,7 +109,7 @@ pub(super) struct Answers {
     pub(super) decoded: DecodedRecords,
     pub(super) undecoded: Option<Undecoded>,
     pub(super) problems: Problems,
-    /// The memory of the answers.
+    /// The memory of the responses.
     pub(super) memory: Vec<Permit>,
 }
 
@@ -121,7 +121,8 @@ impl<'a> Selection<'a> {
         viewer.require(Operation::Read, ResourceType::Topic, name)?;
         let mut view = Arc::clone(&viewer.view);
         if view.image.topic(name).is_none() {
-            // Another node may have just created it. Without a quorum, what this one knows has to do.
+            // Another node may have just created the topic. Without a quorum, the local metadata
+            // must suffice.
             let latest = |service: Rc<Service>| async move {
                 catch_up(&service).await;
                 service.context.view()
@@ -269,7 +270,7 @@ impl<'a> Selection<'a> {
         decode: Option<Decode>,
     ) -> Result<(MarkedAnswer, Permit), String> {
         let question = json(&DecodingQuestion { question, decode }).map_err(|failure| failure.message)?;
-        // A call ends by itself before that. This node is asked without one.
+        // A call times out earlier by itself. The local node is asked without a call.
         let patience = calls::TIMEOUT + Duration::from_secs(5);
         let asked = (self.console).ask_bytes(CallKind::ConsoleRecords, node, question, patience);
         let (bytes, mut memory) = asked.await.map_err(|unanswered| unanswered.reason)?;

@@ -62,7 +62,7 @@ impl Shown {
         shown
     }
 
-    /// Names offsets that retention or a trim has taken from under a cursor.
+    /// Names the offsets at a cursor that retention or a trim has deleted.
     pub(super) fn note_deleted(&mut self, partition: u32, offsets: Range<i64>) {
         self.note_unreadable(
             partition,
