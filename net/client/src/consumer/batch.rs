@@ -60,7 +60,7 @@ struct Reader {
     /// Its unread records, in the bytes or in the decompressor's output, and their number.
     unread: Range<usize>,
     unread_count: i32,
-    /// Why its records cannot be read. This is reported in their place.
+    /// Why the record batch cannot be read. This error is reported in place of its records.
     fault: Option<String>,
     decompressor: Option<Box<Decompressor>>,
     aligned: Option<AlignedBuffer>,
@@ -169,7 +169,7 @@ impl<T> Batch<T> {
 impl<T: Readable> Batch<T> {
     /// Lends the next record; `None` after the last.
     ///
-    /// An error stands in for the records that it names, and the next call goes on after them.
+    /// An error stands in for the records that it names, and the next call continues after them.
     #[inline]
     pub fn next_record(&mut self) -> Option<Result<Record<'_, T>, Error>> {
         self.has_next().then(|| self.take(|_, _| {}))

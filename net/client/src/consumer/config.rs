@@ -20,8 +20,8 @@ pub enum Reset {
     Start,
     /// Goes to the end.
     End,
-    /// Returns an error, and waits for a seek. Only this policy also stops when the log was truncated;
-    /// the others go on where the logs differ.
+    /// Returns an error, and waits for a seek. Only this policy also stops when the log was
+    /// truncated; the others continue where the logs differ.
     Fail,
 }
 
@@ -173,7 +173,7 @@ impl ConsumerConfig {
         self
     }
 
-    /// Time without a heartbeat after which the group gives this member up. With
+    /// Time without a heartbeat after which the group removes this member. With
     /// `GroupProtocol::Consumer` the group has its own, which this one must not exceed: the member
     /// counts its partitions as lost after it. Default: 45 s.
     pub fn session_timeout(mut self, session_timeout: Duration) -> Self {
@@ -213,13 +213,13 @@ impl ConsumerConfig {
         self
     }
 
-    /// Most bytes in one response; a larger batch comes alone. Default: 16 MiB.
+    /// Maximum bytes in one response; a larger batch comes alone. Default: 16 MiB.
     pub fn fetch_max_bytes(mut self, fetch_max_bytes: usize) -> Self {
         self.fetch_max_bytes = fetch_max_bytes;
         self
     }
 
-    /// Most bytes of one partition in a response; a larger batch comes alone. Default: 1 MiB.
+    /// Maximum bytes of one partition in a response; a larger batch comes alone. Default: 1 MiB.
     pub fn partition_max_bytes(mut self, partition_max_bytes: usize) -> Self {
         self.partition_max_bytes = partition_max_bytes;
         self
@@ -233,7 +233,7 @@ impl ConsumerConfig {
         self
     }
 
-    /// Most bytes that a batch may decompress to; a larger one is an error. Default: 128 MiB.
+    /// Maximum decompressed size of a batch; a larger one is an error. Default: 128 MiB.
     pub fn decompressed_max_bytes(mut self, decompressed_max_bytes: usize) -> Self {
         self.decompressed_max_bytes = decompressed_max_bytes;
         self
@@ -245,14 +245,14 @@ impl ConsumerConfig {
         self
     }
 
-    /// Most levels of pointers in a typed value, its root included. Validation recurses once for
+    /// Maximum levels of pointers in a typed value, its root included. Validation recurses once for
     /// each. Default: 128.
     pub fn max_depth(mut self, max_depth: usize) -> Self {
         self.max_depth = max_depth;
         self
     }
 
-    /// Time without an answer from a leader or coordinator after which a poll returns a retriable
+    /// Time without a response from a leader or coordinator after which a poll returns a retriable
     /// error. The consumer keeps trying. Default: 30 s.
     pub fn stall_timeout(mut self, stall_timeout: Duration) -> Self {
         self.stall_timeout = stall_timeout;
@@ -343,12 +343,12 @@ pub(super) fn check_number(setting: &'static str, number: usize) -> Result<(), E
     require(setting, fits, "it must be between 1 and 2,147,483,647")
 }
 
-/// A time for a request, ms.
+/// Converts a duration to milliseconds for a request.
 pub(super) fn as_ms(time: Duration) -> i32 {
     i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// A size for a request.
+/// Converts a size for a request.
 pub(super) fn as_size(bytes: usize) -> i32 {
     i32::try_from(bytes).unwrap_or(i32::MAX)
 }

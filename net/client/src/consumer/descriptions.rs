@@ -52,7 +52,8 @@ pub fn fetch_description(config: &Config, id: LayoutId, timeout: Duration) -> Re
             }
         };
         while let Some(record) = batch.next_record() {
-            // Anyone who may write to the topic can use the key, but not with another text of that hash.
+            // Anyone who may write to the topic can use the key, but cannot supply another text
+            // with that hash.
             let record = record.ok().filter(|record| record.key() == Some(key.as_bytes()));
             if let Some(Ok(description)) = record.and_then(|it| Some(Description::parse(id, it.value()?))) {
                 return Ok(description);
@@ -109,7 +110,7 @@ pub(super) fn explain(record: &mut RefusedRecord, search: &Search, known: &[&Des
         Some(Err(error)) => return record.reason = format!("{}, and {error}", record.reason),
         None => return,
     };
-    // Of equally near ones, the last is taken.
+    // Of equally similar descriptions, the last is taken.
     let nearness = |it: &&&Description| (it.name() == written.name(), it.version() == written.version());
     let difference = known.iter().max_by_key(nearness).and_then(|it| it.difference(written));
     let difference = difference.map_or_else(String::new, |difference| format!(", and {difference}"));

@@ -174,7 +174,8 @@ impl Source {
         }
     }
 
-    /// Closes the session if that needs no new connection. Otherwise the broker evicts it in time.
+    /// Closes the session if that needs no new connection. Otherwise the broker evicts it
+    /// eventually.
     fn close(self, network: &mut Network, route: Route) -> Option<RequestId> {
         let (version, request) = self.session.closing_request();
         let can_close = self.session.is_open() && network.transport(route).is_some();

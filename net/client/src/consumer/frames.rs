@@ -69,7 +69,7 @@ impl Frame {
     }
 }
 
-/// The whole and sound frames at the start of fetched bytes.
+/// The complete and valid frames at the start of fetched bytes.
 pub(super) struct Sound {
     /// Their bytes.
     pub(super) len: usize,

@@ -44,13 +44,13 @@ use crate::{
 /// # Ok::<(), millrace_client::Error>(())
 /// ```
 ///
-/// This is the usual way to consume, and is at least once: a record counts as processed when the next
-/// one is asked for. For commits by hand, use `poll`, which also tells of rebalances. An async consumer
-/// is also a `Stream` of [owned records](super::OwnedRecord).
+/// This is the usual way to consume, and is at least once: a record counts as processed when the
+/// next one is asked for. For commits by hand, use `poll`, which also reports rebalances. An async
+/// consumer is also a `Stream` of [owned records](super::OwnedRecord).
 ///
-/// With a runtime the methods that wait are async, and dropping their futures loses no record or event.
-/// Heartbeats, commits and prefetching go on between calls. An error leaves the consumer usable. A drop
-/// does not block: the member leaves its group in the background.
+/// With a runtime the methods that wait are async, and dropping their futures loses no record or
+/// event. Heartbeats, commits and prefetching continue between calls. An error leaves the consumer
+/// usable. A drop does not block: the member leaves its group in the background.
 pub struct Consumer<T = Raw, R: Runtime = Blocking> {
     pub(super) driver: Driver<ConsumerMachine, R>,
     config: ConsumerConfig,
@@ -64,7 +64,8 @@ impl<T: Readable> Consumer<T, Blocking> {
     /// A consumer whose calls block. It connects in the background.
     ///
     /// # Errors
-    /// [`Error::Config`], [`Error::MissingFeature`], [`Error::Runtime`].
+    /// [`Error::Config`] if a setting is invalid; [`Error::MissingFeature`] if it needs a feature
+    /// that this build lacks; [`Error::Runtime`] if the background work cannot start.
     pub fn new(config: &Config, consumer: ConsumerConfig) -> Result<Self, Error> {
         Self::with_runtime(config, consumer, Blocking)
     }
@@ -124,7 +125,8 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
         self.driver.with(|machine, _| machine.assign(partitions))
     }
 
-    /// Goes on at another place. No record from before the seek is handed out after it.
+    /// Continues reading at another position. No record from before the seek is handed out after
+    /// it.
     ///
     /// # Errors
     /// `NotAssigned`, or [`Error::Config`] for a negative offset.
@@ -132,11 +134,11 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
         self.driver.with(|machine, _| machine.seek(partition, to))
     }
 
-    /// Goes on after a record that was refused for its layout, which then counts as processed. It does
-    /// nothing if the partition no longer stands at that record.
+    /// Continues after a record that was refused for its layout, which then counts as processed. It
+    /// does nothing if the partition no longer stands at that record.
     ///
     /// # Errors
-    /// `NotAssigned`.
+    /// `NotAssigned` if the consumer does not have the partition.
     pub fn skip_record(&mut self, record: &RefusedRecord) -> Result<(), Error> {
         if self.lender.skip(record) {
             return Ok(());
@@ -159,15 +161,15 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
     /// Hands out no records of a partition until it is resumed, or the group assigns it again.
     ///
     /// # Errors
-    /// `NotAssigned`.
+    /// `NotAssigned` if the consumer does not have the partition.
     pub fn pause(&mut self, partition: &TopicPartition) -> Result<(), Error> {
         self.driver.with(|machine, _| machine.pause(partition))
     }
 
-    /// Goes on where a partition was paused.
+    /// Resumes a paused partition.
     ///
     /// # Errors
-    /// `NotAssigned`.
+    /// `NotAssigned` if the consumer does not have the partition.
     pub fn resume(&mut self, partition: &TopicPartition) -> Result<(), Error> {
         self.driver.with(|machine, _| machine.resume(partition))
     }
@@ -405,7 +407,7 @@ macro_rules! waiting_methods {
             self.commit_offsets(offsets)$($await)*
         }
 
-        /// Commits these positions. The commit goes on if this call is cancelled.
+        /// Commits these positions. The commit continues if this call is cancelled.
         ///
         /// # Errors
         /// As [`start_commit`](Self::start_commit); `TopicDeleted`, [`Error::TimedOut`], or why the
@@ -420,8 +422,8 @@ macro_rules! waiting_methods {
         /// covers the record in hand, so if its work has failed or was cancelled, drop the consumer instead.
         ///
         /// # Errors
-        /// Why the automatic commit failed, or [`Error::TimedOut`]. What is left then goes on in the
-        /// background, as after a drop.
+        /// Why the automatic commit failed, or [`Error::TimedOut`]. What is left then continues in
+        /// the background, as after a drop.
         pub $($async)? fn close(self, timeout: Duration) -> Result<(), Error> {
             let deadline = Limit::new(timeout).deadline();
             self.driver.with(|machine, _| machine.close());
@@ -446,7 +448,7 @@ impl<T, R: Runtime> fmt::Debug for Consumer<T, R> {
     }
 }
 
-/// A timeout that starts when it is first needed, so that a record at hand costs no look at the clock.
+/// A timeout that starts when it is first needed, so that a record at hand needs no clock read.
 pub(super) struct Limit {
     pub(super) timeout: Duration,
     start: Option<Instant>,

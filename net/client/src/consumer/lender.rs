@@ -11,7 +11,8 @@ use crate::{
     typed::Readable,
 };
 
-/// A partition that stands at a refused record is fetched again after this time, which repeats the error.
+/// A partition that is stopped at a refused record is fetched again after this time, which repeats
+/// the error.
 pub(super) const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Lender<T> {
@@ -59,8 +60,8 @@ impl<T: Readable> Lender<T> {
         })
     }
 
-    /// Goes on after the record that was just refused. False if that is not this one, or if its batch
-    /// is recalled.
+    /// Continues after the record that was just refused. False if that is not this one, or if its
+    /// batch is recalled.
     pub(super) fn skip(&mut self, record: &RefusedRecord) -> bool {
         let partition = self.batch.as_ref().map(Batch::partition);
         let is_at_hand = self.refused == Some(record.offset)
@@ -73,7 +74,7 @@ impl<T: Readable> Lender<T> {
         is_at_hand
     }
 
-    /// Makes the partition stand at the record that was just refused, if there is one.
+    /// Stops the partition at the record that was just refused, if there is one.
     pub(super) fn report_refusal(&mut self, machine: &mut ConsumerMachine) {
         if let Some(offset) = self.refused.take() {
             self.batch = None;

@@ -20,7 +20,7 @@ use crate::{
 };
 
 const VERSION: i16 = 7;
-/// Requests in flight on one connection. Further questions wait, and are asked together.
+/// Requests in flight on one connection. Further lookups wait, and are sent together.
 const IN_FLIGHT_MAX: usize = 2;
 
 #[derive(Default)]

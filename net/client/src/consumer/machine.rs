@@ -28,7 +28,7 @@ use crate::{
     network::{Lane, Machine, Network},
 };
 
-/// Time between reports of a connection failure that will not pass, such as a wrong password.
+/// Time between reports of a connection failure that is not retriable, such as a wrong password.
 const FATAL_PAUSE: Duration = Duration::from_secs(1);
 /// Kafka's limit for the name of a topic, bytes.
 const TOPIC_NAME_MAX: usize = 249;
@@ -39,7 +39,7 @@ const TOPIC_NAME_MAX: usize = 249;
 pub struct Stats {
     /// Responses with or without records.
     pub fetches: u64,
-    /// Those of them that brokers pushed.
+    /// The responses that brokers pushed.
     pub pushes: u64,
     /// Bytes of the batches in them.
     pub fetched_bytes: u64,
@@ -86,7 +86,7 @@ impl ConsumerMachine {
     /// A consumer without partitions.
     ///
     /// # Errors
-    /// [`Error::Config`].
+    /// [`Error::Config`] if a setting is invalid.
     pub fn new(mut network: Network, config: ConsumerConfig) -> Result<Self, Error> {
         config.check()?;
         network.set_record_lanes(&[Lane::Fetch]);
@@ -112,7 +112,7 @@ impl ConsumerMachine {
     /// See [`Consumer::subscribe`](super::Consumer::subscribe).
     ///
     /// # Errors
-    /// [`Error::Config`].
+    /// [`Error::Config`] for an impossible name, or if partitions were assigned by hand.
     pub fn subscribe(&mut self, topics: impl IntoIterator<Item = impl Into<ByteString>>) -> Result<(), Error> {
         let topics: BTreeSet<ByteString> = topics.into_iter().map(Into::into).collect();
         self.enter(Mode::Subscribed, &topics)?;
@@ -128,7 +128,7 @@ impl ConsumerMachine {
     /// See [`Consumer::subscribe_pattern`](super::Consumer::subscribe_pattern).
     ///
     /// # Errors
-    /// [`Error::Config`].
+    /// [`Error::Config`] for an invalid pattern, or if partitions were assigned by hand.
     pub fn subscribe_pattern(&mut self, pattern: &str) -> Result<(), Error> {
         check_name("pattern", Some(pattern))?;
         if self.config.protocol != GroupProtocol::Consumer {
@@ -168,7 +168,7 @@ impl ConsumerMachine {
     /// See [`Consumer::assign`](super::Consumer::assign).
     ///
     /// # Errors
-    /// [`Error::Config`].
+    /// [`Error::Config`] for an impossible name or number, or if topics were subscribed to.
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = (TopicPartition, Seek)>) -> Result<(), Error> {
         let partitions: BTreeMap<_, _> = partitions.into_iter().collect();
         for (key, from) in &partitions {
@@ -222,7 +222,7 @@ impl ConsumerMachine {
     /// See [`Consumer::pause`](super::Consumer::pause).
     ///
     /// # Errors
-    /// `NotAssigned`.
+    /// `NotAssigned` if the consumer does not have the partition.
     pub fn pause(&mut self, partition: &TopicPartition) -> Result<(), Error> {
         self.reads
             .require_assigned(partition)
@@ -232,7 +232,7 @@ impl ConsumerMachine {
     /// See [`Consumer::resume`](super::Consumer::resume).
     ///
     /// # Errors
-    /// `NotAssigned`.
+    /// `NotAssigned` if the consumer does not have the partition.
     pub fn resume(&mut self, partition: &TopicPartition) -> Result<(), Error> {
         self.reads
             .require_assigned(partition)
@@ -286,7 +286,7 @@ impl ConsumerMachine {
     /// The offset after what was handed out of a partition; `None` while it is looked up.
     ///
     /// # Errors
-    /// `NotAssigned`.
+    /// `NotAssigned` if the consumer does not have the partition.
     pub fn position(&mut self, partition: &TopicPartition) -> Result<Option<i64>, Error> {
         self.reads
             .require_assigned(partition)

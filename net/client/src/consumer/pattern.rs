@@ -34,7 +34,8 @@ pub(super) struct Matches {
 
 impl Pattern {
     pub(super) fn new(pattern: &str) -> Result<Self, Error> {
-        // On its own first, since `a)|(b` would be valid in the parentheses, and escape the anchors.
+        // Compile the pattern alone first, since `a)|(b` would be valid in the parentheses, and
+        // escape the anchors.
         let regex = Regex::new(pattern).and_then(|_| Regex::new(&format!(r"\A(?:{pattern})\z")));
         Ok(Self {
             regex: regex.map_err(|error| Error::Config {
@@ -71,7 +72,7 @@ impl Pattern {
     fn take(&mut self, network: &mut Network, listed: Result<Vec<String>, Error>) -> Option<Matches> {
         (self.listing, self.error) = (None, listed.as_ref().err().cloned());
         let Ok(names) = listed else {
-            // A timeout has made its pause already. Other failures wait for the next metadata.
+            // A timeout has already paused. Other failures wait for the next metadata.
             self.listed_at
                 .take_if(|_| matches!(self.error, Some(Error::TimedOut { .. })));
             network.refresh_metadata();

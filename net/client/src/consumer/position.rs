@@ -1,4 +1,4 @@
-//! Names of partitions, and places in them.
+//! Names of partitions, and positions in them.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -33,7 +33,7 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// Where reading goes on in a partition: what a commit stores.
+/// Where reading continues in a partition: what a commit stores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Position {
@@ -60,7 +60,7 @@ impl Position {
 /// Positions by partition.
 pub type Offsets = BTreeMap<TopicPartition, Position>;
 
-/// A place to read from.
+/// A position to read from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Seek {

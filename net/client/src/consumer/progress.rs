@@ -1,4 +1,4 @@
-//! The consumer's methods that ask the cluster how far it has come.
+//! The consumer's methods that ask the cluster for its committed offsets and lag.
 
 use std::collections::BTreeMap;
 

@@ -286,7 +286,7 @@ impl Subscription {
     }
 }
 
-/// One leader's share of so many bytes.
+/// One leader's share of the given number of bytes.
 fn share(reads: &Reads, bytes: usize) -> i32 {
     as_size(bytes.div_ceil(reads.sources().len().max(1)))
 }

@@ -60,7 +60,7 @@ enum State {
 /// The check that the coordinator is still there during a rebalance. It is a heartbeat on a new
 /// connection, since a network that drops packets leaves the old ones open.
 struct Probe {
-    /// When it starts. It must be answered within [`PROBE`] from then.
+    /// When the probe starts. Its response must arrive within [`PROBE`].
     at: Instant,
     has_started: bool,
     sent: Option<Sent>,
@@ -83,10 +83,10 @@ pub(super) struct Classic {
     /// When the next heartbeat is due, or when the current one is given up.
     heartbeat_at: Instant,
     probe: Option<Probe>,
-    /// When the coordinator last answered as one.
+    /// When the broker last responded as the group's coordinator.
     answered_at: Instant,
     retries: Retries,
-    /// The member id that is to leave, when to give that up, and the request.
+    /// The member id that is to leave, the deadline for leaving, and the request.
     leaving: Option<(ByteString, Instant, Option<RequestId>)>,
     changes: Vec<Change>,
 }
@@ -113,7 +113,8 @@ impl Classic {
         }
     }
 
-    /// When the coordinator gives the member up if it hears nothing. That time stops during a join.
+    /// When the coordinator expires the member if it gets no heartbeat. The timeout is suspended
+    /// during a join.
     fn session_end(&self) -> Option<Instant> {
         let runs = self.assigned_in != NO_GENERATION && matches!(self.state, State::Unjoined | State::Stable);
         runs.then(|| self.answered_at + self.config.session_timeout)
@@ -155,7 +156,8 @@ impl Classic {
             group_id: self.coordinator.group.clone(),
             generation_id: self.identity.generation,
             member_id: self.identity.member_id.clone(),
-            // Without its member id, a static member would be taken for a rival of itself.
+            // Without its member id, a static member would be mistaken for another member with its
+            // instance id.
             group_instance_id: self.identity.instance_id.clone().filter(|_| lane != Lane::Probe),
         };
         let route = self.coordinator.route(network, lane)?;
@@ -165,7 +167,8 @@ impl Classic {
     fn send_heartbeat(&mut self, now: Instant, network: &mut Network) -> Result<(), Error> {
         let patience = PATIENCE.min(self.config.session_timeout / 3);
         if now >= self.heartbeat_at {
-            // Either a heartbeat is due, or the last one has found no connection or no answer in time.
+            // Either a heartbeat is due, or the last one has found no connection or no response in
+            // time.
             if self.is_heartbeat_due {
                 self.coordinator.forget(network);
             }
@@ -280,7 +283,8 @@ impl Classic {
         Ok(code == 0)
     }
 
-    /// Takes a failed request. A stable member stays until its session ends, and others join again.
+    /// Handles a failed request. A stable member stays until its session ends, and others join
+    /// again.
     fn fail(&mut self, network: &mut Network, error: Error) {
         if !self.is_stable() {
             if self.probe.as_ref().is_some_and(|probe| probe.has_started) {
@@ -295,7 +299,7 @@ impl Classic {
         }
     }
 
-    /// Gives up the join that is under way, if any, and wants another.
+    /// Gives up the join in progress, if any, and wants another.
     fn end_rebalance(&mut self, network: &mut Network) {
         if let State::Joining(sent) | State::Syncing(sent) = self.state {
             network.disconnect(sent.route);
@@ -318,7 +322,7 @@ impl Classic {
         self.changes.push(Change::Lost);
     }
 
-    /// If it fails, the coordinator notices the missing heartbeats.
+    /// If the request fails, the coordinator notices the missing heartbeats.
     fn send_leave(&mut self, now: Instant, network: &mut Network) {
         self.leaving.take_if(|(_, until, _)| *until <= now);
         let Some((member_id, _, sent @ None)) = &mut self.leaving else {
@@ -463,8 +467,8 @@ impl Membership for Classic {
         self.wants_join && matches!(self.state, State::Unjoined | State::Stable)
     }
 
-    /// KIP-429. If the group can choose an eager assignor, that would give it to another member at
-    /// once.
+    /// KIP-429. If the group can choose an eager assignor, that assignor would give the partition
+    /// to another member at once.
     fn may_keep(&self, key: &TopicPartition) -> bool {
         self.topics.contains(&key.topic) && self.config.assignors.iter().all(|a| *a == Assignor::CooperativeSticky)
     }
@@ -511,12 +515,12 @@ impl Membership for Classic {
         }
     }
 
-    /// Their next owner gets them in a second rebalance (KIP-429).
+    /// The revoked partitions reach their next owner in a second rebalance (KIP-429).
     fn note_revocation(&mut self) {
         self.wants_join = true;
     }
 
-    /// A static member only falls silent.
+    /// A static member sends no LeaveGroup, and only stops its heartbeats.
     fn leave(&mut self, now: Instant, network: &mut Network) {
         self.lose(network);
         let member_id = std::mem::take(&mut self.identity.member_id);

@@ -193,7 +193,7 @@ impl Commits {
                 .map(|p| p.error_code);
             (codes.find(|code| *code != 0)).map_or(Ok(()), |code| Err(self.coordinator.refusal(network, code)))
         });
-        // It may have timed out.
+        // The commit may have timed out.
         self.pending.front().filter(|first| first.id == commit)?;
         let Err(error) = result else {
             self.finish(reads, Ok(()));

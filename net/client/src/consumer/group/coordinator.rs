@@ -1,4 +1,4 @@
-//! The way to a group's coordinator, which all requests of the group share.
+//! The connection to a group's coordinator, which all requests of the group share.
 
 use bytestring::ByteString;
 use millrace_wire::kafka::{errors::ResponseError, messages::Request};

@@ -33,7 +33,7 @@ const VERSION: i16 = 1;
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 const PAUSE: i32 = -2;
-/// A coordinator cannot ask for heartbeats more often.
+/// The shortest heartbeat interval that a coordinator can ask for.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Partitions by topic id. No topic is empty.
@@ -48,7 +48,7 @@ pub(crate) enum State {
     Fenced,
 }
 
-/// What only a member of a consumer group has.
+/// The state that only a member of a consumer group has.
 struct Owner {
     assignor: Option<ByteString>,
     rebalance_timeout: Duration,
@@ -81,14 +81,14 @@ pub(crate) struct Heartbeats {
     interest: Interest,
     state: State,
     is_known: bool,
-    /// What the coordinator has last assigned, and whether that is news.
+    /// The coordinator's latest assignment, and whether it has changed.
     target: Assignment,
     has_new_target: bool,
     /// What the consumer may still be reading.
     owned: Assignment,
     /// Whether the next heartbeat goes at once, with all fields.
     is_changed: bool,
-    /// Whether the last heartbeat was answered, and no other has been sent since.
+    /// Whether the last heartbeat has its response, and no other has been sent since.
     is_current: bool,
     /// The request, and when it was sent.
     in_flight: Option<(Sent, Instant)>,
@@ -176,7 +176,7 @@ impl Heartbeats {
     }
 
     /// Whether partitions of the target may be taken. A heartbeat whose outcome is unknown has said
-    /// that the member lacks them, so the coordinator may have given them to another.
+    /// that the member lacks them, so the coordinator may have given them to another member.
     pub(super) fn is_current(&self) -> bool {
         self.is_current
     }
@@ -244,7 +244,8 @@ impl Heartbeats {
             .min()
     }
 
-    /// From when others may have the partitions. A share group's members never have them alone.
+    /// The time from which other members may own the partitions. A share group's members never own
+    /// them exclusively.
     fn session_end(&self) -> Option<Instant> {
         let owner = self.owner.as_ref().filter(|_| self.state == State::Member)?;
         Some(self.renewed_at + owner.session_timeout)
@@ -290,7 +291,7 @@ impl Heartbeats {
         Ok(())
     }
 
-    /// If it fails, the coordinator notices the missing heartbeats.
+    /// If the request fails, the coordinator notices the missing heartbeats.
     fn send_leave(&mut self, now: Instant, network: &mut Network) {
         let Some(mut leaving) = self.leaving.take().filter(|leaving| now < leaving.until) else {
             return;
@@ -440,7 +441,7 @@ impl Heartbeats {
                 self.lose();
                 (self.state, self.is_known) = (State::Fenced, false);
             }
-            // To a join, a group that is not found is one of another type.
+            // In response to a join, a group that is not found is a group of another type.
             Some(FencedMemberEpoch | UnknownMemberId | GroupIdNotFound) if self.state == State::Member => {
                 self.lose();
                 self.retries.back_off(network, error);
@@ -455,7 +456,8 @@ impl Heartbeats {
     }
 }
 
-/// A random id in the URL-safe Base64 of Kafka's ids, as which some brokers parse a member id.
+/// A random id in the URL-safe Base64 of Kafka's ids, because some brokers parse member ids in that
+/// format.
 fn member_id(network: &mut Network) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let digits = (0..21).map(|_| char::from(DIGITS[(network.random() % 64) as usize]));

@@ -1,4 +1,4 @@
-//! Who commits offsets.
+//! The group identity under which offsets are committed.
 
 use bytestring::ByteString;
 

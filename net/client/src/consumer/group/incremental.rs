@@ -26,7 +26,7 @@ pub(super) struct Incremental {
     names: TopicNames,
     /// What the consumer was last given; `None` before the first assignment after a join.
     taken: Option<Assignment>,
-    /// Whether the target may differ from that.
+    /// Whether the target may differ from the assignment that the consumer was last given.
     is_outdated: bool,
     /// Whether the coordinator must hear that the consumer has finished with it.
     owes_acknowledgement: bool,

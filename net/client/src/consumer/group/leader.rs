@@ -1,4 +1,5 @@
-//! What the leader of a classic group does: it shares out the partitions, and watches their numbers.
+//! The work of a classic group's leader: it assigns the partitions, and watches the partition
+//! counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,22 +15,23 @@ use crate::{
 
 pub(super) struct Leader {
     assignor: Assignor,
-    /// The subscriptions, by a name that orders static members first and by their instance ids. Like
-    /// that they keep their ranges when they come back with other member ids, as with Java's assignor.
+    /// The subscriptions, by a name that orders static members first and by their instance ids.
+    /// That way they keep their ranges when they come back with other member ids, as with Java's
+    /// assignor.
     subscriptions: BTreeMap<ByteString, Subscription>,
     member_ids: BTreeMap<ByteString, ByteString>,
     /// A static leader that comes back only watches, and the assignment stays (KIP-814).
     skips_assignment: bool,
     topics: BTreeSet<ByteString>,
-    /// The numbers of partitions that were shared out.
+    /// The partition counts that the assignment was based on.
     counts: BTreeMap<ByteString, i32>,
     /// The last metadata that was looked at, or that was too old to assign by.
     metadata_version: u64,
 }
 
 impl Leader {
-    /// Reads the subscriptions, and asks for fresh metadata of their topics. An error is the reason why
-    /// the response makes no sense.
+    /// Reads the subscriptions, and asks for fresh metadata of their topics. An error is the reason
+    /// why the response is invalid.
     pub(super) fn new(network: &mut Network, joined: JoinGroupResponse) -> Result<Self, &'static str> {
         let chosen = (Assignor::ALL.into_iter()).find(|a| joined.protocol_name.as_deref() == Some(a.name()));
         let (mut subscriptions, mut member_ids) = (BTreeMap::new(), BTreeMap::new());
@@ -60,7 +62,7 @@ impl Leader {
         })
     }
 
-    /// Every member's share; `None` until the metadata is there.
+    /// Every member's assignment; `None` until the metadata has arrived.
     pub(super) fn assign(&mut self, network: &mut Network) -> Result<Option<Vec<SyncGroupRequestAssignment>>, Error> {
         if network.metadata_version() == self.metadata_version {
             return Ok(None);
@@ -88,7 +90,7 @@ impl Leader {
         Ok(Some(shares.collect()))
     }
 
-    /// Whether new metadata has other numbers of partitions than were shared out.
+    /// Whether new metadata has other partition counts than the assignment was based on.
     pub(super) fn is_outdated(&mut self, network: &mut Network) -> bool {
         if std::mem::replace(&mut self.metadata_version, network.metadata_version()) == self.metadata_version {
             return false;

@@ -46,7 +46,7 @@ pub(crate) enum Change {
     Advanced,
     /// The member is out of its generation, so others may have its partitions.
     Lost,
-    /// A failure that will not pass by itself.
+    /// A failure that is not retriable.
     Failed(Error),
 }
 
@@ -59,7 +59,7 @@ pub(super) trait Membership: Send {
 
     fn has_topics(&self) -> bool;
 
-    /// Whether it has joined, and no join is under way.
+    /// Whether it has joined, and no join is in progress.
     fn is_stable(&self) -> bool;
 
     /// Whether the coordinator may count it as a member.
@@ -70,8 +70,8 @@ pub(super) trait Membership: Send {
     /// Whether another consumer has its instance id, which ends the membership for good.
     fn is_fenced(&self) -> bool;
 
-    /// By when a healthy coordinator answers a join that is wanted since then, and the last
-    /// failure.
+    /// The time by which a healthy coordinator responds to a join that is wanted since the given
+    /// time, and the last failure.
     fn silence(&self, since: Instant) -> (Instant, Option<&Error>);
 
     fn take_changes(&mut self) -> Vec<Change>;
@@ -136,7 +136,7 @@ impl Retries {
         *self.until.insert(network.now() + network.backoff(self.count))
     }
 
-    /// As [`Self::back_off`], with a long pause after an error that the application must see to.
+    /// As [`Self::back_off`], with a long pause after an error that the application must handle.
     pub(crate) fn fail(&mut self, network: &mut Network, error: Error) -> Instant {
         if error.is_retriable() {
             return self.back_off(network, error);

@@ -47,12 +47,12 @@ use crate::{
     network::{Network, RequestId, Response},
 };
 
-/// How far the giving up of partitions has come.
+/// The progress of a revocation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
     RevocationAnnounced,
     RevocationDelivered,
-    /// The application has let go. The commits up to this one are waited for.
+    /// The application has released the partitions. Waits for the commits up to this one.
     Committing(CommitId),
     LossAnnounced,
 }
@@ -60,7 +60,7 @@ enum Step {
 pub(super) struct Group {
     config: ConsumerConfig,
     member: Box<dyn Membership>,
-    /// Who commits while the consumer assigns its partitions itself.
+    /// The identity for commits while the consumer assigns its partitions itself.
     outsider: GroupMetadata,
     /// Whether the group assigns the partitions.
     is_subscribed: bool,
@@ -124,7 +124,8 @@ impl Group {
         self.member.subscribe(interest);
     }
 
-    /// Takes the topics that a pattern matches now. That is no sign of life of the application.
+    /// Takes the topics that a pattern matches now. This does not count as a poll by the
+    /// application.
     pub(super) fn change_topics(&mut self, topics: BTreeSet<ByteString>) {
         self.member.subscribe(Interest::named(topics));
     }
@@ -219,7 +220,7 @@ impl Group {
             self.auto_commit = None;
             let Err(error) = result else { return };
             self.note_failed_auto_commit(&error);
-            // The next commit makes up for a timeout, and events tell of losses and deleted topics.
+            // The next commit makes up for a timeout, and events report losses and deleted topics.
             if self.is_closing || !(error.is_retriable() || matches!(error, Error::Consume(_))) {
                 self.error.get_or_insert(error);
             }

@@ -26,7 +26,7 @@ pub(super) struct TopicNames {
     known: BTreeMap<Uuid, ByteString>,
     /// They are asked for until they are found or no longer wanted.
     missing: BTreeSet<Uuid>,
-    /// Whether some of them have not been asked for in vain yet.
+    /// Whether some of the missing names have not had a failed lookup yet.
     awaits_first_answer: bool,
     has_news: bool,
     in_flight: Option<RequestId>,

@@ -28,7 +28,7 @@ pub(super) enum Item {
 }
 
 impl Item {
-    /// Whether it only tells of something that has taken effect already.
+    /// Whether the item only reports something that has already taken effect.
     pub(super) fn is_news_only(&self) -> bool {
         matches!(self, Self::Moved { is_applied: true, .. })
     }
@@ -84,7 +84,7 @@ impl Reads {
         self.has_news = true;
     }
 
-    /// Lets fetching go on at `offset`. The position follows when the queue gets there.
+    /// Lets fetching continue at `offset`. The position follows when the queue gets there.
     pub(super) fn move_to(&mut self, key: &TopicPartition, offset: i64, cause: Cause) {
         let partition = self.renew(key);
         partition.cursor = Cursor::At(offset);
@@ -99,13 +99,14 @@ impl Reads {
         self.enqueue(key, moved);
     }
 
-    /// Queues an error after which only a seek makes the partition go on.
+    /// Queues an error after which only a seek makes the partition continue.
     pub(super) fn stop(&mut self, key: &TopicPartition, error: ConsumeError) {
         self.renew(key).cursor = Cursor::Stopped;
         self.enqueue(key, Item::Error(Error::Consume(error)));
     }
 
-    /// Notes that the application is back for more, and takes back what is left of a borrowed batch.
+    /// Notes that the application has polled again, and takes back what is left of a borrowed
+    /// batch.
     pub(crate) fn settle(&mut self, rest: Option<Batch>) {
         self.follow_loan();
         self.was_polled = true;
@@ -208,7 +209,7 @@ impl Reads {
         }
     }
 
-    /// Takes over how far the handle has come in the batch that it borrows.
+    /// Takes over the handle's progress in the batch that it borrows.
     pub(super) fn follow_loan(&mut self) {
         let Some(loan) = &mut self.loan else { return };
         let handed_out = self.shared.handed_out.load(Relaxed);

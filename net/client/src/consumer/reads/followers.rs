@@ -18,7 +18,8 @@ const LEADER_TIME_MIN: Duration = Duration::from_secs(1);
 /// Up to 256 s, which is close to the default of `metadata_max_age`.
 const DOUBLINGS_MAX: u32 = 8;
 /// Time between metadata refreshes while a follower is read. A follower that is cut off from its
-/// leader looks idle, and only the ISR tells of it. Kafka's `replica.lag.time.max.ms` is 30 s, too.
+/// leader looks idle, and only the ISR reveals that. Kafka's `replica.lag.time.max.ms` is 30 s,
+/// too.
 const ISR_CHECK: Duration = Duration::from_secs(30);
 
 impl Reads {
@@ -75,7 +76,7 @@ impl Reads {
         }
     }
 
-    /// Why a follower is of no use, if no failed request says so.
+    /// Why a follower is unusable, if no failed request says so.
     fn trouble(&self, network: &Network, key: &TopicPartition, broker: i32) -> Option<&'static str> {
         let partition = &self.partitions[key];
         let topic = network.topic(&key.topic).and_then(Result::ok);

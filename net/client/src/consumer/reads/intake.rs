@@ -1,4 +1,4 @@
-//! Takes in what brokers say about a partition: records, offsets and errors.
+//! Handles the brokers' responses for a partition: records, offsets and errors.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -32,7 +32,7 @@ const OLDER_LEADER_ATTEMPTS: u32 = 6;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
-/// A question for ListOffsets.
+/// One partition's lookup in a ListOffsets request.
 pub(crate) struct Question {
     pub(crate) partition: TopicPartition,
     pub(crate) token: u64,
@@ -133,7 +133,7 @@ impl Reads {
             }
             None if reads_follower && end == start => self.fall_back(key, "the follower has sent no whole batch"),
             Some(error) => self.report(key, error),
-            // Without a pause, the same bytes would be fetched again at once and for ever.
+            // Without a pause, the same bytes would be fetched again at once and forever.
             None if end == start => self.retry(network, key, refusal(key, ResponseError::CorruptMessage.code())),
             None => {}
         }
@@ -230,7 +230,7 @@ impl Reads {
         self.enqueue(key, Item::Error(error));
     }
 
-    /// The look-ups that are not in flight yet, ordered by topic and partition.
+    /// The lookups that are not in flight yet, ordered by topic and partition.
     pub(crate) fn questions(&self) -> impl Iterator<Item = Question> {
         let partitions = self.plan.needs_lookup.then_some(&self.partitions).into_iter().flatten();
         partitions.filter_map(|(key, partition)| {
@@ -277,7 +277,7 @@ impl Reads {
         self.partitions.get_mut(key).expect("it is assigned").is_asked = true;
     }
 
-    /// Takes the answer to a [`Question`]; −1 if there is no such offset.
+    /// Takes the result of a [`Question`]; −1 if there is no such offset.
     pub(crate) fn answer(&mut self, network: &mut Network, key: &TopicPartition, token: u64, found: i64) {
         let Some(partition) = self.partitions.get_mut(key).filter(|p| p.token == token) else {
             return;

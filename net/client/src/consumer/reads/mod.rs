@@ -1,8 +1,9 @@
 //! The partitions that a consumer reads, and the queue of what it has fetched for them.
 //!
-//! This module sends no requests. It says what is wanted from which broker, and takes in the answers.
-//! Each partition has a *cursor*, where fetching goes on, and a *position*, up to which records were
-//! handed out. All that lies between them is in the queue, in order: batches, moves and errors.
+//! This module sends no requests. It says what is wanted from which broker, and handles the
+//! responses. Each partition has a *cursor*, where fetching continues, and a *position*, up to
+//! which records were handed out. All that lies between them is in the queue, in order: batches,
+//! moves and errors.
 //!
 //! This file has the assignment and seeks. `intake` takes responses, `delivery` hands out the queue,
 //! `followers` chooses the replica to read, and `watch` follows the metadata and notices what makes no
@@ -79,7 +80,7 @@ pub(super) struct Reads {
     /// Counts changes of what is wanted, and is the source of tokens.
     revision: u64,
     plan: Plan,
-    /// The metadata version that the partitions know; `None` if they must look again.
+    /// The metadata version that the partitions know; `None` if they must read it again.
     metadata_version: Option<u64>,
     next_check: Instant,
     next_isr_check: Instant,
@@ -94,8 +95,8 @@ pub(super) struct Reads {
     now: Instant,
 }
 
-/// What follows from all partitions, so that a step does not look at each. It is computed again when
-/// the revision has changed.
+/// A summary of all partitions, so that a step does not visit each. It is computed again when the
+/// revision has changed.
 #[derive(Default)]
 struct Plan {
     revision: u64,
@@ -354,7 +355,8 @@ impl Reads {
         self.notices.retain(|event| !matches!(event, Event::Revoked(_)));
     }
 
-    /// Gives a partition a new token, so that the responses that are under way for it are ignored.
+    /// Gives a partition a new token, so that the responses that are in progress for it are
+    /// ignored.
     fn renew(&mut self, key: &TopicPartition) -> &mut Partition {
         self.revision += 1;
         let partition = self.partitions.get_mut(key).expect("it is assigned");

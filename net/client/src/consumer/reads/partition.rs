@@ -16,7 +16,7 @@ use crate::{
 /// Leader epochs that are remembered. Earlier offsets are committed without their epoch.
 const EPOCHS_MAX: usize = 16;
 
-/// Where fetching stands. It runs ahead of the position by what waits in the queue.
+/// The fetch position. It runs ahead of the position by what waits in the queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Cursor {
     /// The next offset to fetch.
@@ -25,7 +25,7 @@ pub(super) enum Cursor {
     Committed,
     /// The leader must say which offset `goal` stands for. Some goals need the log's `end` first.
     Lookup { goal: Seek, end: Option<i64>, cause: Cause },
-    /// Only a seek makes it go on.
+    /// Only a seek makes it continue.
     Stopped,
 }
 
@@ -35,7 +35,7 @@ pub(crate) enum Ownership {
     Owned,
     /// No more records are handed out, but the application still counts it as its own.
     Revoked,
-    /// The application has let go, and only earlier commits are waited for.
+    /// The application has released the partition, and only earlier commits are waited for.
     Released,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Partition {
     pub(super) cursor: Cursor,
     /// Changes whenever responses to earlier requests must be ignored.
     pub(super) token: u64,
-    /// Whether a look-up with this token is in flight.
+    /// Whether a lookup with this token is in flight.
     pub(super) is_asked: bool,
     /// The offset after what was handed out; `None` until a seek is resolved.
     pub(super) position: Option<i64>,
@@ -73,13 +73,14 @@ pub(super) struct Partition {
     pub(super) high_watermark: Option<i64>,
     pub(super) ownership: Ownership,
     pub(super) is_paused: bool,
-    /// Whether an error of it waits in the queue. Nothing is tried meanwhile, so errors cannot pile up.
+    /// Whether an error of this partition waits in the queue. Nothing is tried meanwhile, so errors
+    /// cannot pile up.
     pub(super) has_queued_error: bool,
     pub(super) retry_at: Option<Instant>,
     /// Failures in a row, and the last of them.
     pub(super) failures: u32,
     pub(super) failure: Option<Error>,
-    /// When it last got an answer, or needed none.
+    /// When the partition last got a response, or needed none.
     pub(super) healthy_at: Instant,
 }
 
@@ -126,7 +127,7 @@ impl Partition {
         }
     }
 
-    /// Whether its request in flight, if any, is a read from a follower. Look-ups go to the leader.
+    /// Whether its request in flight, if any, is a read from a follower. Lookups go to the leader.
     pub(super) fn reads_follower(&self) -> bool {
         matches!((self.replica, self.cursor), (Replica::Follower { .. }, Cursor::At(_)))
     }

@@ -1,7 +1,7 @@
 //! Follows the metadata of the topics, and notices what makes no progress.
 //!
-//! Such problems are not queued. A poll looks whether they still hold, so an application that was busy
-//! during an outage hears nothing of it.
+//! Such problems are not queued. A poll checks whether they still hold, so an application that was
+//! busy during an outage gets no error for it.
 
 use std::{
     collections::BTreeSet,
@@ -24,7 +24,7 @@ use crate::{
     network::{Lane, Network},
 };
 
-/// Time between looks at the progress.
+/// Interval between checks of the progress.
 pub(crate) const CHECK: Duration = Duration::from_millis(500);
 /// Time after which a missing topic or partition is reported. Before, a broker may not know it yet.
 pub(crate) const MISSING: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ pub(crate) const SILENCE: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Watched {
     id: Uuid,
-    /// The id before, and until when it is taken for the view of a broker that lags behind.
+    /// The topic's previous id, and until when it is attributed to a broker with stale metadata.
     replaced: Option<(Uuid, Instant)>,
     /// Its number of partitions in the latest metadata that had it.
     count: usize,
@@ -163,7 +163,7 @@ impl Reads {
                 (partition.route, partition.leader_epoch, partition.topic_id) = (route, leader_epoch, topic_id);
                 partition.replica = Replica::Leader;
                 self.revision += 1;
-                // The coordinator's answer does not depend on the leader.
+                // The coordinator's response does not depend on the leader.
                 if partition.cursor != Cursor::Committed {
                     (partition.token, partition.is_asked, partition.retry_at) = (self.revision, false, None);
                 }

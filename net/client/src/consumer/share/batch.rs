@@ -25,7 +25,7 @@ pub(super) struct Run {
 /// thread.
 ///
 /// A drop releases the records that were not taken. Until then their locks are renewed while the
-/// application is at work. If they end all the same, the batch ends early.
+/// application is working. If they expire anyway, the batch ends early.
 #[must_use = "a batch that is dropped releases its records"]
 pub struct ShareBatch<T = Raw> {
     /// The record batches, which may also have records that other members hold.
@@ -112,8 +112,8 @@ impl<T> ShareBatch<T> {
 impl<T: Readable> ShareBatch<T> {
     /// Lends the next record; `None` after the last.
     ///
-    /// An error stands in for the records that it names. They are released, and the next call goes
-    /// on after them.
+    /// An error stands in for the records that it names. They are released, and the next call
+    /// continues after them.
     #[inline]
     pub fn next_record(&mut self) -> Option<Result<(Record<'_, T>, Lease), Error>> {
         self.has_next().then(|| self.take())

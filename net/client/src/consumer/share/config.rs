@@ -36,8 +36,8 @@ impl ShareConfig {
         }
     }
 
-    /// Most records that are acquired before the application asks for them, from all leaders
-    /// together. Kafka before 4.2 rounds it up to whole batches. Default: 500.
+    /// Maximum number of records that are acquired before the application asks for them, from all
+    /// leaders together. Kafka before 4.2 rounds it up to whole batches. Default: 500.
     pub fn max_records(mut self, max_records: usize) -> Self {
         self.max_records = max_records;
         self
@@ -71,7 +71,7 @@ impl ShareConfig {
         self
     }
 
-    /// Most bytes in one response; a larger batch comes alone. Default: 16 MiB.
+    /// Maximum bytes in one response; a larger batch comes alone. Default: 16 MiB.
     pub fn fetch_max_bytes(mut self, fetch_max_bytes: usize) -> Self {
         self.reading.fetch_max_bytes = fetch_max_bytes;
         self

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 pub(super) struct Demand {
     pub(super) max_records: usize,
     work_ahead: Duration,
-    /// Records that the application handles in `work_ahead`.
+    /// The number of records that the application handles in `work_ahead`.
     appetite: usize,
-    /// When it first got records after it had run out, and how many it has got since.
+    /// When the application first got records after it had run out, and how many it has got since.
     meal: Option<(Instant, u64)>,
     /// Counts the polls that found nothing. Each allows one fetch from each leader.
     empty_polls: u64,

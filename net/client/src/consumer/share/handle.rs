@@ -48,7 +48,8 @@ impl<T: Readable> ShareConsumer<T, Blocking> {
     /// A consumer whose calls block. It connects in the background.
     ///
     /// # Errors
-    /// [`Error::Config`], [`Error::MissingFeature`], [`Error::Runtime`].
+    /// [`Error::Config`] if a setting is invalid; [`Error::MissingFeature`] if it needs a feature
+    /// that this build lacks; [`Error::Runtime`] if the background work cannot start.
     pub fn new(config: &Config, share: ShareConfig) -> Result<Self, Error> {
         Self::with_runtime(config, share, Blocking)
     }
@@ -145,7 +146,7 @@ macro_rules! waiting_methods {
         ///
         /// # Errors
         /// A [`ConsumeError`](crate::consumer::ConsumeError), such as `NotAcknowledged` for an
-        /// earlier verdict, or why a broker refuses. The next call goes on.
+        /// earlier verdict, or why a broker refuses. The next call continues.
         #[inline]
         pub $($async)? fn recv(&mut self) -> Result<(Record<'_, T>, Lease), Error> {
             self.fill(None)$($await)*?;
@@ -188,8 +189,8 @@ macro_rules! waiting_methods {
             Ok(true)
         }
 
-        /// Waits until the brokers have answered all verdicts and renewals so far. After `Ok`, all
-        /// those since the last flush are durable.
+        /// Waits until the brokers have responded to all verdicts and renewals so far. After `Ok`,
+        /// all those since the last flush are durable.
         ///
         /// # Errors
         /// `NotAcknowledged` for the first that has failed since then, even if it has been
@@ -207,7 +208,7 @@ macro_rules! waiting_methods {
         /// still held are lost.
         ///
         /// # Errors
-        /// As [`flush`](Self::flush), or [`Error::TimedOut`]. What is left then goes on in the
+        /// As [`flush`](Self::flush), or [`Error::TimedOut`]. What is left then continues in the
         /// background, as after a drop.
         pub $($async)? fn close(mut self, timeout: Duration) -> Result<(), Error> {
             let deadline = Limit::new(timeout).deadline();

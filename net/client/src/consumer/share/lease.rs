@@ -1,5 +1,4 @@
-//! The right to decide what becomes of a record, and how decisions reach the machine without its
-//! lock.
+//! A record's lease, and how its verdict reaches the machine without the machine's lock.
 
 use std::{
     fmt,
@@ -47,7 +46,7 @@ impl Verdict {
         matches!(self, Self::Renew | Self::Prolong)
     }
 
-    /// Whether the application has given it, and so must hear if it fails.
+    /// Whether the application has given this verdict, and so must be told if it fails.
     pub(super) fn is_explicit(self) -> bool {
         matches!(self, Self::Accept | Self::Release | Self::Reject | Self::Renew)
     }
@@ -104,8 +103,8 @@ pub(super) struct Claim {
     pub(super) broker: i32,
     pub(super) lock_duration: Duration,
     pub(super) mailbox: Arc<Mailbox>,
-    /// The records from this offset on have no lease yet. It passes an offset before that gets a
-    /// verdict.
+    /// The records from this offset on have no lease yet. It moves past an offset before that
+    /// offset gets a verdict.
     pub(super) waiting_from: AtomicI64,
     /// Whether the locks of those records have ended, so that they are not handed out.
     pub(super) is_lapsed: AtomicBool,

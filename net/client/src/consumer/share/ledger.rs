@@ -187,7 +187,8 @@ impl Ledger {
         let unsettled = runs.iter().map(|run| count(&run.offsets)).sum();
         let mut readable = VecDeque::with_capacity(runs.len());
         for mut run in runs {
-            // These are no gaps, which would be archived: their records may only be missing here.
+            // These offsets are not gaps, which would be archived: their records may only be
+            // missing from this response.
             if run.offsets.end > sound.end {
                 claim.post(run.offsets.start.max(sound.end)..run.offsets.end, Verdict::Return);
                 run.offsets.end = sound.end;
@@ -333,7 +334,7 @@ impl Ledger {
         std::mem::replace(&mut self.next_flush, next)
     }
 
-    /// The outcome of a flush whose verdicts all have theirs.
+    /// The outcome of a flush whose verdicts all have an outcome.
     pub(super) fn end_flush(&mut self) -> Result<(), Error> {
         self.failures.clear();
         self.unflushed_failure.take().map_or(Ok(()), Err)
@@ -362,8 +363,8 @@ impl Ledger {
         *counter = counter.saturating_add(count(&acknowledgement.offsets));
     }
 
-    /// Takes a failure. One of a verdict that the application did not give only lets a lock run
-    /// out.
+    /// Handles a failure. If the application did not give the verdict, the failure only lets a lock
+    /// expire.
     pub(super) fn fail(&mut self, acknowledgement: &Acknowledgement, cause: &Error) {
         let Acknowledgement { claim, offsets, .. } = acknowledgement;
         if !acknowledgement.verdict.is_explicit() {

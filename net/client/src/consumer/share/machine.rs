@@ -67,7 +67,7 @@ impl ShareMachine {
     /// A consumer without topics.
     ///
     /// # Errors
-    /// [`Error::Config`].
+    /// [`Error::Config`] if a setting is invalid.
     pub fn new(mut network: Network, config: ShareConfig) -> Result<Self, Error> {
         config.check()?;
         let now = network.now();
@@ -92,7 +92,7 @@ impl ShareMachine {
     /// See [`ShareConsumer::subscribe`](super::ShareConsumer::subscribe).
     ///
     /// # Errors
-    /// [`Error::Config`], [`Error::Closed`].
+    /// [`Error::Config`] for an impossible name; [`Error::Closed`] after a close.
     pub fn subscribe(&mut self, topics: impl IntoIterator<Item = impl Into<ByteString>>) -> Result<(), Error> {
         if self.is_closing {
             return Err(Error::Closed);
@@ -113,7 +113,7 @@ impl ShareMachine {
     /// See [`ShareConsumer::set_max_records`](super::ShareConsumer::set_max_records).
     ///
     /// # Errors
-    /// [`Error::Config`].
+    /// [`Error::Config`] for 0.
     pub fn set_max_records(&mut self, max_records: usize) -> Result<(), Error> {
         check_number("max_records", max_records).map(|()| self.demand.max_records = max_records)
     }

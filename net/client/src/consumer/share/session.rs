@@ -4,8 +4,8 @@
 //! So after any failure of a whole request the connection is closed, and all its locks count as
 //! lost.
 //!
-//! Verdicts never ride on a fetch, whose response may wait for records. The fetch is sent right
-//! behind them instead.
+//! Verdicts are never sent with a fetch, whose response may wait for records. The fetch is sent
+//! right behind them instead.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -72,7 +72,7 @@ pub(super) struct Context<'a> {
 
 pub(super) struct Session {
     route: Route,
-    /// That of the next request.
+    /// The epoch of the next request.
     epoch: i32,
     /// The partitions that the broker fetches from, as of the last request.
     partitions: BTreeMap<Key, TopicPartition>,
@@ -482,7 +482,7 @@ fn refusal(key: &TopicPartition, code: i16, message: Option<&str>) -> Error {
     )
 }
 
-/// The acquired offsets in order; `None` if they overlap or are no offsets.
+/// The acquired offsets in order; `None` if they overlap or are invalid.
 fn runs(mut acquired: Vec<AcquiredRecords>) -> Option<Vec<Run>> {
     acquired.sort_unstable_by_key(|records| records.first_offset);
     let mut end = 0;

@@ -34,7 +34,7 @@ struct Source {
     partition: TopicPartition,
     route: Option<Route>,
     retries: Retries,
-    /// When it last got an answer, or needed none.
+    /// When the partition last got a response, or needed none.
     healthy_at: Instant,
     /// Whether the last fetch for it has succeeded, and found nothing.
     is_drained: bool,
@@ -135,8 +135,8 @@ impl Sources {
         }
     }
 
-    /// Leaves a partition out of the fetches for a while. The broker would otherwise answer them at
-    /// once.
+    /// Leaves a partition out of the fetches for a while. The broker would otherwise respond to
+    /// them at once.
     pub(super) fn fail(&mut self, network: &mut Network, key: &Key, error: &Error) {
         match error.is_retriable() {
             true => network.refresh_metadata(),
