@@ -20,11 +20,11 @@ pub(crate) trait Operation: Send + 'static {
     /// Sends the next request; `None` if its route is not ready.
     fn send(&mut self, network: &mut Network) -> Result<Option<RequestId>, Error>;
 
-    /// Takes its response; `None` if another request must follow. After a retriable error, `send` is
-    /// called again, except that an unknown topic is the answer.
+    /// Takes its response; `None` if another request must follow. After a retriable error, `send`
+    /// is called again, except that an unknown topic is the result.
     fn take(&mut self, network: &mut Network, response: &Response) -> Result<Option<Self::Output>, Error>;
 
-    /// The result if it cannot go on.
+    /// The result if it cannot continue.
     fn give_up(&mut self, error: Error) -> Result<Self::Output, Error> {
         Err(error)
     }

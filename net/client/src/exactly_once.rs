@@ -62,8 +62,8 @@ pub enum Outcome {
         /// Input records that it has taken.
         records: u64,
     },
-    /// A transaction was aborted for a reason that passes, such as a rebalance. Its input comes again,
-    /// here or at another member of the group.
+    /// A transaction was aborted for a temporary reason, such as a rebalance. Its input comes
+    /// again, here or at another member of the group.
     Aborted {
         /// Why. `None` if an earlier call was cancelled, panicked or failed during the transaction.
         cause: Option<Error>,
@@ -73,8 +73,8 @@ pub enum Outcome {
 /// Why [`Pipeline::process`] has failed. Nothing is skipped: a further call gets the same input.
 #[derive(Debug, thiserror::Error)]
 pub enum PipelineError {
-    /// The consumer or the producer has failed. A further call is of no use if [`Error::recovery`] is
-    /// [`Recovery::Fatal`]. After a timeout it finishes what was under way.
+    /// The consumer or the producer has failed. A further call is of no use if [`Error::recovery`]
+    /// is [`Recovery::Fatal`]. After a timeout it finishes what was in progress.
     #[error(transparent)]
     Client(#[from] Error),
     /// The transformation has failed, and its transaction was aborted.
@@ -96,7 +96,7 @@ impl<T: Readable> Input<T> {
     /// The next record, in order within each partition.
     ///
     /// # Errors
-    /// A record that is no valid `T`. To skip it for good, go on without returning the error.
+    /// A record that is not a valid `T`. To skip it for good, continue without returning the error.
     pub fn next_record(&mut self) -> Option<Result<Record<'_, T>, Error>> {
         self.retire_finished();
         let record = self.batches.front_mut()?.next_record()?;
@@ -129,7 +129,7 @@ impl<T: Readable> Input<T> {
     }
 }
 
-/// Where a call has stopped, so that the next one goes on there.
+/// Where a call has stopped, so that the next one continues there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Gathering,
@@ -148,7 +148,7 @@ enum Stage {
 pub struct Pipeline<In = Raw, Out = Raw, R: Runtime = Blocking> {
     consumer: Consumer<In, R>,
     producer: Producer<Out, R>,
-    /// For a consumer that was assigned its partitions, and so is no member.
+    /// For a consumer that was assigned its partitions, and so is not a member.
     outsider: GroupMetadata,
     window: Duration,
     batches_max: usize,
@@ -224,7 +224,7 @@ impl<In: Readable, Out, R: Runtime> Pipeline<In, Out, R> {
     /// As [`Consumer::skip_record`]. The next transaction with input of that partition commits the skip.
     ///
     /// # Errors
-    /// `NotAssigned`.
+    /// `NotAssigned` if the consumer does not have the partition.
     pub fn skip_record(&mut self, record: &crate::error::RefusedRecord) -> Result<(), Error> {
         self.consumer.skip_record(record)
     }
@@ -269,7 +269,7 @@ macro_rules! waiting_methods {
         /// limit how long `transform` may take.
         ///
         /// # Errors
-        /// [`PipelineError`].
+        /// [`PipelineError`] if the consumer, the producer or the transformation fails.
         pub $($async)? fn process(
             &mut self,
             max_wait: Duration,

@@ -55,7 +55,8 @@ impl<R: Runtime> Admin<R> {
     /// A client on the given runtime. It connects on the first call.
     ///
     /// # Errors
-    /// [`Error::Config`], [`Error::Runtime`].
+    /// [`Error::Config`] if a setting is invalid; [`Error::Runtime`] if the background work cannot
+    /// start.
     pub fn with_runtime(config: &Config, _runtime: R) -> Result<Self, Error> {
         let driver = Driver::start(config, |network| Ok(AdminMachine::new(network)))?;
         Ok(Self { driver })
@@ -70,7 +71,8 @@ impl Admin<Blocking> {
     /// A blocking client. It connects on the first call.
     ///
     /// # Errors
-    /// [`Error::Config`], [`Error::Runtime`].
+    /// [`Error::Config`] if a setting is invalid; [`Error::Runtime`] if the background work cannot
+    /// start.
     pub fn new(config: &Config) -> Result<Self, Error> {
         Self::with_runtime(config, Blocking)
     }
@@ -108,7 +110,8 @@ methods! {
     /// Deletes a topic with all its records.
     ///
     /// # Errors
-    /// [`Error::UnknownTopic`], [`Error::Broker`].
+    /// [`Error::UnknownTopic`] if the topic does not exist; [`Error::Broker`] if the broker
+    /// refuses.
     fn delete_topic(name: &str) -> () = Change::delete(name);
 
     /// Raises a topic's number of partitions to `total`, and waits until they have leaders.
@@ -141,31 +144,34 @@ methods! {
     /// A topic's partitions with their leaders and replicas.
     ///
     /// # Errors
-    /// [`Error::UnknownTopic`], [`Error::Broker`].
+    /// [`Error::UnknownTopic`] if the topic does not exist; [`Error::Broker`] if the broker
+    /// refuses.
     fn describe_topic(name: &str) -> Topic = DescribeTopic(name.to_owned());
 
     /// All settings of a topic by name, including the defaults.
     ///
     /// # Errors
-    /// [`Error::UnknownTopic`], [`Error::Broker`].
+    /// [`Error::UnknownTopic`] if the topic does not exist; [`Error::Broker`] if the broker
+    /// refuses.
     fn topic_settings(name: &str) -> BTreeMap<String, Setting> = Settings(Resource::Topic, name.to_owned());
 
     /// All settings of a group by name, including the defaults.
     ///
     /// # Errors
-    /// [`Error::Broker`].
+    /// [`Error::Broker`] if the broker refuses, for example for lack of an ACL.
     fn group_settings(group: &str) -> BTreeMap<String, Setting> = Settings(Resource::Group, group.to_owned());
 
     /// An offset for each of a topic's partitions, by index.
     ///
     /// # Errors
-    /// [`Error::UnknownTopic`], [`Error::Broker`].
+    /// [`Error::UnknownTopic`] if the topic does not exist; [`Error::Broker`] if the broker
+    /// refuses.
     fn list_offsets(name: &str, spec: OffsetSpec) -> Vec<i64> = ListOffsets::new(name, spec);
 
     /// All committed offsets of a consumer group. A group that does not exist has none.
     ///
     /// # Errors
-    /// [`Error::TimedOut`], [`Error::Broker`].
+    /// [`Error::TimedOut`] if no coordinator responds in time; [`Error::Broker`] if it refuses.
     fn committed_offsets(group: &str) -> Offsets = ReadOffsets::all(group);
 
     /// How far each committed offset of a consumer group is behind the end of its partition, for

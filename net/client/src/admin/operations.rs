@@ -26,7 +26,7 @@ use crate::{
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// What has settings, with Kafka's number for it.
+/// A resource that has settings, with Kafka's number for its type.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Resource {
     Topic = 2,
@@ -109,8 +109,8 @@ pub enum OffsetSpec {
     Timestamp(u64),
 }
 
-/// Any broker passes changes on to the controller. They may take long, so they stay off the metadata
-/// lane.
+/// Any broker forwards changes to the controller. Changes may take long, so they stay off the
+/// metadata lane.
 fn route_for_changes(network: &mut Network) -> Option<Route> {
     let brokers = network
         .controller()
@@ -371,7 +371,7 @@ pub(super) struct ListOffsets {
     /// The partitions of the leaders that have not been asked. After a failure it is empty, so that
     /// the call starts over.
     unasked: ByLeader,
-    /// The partitions in the request that is under way, and the leaders after it.
+    /// The partitions in the request in progress, and the leaders after it.
     asked: Option<(Vec<i32>, ByLeader)>,
     offsets: Vec<i64>,
 }

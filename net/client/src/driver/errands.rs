@@ -1,5 +1,6 @@
-//! Work that may block: resolving a host name, and calling the application for a token. Each errand
-//! runs on a short-lived thread, which rings the driver's bell when it is done.
+//! Work that may block: resolving a host name, and calling the application for a token. Each such
+//! task, an errand, runs on a short-lived thread, which wakes the driver through its bell when it
+//! is done.
 
 use std::{
     io,
@@ -11,8 +12,8 @@ use std::{
 use super::poller::Bell;
 use crate::{error::Error, network::ConnectionId, security::Security};
 
-/// Errands at a time. More fail their connections, so that a callback that hangs cannot pile up
-/// threads.
+/// Maximum number of errands at a time. Further ones fail their connections, so that a callback
+/// that hangs cannot pile up threads.
 const ERRANDS_MAX: usize = 256;
 
 pub(super) enum Outcome {

@@ -25,7 +25,7 @@ const NO_SIGPIPE: SendFlags = SendFlags::NOSIGNAL;
 #[cfg(target_vendor = "apple")]
 const NO_SIGPIPE: SendFlags = SendFlags::empty();
 
-/// The error for a host name that resolves to nothing.
+/// The error for a host name that resolves to no address.
 pub(super) fn no_address() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "the host has no address")
 }
@@ -113,7 +113,7 @@ impl Socket {
         Ok(Self(socket))
     }
 
-    /// Whether connecting has succeeded, or false if it is still under way.
+    /// Whether connecting has succeeded, or false if it is still in progress.
     pub(super) fn is_connected(&self) -> io::Result<bool> {
         sockopt::socket_error(&self.0)??;
         Ok(net::getpeername(&self.0).is_ok())

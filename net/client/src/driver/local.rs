@@ -18,7 +18,8 @@ use crate::{
 };
 
 thread_local! {
-    /// Whether a core is shared concerns the thread, whichever client it waits for.
+    /// Per thread, because whether a core is shared does not depend on the client that the thread
+    /// waits for.
     static SPINNER: RefCell<Spinner> = RefCell::default();
 }
 
@@ -27,7 +28,8 @@ pub(super) fn pause(now: Instant) -> bool {
     SPINNER.with_borrow_mut(|spinner| spinner.pause(now))
 }
 
-/// A local socket that has been sent nothing but its ticket, and has yet to prove whose it is.
+/// A local socket that has been sent nothing but its ticket, and has yet to prove that it belongs
+/// to the broker.
 pub(super) struct Unproven {
     pub(super) id: ConnectionId,
     socket: Socket,
@@ -50,7 +52,7 @@ impl Unproven {
         Ok(Self { id, socket, proof })
     }
 
-    /// It becomes readable with the broker's answer.
+    /// The descriptor becomes readable with the broker's response.
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.socket.fd()
     }
@@ -75,7 +77,7 @@ impl Unproven {
     }
 }
 
-/// A ring, and the socket that wakes either side and tells of the broker's death.
+/// A ring, and the socket that wakes either side and reports the broker's death.
 #[cfg(target_os = "linux")]
 struct RingLink {
     ring: millrace_ring::Ring,

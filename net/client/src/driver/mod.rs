@@ -227,7 +227,7 @@ impl<M: Machine> Driver<M, Blocking> {
             // Even a call without time gets one read.
             if found.is_some() || is_late && has_waited {
                 self.leave(&mut state, now);
-                // One of them must sleep on the sockets now.
+                // One of the waiting callers must sleep on the sockets now.
                 if state.follower_count > 0 && !state.has_sleeper {
                     shared.followers.notify_one();
                 }

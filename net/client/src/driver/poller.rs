@@ -90,7 +90,7 @@ impl Timer {
     }
 }
 
-/// An eventfd that is readable from a ring until it is silenced.
+/// An eventfd that is readable from when the bell is rung until it is silenced.
 pub(super) struct Bell(OwnedFd);
 
 impl Bell {
@@ -99,7 +99,7 @@ impl Bell {
     }
 
     pub(super) fn ring(&self) {
-        // It fails only if the counter is full, and then it is ringing.
+        // The write fails only if the counter is full, and then the eventfd is readable already.
         _ = rustix::io::write(&self.0, &1_u64.to_ne_bytes());
     }
 

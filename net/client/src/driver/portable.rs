@@ -91,7 +91,7 @@ impl Poller {
 
     /// The current events. With `sleeps`, it waits for one, for a change of the set or for a signal.
     pub(super) fn events<'a>(&self, room: &'a mut Events, sleeps: bool) -> &'a [Event] {
-        // The sleeper must not silence a ring that is meant for it, so it does not call `lock`.
+        // The sleeper must not clear a wake-up that is meant for it, so it does not call `lock`.
         let set = match sleeps {
             true => self.set.lock().unwrap_or_else(PoisonError::into_inner),
             false => self.lock(),
@@ -140,8 +140,8 @@ impl Timer {
     }
 }
 
-/// A socket pair that is readable from a ring until it is silenced. Both ends close together, so a ring
-/// cannot raise SIGPIPE.
+/// A socket pair that is readable from when the bell is rung until it is silenced. Both ends close
+/// together, so a wake-up cannot raise SIGPIPE.
 pub(super) struct Bell {
     ringing: UnixStream,
     listening: UnixStream,
@@ -156,11 +156,11 @@ impl Bell {
     }
 
     pub(super) fn ring(&self) {
-        // It fails only if the socket is full, and then it is ringing.
+        // The write fails only if the socket is full, and then the socket is readable already.
         _ = (&self.ringing).write(&[1]);
     }
 
-    /// Rings beyond the buffer's size only cause another round.
+    /// Wake-ups beyond the buffer's size only cause another round.
     pub(super) fn silence(&self) {
         _ = (&self.listening).read(&mut [0; 1024]);
     }

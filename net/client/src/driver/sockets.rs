@@ -19,7 +19,7 @@ use crate::{
 
 /// Reads of one connection in one round, so that a busy one cannot hold the lock for long.
 const READS_MAX: usize = 8;
-/// Up to this many sockets are read on the off chance. For more, asking epoll first is cheaper.
+/// Up to this many sockets are read without asking epoll. For more, asking epoll first is cheaper.
 const BLIND_READS_MAX: usize = 2;
 
 /// A connection that is being set up.
@@ -122,7 +122,7 @@ impl Sockets {
         Ok(())
     }
 
-    /// Takes a local socket's answer, if it has come. Returns the transport from now on.
+    /// Takes a local socket's response, if it has come. Returns the transport from now on.
     fn finish_dial_local(&mut self, id: ConnectionId) -> Option<Transport> {
         let index = self.unproven.iter().position(|unproven| unproven.id == id)?;
         let open = self.open.iter_mut().find(|open| open.id == id)?;

@@ -79,7 +79,7 @@ impl WaitingLink {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
             }
-            // The bytes may have been a step of the TLS handshake, which is to be answered.
+            // The bytes may have been a step of the TLS handshake, which needs a reply.
             self.write(single, silence_max)?;
             self.wait(PollFlags::IN, silence_max)?;
         }

@@ -65,7 +65,7 @@ pub enum ConsumeError {
         partition: i32,
         count: usize,
     },
-    /// No leader has answered for `stall_timeout`. The consumer keeps trying.
+    /// No leader has responded for `stall_timeout`. The consumer keeps trying.
     #[error("{topic}-{partition} could not be read for {} s: {}", after.as_secs(), because(cause, leader.map_or("it has no leader", |_| "its leader is silent")))]
     Stalled {
         topic: String,
@@ -77,7 +77,7 @@ pub enum ConsumeError {
     /// A member of a share group has had no partition for `stall_timeout`. It keeps trying.
     #[error("share group {group} has assigned no partition for {} s: the log of its coordinator says why", after.as_secs())]
     Unassigned { group: String, after: Duration },
-    /// No coordinator has answered for `stall_timeout`. The consumer keeps trying.
+    /// No coordinator has responded for `stall_timeout`. The consumer keeps trying.
     #[error("group {group} could not be joined for {} s: {}", after.as_secs(), because(cause, "it has no coordinator"))]
     NoCoordinator {
         group: String,
@@ -126,7 +126,7 @@ pub enum ConsumeError {
 }
 
 impl ConsumeError {
-    /// Whether the cause may pass by itself, so that the same call can succeed later.
+    /// Whether the cause may be temporary, so that the same call can succeed later.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         matches!(

@@ -9,9 +9,9 @@ pub enum Handling {
     /// Log it and go on with the next record. The client has recovered and nothing is lost, though
     /// records may come again.
     GoOn,
-    /// Make the same call again, since the cause may pass by itself.
+    /// Make the same call again, since the cause may be temporary.
     Retry,
-    /// Stop, unless the service handles this very error. The cause will not pass, or going on would
+    /// Stop, unless the service handles this very error. The cause is permanent, or going on would
     /// leave a record unwritten or unread.
     Stop,
 }

@@ -115,8 +115,8 @@ pub enum ProduceError {
         /// The id.
         transactional_id: String,
     },
-    /// The producer cannot go on. If this is the result of `commit`, the transaction may or may not
-    /// have been committed.
+    /// The producer cannot continue. If this is the result of `commit`, the transaction may or may
+    /// not have been committed.
     #[error("the producer cannot go on: {cause}")]
     Fatal {
         /// Why not.

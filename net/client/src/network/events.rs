@@ -83,7 +83,7 @@ impl Network {
         self.actions.pop_front()
     }
 
-    /// Answers [`Action::Connect`].
+    /// Reports the outcome of [`Action::Connect`].
     pub fn connected(&mut self, connection: ConnectionId) {
         if let Some(index) = self.index_of(connection) {
             self.shake_hands(index, |handshake| handshake.connected());
@@ -97,7 +97,7 @@ impl Network {
         self.boot_id = boot_id.filter(|_| is_allowed).map(Uuid::from_u128);
     }
 
-    /// Answers [`Action::GoLocal`] with the connection's transport from now on.
+    /// Reports the outcome of [`Action::GoLocal`]: the connection's transport from now on.
     pub fn went_local(&mut self, connection: ConnectionId, transport: Transport) {
         if let Some(index) = self.index_of(connection) {
             self.shake_hands(index, |handshake| handshake.went_local(transport));
@@ -107,7 +107,7 @@ impl Network {
         }
     }
 
-    /// Answers [`Action::Secret`].
+    /// Supplies the secret that [`Action::Secret`] asked for.
     pub fn secret(&mut self, connection: ConnectionId, secret: Result<String, Error>) {
         if let Some(index) = self.index_of(connection) {
             self.shake_hands(index, |handshake| handshake.take_secret(&secret?));
@@ -145,7 +145,7 @@ impl Network {
     fn fail(&mut self, index: usize, error: Error) {
         self.close(index, &error);
         let failures = self.slots[index].failures.saturating_add(1);
-        // An outage is logged ever more seldom.
+        // An outage is logged at growing intervals.
         match failures.is_power_of_two() {
             true => tracing::warn!(%error, failures, "a connection has failed"),
             false => tracing::debug!(%error, failures, "a connection has failed"),

@@ -165,7 +165,7 @@ impl Handshake<'_> {
         match offer {
             None => return self.log_in(),
             Some(offer) => {
-                // Short enough that a socket which never answers leaves time for the rest.
+                // Short enough that a socket which never responds leaves time for the rest.
                 self.enter(Phase::GoingLocal, Some(self.config.connect_timeout / 4));
                 let connection = self.connection.id;
                 self.actions.push_back(Action::GoLocal { connection, offer });
@@ -174,7 +174,7 @@ impl Handshake<'_> {
         Ok(())
     }
 
-    /// Goes on over the transport that the attempt at a local socket has left.
+    /// Continues over the transport that the attempt at a local socket has left.
     pub(super) fn went_local(&mut self, transport: Transport) -> Result<(), Error> {
         if !matches!(self.connection.phase, Phase::GoingLocal) {
             return Ok(());

@@ -18,7 +18,7 @@ use crate::{config::Transport, error::Error};
 /// After this many refreshes in a row another broker is asked: this one may be cut off from the
 /// controller.
 const REFRESHES_PER_BROKER: u32 = 8;
-/// The back-off between refreshes doubles at most this often, so that a new leader is found soon.
+/// The backoff between refreshes doubles at most this often, so that a new leader is found soon.
 const REFRESH_DOUBLINGS_MAX: u32 = 3;
 
 /// What a coordinator is for.
@@ -30,13 +30,13 @@ pub enum CoordinatorKind {
     Transaction = 1,
 }
 
-/// A question that is repeated with back-off.
+/// A lookup that is repeated with backoff.
 #[derive(Default)]
 struct Question {
     is_wanted: bool,
     request: Option<RequestId>,
     not_before: Option<Instant>,
-    /// Times that it was asked in a row.
+    /// The number of attempts in a row.
     repeats: u32,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Lookups {
 }
 
 impl Network {
-    /// A ready route for requests that any broker answers promptly. Connects if there is none.
+    /// A ready route for requests that any broker serves promptly. Connects if there is none.
     pub fn any_ready(&mut self) -> Option<Route> {
         if let Some(route) = self.lookups.route.filter(|route| self.connection(*route).is_some()) {
             return self.ready(route).then_some(route);
@@ -107,13 +107,13 @@ impl Network {
     }
 
     /// A wanted topic; `None` until the first response. While its error is retriable or a partition
-    /// has no leader, it is refreshed with back-off.
+    /// has no leader, it is refreshed with backoff.
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<Result<&Topic, &Error>> {
         self.metadata.topics.get(name)?.as_ref().map(Result::as_ref)
     }
 
-    /// Asks for new metadata as soon as the back-off allows.
+    /// Asks for new metadata as soon as the backoff allows.
     pub fn refresh_metadata(&mut self) {
         self.lookups.metadata.is_wanted = true;
     }
@@ -164,7 +164,7 @@ impl Network {
         answer.take_if(|answer| answer.is_err()).or_else(|| answer.clone())
     }
 
-    /// Makes the next [`Self::coordinator`] look it up again, after a back-off.
+    /// Makes the next [`Self::coordinator`] look it up again, after a backoff.
     pub fn forget_coordinator(&mut self, kind: CoordinatorKind, key: &str) {
         let mut all = self.lookups.coordinators.iter_mut();
         if let Some(coordinator) = all.find(|c| c.kind == kind && c.key == key) {
@@ -194,7 +194,7 @@ impl Network {
         }
     }
 
-    /// Sends the look-ups that are due.
+    /// Sends the lookups that are due.
     pub(super) fn send_lookups(&mut self) {
         if self.lookups.metadata.is_due(self.now) {
             let mut request = metadata::request_for(self.metadata.topics.keys().map(String::as_str));
@@ -214,7 +214,7 @@ impl Network {
         }
     }
 
-    /// The question for a coordinator, or for the metadata.
+    /// The lookup of a coordinator, or of the metadata.
     fn question(&mut self, coordinator: Option<usize>) -> &mut Question {
         match coordinator {
             Some(index) => &mut self.lookups.coordinators[index].question,
@@ -241,7 +241,7 @@ impl Network {
         }
     }
 
-    /// Takes the outcome of a look-up.
+    /// Takes the outcome of a lookup.
     pub(super) fn looked_up(&mut self, id: RequestId, outcome: Result<Response, Error>) {
         let mut coordinators = self.lookups.coordinators.iter();
         let coordinator = coordinators.position(|c| c.question.request == Some(id));
@@ -269,7 +269,7 @@ impl Network {
                 self.last_failure = Some(error);
             }
         }
-        // A topic that was wanted while the request was under way need not wait.
+        // A topic that was wanted while the request was in progress need not wait.
         if self.metadata.topics.values().any(Option::is_none) && repeats == 0 {
             self.lookups.metadata.not_before = Some(self.now);
         }
@@ -317,7 +317,7 @@ impl Network {
         Ok(())
     }
 
-    /// Handles the look-ups' timers, and returns the next one.
+    /// Handles the lookups' timers, and returns the next one.
     pub(super) fn expire_lookups(&mut self) -> Option<Instant> {
         let (now, lookups) = (self.now, &mut self.lookups);
         lookups.metadata.is_wanted |= lookups.metadata_expiry.take_if(|expiry| *expiry <= now).is_some();

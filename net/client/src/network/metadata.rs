@@ -107,7 +107,7 @@ impl Topic {
 
     /// KIP-320: keeps what is newer in `known`, since the broker that responded may lag behind.
     fn keep_newer(&mut self, known: Self) {
-        // Without ids, a topic that was created again cannot be told from a stale one.
+        // Without ids, a topic that was created again cannot be distinguished from a stale one.
         if self.id != known.id || self.id.is_nil() {
             return;
         }

@@ -131,10 +131,10 @@ pub struct Network {
 }
 
 impl Network {
-    /// A network without connections. `seed` decides the jitter of back-offs.
+    /// A network without connections. `seed` decides the jitter of backoffs.
     ///
     /// # Errors
-    /// [`Error::Config`].
+    /// [`Error::Config`] if a setting is invalid.
     pub fn new(config: &Config, now: Instant, seed: u64) -> Result<Self, Error> {
         Ok(Self {
             bootstrap: config.check()?,
@@ -182,8 +182,8 @@ impl Network {
         (doubled.min(self.config.backoff_max)).mul_f64(0.8 + 0.4 * self.random.f64())
     }
 
-    /// Whether a request can be sent now. If the route has no connection, this starts one as soon as
-    /// the back-off allows. A step follows whenever the answer may have changed.
+    /// Whether a request can be sent now. If the route has no connection, this starts one as soon
+    /// as the backoff allows. A step follows whenever the result may have changed.
     pub fn ready(&mut self, route: Route) -> bool {
         let index = self.find(route).unwrap_or_else(|index| {
             let slot = Slot {
@@ -239,7 +239,8 @@ impl Network {
     /// The highest version of `Q`, up to `highest`, that both sides know.
     ///
     /// # Errors
-    /// [`Error::NotConnected`], [`Error::UnsupportedVersion`].
+    /// [`Error::NotConnected`] if the route has no connection; [`Error::UnsupportedVersion`] if
+    /// there is no common version.
     pub fn version<Q: Request>(&self, route: Route, highest: i16) -> Result<i16, Error> {
         match self.established(route) {
             Some(connection) => connection.version(Q::API, highest),
@@ -287,7 +288,8 @@ impl Network {
     /// Queues a request on a route that is [ready](Self::ready). Large byte fields are not copied.
     ///
     /// # Errors
-    /// [`Error::NotConnected`], [`Error::Encode`]. Nothing is sent then.
+    /// [`Error::NotConnected`] if the route has no connection; [`Error::Encode`] if the request
+    /// does not fit the protocol. Nothing is sent then.
     pub fn send_as<Q: Request>(
         &mut self,
         route: Route,
@@ -343,7 +345,7 @@ impl Network {
         }
     }
 
-    /// Closes a route's connection, without back-off. Its open requests fail.
+    /// Closes a route's connection, without backoff. Its open requests fail.
     pub fn disconnect(&mut self, route: Route) {
         if let (Ok(index), Some(connection)) = (self.find(route), self.connection(route)) {
             let error = Error::Disconnected {
@@ -378,7 +380,7 @@ impl Network {
         self.slots[self.find(route).ok()?].failure.as_ref()
     }
 
-    /// The latest failure of any connection or look-up, until a connection succeeds.
+    /// The latest failure of any connection or lookup, until a connection succeeds.
     #[must_use]
     pub fn last_failure(&self) -> Option<&Error> {
         self.last_failure.as_ref()

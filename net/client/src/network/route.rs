@@ -23,7 +23,7 @@ pub enum Lane {
     Join,
     /// A check on a fresh connection while another lane is silent.
     Probe,
-    /// Metadata and coordinator look-ups.
+    /// Metadata and coordinator lookups.
     Metadata,
 }
 
@@ -87,12 +87,12 @@ impl Response {
     /// Decodes it as the response to a `Q`. Strings and bytes are not copied.
     ///
     /// # Errors
-    /// [`Error::Protocol`].
+    /// [`Error::Protocol`] if the response is malformed.
     pub fn decode<Q: Request>(&self) -> Result<Q::Response, Error> {
         codec::decode_response_body::<Q>(&self.body, self.version).map_err(|error| self.invalid(error))
     }
 
-    /// The [`Error::Protocol`] for a response whose contents make no sense.
+    /// The [`Error::Protocol`] for a response whose contents are invalid.
     pub fn invalid(&self, reason: impl std::fmt::Display) -> Error {
         Error::Protocol {
             address: self.address.to_string(),
@@ -136,7 +136,7 @@ pub enum Action {
     Connect {
         /// The new connection.
         connection: ConnectionId,
-        /// Where to.
+        /// The destination.
         endpoint: Endpoint,
     },
     /// Try to replace the connection's socket by a local one, then call
@@ -145,7 +145,7 @@ pub enum Action {
     GoLocal {
         /// The connection, which is idle meanwhile.
         connection: ConnectionId,
-        /// Where to.
+        /// The offered socket.
         offer: LocalOffer,
     },
     /// Give up [`Self::GoLocal`], which has taken too long.

@@ -31,11 +31,11 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// That of a producer without idempotence.
+    /// The identity of a producer without idempotence.
     pub(super) const NONE: Self = Self { id: -1, epoch: -1 };
 }
 
-/// What brokers recognize a batch by.
+/// The producer id, epoch and sequence number by which brokers recognize a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamp {
     pub(super) identity: Identity,
@@ -71,10 +71,10 @@ pub(super) enum Attempt {
 pub(super) enum Doubt {
     /// No attempt has written it.
     None,
-    /// An attempt may have. The response to a retry with the same stamp tells.
+    /// An attempt may have written it. The response to a retry with the same stamp decides.
     UntilRetry,
-    /// An attempt may have, and OUT_OF_ORDER_SEQUENCE_NUMBER does not prove the opposite: it was
-    /// split since, or the batch before it was given up in doubt.
+    /// An attempt may have written it, and OUT_OF_ORDER_SEQUENCE_NUMBER does not prove the
+    /// opposite: it was split since, or the batch before it was given up in doubt.
     Lasting,
 }
 

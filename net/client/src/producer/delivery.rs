@@ -1,4 +1,4 @@
-//! What became of a record. All records of a batch share one outcome, so a record costs a reference
+//! The outcome of a record. All records of a batch share one outcome, so a record costs a reference
 //! count and no allocation.
 
 use std::{
@@ -23,7 +23,7 @@ pub struct Receipt {
     pub append_time_ms: Option<i64>,
 }
 
-/// Tells what became of one record. Those of a partition finish in the order of sending.
+/// Reports the outcome of one record. Deliveries of a partition finish in the order of sending.
 ///
 /// Dropping it changes nothing: the record is delivered, and `flush` or `close` reports a failure.
 /// To wait for it, use `Producer::wait`, or `.await` it.
@@ -34,7 +34,7 @@ pub struct Delivery {
     index: i32,
 }
 
-/// What became of a batch.
+/// The outcome of a batch.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     partition: i32,

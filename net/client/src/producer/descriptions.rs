@@ -1,7 +1,7 @@
 //! Publishes the description of each derived type that a producer sends, once.
 //!
-//! That takes a thread and clients of its own, so it is part of no transaction, and its failure fails
-//! no record. Consumers need no description to read values: it serves people.
+//! Publishing uses its own thread and clients, so it is outside any transaction, and its failure
+//! fails no record. Consumers need no description to read values: it serves people.
 
 use std::{
     collections::HashMap,
@@ -49,7 +49,7 @@ impl Descriptions {
         });
     }
 
-    /// Until when a flush should wait, if a publication is under way.
+    /// Until when a flush should wait, if a publication is in progress.
     pub(super) fn pending_until(&self) -> Option<Instant> {
         self.started().values().flatten().max().copied()
     }

@@ -12,7 +12,7 @@ use crate::error::{Error, ProduceError};
 const SLOTS: u32 = u64::BITS;
 const NO_SLOT: u32 = u32::MAX;
 
-/// A handle's part. It is used under the producer's lock, so relaxed ordering is enough.
+/// One handle's state. It is used under the producer's lock, so relaxed ordering is enough.
 #[derive(Debug)]
 pub(super) struct Sender {
     /// Taken with the first record.

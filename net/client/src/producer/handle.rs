@@ -45,14 +45,14 @@ use crate::{
 ///
 /// Methods that wait block with the runtime [`Blocking`], and are `async` with the others. Their
 /// futures may be dropped at any time: a record is either taken, with its [`Delivery`] returned, or
-/// not at all, and a commit or abort goes on and tells its result to the next call.
+/// not at all, and a commit or abort continues and tells its result to the next call.
 ///
 /// Give each task a clone: clones share one producer, and the `flush` of each reports the failures of
 /// its own records.
 ///
-/// Dropping the last clone never blocks. Records are then delivered in the
-/// background for up to the request timeout, if the process lives that long, and only their
-/// deliveries tell of a failure. Call `close` to be sure.
+/// Dropping the last clone never blocks. Records are then delivered in the background for up to the
+/// request timeout, if the process lives that long, and only their deliveries report a failure.
+/// Call `close` to be sure.
 pub struct Producer<T = Raw, R: Runtime = Blocking> {
     driver: Driver<ProducerMachine, R>,
     call_timeout: Duration,
@@ -224,7 +224,7 @@ impl<T, R: Runtime> Producer<T, R> {
 macro_rules! waiting_methods {
     ($($async:ident)? ; $($await:tt)*) => {
         /// Takes a record. It waits for room and for the topic's partitions, but not for the
-        /// acknowledgement: the [`Delivery`], `flush` and `close` tell of that.
+        /// acknowledgement: the [`Delivery`], `flush` and `close` report that.
         ///
         /// # Errors
         /// The record was not taken. [`Error::TimedOut`] after `call_timeout`.
@@ -314,8 +314,8 @@ macro_rules! waiting_methods {
         /// Flushes the transaction and commits it.
         ///
         /// # Errors
-        /// [`Error::recovery`] says what to do. After [`Error::TimedOut`] the commit goes on, and the
-        /// next call has its result.
+        /// [`Error::recovery`] says what to do. After [`Error::TimedOut`] the commit continues, and
+        /// the next call has its result.
         pub $($async)? fn commit(&self) -> Result<(), Error> {
             self.call("commit", ProducerMachine::poll_commit)$($await)*
         }

@@ -79,7 +79,7 @@ pub(super) fn read_identity(response: &Response, about: &str) -> Result<Identity
     }
 }
 
-/// A negative id would turn idempotence off without a word.
+/// A negative id would turn idempotence off silently.
 pub(super) fn checked_identity(id: i64, epoch: i16, response: &Response) -> Result<Identity, Error> {
     if id < 0 || epoch < 0 {
         return Err(response.invalid(format!("it gives the producer id {id} with the epoch {epoch}")));

@@ -101,7 +101,8 @@ impl ProducerMachine {
     /// A producer on this network.
     ///
     /// # Errors
-    /// [`Error::Config`] and [`Error::MissingFeature`].
+    /// [`Error::Config`] if a setting is invalid; [`Error::MissingFeature`] if it needs a feature
+    /// that this build lacks.
     pub fn new(mut network: Network, config: ProducerConfig) -> Result<Self, Error> {
         config.check()?;
         network.allow_topic_creation(config.create_topics);
@@ -349,7 +350,7 @@ impl ProducerMachine {
             partition.give_up_all(cause, &mut self.ledger);
             partition.is_active = false;
         }
-        // Otherwise a commit that has waited for these records would go on without them.
+        // Otherwise a commit that has waited for these records would continue without them.
         self.fail_transaction();
         self.ledger.failures.report()?;
         self.fatal().cloned().or_else(|| self.abort_cause()).map_or(Ok(()), Err)
@@ -446,7 +447,7 @@ impl ProducerMachine {
         }
     }
 
-    /// Ends the batches that are acknowledged or hopeless.
+    /// Ends the batches that are acknowledged or have failed for good.
     fn settle(&mut self, now: Instant) {
         let halt = match self.mode.stage() {
             Some(Stage::Abort) if self.fatal().is_none() => Some(ProduceError::Aborted.into()),

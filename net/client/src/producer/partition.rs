@@ -43,7 +43,7 @@ pub(super) struct Partition {
     pub(super) topic: usize,
     pub(super) index: i32,
     pub(super) queue: VecDeque<Batch>,
-    /// To its leader.
+    /// The route to the partition's leader.
     pub(super) route: Option<Route>,
     /// Size at which a batch is full. It shrinks if the topic refuses batches as too large.
     pub(super) batch_bytes: usize,
@@ -175,7 +175,8 @@ impl Partition {
             match &first.attempt {
                 &Attempt::Written(receipt) => {
                     let batch = self.queue.pop_front().expect("it is the first");
-                    // The next one follows a batch that the log has, so the broker's answer counts.
+                    // The next one follows a batch that the log has, so the broker's response
+                    // counts.
                     if let Some(next) = self.queue.front_mut() {
                         next.doubt = next.doubt.min(Doubt::UntilRetry);
                     }
@@ -248,7 +249,7 @@ impl Partition {
         self.retry.back_off(network, error);
     }
 
-    /// Fails the first batch, which must be waiting with none in flight, and goes on without it.
+    /// Fails the first batch, which must be waiting with none in flight, and continues without it.
     pub(super) fn give_up_first(&mut self, cause: Error, config: &ProducerConfig, ledger: &mut Ledger) {
         let batch = self.queue.pop_front().expect("there is a first batch");
         let (was_sent, doubt) = (batch.stamp.is_some(), batch.doubt);
@@ -319,7 +320,8 @@ impl Partition {
         !self.has_acknowledged() && self.stamped().all(|batch| batch.doubt == Doubt::None)
     }
 
-    /// What keeps its batches out and will not pass, such as a wrong password or a missing ACL.
+    /// A permanent cause that blocks the partition's batches, such as a wrong password or a missing
+    /// ACL.
     pub(super) fn lasting_obstacle(&self, network: &mut Network) -> Option<Error> {
         let error = match self.route {
             // Asking makes the network try again, for later batches.
@@ -340,7 +342,7 @@ impl Partition {
     }
 }
 
-/// Whether the broker would answer the same to every attempt with these records.
+/// Whether the broker would give the same response to every attempt with these records.
 fn is_refusal(error: &Error) -> bool {
     use ResponseError as E;
     matches!(

@@ -15,7 +15,7 @@ use crate::{
 
 /// Topics of one producer. It keeps their sequence numbers for its whole life.
 const TOPICS_MAX: usize = 10_000;
-/// Kafka's limit.
+/// Kafka's limit for the name of a topic, in bytes.
 const NAME_BYTES_MAX: usize = 249;
 /// Bytes after which records without a key move on even though their batch is still open. Otherwise
 /// a slow broker, whose batches stay open longest, would get the most (KIP-794).
@@ -37,7 +37,7 @@ pub(super) struct Topic {
     pub(super) sticky_bytes: usize,
     /// Since when brokers say that it does not exist, if it was never seen.
     unknown_since: Option<Instant>,
-    /// Why the look-up has failed, until a caller is told.
+    /// Why the lookup has failed, until a caller is told.
     refusal: Option<Error>,
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Topics {
     last: usize,
     /// Topics whose partitions are being looked up.
     pending: Vec<usize>,
-    /// Places in `list` that failed look-ups have left.
+    /// Places in `list` that failed lookups have left.
     unused: Vec<usize>,
     metadata_version: u64,
     pub(super) deadline: Option<Instant>,
@@ -231,7 +231,7 @@ impl Topic {
         }
     }
 
-    /// Ends the look-up if it has failed. Otherwise returns when it will.
+    /// Ends the lookup if it has failed. Otherwise returns when it will.
     fn wait(&mut self, network: &Network, config: &ProducerConfig) -> Option<Instant> {
         let now = network.now();
         match network.topic(&self.name) {

@@ -89,7 +89,7 @@ pub(super) struct Transactions {
     failure: Option<Error>,
     /// The last transaction was committed, and no other has begun.
     has_committed: bool,
-    /// An EndTxn that commits has ended without a clear answer.
+    /// An EndTxn that commits has ended without a clear outcome.
     may_have_committed: bool,
     /// It has records or offsets, so the coordinator may know of it.
     pub(super) is_used: bool,
@@ -499,7 +499,8 @@ fn send<Q: Request>(network: &mut Network, route: Route, highest: i16, request: 
     network.send(route, version, request)
 }
 
-/// Fails with the gravest of the codes, each of which comes with what it is about and its name.
+/// Fails with the most severe of the error codes. Each code comes with the kind and name of its
+/// resource.
 fn check_all<'a>(codes: impl Iterator<Item = (i16, &'static str, &'a ByteString)>) -> Result<(), Error> {
     let errors = codes.filter(|(code, ..)| *code != 0);
     let errors = errors.map(|(code, about, topic)| Error::broker(code, format!("{about} {topic}"), None));

@@ -10,7 +10,7 @@ use super::tell;
 
 /// Time between two attempts.
 pub const PAUSE: Duration = Duration::from_millis(100);
-/// Failures for less time than this are not worth telling: longer than an election.
+/// Failures are reported only after this time, which is longer than an election.
 const QUIET: Duration = Duration::from_secs(3);
 
 /// Attempts at something. One with a silent broker takes long, and one more follows it, which the next

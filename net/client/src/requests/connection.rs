@@ -1,7 +1,7 @@
 //! A connection to one broker. Each request goes out in the highest version that both sides know.
 //!
-//! The handshake and the framing are those of `network`, and the socket and TLS those of `driver`. This
-//! file adds the commands' timeouts and the words of their errors.
+//! The handshake and the framing are those of `network`, and the socket and TLS those of `driver`.
+//! This file adds the commands' timeouts and the wording of their errors.
 
 use std::{
     io,

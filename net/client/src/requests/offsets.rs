@@ -83,7 +83,7 @@ pub fn list(
 }
 
 /// As [`list`], for one of several topics or times, which share their `attempts`. Once those are
-/// used up, leaders that did not answer are not asked again.
+/// used up, leaders that did not respond are not asked again.
 ///
 /// # Errors
 /// [`ClientError`].

@@ -17,7 +17,7 @@ pub fn tell(what: impl Display) {
 /// Writes lines and flushes them. A terminal gets no control characters but line feeds and tabs.
 ///
 /// # Errors
-/// Those of `stream`.
+/// The errors of writing to `stream`.
 pub fn write(mut stream: impl Write + IsTerminal, lines: &str) -> io::Result<()> {
     let lines = match stream.is_terminal() {
         true => escape(lines, &['\n', '\t']),

@@ -190,7 +190,7 @@ fn by_leader(
     Ok(led)
 }
 
-/// Asks for the producers of some partitions. Those that are answered are `wanted` no more.
+/// Asks for the producers of some partitions. Partitions with a response are removed from `wanted`.
 fn ask_leader(
     cluster: &mut Cluster,
     leader: i32,

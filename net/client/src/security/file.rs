@@ -84,7 +84,7 @@ impl ClientFile {
         found.map_or((names[0], None), |(name, value)| (name, Some(value.as_str().into())))
     }
 
-    /// Whether `security.protocol` asks for TLS, and for a log-in.
+    /// Whether `security.protocol` asks for TLS, and for a login.
     pub(super) fn protocol(&self) -> Result<(bool, bool), FileError> {
         let protocol = self.get(&["security.protocol"]).unwrap_or("PLAINTEXT");
         let protocol = protocol.to_ascii_uppercase();

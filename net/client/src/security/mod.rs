@@ -64,7 +64,8 @@ impl Security {
     /// known name is logged, and a misspelled `security.protocol` is an error.
     ///
     /// # Errors
-    /// [`Error::Config`], [`Error::MissingFeature`].
+    /// [`Error::Config`] if the file cannot be read or a setting is invalid;
+    /// [`Error::MissingFeature`] if it needs a feature that this build lacks.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
         Self::read(path).map_err(|error| error.into_error(&format!("{}: ", path.display())))
@@ -73,7 +74,8 @@ impl Security {
     /// As [`Self::from_file`], from names and values.
     ///
     /// # Errors
-    /// [`Error::Config`], [`Error::MissingFeature`].
+    /// [`Error::Config`] if a setting is invalid; [`Error::MissingFeature`] if it needs a feature
+    /// that this build lacks.
     pub fn from_properties(
         properties: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
     ) -> Result<Self, Error> {
@@ -128,8 +130,8 @@ impl Security {
     }
 
     /// Authenticates with SASL OAUTHBEARER. `token` is called for each new connection and each
-    /// re-authentication, so it should cache. It runs on a thread of its own and may block for up to
-    /// the connect timeout. After an error it is called again, with back-off.
+    /// re-authentication, so it should cache. It runs on a thread of its own and may block for up
+    /// to the connect timeout. After an error it is called again, with backoff.
     #[must_use]
     pub fn with_oauth_bearer<E: fmt::Display>(
         mut self,

@@ -25,9 +25,9 @@ pub(crate) enum Login {
 
 /// What the broker's next message must be.
 pub(crate) enum Exchange {
-    /// Anything: its error code decides.
+    /// Any message: the response's error code decides.
     Acceptance,
-    /// Nothing. A message describes why the token was rejected.
+    /// An empty message. Any other describes why the token was rejected.
     Silence,
     #[cfg(feature = "scram")]
     Challenge(ClientExchange, String),
