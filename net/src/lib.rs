@@ -1,11 +1,11 @@
 //! Everything on a wire, and no broker logic.
 //!
-//! [`kafka`] frames, versions and codes of the Kafka protocol, without I/O; [`listener`] the
-//! sockets that carry them, [`local`] the ways within one host, [`tls`] their encryption, and
-//! [`traffic`] what is to be seen of that; [`quic`] what nodes say to each other. [`certificates`]
-//! reads keys and certificates and judges them, [`reloaded`] loads them again when their files
-//! change, and [`text`] decodes such files. [`address`] and [`settings`] read what users give to
-//! brokers and to clients alike. Records are opaque bytes here.
+//! [`kafka`] has the frames, versions and codes of the Kafka protocol, without I/O. [`listener`]
+//! has the sockets that carry them, [`local`] the transports within one host, [`tls`] their
+//! encryption, and [`traffic`] their byte counters. [`quic`] connects nodes. [`certificates`] reads
+//! and verifies keys and certificates, [`reloaded`] reloads them when their files change, and
+//! [`text`] decodes such files. [`address`] and [`settings`] parse the input that brokers and
+//! clients share. Records are opaque bytes here.
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]

@@ -65,9 +65,9 @@ pub struct TlsFiles {
 /// Stores and rules of a listener with TLS.
 #[derive(Clone, Debug)]
 pub struct TlsSettings {
-    /// What clients are shown.
+    /// The key and certificates that are presented to clients.
     pub keystore: KeyStore,
-    /// Whose certificates clients may show.
+    /// The certificates that clients' certificates are verified against.
     pub truststore: Option<TrustStore>,
     /// Whether clients show certificates.
     pub client_auth: ClientAuth,

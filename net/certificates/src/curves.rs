@@ -1,5 +1,5 @@
 //! ECDSA that Java has and ring lacks: P-521, and SHA-512 with the other curves. This only hands
-//! RustCrypto's implementations to rustls; ring does all that it can.
+//! RustCrypto's implementations to rustls; ring handles every algorithm that it has.
 
 use std::sync::{Arc, LazyLock};
 
@@ -96,7 +96,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
     }
 }
 
-/// What signs with a private key; `None` for a kind that is not supported.
+/// The signer for a private key; `None` for a key type that is not supported.
 pub(super) fn signing_key(der: PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
     any_supported_type(&der).ok().or_else(|| {
         let secret = match &der {

@@ -1,4 +1,4 @@
-//! The formats of keys and certificates, told by their first bytes: JKS, PKCS#12, DER, PEM.
+//! The formats of keys and certificates, detected by their first bytes: JKS, PKCS#12, DER, PEM.
 
 use jks::{
     common::{MAGIC, WHITENER_MESSAGE},
@@ -35,7 +35,7 @@ impl Password<'_> {
         self.value.map_or("", Secret::expose)
     }
 
-    /// As JKS hashes it.
+    /// The password in UTF-16, as JKS hashes it.
     fn utf16(&self) -> Vec<u8> {
         self.text().encode_utf16().flat_map(u16::to_be_bytes).collect()
     }
@@ -49,7 +49,7 @@ impl Password<'_> {
     }
 }
 
-/// A private key as it is stored. Who wants only certificates needs no password for it.
+/// A private key as it is stored. Reading only the certificates needs no password for the key.
 enum StoredKey {
     Plain(PrivateKeyDer<'static>),
     /// PKCS#8's `EncryptedPrivateKeyInfo`.
@@ -72,7 +72,7 @@ impl Contents {
     /// Reads what needs no password.
     ///
     /// # Errors
-    /// [`Problem`].
+    /// [`Problem`] if the format is unknown or unsupported, or the contents are damaged.
     pub fn read(bytes: &[u8]) -> Result<Self, Problem> {
         let (setting, value) = (KEYSTORE_PASSWORD, None);
         Self::unlock(bytes, Password { setting, value }).map_err(Problem::without_settings)
@@ -164,7 +164,7 @@ impl Contents {
     /// All certificates, in the order in which they are stored.
     ///
     /// # Errors
-    /// [`Problem::NoCertificate`].
+    /// [`Problem::NoCertificate`] if there is none.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Problem> {
         self.select(|_| true)
     }
@@ -186,7 +186,7 @@ impl Contents {
     /// The certificate at the end of a chain in any order: the first that has issued no other.
     ///
     /// # Errors
-    /// [`Problem::NoCertificate`].
+    /// [`Problem::NoCertificate`] if there is none.
     pub fn leaf(&self) -> Result<CertificateDer<'static>, Problem> {
         let all = self.certificates()?;
         let parsed: Vec<_> = all.iter().map(|c| parse(c)).collect::<Result<_, _>>()?;
@@ -199,7 +199,7 @@ impl Contents {
     /// The first private key, which must not be encrypted.
     ///
     /// # Errors
-    /// [`Problem`].
+    /// [`Problem`] if there is no key, or the key is encrypted.
     pub fn key(&self) -> Result<PrivateKeyDer<'static>, Problem> {
         let (setting, value) = (KEY_PASSWORD, None);
         self.unlock_key(Password { setting, value })
@@ -237,7 +237,7 @@ impl Contents {
 /// The certificate revocation lists in a PEM text.
 ///
 /// # Errors
-/// [`Problem`].
+/// [`Problem`] if the text is malformed.
 pub fn revocation_lists(bytes: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, Problem> {
     let lists = sections(bytes)?
         .into_iter()

@@ -1,10 +1,11 @@
-//! Keys and certificates as Kafka's users have them, and what TLS makes of them.
+//! Loads keys and certificates in the formats that Kafka's users have, and builds TLS
+//! configurations from them.
 //!
 //! `formats.rs` reads PEM, DER, PKCS#12 and JKS, whatever a file is called. `stores.rs` says where
 //! they come from and finds the chain of a key. `trust.rs` decides whose certificates are accepted.
 //! `policy.rs` chooses versions and cipher suites, and `curves.rs` adds the signatures that ring
-//! lacks. `problems.rs` has the words for what is refused. [`settings`] finds the stores in Kafka's
-//! settings. Libraries do all cryptography.
+//! lacks. `problems.rs` has the error messages. [`settings`] finds the stores in Kafka's settings.
+//! Libraries do all cryptography.
 
 mod curves;
 mod formats;

@@ -30,7 +30,7 @@ pub enum PolicyError {
     /// None of the suites is supported for these versions and this key.
     #[error("ssl.cipher.suites has no suite that can be used: add one of {}", usable.join(", "))]
     NoSuite {
-        /// Those that are.
+        /// The suites that are supported.
         usable: Vec<String>,
     },
 }
@@ -40,7 +40,7 @@ impl Policy {
     /// `server_key` is the kind of a server's own key.
     ///
     /// # Errors
-    /// [`PolicyError`].
+    /// [`PolicyError`] if no supported version or cipher suite is left.
     pub fn provider(&self, server_key: Option<SignatureAlgorithm>) -> Result<Arc<CryptoProvider>, PolicyError> {
         let mut provider = ring::default_provider();
         provider.signature_verification_algorithms = curves::algorithms();

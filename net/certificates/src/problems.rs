@@ -1,4 +1,4 @@
-//! Why keys and certificates are refused, and what makes usable ones. No text here quotes a file's
+//! Why keys and certificates are refused, and how to make usable ones. No text here quotes a file's
 //! content or a password.
 
 use std::{

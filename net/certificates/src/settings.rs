@@ -7,10 +7,10 @@ use thiserror::Error;
 
 use crate::{KeyStore, Source};
 
-/// Settings that name no one key store or trust store.
+/// Settings that do not name exactly one key store or trust store.
 #[derive(Debug, Error)]
 pub enum StoreError {
-    /// Two settings for the same.
+    /// Two settings name the same store.
     #[error("{file} and {inline} are both set: leave one of them")]
     Both {
         /// The one that names a file.
@@ -26,10 +26,11 @@ pub enum StoreError {
     NoKey,
 }
 
-/// The one that is given of a setting with a path and a setting with PEM, each with its name.
+/// Chooses between a setting with a path and a setting with PEM, whichever is given. Each comes
+/// with its name.
 ///
 /// # Errors
-/// [`StoreError`].
+/// [`StoreError`] if both are given.
 pub fn source(
     (file, path): (&'static str, Option<PathBuf>),
     (inline, pem): (&'static str, Option<Secret>),
@@ -44,7 +45,7 @@ pub fn source(
 /// The key store, if there are certificates or a key.
 ///
 /// # Errors
-/// [`StoreError`].
+/// [`StoreError`] if two settings name the same store, or a key or its certificates are missing.
 pub fn key_store(
     certificates: Option<Source>,
     key: Option<Source>,

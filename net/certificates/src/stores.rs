@@ -98,7 +98,7 @@ pub struct KeyStore {
 
 impl KeyStore {
     /// Loads the key, and its chain from its own certificate upwards. It may take as long as the
-    /// store's key derivation does, and is for threads that are no shards.
+    /// store's key derivation does, so do not call it on a shard.
     ///
     /// # Errors
     /// [`TlsFileError`].
@@ -141,7 +141,7 @@ pub struct TrustStore {
 }
 
 impl TrustStore {
-    /// Loads them. It is for threads that are no shards.
+    /// Loads the certificates. Do not call it on a shard.
     ///
     /// # Errors
     /// [`TlsFileError`].

@@ -1,6 +1,6 @@
-//! Whose certificates are accepted.
+//! Certificate verification.
 //!
-//! webpki judges chains by the rules of the web. Private CAs need two things that Java takes and
+//! webpki verifies chains by the rules of the web. Private CAs need two things that Java takes and
 //! webpki does not: a certificate that is in the trust store itself, and one of X.509 version 1,
 //! which `openssl x509 -req` makes before OpenSSL 3.2. Both are a single step from the trust store;
 //! no other path is built here.
@@ -59,7 +59,8 @@ impl Trust {
         Ok(Self { all, cas })
     }
 
-    /// Checks the certificates of clients, who may show none unless it `is_required`.
+    /// Verifies the certificates of clients. A client may present none unless a certificate
+    /// `is_required`.
     #[must_use]
     pub fn of_clients(self, provider: Arc<CryptoProvider>, is_required: bool) -> Arc<dyn ClientCertVerifier> {
         // Java's clients show only a certificate whose issuer is named.
@@ -81,7 +82,7 @@ impl Trust {
         })
     }
 
-    /// Checks the certificates of servers, and if it `checks_name` that they are for the host.
+    /// Verifies the certificates of servers, and with `checks_name` that they name the host.
     #[must_use]
     pub fn of_servers(self, checks_name: bool) -> Arc<dyn ServerCertVerifier> {
         Arc::new(Servers {
@@ -90,7 +91,7 @@ impl Trust {
         })
     }
 
-    /// Those that have the name of a certificate's issuer.
+    /// The trusted certificates whose subject is a certificate's issuer.
     fn issuers_of(&self, certificate: &X509Certificate<'_>) -> Vec<X509Certificate<'_>> {
         let named = self
             .all

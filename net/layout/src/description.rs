@@ -43,7 +43,7 @@ pub enum DescriptionError {
 }
 
 impl Description {
-    /// That of the archived type `A` in this program's format of rkyv.
+    /// The description of the archived type `A` in this program's format of rkyv.
     #[must_use]
     pub fn of<A: Layout>(name: &str, version: u32) -> Self {
         let (types, root) = Types::of::<A>();

@@ -144,7 +144,7 @@ pub struct Envelope<'a, H> {
 /// is moved if that was wrong. `None` stands for a null value, and `write_value` is not called then.
 ///
 /// # Errors
-/// That of `write_value`. After an error or a panic the caller must truncate `out`.
+/// The error of `write_value`. After an error or a panic the caller must truncate `out`.
 #[inline]
 pub fn append_in_place<'a, H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone, E>(
     out: &mut BytesMut,
@@ -159,7 +159,7 @@ pub fn append_in_place<'a, H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Cl
 /// as a record has them.
 ///
 /// # Errors
-/// That of `write_value`.
+/// The error of `write_value`.
 #[inline]
 pub fn append_with_headers<'a, H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone, E>(
     out: &mut BytesMut,

@@ -1,7 +1,7 @@
 //! The first bytes on a local socket.
 //!
 //! Over TCP the broker has given the client a ticket and a proof. The client sends a [`Hello`] with
-//! the ticket, and the broker answers with the proof, which only it can derive from the ticket. To
+//! the ticket, and the broker responds with the proof, which only it can derive from the ticket. To
 //! refuse, the broker closes the socket.
 //!
 //! | from | bytes |
@@ -64,7 +64,7 @@ impl Hello {
     /// Reads a client's first bytes.
     ///
     /// # Errors
-    /// [`LocalError::NoGreeting`].
+    /// [`LocalError::NoGreeting`] if the bytes are not a greeting.
     pub fn decode(bytes: &[u8]) -> Result<Self, LocalError> {
         let Some([wants_ring @ (0 | 1), ticket @ ..]) = bytes.strip_prefix(MAGIC) else {
             return Err(LocalError::NoGreeting);

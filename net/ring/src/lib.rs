@@ -35,10 +35,10 @@ pub enum LocalError {
     /// The first bytes are not a greeting.
     #[error("a local socket takes only millrace-client, which finds it by itself: connect to the TCP listener")]
     NoGreeting,
-    /// The answer to a greeting lacks the proof that was announced over TCP.
+    /// The response to a greeting lacks the proof that was announced over TCP.
     #[error("the process behind the socket is not the broker that was reached over TCP")]
     WrongProof,
-    /// The file that came with the answer cannot hold a ring safely.
+    /// The file that came with the response cannot hold a ring safely.
     #[error("the broker's shared memory is missing, not sealed, or of another size than {MEMORY_BYTES} bytes")]
     UnfitMemory,
     /// The indexes of a ring contradict each other.

@@ -39,7 +39,7 @@ pub struct Ring {
     read: u64,
     /// Bytes written since the start.
     written: u64,
-    /// Room at the last look, less what was written since. A new look costs a cache miss.
+    /// Free space at the last check, less what was written since. A new check costs a cache miss.
     room: usize,
     /// Once the socket is closed: the bytes left to read. What is written later does not count.
     left: Option<usize>,
@@ -86,7 +86,8 @@ impl Ring {
     /// Makes the client's end.
     ///
     /// # Errors
-    /// [`LocalError::UnfitMemory`], or the system's.
+    /// [`LocalError::UnfitMemory`] if the file cannot hold a ring safely, or the error of a system
+    /// call.
     pub fn attach(file: impl AsFd) -> io::Result<Self> {
         let memory = Memory::map(file.as_fd())?;
         Ok(Self::new(memory, Direction::ToClient, Direction::ToBroker))

@@ -32,7 +32,7 @@ pub struct Spinner {
 }
 
 impl Spinner {
-    /// To be called between two looks for work. False if the thread should sleep instead.
+    /// Call this between two polls for work. Returns false if the thread should sleep instead.
     #[must_use]
     pub fn pause(&mut self, now: Instant) -> bool {
         match now.checked_duration_since(*self.resumed.get_or_insert(now)) {

@@ -15,11 +15,11 @@ use crate::{LocalError, Ring, greeting::Proof};
 
 const WELCOME_BYTES: usize = size_of::<Proof>() + 1;
 
-/// Answers a [`Hello`](crate::greeting::Hello), with the file of a ring if there is one. A new socket has room for this, and
-/// delivers it in one piece.
+/// Responds to a [`Hello`](crate::greeting::Hello), with the file of a ring if there is one. A new
+/// socket has room for this, and delivers it in one piece.
 ///
 /// # Errors
-/// The socket's.
+/// The socket's error.
 pub fn send_welcome(socket: impl AsFd, proof: &Proof, ring: Option<BorrowedFd<'_>>) -> io::Result<()> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
@@ -34,7 +34,7 @@ pub fn send_welcome(socket: impl AsFd, proof: &Proof, ring: Option<BorrowedFd<'_
     }
 }
 
-/// Takes the answer to a [`Hello`](crate::greeting::Hello), and the ring if one came with it.
+/// Takes the response to a [`Hello`](crate::greeting::Hello), and the ring if one came with it.
 ///
 /// # Errors
 /// [`WouldBlock`](io::ErrorKind::WouldBlock) until it has come;

@@ -26,7 +26,8 @@ const LINGER: Duration = Duration::from_secs(2);
 /// Time between two checks whether it has.
 const LINGER_CHECK: Duration = Duration::from_millis(5);
 
-/// The broker's end of a ring, with the socket that wakes either side and tells of the client's death.
+/// The broker's end of a ring, with the socket that wakes either side and reports the client's
+/// death.
 pub struct SharedRing {
     ring: RefCell<Ring>,
     socket: UnixStream,
@@ -159,7 +160,7 @@ impl RingHalf {
                 Half::Writes => self.shared.ring.borrow().wake_for_room(),
             };
         if !will_be_woken {
-            // Not a loop: the client decides what the next look finds.
+            // Not a loop: the client decides what the next check finds.
             cx.waker().wake_by_ref();
         }
         Poll::Pending

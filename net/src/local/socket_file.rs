@@ -27,10 +27,10 @@ pub enum SocketFileError {
         /// Length of the path.
         bytes: usize,
     },
-    /// Somebody listens there.
+    /// Another process listens on the path.
     #[error("another process listens there, probably a broker with the same node.id")]
     InUse,
-    /// Something else has the name.
+    /// Another kind of file has the name.
     #[error("a file that is not a socket has this name")]
     NotSocket,
     /// The system's error.
@@ -75,7 +75,7 @@ impl SocketFile {
     /// nothing else.
     ///
     /// # Errors
-    /// [`SocketFileError`].
+    /// [`SocketFileError`] if the path is too long or is in use, or a system call fails.
     pub fn bind(path: &Path, mode: u32) -> Result<Self, SocketFileError> {
         let bytes = path.as_os_str().len();
         if bytes > PATH_BYTES_MAX {

@@ -80,7 +80,7 @@ impl Decoder {
     /// twice as much memory beside it. The time is proportional to those bytes and to the value's.
     ///
     /// # Errors
-    /// [`ValueError`]; `out` is then as it was.
+    /// [`ValueError`] if the bytes do not fit the type or exceed a limit. `out` is then unchanged.
     pub fn write_json(
         &self,
         value: &Framed<'_>,

@@ -39,7 +39,7 @@ struct Reference {
 /// successful GET request for a path below the registry's address, such as `/schemas/ids/7`.
 ///
 /// # Errors
-/// [`SchemaError`].
+/// [`SchemaError`] if a request fails, or the schema is invalid or exceeds a limit.
 pub fn load(id: SchemaId, get: impl FnMut(&str) -> Result<Vec<u8>, String>) -> Result<Decoder, SchemaError> {
     let mut loading = Loading {
         get,
@@ -75,7 +75,7 @@ pub fn load(id: SchemaId, get: impl FnMut(&str) -> Result<Vec<u8>, String>) -> R
 
 struct Loading<G> {
     get: G,
-    /// Of all responses so far.
+    /// The bytes of all responses so far.
     bytes: usize,
     /// By name. It is false while the references of that reference are loaded.
     is_loaded: HashMap<String, bool>,

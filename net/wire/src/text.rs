@@ -13,7 +13,7 @@ pub const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Reads a file of settings, certificates or secrets. It may be a pipe.
 ///
 /// # Errors
-/// The system's; [`io::ErrorKind::FileTooLarge`] above [`FILE_BYTES_MAX`].
+/// The error of reading the file; [`io::ErrorKind::FileTooLarge`] above [`FILE_BYTES_MAX`].
 pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;

@@ -24,7 +24,7 @@ use crate::{
     limits::SCHEMA_MEMORY_MAX,
 };
 
-/// The name of the schema's own file. No import can have it, as it is no relative path.
+/// The name of the schema's own file. No import can have it, as it is not a relative path.
 const ROOT: &str = "/schema.proto";
 
 /// The messages of a schema's own file.

@@ -75,7 +75,7 @@ fn well_known(message: &DynamicMessage, json: &mut Json<'_>) -> Option<Result<()
             }
         }
         (name, 1) if name == "Struct" || name.ends_with("Value") => {
-            // An absent message of the wrapper's own type would be unwrapped for ever.
+            // An absent message of the wrapper's own type would be unwrapped forever.
             let field = descriptor.get_field(1)?;
             (!field.supports_presence()).then(|| write_field(message, &field, json))
         }

@@ -219,7 +219,7 @@ pub fn encode_request<Q: Request>(
 /// length. Byte fields of [`PIECE_MIN`] or more become pieces instead of being copied.
 ///
 /// # Errors
-/// [`EncodeError`]; nothing is appended then.
+/// [`EncodeError`] if the request does not fit the protocol. Nothing is appended then.
 pub fn append_request<Q: Request>(
     request: &Q,
     version: i16,
@@ -301,7 +301,7 @@ pub fn decode_response<Q: Request>(frame: &Bytes, version: i16) -> Result<(i32, 
 /// What follows the header in a response's frame, which has no length prefix.
 ///
 /// # Errors
-/// [`DecodeError::Header`].
+/// [`DecodeError::Header`] if the header is malformed.
 pub fn response_body(mut frame: Bytes, api: ApiKey, version: i16) -> Result<Bytes, DecodeError> {
     let has_tags = version >= served(api).flexible_from && has_tags_in_response_header(api);
     let mut header = Reader::new(&frame, 0, has_tags);

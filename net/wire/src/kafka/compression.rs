@@ -1,5 +1,5 @@
-//! Unpacking and packing record batches, bounded. The codecs are libraries; what is ours is the
-//! bound on what comes out, however small what went in. Each codec is a feature of this crate.
+//! Decompresses and compresses record batches. The codecs are libraries; this module bounds the
+//! size of their output, however small the input is. Each codec is a feature of this crate.
 
 // The code that the codecs share is partly unused without some of them.
 #![cfg_attr(

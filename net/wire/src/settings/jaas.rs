@@ -32,7 +32,8 @@ pub struct LoginModule {
 }
 
 impl LoginModule {
-    /// Whether it is one of Kafka's. Any other is Java code that decides who somebody is.
+    /// Whether the module is one of Kafka's. Any other is custom Java code that authenticates
+    /// users.
     pub fn is_of_kafka(&self) -> bool {
         let name = self.class.rsplit('.').next().unwrap_or_default();
         // Libraries that shade Kafka's client put a prefix before its packages.
@@ -57,7 +58,7 @@ impl LoginModule {
 /// missing after a quote or after an entry without options.
 ///
 /// # Errors
-/// [`JaasError`].
+/// [`JaasError`] if an entry is malformed.
 pub fn read(text: &str) -> Result<Vec<LoginModule>, JaasError> {
     let mut tokens = Tokens(text.chars().peekable());
     let mut modules = Vec::new();

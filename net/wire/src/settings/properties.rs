@@ -36,7 +36,7 @@ pub struct BadEscape {
 /// Reads them in order, as `java.util.Properties` does, from decoded text whose lines end with `\n`.
 ///
 /// # Errors
-/// [`BadEscape`].
+/// [`BadEscape`] if an escape stands for no character.
 pub fn read(text: &str) -> Result<Vec<Line>, BadEscape> {
     let mut found = Vec::new();
     let mut lines = text.lines().map(|line| line.trim_start_matches(BLANKS)).zip(1..);

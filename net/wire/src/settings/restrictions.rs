@@ -1,10 +1,10 @@
-//! Settings of Kafka that have no effect here, though some of their values would restrict or
-//! identify somebody. Those values are refused. The settings of brokers alone are not listed here.
+//! Kafka settings that have no effect here. Values that would restrict or identify clients are
+//! refused. Settings that only brokers have are not listed here.
 
 /// A setting, the values that can be ignored besides the empty one, and why others cannot.
 pub type Restriction = (&'static str, &'static [&'static str], &'static str);
 
-/// Why a class that takes part in log-ins is refused.
+/// Why a class that takes part in logins is refused.
 pub const NO_LOGIN: &str = "Java classes cannot be loaded, so log-ins would not work as this class has them: remove the \
                         setting to use Kafka's own mechanisms";
 const NO_TLS: &str = "Java classes and providers cannot be loaded, so their rules for TLS would not be enforced: \
@@ -49,7 +49,7 @@ const OF_CLIENTS: &[Restriction] = &[
 /// Fails with the reason if a client must not ignore this value.
 ///
 /// # Errors
-/// The reason.
+/// The reason why the value must not be ignored.
 pub fn check_client(name: &str, value: &str) -> Result<(), String> {
     check(OF_CLIENTS, name, value)
 }
