@@ -41,7 +41,7 @@ pub struct Stats {
     pub fetches: u64,
     /// The responses that brokers pushed.
     pub pushes: u64,
-    /// Bytes of the batches in them.
+    /// Bytes of the batches in all responses.
     pub fetched_bytes: u64,
     /// Typed values that were copied because their address did not fit their alignment.
     pub copied_values: u64,
