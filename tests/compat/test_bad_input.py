@@ -196,6 +196,8 @@ def test_sequences_of_idempotent_producers(broker):
 
 
 def test_acks_0_with_an_error_closes_the_connection(broker):
+    # This creates the topic.
+    assert_serving(broker)
     with connect(broker) as connection:
         produce(connection, b"others", (0, plain_batch(crc=0)), acks=0)
         assert is_closed(connection)

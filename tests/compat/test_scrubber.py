@@ -1,5 +1,5 @@
 """The scrubber: bits are flipped in the segment files of stopped nodes, and the running ones find and
-repair that. The tests of the cluster share it, and build on each other."""
+repair that."""
 
 import contextlib
 import json
@@ -9,7 +9,7 @@ import signal
 import time
 
 import pytest
-from cluster import Cluster, free_ports
+from cluster import free_ports
 from confluent_kafka import Consumer, ElectionType, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from frozen_folders import ONE_NODE_AT_LEVEL_2, OPEN_TO_ALL, PREVIOUS, needs_previous, open_broker
@@ -160,56 +160,45 @@ def stop(cluster):
     assert [node.process.wait(60) for node in cluster.nodes] == [0, 0, 0]
 
 
-@pytest.fixture(scope="module")
-def cluster():
-    """Three damaged nodes whose scrubbers are off."""
+def damaged_cluster(make_cluster, topics, also=lambda cluster: None):
+    """Three nodes with these damaged topics, whose scrubbers are off. `also` gets them while they are stopped."""
     settings = {RATE: 0, "log.scrubber.interval.ms": 500, "log.cleaner.backoff.ms": 100}
-    cluster = Cluster(settings=settings, cores=2, start=False)
-    try:
-        for node, port in zip(cluster.nodes, free_ports(3), strict=True):
-            node.admin_port, node.settings = port, {**node.settings, "admin.listen": f"127.0.0.1:{port}"}
-        cluster.start_all()
-        config = {"segment.bytes": 16_384, "max.message.bytes": 3_000_000}
-        compact = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0, "max.compaction.lag.ms": 200}
-        admin = cluster.admin()
-        topics = [NewTopic(topic, 1, replica_assignment=[replicas], config=config | (compact if topic == "compacted" else {}))
-                  for topic, (replicas, _) in TOPICS.items()]
-        for created in admin.create_topics(topics).values():
-            created.result(30)
-        produce(cluster.bootstrap, TOPICS)
-
-        def is_cleaned(node):
-            return segments_with(node.folder, "compacted", 59) and not any(
-                segments_with(node.folder, "compacted", n) for n in (0, 10, 19))
-
-        cluster.wait("all have compacted", lambda: all(map(is_cleaned, cluster.nodes)), 60)
-        for topic, (replicas, _) in TOPICS.items():
-            cluster.wait_in_sync(topic, len(replicas))
-        stop(cluster)
-        damaged = {damage(cluster.node(node).folder, topic, n, part): topic
-                   for topic, (_, flips) in TOPICS.items() for node, n, part in flips}
-        cluster.repairable = sum(topic not in UNREPAIRED for topic in damaged.values())
-        (segment,) = segments_with(cluster.node(2).folder, "follower", 20)
-        flip(segment.with_suffix(".index"), 4096 + 20)
-        # A folder has the name that the repair needs for its file.
-        (segment,) = segments_with(cluster.node(1).folder, "unwritable", 5)
-        segment.with_name(f"{segment.stem}-1.cleaning").mkdir()
-        # The cleaner would find damage, too.
-        for node in cluster.nodes:
-            node.settings["log.cleaner.enable"] = "false"
-        cluster.start_all()
-        yield cluster
-    finally:
-        cluster.cleanup()
-
-
-@pytest.fixture(scope="module")
-def scrubbed(cluster):
-    """The same after the scrubbers were turned on, and have repaired what they can."""
-    assert total(cluster, "millrace_log_scrubber_verified_bytes_total") == 0
+    cluster = make_cluster(settings=settings, cores=2, start=False)
+    for node, port in zip(cluster.nodes, free_ports(3), strict=True):
+        node.admin_port, node.settings = port, {**node.settings, "admin.listen": f"127.0.0.1:{port}"}
+    cluster.start_all()
+    config = {"segment.bytes": 16_384, "max.message.bytes": 3_000_000}
+    compact = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0, "max.compaction.lag.ms": 200}
     admin = cluster.admin()
-    for deleted in admin.delete_topics(["unwritable", "failing"]).values():
-        deleted.result(30)
+    new = [NewTopic(topic, 1, replica_assignment=[TOPICS[topic][0]], config=config | (compact if topic == "compacted" else {}))
+           for topic in topics]
+    for created in admin.create_topics(new).values():
+        created.result(30)
+    produce(cluster.bootstrap, topics)
+
+    def is_cleaned(node):
+        return segments_with(node.folder, "compacted", 59) and not any(
+            segments_with(node.folder, "compacted", n) for n in (0, 10, 19))
+
+    if "compacted" in topics:
+        cluster.wait("all have compacted", lambda: all(map(is_cleaned, cluster.nodes)), 60)
+    for topic in topics:
+        cluster.wait_in_sync(topic, len(TOPICS[topic][0]))
+    stop(cluster)
+    damaged = {damage(cluster.node(node).folder, topic, n, part): topic
+               for topic in topics for node, n, part in TOPICS[topic][1]}
+    cluster.repairable = sum(topic not in UNREPAIRED for topic in damaged.values())
+    also(cluster)
+    # The cleaner would find damage, too.
+    for node in cluster.nodes:
+        node.settings["log.cleaner.enable"] = "false"
+    cluster.start_all()
+    return cluster
+
+
+def scrub(cluster):
+    """Turns the scrubbers on, and waits until they have repaired all but the topic `everywhere`."""
+    assert total(cluster, "millrace_log_scrubber_verified_bytes_total") == 0
     for node in cluster.nodes:
         done = millrace("config", "set", "broker", node.number, f"{RATE}=100000000", "--bootstrap", cluster.bootstrap)
         assert done.returncode == 0, done
@@ -220,7 +209,8 @@ def scrubbed(cluster):
     return cluster
 
 
-def test_damage_that_a_consumer_finds_is_repaired_from_a_replica_that_is_damaged_elsewhere(cluster):
+def test_damage_that_a_consumer_finds_is_repaired_from_a_replica_that_is_damaged_elsewhere(make_cluster):
+    cluster = damaged_cluster(make_cluster, ["read"])
     lead(cluster, {"read": 1})
     assert consume(cluster.bootstrap, ["read"]) == {"read": records("read")}, cluster.logs()
     assert cluster.partitions("read")[0].leader == 1
@@ -228,7 +218,12 @@ def test_damage_that_a_consumer_finds_is_repaired_from_a_replica_that_is_damaged
     assert not any("it is emptied" in node.log_text() for node in cluster.nodes)
 
 
-def test_a_leader_that_cannot_write_its_repair_lets_another_lead_and_keeps_its_log(cluster):
+def test_a_leader_that_cannot_write_its_repair_lets_another_lead_and_keeps_its_log(make_cluster):
+    def take_the_name_of_the_repairs_file(cluster):
+        (segment,) = segments_with(cluster.node(1).folder, "unwritable", 5)
+        segment.with_name(f"{segment.stem}-1.cleaning").mkdir()
+
+    cluster = damaged_cluster(make_cluster, ["unwritable"], take_the_name_of_the_repairs_file)
     lead(cluster, {"unwritable": 1})
     assert consume(cluster.bootstrap, ["unwritable"]) == {"unwritable": records("unwritable")}, cluster.logs()
     assert cluster.partitions("unwritable")[0].leader != 1
@@ -236,7 +231,8 @@ def test_a_leader_that_cannot_write_its_repair_lets_another_lead_and_keeps_its_l
     assert segments_with(cluster.node(1).folder, "unwritable", 5) and "it is emptied" not in cluster.node(1).log_text()
 
 
-def test_a_failed_follower_is_not_emptied_while_its_leader_is_damaged(cluster):
+def test_a_failed_follower_is_not_emptied_while_its_leader_is_damaged(make_cluster):
+    cluster = damaged_cluster(make_cluster, ["failing"])
     lead(cluster, {"failing": 1})
     leader, follower = cluster.node(1), cluster.node(2)
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "g"})
@@ -260,16 +256,23 @@ def test_a_failed_follower_is_not_emptied_while_its_leader_is_damaged(cluster):
     assert follower.log_text().count("is kept until") == 1
     # The leader and the third node have both read the damage, and rewrite their segments.
     wait("two repairs", lambda: all(d["topic"] != "failing" for d in status(cluster.bootstrap)[1]["damaged"]))
-    cluster.repairable += 2
+    cluster.wait("both are counted", lambda: total(cluster, REPAIRED) == 2)
 
 
-def test_each_replica_has_every_record_after_the_scrubber_has_repaired_it(scrubbed):
+def test_each_replica_has_every_record_after_the_scrubber_has_repaired_it(make_cluster):
+    def damage_an_index(cluster):
+        (segment,) = segments_with(cluster.node(2).folder, "follower", 20)
+        flip(segment.with_suffix(".index"), 4096 + 20)
+
+    repairable = [topic for topic in TOPICS if topic not in UNREPAIRED]
+    scrubbed = scrub(damaged_cluster(make_cluster, [*repairable, "everywhere"], damage_an_index))
     assert total(scrubbed, "millrace_log_scrubber_rebuilt_indexes_total") == 1
     assert total(scrubbed, "millrace_log_scrubber_verified_bytes_total") > 3 * 2_200_000
-    assert_each_replica_has_all(scrubbed, [topic for topic in TOPICS if topic not in UNREPAIRED])
+    assert_each_replica_has_all(scrubbed, repairable)
 
 
-def test_without_a_sound_copy_nothing_is_deleted_and_the_damage_is_reported(scrubbed):
+def test_without_a_sound_copy_nothing_is_deleted_and_the_damage_is_reported(make_cluster):
+    scrubbed = scrub(damaged_cluster(make_cluster, ["everywhere"]))
     code, told = status(scrubbed.bootstrap)
     replicas = [{"topic": "everywhere", "partition": 0, "node": node} for node in (1, 2, 3)]
     assert code == 3 and sorted(told["damaged"], key=str) == replicas

@@ -25,7 +25,9 @@ def test_the_name_of_the_metadata_log_is_reserved(broker):
     assert refused.value.args[0].name() == "TOPIC_EXCEPTION"
 
 
-def test_connections_that_speak_no_kafka_do_not_fill_the_log(broker):
+def test_connections_that_speak_no_kafka_do_not_fill_the_log(make_broker):
+    # On a shared broker, another test's connections may have used up the lines that the log allows.
+    broker = make_broker()
     before = len(broker.log_text().splitlines())
     for _ in range(300):
         with socket.create_connection(("127.0.0.1", broker.port)) as connection:
