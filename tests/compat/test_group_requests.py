@@ -5,6 +5,7 @@ With `--apache-kafka` the tests that take `client` run against Apache Kafka, whi
 their errors.
 """
 
+import pathlib
 import time
 
 import pytest
@@ -114,10 +115,30 @@ def test_unknown_assignors_and_invalid_patterns_are_refused(client, group, topic
     settle([member], [4])
 
 
-def test_a_large_assignment_is_computed_off_the_shard(client, group, topic):
-    # Subscribed names count towards its size as partitions do.
-    names = [topic, *(f"absent-{number}" for number in range(6_000))]
-    settle([Member(client, group, SubscribedTopicNames=names) for _ in range(2)], [2, 2])
+def helper_seconds(broker):
+    """The CPU time of the shards' helper threads."""
+    threads = [path for path in pathlib.Path(f"/proc/{broker.pid}/task").iterdir() if "-helper" in (path / "comm").read_text()]
+    assert threads
+    return sum(int((path / "schedstat").read_text().split()[0]) for path in threads) / 1e9
+
+
+def test_a_large_assignment_is_computed_off_the_shard(make_broker):
+    broker = make_broker(settings={**SETTINGS, "cores": 1})
+    client = GroupClient(broker.bootstrap)
+    topic = client.create(4)
+
+    def helper_seconds_for(count):
+        # Subscribed names count towards its size as partitions do.
+        group, names = unique("group"), [topic, *(f"absent-{number}" for number in range(count))]
+        members = [Member(client, group, SubscribedTopicNames=names) for _ in range(2)]
+        before = helper_seconds(broker)
+        settle(members, [2, 2])
+        return helper_seconds(broker) - before
+
+    # Checkpoints use the helper threads now and then, so the least of several rounds counts.
+    small, large = (min(helper_seconds_for(count) for _ in range(4)) for count in (2_000, 6_000))
+    assert small == 0 < large
+    client.close()
 
 
 def test_version_0_gets_its_member_id_from_the_broker(client, group, topic):
