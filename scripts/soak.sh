@@ -6,13 +6,17 @@ usage() {
 usage: scripts/soak.sh [MINUTES]
        scripts/soak.sh programs [ROUNDS [PYTEST ARGUMENTS…]]
 
-The first form runs scripts/check-api.sh, builds the client's packages and tests its POSIX backend.
-Then it looks for seeds that fail in the engine's crash tests and in the simulations, for 60 minutes
-unless stated. A failure names its seed.
+The first form runs scripts/check-api.sh, builds the client's packages, tests its POSIX backend and
+runs one round of the second form. Then it looks for seeds that fail in the engine's crash tests and
+in the simulations, for 60 minutes unless stated. A failure names its seed.
 
-The second runs real programs that need transactions and compaction against one node and three,
-while brokers and programs are killed and partitions move. ROUNDS, 5 unless stated, is the number of
-times each fault comes, and scales the input. It also runs a schema registry, Apicurio, on a broker.
+The second runs the client tests that have the marker `soak`:
+  - Streams, Connect, Flink and other programs on one node and three, while brokers and programs are
+    killed and partitions move
+  - the test suites of Kafka, franz-go and kafka-python, and a schema registry, Apicurio
+  - the tests of the benchmark harness
+  - very large requests, random requests and long waits
+ROUNDS, 5 unless stated, is the number of times each fault comes, and scales the input.
 HELP
 }
 cd "$(dirname "$0")/.."
@@ -31,6 +35,7 @@ fi
 scripts/check-api.sh
 scripts/check-client.sh package
 scripts/check-client.sh portable
+scripts/soak.sh programs 1
 until=$((SECONDS + ${1:-60} * 60))
 # More of the first seeds than CI runs.
 MILLRACE_SEEDS=60 cargo test --quiet -p millrace --test simulation

@@ -96,8 +96,8 @@ apicurio() {
 
 java_clients() {
   java_programs java tests/compat/java/{Tools,Zombie}.java
-  java_programs java/streams tests/compat/java/streams/SmokeDriver.java
   if [ -n "${MILLRACE_TEST_SOAK:-}" ]; then
+    java_programs java/streams tests/compat/java/streams/SmokeDriver.java
     java_programs java/flink tests/compat/java/flink/FlinkCopy.java
     apicurio
   fi
@@ -106,8 +106,10 @@ java_clients() {
 go_clients() {
   mkdir -p "$WORK/go"
   go build -C tests/compat/go -o "$WORK/go/" ./franz ./sarama ./franz-transactions ./sarama-transactions
-  go test -C tests/compat/go -c -vet=off -o "$WORK/go/franz-tests" github.com/twmb/franz-go/pkg/kgo
   go build -C tests/compat/go-old-sarama -o "$WORK/go/old-sarama" .
+  if [ -n "${MILLRACE_TEST_SOAK:-}" ]; then
+    go test -C tests/compat/go -c -vet=off -o "$WORK/go/franz-tests" github.com/twmb/franz-go/pkg/kgo
+  fi
 }
 
 # Builds the release from which the tests of upgrades start, if the history has it.

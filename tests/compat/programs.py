@@ -3,6 +3,7 @@
 import os
 import pathlib
 
+import pytest
 from conftest import BINARY
 
 HERE = pathlib.Path(__file__).parent
@@ -11,3 +12,8 @@ JS = os.environ.get("MILLRACE_TEST_JS", "")
 MODULES = str(pathlib.Path(JS) / "node_modules")
 RUST = os.environ.get("MILLRACE_TEST_RUST", "")
 BENCH = BINARY.with_name("millrace-bench")
+# The marks of tests of the benchmark harness. Its smoke test, test_benchmark.py, runs in CI.
+BENCH_MARKS = [
+    pytest.mark.soak(only=True),
+    pytest.mark.skipif(not BENCH.exists(), reason="the workspace's binaries are not built"),
+]

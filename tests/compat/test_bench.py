@@ -5,9 +5,10 @@ import json
 import os
 import subprocess
 
-import pytest
 from conftest import BINARY, ROOT
-from programs import BENCH
+from programs import BENCH, BENCH_MARKS
+
+pytestmark = BENCH_MARKS
 
 
 def short_workloads(folder, warm_up):
@@ -18,7 +19,6 @@ def short_workloads(folder, warm_up):
     return path
 
 
-@pytest.mark.skipif(not BENCH.exists(), reason="the workspace's binaries are not built")
 def test_compare_writes_results_and_a_report(disk_path):
     done = subprocess.run(
         [BENCH, "compare", "--no-kafka", "--millrace", BINARY, "--dir", disk_path, "--rounds", "1", "--seconds", "1",
@@ -49,7 +49,6 @@ def test_compare_writes_results_and_a_report(disk_path):
     assert not (disk_path / "broker").exists(), "the brokers' folders stay behind"
 
 
-@pytest.mark.skipif(not BENCH.exists(), reason="the workspace's binaries are not built")
 def test_compare_with_three_nodes_counts_all_of_them(disk_path):
     done = subprocess.run(
         [BENCH, "compare", "--nodes", "3", "--no-kafka", "--millrace", BINARY, "--dir", disk_path, "--rounds", "1",

@@ -5,10 +5,11 @@ import subprocess
 
 import pytest
 from conftest import BINARY
-from programs import BENCH
+from programs import BENCH, BENCH_MARKS
+
+pytestmark = BENCH_MARKS
 
 
-@pytest.mark.skipif(not BENCH.exists(), reason="the workspace's binaries are not built")
 def test_pages_search_and_scrubber_give_their_figures(tmp_path):
     small = ["--rounds=1", "--page-rounds=1", "--seconds=1", "--memory=256m",
              "--topics=5", "--stored-mb=10", "--rate=100", "--refresh-ms=60"]

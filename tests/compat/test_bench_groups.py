@@ -4,11 +4,10 @@ deliveries themselves; no time is asserted."""
 import json
 import subprocess
 
-import pytest
 from conftest import BINARY
-from programs import BENCH
+from programs import BENCH, BENCH_MARKS
 
-pytestmark = pytest.mark.skipif(not BENCH.exists(), reason="the workspace's binaries are not built")
+pytestmark = BENCH_MARKS
 
 SMALL = [
     "--rounds=1", "--seconds=1", "--warm-up=0", "--memory=256m", "--members=3", "--partitions=7", "--quiet=0",

@@ -7,9 +7,9 @@ import subprocess
 
 import pytest
 from conftest import BINARY
-from programs import BENCH
+from programs import BENCH, BENCH_MARKS
 
-pytestmark = pytest.mark.skipif(not BENCH.exists(), reason="the workspace's binaries are not built")
+pytestmark = BENCH_MARKS
 
 
 def bench(*args):

@@ -268,13 +268,12 @@ def test_javas_verifiable_consumer(make_cluster, nodes):
 
 
 @pytest.mark.skipif(not GO, reason="scripts/test.sh builds the programs and names their folder")
-@pytest.mark.soak
-@pytest.mark.parametrize("nodes", sizes(in_ci=1))
+@pytest.mark.soak(only=True)
+@pytest.mark.parametrize("nodes", [1, 3])
 def test_franz_gos_own_tests(make_cluster, nodes):
     """In TestGroupETL, chains of groups whose members come and go copy a topic."""
     cluster, _ = started(make_cluster, nodes)
-    size = {"RECORDS": 100_000 * SOAK} if SOAK else {"RECORDS": 15_000, "MAX_TOPIC_PARTS": 4}
-    variables = [f"KGO_TEST_{name}={value}" for name, value in {"RF": nodes, **size}.items()]
+    variables = [f"KGO_TEST_RF={nodes}", f"KGO_TEST_RECORDS={100_000 * ROUNDS}"]
     tests = Program(
         cluster, "franz-go", "env", f"KGO_SEEDS={cluster.bootstrap}", "KGO_LOG_LEVEL=none", *variables,
         pathlib.Path(GO, "franz-tests"), "-test.v", "-test.run", "^Test848|^TestGroupSimple$/848|^TestGroupETL$/^(range|sticky)$/848",

@@ -1,5 +1,5 @@
 """Programs that rely on transactions and compaction, unmodified, each judged by its own verifier
-where it has one. scripts/soak.sh runs them for longer."""
+where it has one. CI runs only the test of Kafka's tools, and scripts/soak.sh the others."""
 
 import functools
 import json
@@ -10,8 +10,8 @@ import urllib.request
 
 import pytest
 from confluent_kafka import Consumer, TopicPartition
-from conftest import SOAK, free_port
-from faults import INTERNAL, ROUNDS, Faults, Program, sizes, start_cluster
+from conftest import free_port
+from faults import INTERNAL, ROUNDS, Faults, Program, start_cluster
 from kafka_tools import JAVA, JAVA_OPTIONS, LIB, TOOLS, needs_java, run
 from programs import GO
 from transaction_requests import ABORT, COMMIT, OK, Client, Writer, batch, wait
@@ -30,13 +30,13 @@ def properties(path, settings):
 
 
 @needs_java
-@pytest.mark.soak
-@pytest.mark.parametrize("nodes", sizes(in_ci=3))
+@pytest.mark.soak(only=True)
+@pytest.mark.parametrize("nodes", [1, 3])
 def test_streams_smoke_test_with_exactly_once(make_cluster, nodes):
     cluster = start_cluster(make_cluster, nodes, EAGER_CLEANER)
     faults = Faults(cluster)
     for topic in STREAMS_TOPICS:
-        faults.client.create(3 if SOAK else 1, name=topic)
+        faults.client.create(3, name=topic)
     settings = properties(cluster.dir / "streams.properties", {
         "bootstrap.servers": cluster.bootstrap,
         "processing.guarantee": "exactly_once_v2",
@@ -48,14 +48,14 @@ def test_streams_smoke_test_with_exactly_once(make_cluster, nodes):
     java = [*JAVA_OPTIONS, f"-Djava.io.tmpdir={cluster.dir}", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
             "-cp", f"{LIB}/streams/*:{LIB}/streams"]
     smoke_test = "org.apache.kafka.streams.tests.StreamsSmokeTest"
-    processors = [Program(cluster, f"streams-{n}", *java, smoke_test, settings, "process") for n in range(2 if SOAK else 1)]
+    processors = [Program(cluster, f"streams-{n}", *java, smoke_test, settings, "process") for n in range(2)]
     for processor in processors:
         processor.wait("its start", lambda processor=processor: "CLIENT-STARTED" in processor.printed())
-    keys, records, seconds = (20, 1_000, 60 * SOAK) if SOAK else (10, 200, 15)
+    keys, records, seconds = 20, 1_000, 60 * ROUNDS
     driver = Program(cluster, "driver", *java, "SmokeDriver", cluster.bootstrap, keys, records, seconds)
 
     def processed():
-        offsets = [faults.client.group_offset("SmokeTest", "data", p, stable=False) for p in range(3 if SOAK else 1)]
+        offsets = [faults.client.group_offset("SmokeTest", "data", p, stable=False) for p in range(3)]
         return sum(max(offset, 0) for offset in offsets)
 
     def goes_on():
@@ -83,8 +83,8 @@ def test_streams_smoke_test_with_exactly_once(make_cluster, nodes):
 
 
 @needs_java
-@pytest.mark.soak
-@pytest.mark.parametrize("nodes", sizes(in_ci=3))
+@pytest.mark.soak(only=True)
+@pytest.mark.parametrize("nodes", [1, 3])
 def test_connect_copies_a_file_exactly_once(make_cluster, nodes):
     cluster = start_cluster(make_cluster, nodes, EAGER_CLEANER)
     faults, port, source = Faults(cluster), free_port(), cluster.dir / "source.txt"
@@ -150,16 +150,16 @@ def test_connect_copies_a_file_exactly_once(make_cluster, nodes):
 
 
 @needs_java
-@pytest.mark.soak
-@pytest.mark.parametrize("nodes", sizes(in_ci=1))
-@pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"] if SOAK else ["lz4"])
+@pytest.mark.soak(only=True)
+@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
 def test_kafkas_log_compaction_tester(make_cluster, nodes, codec):
     cluster = start_cluster(make_cluster, nodes, EAGER_CLEANER)
     client, messages = Client(cluster.bootstrap), 200_000 * ROUNDS
     cluster.clients.append(client)
     tester = Program(
         cluster, "tester", *JAVA, f"-Djava.io.tmpdir={cluster.dir}", TOOLS + "LogCompactionTester", "--bootstrap-server",
-        cluster.bootstrap, "--messages", messages, "--duplicates", 10, "--percent-deletes", 10, "--sleep", 10 + 2 * SOAK,
+        cluster.bootstrap, "--messages", messages, "--duplicates", 10, "--percent-deletes", 10, "--sleep", 10 + 2 * ROUNDS,
         "--compression-type", codec,
     )
     tester.wait("it produces", lambda: "Logging produce requests" in tester.printed())
@@ -176,13 +176,12 @@ def test_kafkas_log_compaction_tester(make_cluster, nodes, codec):
 
 
 @pytest.mark.skipif(not GO, reason="scripts/test.sh builds the programs and names their folder")
-@pytest.mark.soak
-@pytest.mark.parametrize("nodes", sizes(in_ci=3))
+@pytest.mark.soak(only=True)
+@pytest.mark.parametrize("nodes", [1, 3])
 def test_franz_gos_own_transaction_test(make_cluster, nodes):
     """Chains of groups whose members come and go copy a topic in transactions."""
     cluster = start_cluster(make_cluster, nodes)
-    size = {"RECORDS": 100_000 * SOAK} if SOAK else {"RECORDS": 15_000, "MAX_TOPIC_PARTS": 4}
-    variables = [f"KGO_TEST_{name}={value}" for name, value in {"RF": nodes, **size}.items()]
+    variables = [f"KGO_TEST_RF={nodes}", f"KGO_TEST_RECORDS={100_000 * ROUNDS}"]
     tests = Program(
         cluster, "franz-go", "env", f"KGO_SEEDS={cluster.bootstrap}", "KGO_LOG_LEVEL=none", *variables,
         pathlib.Path(GO, "franz-tests"), "-test.v", "-test.run", "^TestTxn",

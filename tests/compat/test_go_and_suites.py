@@ -55,6 +55,7 @@ def test_rdkafka_and_rskafka(make_broker):
     run(RUST, make_broker(settings={"num.partitions": "1"}).bootstrap)
 
 
+@pytest.mark.soak(only=True)
 @pytest.mark.skipif(not SUITE, reason="scripts/test.sh unpacks the suite and names its folder")
 def test_kafka_pythons_own_suite(make_broker):
     # Its tests of ACLs expect an authorizer, and the others that it allows what has no ACL.

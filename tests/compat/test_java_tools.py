@@ -93,6 +93,7 @@ def test_admin_tools(server, broker):
 
 
 # The program has time limits of its own.
+@pytest.mark.soak(only=True)
 @pytest.mark.alone
 def test_kafkas_own_client_compatibility_test(make_broker):
     # The program wants a broker without topics. A record larger than the fetch size is returned

@@ -65,6 +65,7 @@ def test_long_configuration_values_are_refused(broker):
     assert kept() != longest
 
 
+@pytest.mark.soak(only=True)
 @pytest.mark.alone
 def test_many_partitions_at_once_stop_nobody(make_cluster):
     cluster = make_cluster()

@@ -35,7 +35,7 @@ def feed(stdin, lines, killed):
             stdin.write(b"".join(b"%d\t%d:%s\n" % (number % KEYS, number, line) for number, line in chunk))
 
 
-@pytest.mark.parametrize("runtime", ["ring", "glommio"])
+@pytest.mark.parametrize("runtime", ["ring", pytest.param("glommio", marks=pytest.mark.soak(only=True))])
 def test_a_corpus_survives_a_kill_and_is_read_once_in_order_per_key(make_broker, runtime):
     lines = corpus_lines()
     assert len(lines) >= 1_000_000

@@ -13,6 +13,7 @@ from timing import is_within, limit
 UNKNOWN_TOPIC_OR_PARTITION = 3
 
 
+@pytest.mark.soak(only=True)
 @pytest.mark.alone
 def test_many_topics_are_made_and_deleted_while_others_are_served(make_broker):
     broker = make_broker(settings={"memory": "512MiB"})
@@ -40,6 +41,7 @@ def test_many_topics_are_made_and_deleted_while_others_are_served(make_broker):
         assert answer(connection).count(b"\0\0") > 2
 
 
+@pytest.mark.soak(only=True)
 @pytest.mark.alone
 def test_long_requests_of_every_api(make_broker):
     broker = make_broker(settings={"cores": 1})

@@ -6,11 +6,14 @@ import random
 import socket
 import struct
 
+import pytest
 from clients import assert_serving
+from conftest import SOAK
 from frames import answer, connect, receive, request
 from kafka_messages import random_request, served_apis
 
-ROUNDS = 20
+# Requests for each version of each API.
+ROUNDS = 20 * SOAK or 4
 
 
 def served(broker):
@@ -22,6 +25,7 @@ def served(broker):
     return [struct.unpack(">hhh", told[10 + 6 * n : 16 + 6 * n]) for n in range(count)]
 
 
+@pytest.mark.soak
 def test_the_broker_answers_or_closes_and_lives(make_broker):
     seed = int(os.environ.get("MILLRACE_SEED", random.randrange(1 << 32)))
     print(f"MILLRACE_SEED={seed}")

@@ -8,7 +8,6 @@ import re
 import sys
 
 import pytest
-from conftest import SOAK
 from faults import ROUNDS, Faults, Program, sizes, start_cluster
 from kafka_tools import JAVA, TOOLS, needs_java
 from programs import GO
@@ -91,12 +90,12 @@ def test_java_and_librdkafka_share_a_queue_through_kills(make_cluster, nodes):
 
 
 @pytest.mark.skipif(not GO, reason="scripts/test.sh builds the programs and names their folder")
-@pytest.mark.soak
-@pytest.mark.parametrize("nodes", sizes(in_ci=1))
+@pytest.mark.soak(only=True)
+@pytest.mark.parametrize("nodes", [1, 3])
 def test_franz_gos_own_share_tests(make_cluster, nodes):
     """Chains of groups whose workers accept, release, reject and leave copy topics."""
     cluster = start_cluster(make_cluster, nodes, SETTINGS)
-    variables = [f"KGO_TEST_RF={nodes}", f"KGO_TEST_RECORDS={100_000 * SOAK or 10_000}"]
+    variables = [f"KGO_TEST_RF={nodes}", f"KGO_TEST_RECORDS={100_000 * ROUNDS}"]
     tests = Program(
         cluster, "franz-go", "env", f"KGO_SEEDS={cluster.bootstrap}", "KGO_LOG_LEVEL=none", *variables,
         pathlib.Path(GO, "franz-tests"), "-test.v", "-test.run", "^TestShareGroup",

@@ -9,7 +9,7 @@ from copy import copy
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from faults import INTERNAL, INTERNAL_PARTITIONS, ROUNDS, Faults, Program, start_cluster
+from faults import INTERNAL, INTERNAL_PARTITIONS, ROUNDS, Faults, Program, sizes, start_cluster
 from kafka_tools import JAVA, TOOLS, needs_java
 from transaction_requests import ABORT, COMMIT, OK, Writer, unique
 
@@ -206,7 +206,7 @@ class Transactions:
 
 @needs_java
 @pytest.mark.soak
-@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("nodes", sizes(in_ci=1))
 def test_kafkas_copier_and_librdkafka_are_exact_under_faults(make_cluster, nodes):
     """TransactionalMessageCopier speaks version 2 of the protocol, and librdkafka version 1."""
     cluster = start_cluster(make_cluster, nodes)
