@@ -12,8 +12,9 @@ usage: scripts/test.sh [all | lint | rust | clients [PYTEST ARGUMENTS…]]
   clients   real clients and tools against brokers of this checkout
 
 The packages that the tests need are installed into target/test-tools, or by apt-get. The last
-lines say what failed, and which tests were skipped and why. A check or a build that fails counts
-as a failed test. With CI=true a skipped test is a failure, too.
+lines list the slowest client tests and Rust test programs, what failed, and which tests were
+skipped and why. A check or a build that fails counts as a failed test. With CI=true a skipped test
+is a failure, too. Tests that only scripts/soak.sh runs are not selected, and not counted.
 HELP
 }
 what=${1:-all}
@@ -37,8 +38,10 @@ RUST_ALONE=(
 # Client tests that run side by side. One runs up to three brokers and a JVM but waits most of the
 # time, so two cores bear four.
 WORKERS=4
+# Lines in the list of the slowest tests.
+SLOWEST=25
 
-passed=0 failed=0 skipped=0 remarks=() in_memory='' spare_what='' spare_pid=''
+passed=0 failed=0 skipped=0 remarks=() durations=() in_memory='' spare_what='' spare_pid=''
 
 step() { # WHAT BEGINS
   printf 'test.sh: %d:%02d %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$1" >&2
@@ -70,6 +73,17 @@ finish_spare() {
   cat "$WORK/spare.log" >&2
 }
 
+# Prints "SECONDS NAME" for each client test and each Rust test program in a log. Stable Rust does
+# not time single tests.
+durations_in() { # LOG
+  awk '
+    /^ +Running unittests / { crate = $NF; sub(/.*\//, "", crate); sub(/-[0-9a-f]+\)$/, "", crate) }
+    /^ +Running / { program = crate " " $(NF - 1) }
+    /^test result: / && program { printf "%.1f %s (%d tests)\n", $NF, program, $4 + $6; program = "" }
+    /^[0-9.]+s (setup|call|teardown) +[^ ]+::/ { seconds[substr($0, index($0, $3))] += $1 }
+    END { for (test in seconds) printf "%.1f %s\n", seconds[test], test }' "$1"
+}
+
 # Runs cargo test or pytest, and adds its tests to the counts.
 count() { # WHAT, COMMAND…
   step "$1"
@@ -88,6 +102,7 @@ count() { # WHAT, COMMAND…
     END { print passed + 0, failed + 0, skipped + 0 }' "$log")
   passed=$((passed + new_passed)) failed=$((failed + new_failed)) skipped=$((skipped + new_skipped))
   mapfile -t -O "${#remarks[@]}" remarks < <(grep -aE '^(FAILED|ERROR|SKIPPED) |^test .* \.\.\. (FAILED|ignored)' "$log")
+  mapfile -t -O "${#durations[@]}" durations < <(durations_in "$log")
   if [ "$status" != 0 ] && [ "$new_failed" = 0 ]; then
     fail "$1: exit code $status"
   fi
@@ -101,6 +116,10 @@ report() {
   [ -z "$spare_pid" ] || { pkill -P "$spare_pid"; kill "$spare_pid"; } 2>/dev/null || true
   [ -z "$in_memory" ] || rm -rf "$in_memory" || true
   step "done"
+  if [ ${#durations[@]} != 0 ]; then
+    echo "slowest, in seconds:"
+    printf '%s\n' "${durations[@]}" | LC_ALL=C sort -rn | sed -n "1,${SLOWEST}s/^/  /p"
+  fi
   [ ${#remarks[@]} = 0 ] || printf '%s\n' "${remarks[@]}"
   echo "$passed passed, $failed failed, $skipped skipped"
   if [ "$failed" != 0 ] || { [ "$skipped" != 0 ] && [ "${CI:-}" = true ]; }; then
@@ -164,8 +183,8 @@ run_pytest() { # ARGUMENTS…
   # The timeout's signal cannot interrupt a client library's native code, so faulthandler ends the
   # process a little later. Exit code 5: the arguments select no test of this part.
   "$WORK/venv/bin/python" -m pytest -q -W ignore -rfEs --color=no --strict-markers --timeout "$timeout" \
-    -o "faulthandler_timeout=$((timeout + 30))" -o faulthandler_exit_on_timeout=true \
-    -o "cache_dir=$WORK/pytest" tests/compat "$@" || [ $? = 5 ]
+    --durations=0 --durations-min=5 -o "faulthandler_timeout=$((timeout + 30))" \
+    -o faulthandler_exit_on_timeout=true -o "cache_dir=$WORK/pytest" tests/compat "$@" || [ $? = 5 ]
 }
 
 clients() { # PYTEST ARGUMENTS…
