@@ -172,10 +172,11 @@ rust() {
 }
 
 # It holds cargo's lock, so no build may follow.
+# shellcheck disable=SC2016
 documentation() {
-  in_spare_time "documentation, and the cores without I/O" env RUSTDOCFLAGS="-D warnings" sh -ec '
-    cargo doc --workspace --lib --no-deps --quiet
-    cargo check --quiet -p millrace-engine -p millrace-net -p millrace-client --no-default-features'
+  in_spare_time "documentation, and the cores without I/O" env MILLRACE_TEST_DOC_DIR="$WORK/doc" sh -ec '
+    RUSTC_WORKSPACE_WRAPPER=clippy-driver RUSTDOC=$(realpath scripts/rustdoc-pages.sh) cargo test --doc --quiet "$@"
+    cargo check --quiet -p millrace-engine -p millrace-net -p millrace-client --no-default-features' sh "${PACKAGES[@]}"
 }
 
 run_pytest() { # ARGUMENTS…
