@@ -91,6 +91,11 @@ impl Comparison {
         self.phase != Phase::Unconfirmed
     }
 
+    /// Whether the leader has yet to get its first verdict that leads.
+    pub(super) fn is_first(&self) -> bool {
+        self.phase == Phase::Comparing
+    }
+
     /// Whether a follower has stated its tip, and is sent nothing until the verdict.
     pub(super) fn holds_back(&self, node: NodeId) -> bool {
         self.is_open() && matches!(self.responses.get(&node), Some(Some(_)))

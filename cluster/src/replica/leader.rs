@@ -369,12 +369,37 @@ impl Leader {
     }
 
     fn update(&mut self) {
+        let (high_before, low_before) = (self.high_watermark, self.low_watermark);
         if let Some(durable_end) = self.min_of_isr(self.durable_end, |f| f.durable_end) {
             self.high_watermark = self.high_watermark.max(durable_end.min(self.durable_end));
         }
         if let Some(log_start) = self.min_of_isr(self.log_start, |f| f.log_start) {
             self.low_watermark = self.low_watermark.max(log_start);
         }
+        self.assert_watermark(high_before..self.high_watermark, self.durable_end, |f| f.durable_end);
+        self.assert_watermark(low_before..self.low_watermark, self.log_start, |f| f.log_start);
+    }
+
+    /// Checks a move of a watermark. `own` is the leader's offset that bounds it, and `of` gives a
+    /// follower's.
+    fn assert_watermark(&self, moved: Range<Offset>, own: Offset, of: impl Fn(&Follower) -> Offset) {
+        if moved.start == moved.end {
+            return;
+        }
+        assert!(
+            moved.start < moved.end && moved.end <= own && self.isr.len() >= self.min_insync,
+            "a watermark must not move {moved:?} in {self:?}"
+        );
+        let has_reached = |node: &NodeId| self.followers.get(node).map_or(Offset(-1), &of) >= moved.end;
+        let proposed = || self.proposed.iter().flat_map(|proposed| proposed.proposal.nodes());
+        debug_assert!(
+            self.isr
+                .iter()
+                .copied()
+                .chain(proposed())
+                .all(|node| node == self.me || has_reached(&node)),
+            "a watermark moves {moved:?}, past a replica of the maximal ISR in {self:?}"
+        );
     }
 
     /// The least offset among the members of the maximal ISR, the leader's being `own`; `None`
@@ -399,6 +424,11 @@ impl Leader {
         match &follower.progress {
             Progress::Due(order) => {
                 let order = *order;
+                assert!(
+                    order == Order::Probe || !self.comparison.as_ref().is_some_and(Comparison::is_first),
+                    "node {node:?} is sent {order:?} during {:?}",
+                    self.comparison
+                );
                 follower.round += 1;
                 follower.progress = Progress::Ordered;
                 Some(Next::Order {
@@ -655,6 +685,12 @@ impl Leader {
             .collect();
         for node in joining {
             if let Some(follower) = self.followers.get_mut(&node) {
+                assert!(
+                    follower.durable_end >= self.high_watermark.max(self.epoch_start),
+                    "{follower:?} joins the ISR below the high watermark {} or the epoch's start {}",
+                    self.high_watermark,
+                    self.epoch_start
+                );
                 // From now on it has the whole lag time to reach the log end.
                 follower.caught_up_ms = now_ms;
             }
@@ -663,6 +699,7 @@ impl Leader {
         if isr == self.isr && !(self.owes_confirmation && may_remove) {
             return None;
         }
+        debug_assert!(isr.contains(&self.me), "the ISR {isr:?} lacks the leader {self:?}");
         let proposal = IsrProposal {
             partition_epoch: self.partition_epoch,
             // Of those that stay the controller does not ask for it.

@@ -194,6 +194,11 @@ impl Replica {
             return Assignment::Follows;
         }
         if let (Role::Leads(leader), true) = (&mut self.role, same_epoch) {
+            assert_eq!(
+                leader.epoch(),
+                self.epoch,
+                "a leadership outlasts its epoch: {leader:?}"
+            );
             leader.committed(image, min_insync, now_ms);
             return Assignment::Leads;
         }
@@ -219,6 +224,10 @@ impl Replica {
         let Role::Elected(image, min_insync) = std::mem::take(&mut self.role) else {
             return false;
         };
+        assert!(
+            image.leader == Some(self.node) && image.leader_epoch == epoch,
+            "{self:?} begins to lead under {image:?}"
+        );
         self.role = if image.replicas.len() == 1 {
             Role::Sole
         } else {
@@ -229,6 +238,10 @@ impl Replica {
                 (!self.is_log_trusted()).then(|| Comparison::new((log.ends().last_epoch, log.log_end), now_ms));
             Role::Leads(Box::new(leader))
         };
+        assert!(
+            self.is_sole() || self.is_log_trusted() || self.is_comparing(),
+            "{self:?} leads with a log that was not compared"
+        );
         self.expect_gaps_of_predecessor(&image, now_ms);
         true
     }
@@ -443,6 +456,10 @@ impl Replica {
     ) -> Decision {
         let follows = (self.following(), self.epoch);
         let decision = follower::decide(request, from, first, follows, self.last_status, log);
+        assert!(
+            matches!(decision, Decision::Answer(_)) || follows == (Some(from), request.epoch),
+            "{decision:?} for {request:?} of node {from:?}, which does not lead {self:?}"
+        );
         let is_prefix = matches!(
             decision,
             Decision::Note | Decision::Append | Decision::RestartAndAppend { .. }
