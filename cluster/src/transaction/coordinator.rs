@@ -287,7 +287,9 @@ impl Coordinator {
             if let Some(current) = &mut entry.current
                 && let Prepare(outcome) = current.state
             {
-                *current = transitions::completed(current, outcome, now);
+                let completed = transitions::completed(current, outcome, now);
+                transitions::assert_allowed(id, Some(current), Some(&completed));
+                *current = completed;
                 entry.is_ahead = true;
             }
         });
@@ -360,8 +362,22 @@ impl Coordinator {
             next.partitions.extend(&wanted);
         }
         let value = next.as_ref().map(records::value);
-        self.update(id, |entry| entry.writing = Some(next.map(Box::new)));
+        self.set_in_flight(id, next);
         Step::Write { value, then }
+    }
+
+    /// Notes the state in the record that the driver appends next; `None` removes the id.
+    fn set_in_flight(&mut self, id: &str, next: Option<Transaction>) {
+        self.update(id, |entry| {
+            assert!(
+                entry.is_idle(),
+                "{id:?} gets a record while it waits: it is {:?}, with {:?} in flight",
+                entry.current,
+                entry.writing
+            );
+            transitions::assert_allowed(id, entry.current.as_ref(), next.as_ref());
+            entry.writing = Some(next.map(Box::new));
+        });
     }
 
     /// Changes an entry, and keeps its deadline and charge in step. One without a state is removed.
@@ -374,7 +390,8 @@ impl Coordinator {
             None => (id.into(), Entry::default(), Charge::default()),
         };
         if let Some(deadline) = entry.deadline(&self.config) {
-            self.deadlines.remove(&(deadline, Rc::clone(&id)));
+            let was_listed = self.deadlines.remove(&(deadline, Rc::clone(&id)));
+            assert!(was_listed, "the deadline {deadline} of {id:?} is not listed");
         }
         let state = |entry: &Entry| entry.current.as_ref().map(|t| t.state);
         let had_ended = matches!(state(&entry), Some(Prepare(_) | Complete(_)));

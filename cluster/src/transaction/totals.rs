@@ -107,6 +107,8 @@ impl Accounts {
                 account.spare_bytes -= if rank.0 <= account.counted_ms { before.bytes } else { 0 };
             }
             if account.bytes == 0 {
+                let left = (account.partition_bytes, account.spare_bytes, account.finished.len());
+                assert_eq!(left, (0, 0, 0), "the empty account of {:?} has charges", before.user);
                 self.by_user.remove(&before.user);
             }
         }

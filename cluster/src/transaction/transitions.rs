@@ -156,6 +156,47 @@ pub(super) fn completed(current: &Transaction, outcome: Outcome, now: i64) -> Tr
     }
 }
 
+/// Checks a change of an id's state against the diagram above. `None` is an unknown or removed id.
+pub(super) fn assert_allowed(id: &str, before: Option<&Transaction>, after: Option<&Transaction>) {
+    let is_in_diagram = match (before.map(|t| t.state), after.map(|t| t.state)) {
+        (None, Some(Empty))
+        | (Some(Empty | Complete(_)), None | Some(Empty | Ongoing | Prepare(Outcome::Abort)))
+        | (Some(Ongoing), Some(Ongoing | Prepare(_))) => true,
+        (Some(Prepare(decided) | Complete(decided)), Some(Complete(outcome))) => outcome == decided,
+        _ => false,
+    };
+    assert!(is_in_diagram, "{id:?} goes from {before:?} to {after:?}");
+    // A malformed state can only come from the log, and what follows from it is no bug of ours.
+    let Some(after) = after.filter(|_| before.is_none_or(is_well_formed)) else {
+        return;
+    };
+    assert!(
+        is_well_formed(after),
+        "{id:?} goes from {before:?} to the malformed {after:?}"
+    );
+    let Some(before) = before else { return };
+    let (old, new) = (before.producer, after.producer);
+    assert!(
+        old.epoch >= EPOCH_MAX || new.id == old.id && new.epoch >= old.epoch,
+        "{id:?} goes back from {old:?} to {new:?}"
+    );
+    debug_assert!(
+        before.state != Ongoing || after.partitions.contains_all(&before.partitions),
+        "{id:?} loses a partition between {before:?} and {after:?}"
+    );
+}
+
+/// Whether the invariants of [`Transaction`] hold.
+fn is_well_formed(transaction: &Transaction) -> bool {
+    let is_exhausted = transaction.producer.epoch > EPOCH_MAX;
+    transaction.next_producer_id.is_some() == is_exhausted
+        && match transaction.state {
+            Prepare(_) => true,
+            Ongoing => !is_exhausted,
+            Empty | Complete(_) => !is_exhausted && transaction.partitions.topics().len() == 0,
+        }
+}
+
 impl Given {
     fn first_producer(self) -> Option<Producer> {
         self.unused_id.map(|id| Producer { id, epoch: 0 })

@@ -59,7 +59,7 @@ impl Coordinator {
         let is_spare = from_ms.is_some_and(|from_ms| from_ms <= now);
         if is_spare {
             self.evicted_ms = Some(now);
-            self.update(id, |entry| entry.writing = Some(None));
+            self.set_in_flight(id, None);
         }
         is_spare
     }
