@@ -18,3 +18,9 @@ mod record_fields;
 pub mod replica;
 pub mod share;
 pub mod transaction;
+
+/// Whether a collection with this many items is checked as a whole after a change. Debug builds
+/// check small ones only, so that a change to a large one keeps its cost.
+const fn is_fully_checked(item_count: usize) -> bool {
+    cfg!(debug_assertions) && item_count <= 256
+}

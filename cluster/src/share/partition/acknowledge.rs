@@ -164,6 +164,13 @@ impl SharePartition {
             State::Acquired { until_ms, .. } => Some(until_ms),
             _ => None,
         };
+        debug_assert!(
+            self.runs
+                .iter()
+                .filter_map(deadline)
+                .all(|ms| self.next_expiry_ms.is_some_and(|next| next <= ms)),
+            "a lock expires before the timer in {self:?}"
+        );
         let (limits, counts) = (&self.limits, &mut *self.counts.borrow_mut());
         let expire = |run: &mut Run| {
             counts.expired += run.len() as u64;

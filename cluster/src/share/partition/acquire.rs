@@ -102,12 +102,17 @@ impl SharePartition {
     pub fn acquire(&mut self, now_ms: i64, demand: Demand, supply: &Supply) -> Vec<Acquired> {
         let plan = self.plan(demand, supply);
         let until_ms = now_ms + self.limits.lock_ms;
+        let (end_before, deliveries_max) = (self.runs.end(), self.limits.deliveries_max.max(1));
         let mut counts = self.counts.borrow_mut();
         let mut acquired: Vec<Acquired> = Vec::new();
         self.runs.change(&plan.steps, |run, step| {
             if *step == Step::Skip {
                 return run.set(State::Archived);
             }
+            assert!(
+                run.state == State::Available && run.delivery_count < deliveries_max,
+                "{run:?} is acquired, with a limit of {deliveries_max} deliveries"
+            );
             counts.delivered += run.len() as u64;
             counts.redelivered += if run.delivery_count > 0 { run.len() as u64 } else { 0 };
             let holder = demand.holder;
@@ -125,6 +130,10 @@ impl SharePartition {
                 }),
             }
         });
+        assert!(
+            !self.writes.is_stalled() || self.runs.end() == end_before,
+            "offsets from {end_before} on are acquired while writes fail: {acquired:?}"
+        );
         if !acquired.is_empty() {
             self.next_expiry_ms = Some(self.next_expiry_ms.map_or(until_ms, |next| next.min(until_ms)));
         }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use millrace_engine::Offset;
 
 use super::Holder;
-use crate::share::dead_letters::Cause;
+use crate::{is_fully_checked, share::dead_letters::Cause};
 
 /// Runs for which memory is kept while there are few.
 const RUNS_KEPT: usize = 16;
@@ -76,10 +76,26 @@ impl Run {
     fn is_finished(&self) -> bool {
         matches!(self.state, State::Acknowledged | State::Archived)
     }
+
+    /// Whether one change may turn this run into `next`.
+    fn may_become(&self, next: &Self) -> bool {
+        let is_delivery = self.state == State::Available && matches!(next.state, State::Acquired { .. });
+        let is_allowed = match (self.state, next.state) {
+            (State::Acquired { holder, .. }, State::Acquired { holder: next, .. }) => holder == next,
+            (State::Acquired { .. }, _) | (State::Archiving(_), State::Archived) => true,
+            (State::Available, next) => next != State::Acknowledged,
+            (state, next) => state == next,
+        };
+        // Only locks are not stored.
+        let needs_write = next.state != self.state && !matches!(next.state, State::Acquired { .. });
+        is_allowed
+            && next.delivery_count == self.delivery_count + i16::from(is_delivery)
+            && (next.is_unwritten || !needs_write)
+    }
 }
 
 /// Sums over all runs.
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) struct Tally {
     pub(super) available: usize,
     pub(super) locked: usize,
@@ -141,6 +157,7 @@ impl Runs {
             }
         }
         runs.drop_finished();
+        runs.assert_consistent();
         runs
     }
 
@@ -189,6 +206,10 @@ impl Runs {
         let (Some((lowest, _)), Some((highest, _))) = (ranges.first(), ranges.last()) else {
             return;
         };
+        debug_assert!(
+            ranges.is_sorted_by(|(a, _), (b, _)| a.end <= b.start),
+            "the ranges from {lowest:?} to {highest:?} descend or overlap"
+        );
         self.grow(highest.end);
         // With both neighbours, which changed runs may join.
         let from = self.all.partition_point(|run| run.end < lowest.start);
@@ -205,6 +226,7 @@ impl Runs {
                     Some((range, with)) if range.start <= first => {
                         part.end = part.end.min(range.end);
                         change(&mut part, with);
+                        assert!(run.may_become(&part), "{run:?} must not become {part:?}");
                         self.has_unwritten |= part.is_unwritten;
                     }
                     Some((range, _)) => part.end = part.end.min(range.start),
@@ -217,6 +239,25 @@ impl Runs {
         changed.iter().for_each(|run| self.tally.add(run));
         self.all.splice(from..to, changed);
         self.drop_finished();
+        self.assert_consistent();
+    }
+
+    fn assert_consistent(&self) {
+        let (start, first) = (self.start, self.all.first());
+        assert!(
+            first.is_none_or(|run| run.first == start && !run.is_finished()),
+            "the start offset is {start}, but the first run is {first:?}"
+        );
+        if is_fully_checked(self.all.len()) {
+            let mut tally = Tally::default();
+            self.all.iter().for_each(|run| tally.add(run));
+            let is_contiguous = self.all.is_sorted_by(|a, b| a.first < a.end && a.end == b.first);
+            let is_noted = self.has_unwritten || !self.all.iter().any(|run| run.is_unwritten);
+            assert!(
+                tally == self.tally && is_contiguous && is_noted,
+                "inconsistent {self:?}"
+            );
+        }
     }
 
     /// Calls `change` for the runs that `is_meant` selects.

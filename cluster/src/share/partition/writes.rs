@@ -92,6 +92,10 @@ impl SharePartition {
             *has_succeeded = true;
         }
         while let Some(&(oldest, true)) = writes.in_flight.front() {
+            assert!(
+                writes.committed < oldest && oldest <= writes.latest,
+                "{oldest:?} is committed out of order in {writes:?}"
+            );
             writes.in_flight.pop_front();
             writes.committed = oldest;
             writes.is_stalled = false;

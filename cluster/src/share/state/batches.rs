@@ -98,6 +98,19 @@ pub(super) fn merge(mut lists: [&[StateBatch]; 2], start: i64) -> Vec<StateBatch
     }
 }
 
+/// Whether `merged` is at least as far as `list` at both ends of each batch, from `start` on.
+pub(super) fn includes(merged: &[StateBatch], list: &[StateBatch], start: i64) -> bool {
+    let progress_at = |offset: i64| {
+        let batch = merged.get(merged.partition_point(|batch| batch.last_offset < offset));
+        batch
+            .filter(|batch| batch.first_offset <= offset)
+            .map_or(UNTOUCHED, StateBatch::progress)
+    };
+    list.iter()
+        .filter(|batch| batch.last_offset >= start)
+        .all(|batch| progress_at(batch.first_offset.max(start)).min(progress_at(batch.last_offset)) >= batch.progress())
+}
+
 /// Joins the adjacent finished batches of a long list into archived ones. Behind one record that is
 /// not finished, they could otherwise grow without a limit.
 pub(super) fn condense(batches: &mut Vec<StateBatch>) {

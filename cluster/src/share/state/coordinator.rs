@@ -57,7 +57,12 @@ impl State {
     /// The start offset and the batches after an update.
     fn merged(&self, start_offset: Option<i64>, batches: &[StateBatch]) -> (Option<i64>, Vec<StateBatch>) {
         let start_offset = self.start_offset.max(start_offset);
-        let mut merged = batches::merge([&self.batches, batches], start_offset.unwrap_or(0));
+        let (lists, start) = ([&*self.batches, batches], start_offset.unwrap_or(0));
+        let mut merged = batches::merge(lists, start);
+        debug_assert!(
+            batches::are_valid(&merged) && lists.iter().all(|list| batches::includes(&merged, list, start)),
+            "{lists:?} merge into {merged:?} from offset {start}"
+        );
         batches::condense(&mut merged);
         (start_offset, merged)
     }
@@ -285,6 +290,11 @@ impl Coordinator {
                 if let Some(state) = (self.states.get_mut(key)).filter(|state| state.state_epoch == fields.state_epoch)
                 {
                     let (start_offset, batches) = state.merged(fields.start_offset, &fields.batches);
+                    assert!(
+                        start_offset >= state.start_offset,
+                        "the start offset of {key} goes back from {:?} to {start_offset:?}",
+                        state.start_offset
+                    );
                     (state.start_offset, state.batches) = (start_offset, batches.into());
                     state.leader_epoch = state.leader_epoch.max(fields.leader_epoch);
                 }
