@@ -204,9 +204,49 @@ impl Group {
         self.offsets.remove(topic, partition).is_some() || had_pending
     }
 
+    /// Changes the state of a classic group.
     pub(super) fn enter(&mut self, state: GroupState, now: i64) {
+        use GroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
+        let has_leader = || self.leader.as_ref().is_some_and(|leader| self.members.contains(leader));
+        let is_allowed = match (self.state, state) {
+            (Empty | CompletingRebalance | Stable, PreparingRebalance) => true,
+            (PreparingRebalance, Empty) => self.members.is_empty(),
+            (PreparingRebalance, CompletingRebalance) | (CompletingRebalance, Stable) => has_leader(),
+            _ => false,
+        };
+        assert!(is_allowed, "{} must not become {state:?}", self.summary());
         self.state = state;
         self.state_since = now;
+    }
+
+    /// Checks that the classic members fit the state, at the end of a change.
+    pub(super) fn assert_consistent(&self) {
+        let may_have_members = self.modern.is_none() && self.state != GroupState::Empty;
+        let needs_members = may_have_members && self.state != GroupState::PreparingRebalance;
+        let fits = if self.members.is_empty() {
+            !needs_members
+        } else {
+            may_have_members
+        };
+        assert!(fits, "the members do not fit the state of {}", self.summary());
+        // A request that waits in another state would get no response.
+        let waits_in_time = |member: &Member| {
+            (member.awaiting_join.is_none() || self.state == GroupState::PreparingRebalance)
+                && (member.awaiting_sync.is_none() || self.state == GroupState::CompletingRebalance)
+        };
+        debug_assert!(
+            self.members.iter().all(waits_in_time),
+            "a request still waits in {}",
+            self.summary()
+        );
+        self.members.assert_counts();
+    }
+
+    /// The group for the message of an assertion, without subscriptions and offsets.
+    fn summary(&self) -> String {
+        let (id, state, generation, leader) = (&self.id, self.state, self.generation, &self.leader);
+        let (group_type, members) = (self.group_type().name(), self.members.len());
+        format!("{group_type} group {id:?} ({state:?}, generation {generation}, {members} members, leader {leader:?})")
     }
 
     /// The longest rebalance timeout of its members, at least 1: with 0 from a client a rebalance would

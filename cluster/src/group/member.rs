@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 
+use crate::is_fully_checked;
+
 /// Identifies a request that waits for its response.
 pub type ReplyId = u64;
 
@@ -201,6 +203,17 @@ impl Members {
     pub(super) fn set_protocols(&mut self, id: &str, protocols: Protocols) {
         if let Some(member) = self.remove(id) {
             self.insert(Member { protocols, ..member });
+        }
+    }
+
+    /// Checks the counts of protocols against the members.
+    pub(super) fn assert_counts(&self) {
+        if is_fully_checked(self.len() * self.able.len()) {
+            let mut counts = HashMap::new();
+            for name in self.iter().flat_map(|member| member.protocols.distinct()) {
+                *counts.entry(name.to_owned()).or_default() += 1;
+            }
+            assert_eq!(self.able, counts, "the protocols of a group are miscounted");
         }
     }
 

@@ -28,7 +28,7 @@ pub struct Committed {
 pub type TopicIds = HashMap<String, HashSet<Option<Uuid>>>;
 
 /// Memory of a committed offset without its metadata, bytes. The nodes of a map may be half empty.
-const COMMITTED_BYTES: usize = 2 * size_of::<(i32, Committed)>();
+pub(super) const COMMITTED_BYTES: usize = 2 * size_of::<(i32, Committed)>();
 /// Memory of a topic without its name and offsets, bytes.
 const TOPIC_BYTES: usize = 2 * size_of::<(String, BTreeMap<i32, Committed>)>() + 200;
 
@@ -82,6 +82,12 @@ impl Offsets {
             self.by_topic.remove(topic);
             self.bytes -= TOPIC_BYTES + topic.len();
         }
+        assert_eq!(
+            self.is_empty(),
+            self.bytes == 0,
+            "{} bytes are counted after {topic:?} lost an offset",
+            self.bytes
+        );
         gone
     }
 

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use super::offsets::{Committed, Offsets};
+use super::offsets::{COMMITTED_BYTES, Committed, Offsets};
+use crate::is_fully_checked;
 
 /// Id and epoch of a transaction's producer.
 pub type Producer = (i64, i16);
@@ -99,12 +100,14 @@ impl PendingOffsets {
             writers.retain(|writer| *writer != id);
             writers.push(id);
         }
+        self.assert_consistent();
     }
 
     /// Drops all offsets of a partition. Returns whether there were any.
     pub(super) fn remove(&mut self, topic: &str, partition: i32) -> bool {
         let count = self.writers_of(topic, partition).len();
         self.drop_writers(topic, partition, 0..count);
+        self.assert_consistent();
         count > 0
     }
 
@@ -118,7 +121,20 @@ impl PendingOffsets {
             let first = if is_committed { 0 } else { place };
             self.drop_writers(topic, partition, first..place + 1);
         }
+        self.assert_consistent();
         is_committed.then_some(offsets)
+    }
+
+    fn assert_consistent(&self) {
+        assert_eq!(self.is_empty(), self.offsets_bytes == 0, "miscounted {self:?}");
+        if is_fully_checked(self.transactions.len() + self.offsets_bytes / COMMITTED_BYTES) {
+            let indexed: usize = self.partitions().map(|(t, p)| self.writers_of(t, p).len()).sum();
+            let found: usize = self.partitions().map(|(t, p)| self.of_partition(t, p).count()).sum();
+            assert!(
+                indexed == found && found == self.iter().count(),
+                "the writers are wrong in {self:?}"
+            );
+        }
     }
 
     fn drop_writers(&mut self, topic: &str, partition: i32, places: std::ops::Range<usize>) {

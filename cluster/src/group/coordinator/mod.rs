@@ -446,6 +446,7 @@ impl Coordinator {
     fn arm(&mut self, id: &str) {
         self.count(id);
         let Some(group) = self.groups.get(id) else { return };
+        group.assert_consistent();
         let mut next = group.modern().map_or(i64::MAX, ModernGroup::next_deadline);
         match group.state {
             GroupState::PreparingRebalance => {

@@ -244,6 +244,7 @@ impl Coordinator {
         mut effects: Effects,
         now: i64,
     ) {
+        modern.assert_consistent();
         let mut records = modern.batch(&mut effects, now);
         records.splice(..0, first);
         if !records.is_empty() {
@@ -264,7 +265,7 @@ impl Coordinator {
             GroupState::Stable
         };
         if group.state != state {
-            group.enter(state, now);
+            (group.state, group.state_since) = (state, now);
         }
         group.modern = Some(modern);
         self.arm(id);

@@ -178,6 +178,18 @@ impl ModernGroup {
         is_known.then(|| subscriptions.topic_names().into_iter().map(str::to_owned).collect())
     }
 
+    /// Checks the group at the end of a change. Records that are being loaded may break these
+    /// invariants, until [`loaded`](Self::loaded) restores them.
+    pub(crate) fn assert_consistent(&self) {
+        let (id, epoch, assignment_epoch) = (self.keys.group(), self.epoch, self.assignment_epoch);
+        assert!(
+            assignment_epoch == epoch || assignment_epoch < epoch && !self.is_empty(),
+            "group {id:?} has epoch {epoch}, assignment epoch {assignment_epoch} and {} members",
+            self.member_count()
+        );
+        self.roster.assert_consistent(id, assignment_epoch);
+    }
+
     /// Begins a new epoch. If a partition may lack an owner, its target `is_urgent`.
     pub(super) fn bump_epoch(&mut self, step: &mut Step<'_>, is_urgent: bool) {
         self.epoch = self.epoch.saturating_add(1);

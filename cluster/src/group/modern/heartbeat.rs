@@ -232,12 +232,20 @@ impl ModernGroup {
         let is_share = self.is_share();
         self.roster.update(id, |member, others| {
             let is_idle = epoch == 0 || member.is_classic() || is_share;
+            assert!(
+                member.epoch <= self.assignment_epoch,
+                "{member:?} would go back to the assignment epoch {}",
+                self.assignment_epoch
+            );
             member.advance(self.assignment_epoch, (owned, is_idle), |p| others.is_free(p), step.now);
             if member.epoch != epoch {
                 member.previous_epoch = epoch;
             }
             step.effects.records.push(self.keys.progress(member));
         });
+        if let Some(member) = self.member(id) {
+            self.roster.assert_exclusive(self.keys.group(), member);
+        }
         self.changed_ms = step.now;
         true
     }

@@ -316,6 +316,6 @@ impl ModernMember {
     }
 }
 
-fn contains(assignment: &Assignment, (topic, index): &Partition) -> bool {
+pub(super) fn contains(assignment: &Assignment, (topic, index): &Partition) -> bool {
     (assignment.get(topic)).is_some_and(|indexes| indexes.binary_search(index).is_ok())
 }

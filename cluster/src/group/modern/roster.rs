@@ -9,10 +9,13 @@ use std::{
 
 use super::{
     ModernMember, Profile,
-    member::{Partition, Phase},
+    member::{PARTITION_BYTES, Partition, Phase},
     subscriptions::Subscriptions,
 };
-use crate::group::{GroupError, assignors::Assignor, member::Protocols};
+use crate::{
+    group::{GroupError, assignors::Assignor, member::Protocols},
+    is_fully_checked,
+};
 
 /// Lowers a count, and removes it at 0. Returns whether it is gone.
 pub(super) fn uncount<K: Ord + Borrow<Q>, Q: Ord + ?Sized>(counts: &mut BTreeMap<K, usize>, key: &Q) -> bool {
@@ -23,7 +26,7 @@ pub(super) fn uncount<K: Ord + Borrow<Q>, Q: Ord + ?Sized>(counts: &mut BTreeMap
 
 /// How many members hold each partition. More than one do only after a load or an upgrade has found
 /// them so, and all of them are then revoking it.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Holders(HashMap<Partition, u32>);
 
 impl Holders {
@@ -33,7 +36,7 @@ impl Holders {
 }
 
 /// Sums over the members' progress.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 struct Tally {
     /// Members of a share group hold nothing.
     is_exclusive: bool,
@@ -194,7 +197,8 @@ impl Roster {
         }
         self.timers.insert((member.armed, member.id.clone()));
         self.tally.add(&member);
-        self.by_id.insert(member.id.clone(), member);
+        let replaced = self.by_id.insert(member.id.clone(), member);
+        assert!(replaced.is_none(), "another member takes the id of {replaced:?}");
     }
 
     fn unlink(&mut self, id: &str) -> Option<ModernMember> {
@@ -225,6 +229,17 @@ impl Roster {
         let Some(member) = self.by_id.get_mut(id) else { return };
         self.tally.remove(member);
         change(member, &self.tally.holders);
+        assert!(
+            member.revoking.is_empty() || member.phase == Phase::Unrevoked,
+            "{member:?} has partitions to revoke in another phase"
+        );
+        debug_assert!(
+            !member
+                .revoking
+                .keys()
+                .any(|partition| member.assigned.contains_key(partition)),
+            "{member:?} revokes a partition that it is assigned"
+        );
         self.tally.add(member);
         self.touch(id, |_| ());
     }
@@ -238,6 +253,41 @@ impl Roster {
             member.armed = member.deadline();
             self.timers.insert((member.armed, id.to_owned()));
         }
+    }
+
+    /// Checks that no other member holds a partition that is assigned to `member`.
+    pub(super) fn assert_exclusive(&self, group: &str, member: &ModernMember) {
+        let is_shared = |partition: &Partition| self.tally.holders.0.get(partition) != Some(&1);
+        debug_assert!(
+            !self.tally.is_exclusive || !member.assigned.keys().any(is_shared),
+            "in group {group:?} another member holds a partition of {member:?}"
+        );
+    }
+
+    /// Checks the members, and the indexes against them.
+    pub(super) fn assert_consistent(&self, group: &str, assignment_epoch: i32) {
+        assert_eq!(
+            self.timers.len(),
+            self.len(),
+            "group {group:?} needs one timer for each member"
+        );
+        // The memory grows with the members and with their partitions.
+        if !is_fully_checked(self.tally.bytes / (2 * PARTITION_BYTES)) {
+            return;
+        }
+        let mut tally = Self::new(self.tally.is_exclusive).tally;
+        for member in self.iter() {
+            let has_timer =
+                member.armed <= member.deadline() && self.timers.contains(&(member.armed, member.id.clone()));
+            assert!(has_timer, "in group {group:?} no timer ends the session of {member:?}");
+            assert!(
+                member.epoch <= assignment_epoch,
+                "group {group:?} has assignment epoch {assignment_epoch}, but {member:?}"
+            );
+            self.assert_exclusive(group, member);
+            tally.add(member);
+        }
+        assert_eq!(self.tally, tally, "the members of group {group:?} are miscounted");
     }
 
     pub(super) fn next_deadline(&self) -> i64 {

@@ -64,6 +64,10 @@ impl ShareTopics {
     }
 
     pub(super) fn set(&mut self, by_id: BTreeMap<Uuid, ShareTopic>) {
+        debug_assert!(
+            by_id.values().all(|topic| topic.initialized <= topic.wanted),
+            "more partitions are initialized than wanted in {by_id:?}"
+        );
         self.is_pending = by_id.values().any(ShareTopic::is_pending);
         self.bytes = bytes_of(&by_id);
         self.by_id = by_id;

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::{
     Assignment, Job, LONG_AGO, ModernGroup, Need, Profile, Step, Surroundings,
-    member::{AWAY, PARTITION_BYTES},
+    member::{AWAY, PARTITION_BYTES, Partition, contains, partitions_of},
     records::Keys,
     step::Record,
 };
@@ -117,6 +117,11 @@ impl AssignJob {
             Some(assignor) => assignor.assign(&input),
             None => assignors::assign_shared(&input, &self.assignable),
         };
+        let is_initialized = |partition: Partition| contains(&self.assignable, &partition);
+        debug_assert!(
+            self.assignor.is_some() || targets.iter().flat_map(partitions_of).all(is_initialized),
+            "{self:?} assigns a partition without share state: {targets:?}"
+        );
         let changed = (input.members.into_iter().zip(targets))
             .filter(|(member, target)| member.assigned != *target)
             .map(|(member, target)| {
@@ -312,6 +317,13 @@ impl ModernGroup {
     }
 
     pub(super) fn set_assignment_epoch(&mut self, step: &mut Step<'_>, epoch: i32) {
+        assert!(
+            (self.assignment_epoch..=self.epoch).contains(&epoch),
+            "group {:?} in epoch {} goes from assignment epoch {} to {epoch}",
+            self.keys.group(),
+            self.epoch,
+            self.assignment_epoch
+        );
         (self.assignment_epoch, self.assigned_ms) = (epoch, step.now);
         step.effects
             .records
