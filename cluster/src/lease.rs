@@ -3,6 +3,14 @@
 //! A node that is paused or cut off is fenced without being told, and others take over its
 //! partitions and groups. So it answers as a leader only while it holds a *lease*, which ends before
 //! the quorum's leader may fence it. Times are of a clock that also counts pauses and suspends.
+//!
+//! # Invariants
+//!
+//! - A node acts as leader or coordinator only while it holds a lease. A lease lasts two thirds of
+//!   `broker.session.timeout.ms` from the start of the Raft read index that renewed it.
+//! - A lease that has not expired is also renewed while so many voters refuse connections that the
+//!   other voters cannot form a majority. Only the quorum renews an expired lease.
+//! - A partition needs no lease if no other replica could be elected.
 
 use std::time::Duration;
 

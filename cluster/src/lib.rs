@@ -5,6 +5,9 @@
 //! `(records, response)`, [`group`] and [`transaction`] are the coordinators, [`access`] says who
 //! clients are and what they may do, [`cores`] says which core of a node has what, [`lease`] how
 //! long a node may trust its metadata. The drivers are the node's.
+//!
+//! A module's head lists the invariants that it keeps. A panic ends the broker, so an assertion
+//! checks only our own logic: no client, peer or stored record can make it fail.
 
 pub mod access;
 pub mod controller;

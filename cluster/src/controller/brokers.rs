@@ -1,4 +1,12 @@
 //! Brokers: registration, fencing, and who leads what because of it (KIP-631, KIP-497, KIP-966).
+//!
+//! # Invariants
+//!
+//! - A partition's leader is in its ISR, and the ISR consists of assigned replicas.
+//! - A leader epoch never goes back, and has one leader.
+//! - A replica discards its log only in a new leader epoch, because the leader would still trust
+//!   what it knows of that log. An epoch starts when a replica leaves (`record`), and before a
+//!   failed log is rebuilt ([`make_spare`](super::failed_replicas::make_spare)).
 
 use millrace_engine::LeaderEpoch;
 use uuid::Uuid;

@@ -5,6 +5,10 @@
 //! it has grown again: it is an *eligible leader replica* (KIP-966), and leads if nobody in sync
 //! can. What a replica holds it holds durably, so that a crash takes nothing from it; topics with a
 //! higher `flush.messages` are an exception after a loss of power ([`doubt`](super::failed_replicas::doubt)).
+//!
+//! In a planned change the previous leader stays in the ISR, so its successor cannot acknowledge a
+//! record without it. A reassignment removes it only at its own proposal, after it has responded to
+//! its successor, or after it has left the ISR.
 
 use crate::metadata::{ConfigResource, Image, NodeId, PartitionImage, RECOVERY_LEVEL, TopicImage};
 

@@ -3,9 +3,17 @@
 //! ```text
 //!            join                 all joined / timeout          leader's sync
 //!  Empty ───────────► Preparing ───────────────────► Completing ─────────────► Stable
-//!    ▲                 ▲   │                          │  join, leave, expiry      │
-//!    └── last one left ┘   └── nobody joined          └───────► Preparing ◄───────┘
+//!    ▲                  │   ▲                          │                        │
+//!    └── no member left ┘   └── join, leave, expiry ───┴────────────────────────┘
 //! ```
+//!
+//! # Invariants
+//!
+//! - The state changes only along these arrows.
+//! - `Empty` has no members. `CompletingRebalance` and `Stable` begin with a leader that is a
+//!   member.
+//! - JoinGroup requests wait only in `PreparingRebalance`, and SyncGroup requests only in
+//!   `CompletingRebalance`. So each gets a response when that state ends.
 
 use std::collections::{HashMap, HashSet};
 
@@ -52,9 +60,6 @@ pub(super) fn group_bytes(id: &str) -> usize {
 
 /// One group of any type, with its offsets. The members of a consumer or share group are in its
 /// [`modern`](Self::modern) part, and its `state` is `Stable` while there are any.
-///
-/// Invariants of a classic group: `leader` is a member or none; in `Stable` and
-/// `CompletingRebalance` a protocol is chosen; `Empty` has no members.
 #[derive(Clone, Debug)]
 pub struct Group {
     /// Group id.

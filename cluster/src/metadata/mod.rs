@@ -1,5 +1,8 @@
 //! Cluster metadata: [`record`]s are facts in the order they were committed, the [`image`] is what
 //! they add up to, a [`delta`] what differs between two images.
+//!
+//! Each capability has a [feature level](FEATURE_LEVELS). Below that level it stores and sends
+//! nothing that older builds cannot read.
 
 pub mod delta;
 pub mod image;

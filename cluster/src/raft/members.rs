@@ -1,8 +1,12 @@
-//! From the members that the metadata names to the library's voters and learners.
+//! Maps the quorum members in the metadata to the Raft library's voters and learners.
 //!
-//! A member is a node *on a data folder*: its number in the library has the node in its lower half
-//! and the folder's generation in the upper. A node that comes back with an emptied folder has
-//! forgotten how it voted, and is another member.
+//! # Invariants
+//!
+//! - A member is a node together with its data folder. Its number in the library has the node id in
+//!   the lower half and the folder's generation in the upper half.
+//! - A node that returns with a new folder, or with a damaged metadata log, has forgotten its
+//!   votes. It becomes a new member, so no node votes twice in one term.
+//! - The metadata defines the members. Raft's configuration follows it, one change at a time.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,24 @@
 //! A leader's knowledge of its followers, the ISR and the high watermark.
 //!
 //! Owns no log and no time: [`Replica`](super::Replica) holds it while this node leads.
+//!
+//! # Invariants
+//!
+//! - The high watermark never goes back. It is at most the durable end of each replica in the
+//!   *maximal ISR*: the committed ISR and the proposed one together (KIP-497). A proposal counts
+//!   until the leader knows that the controller has committed or rejected it.
+//! - The high watermark does not move while the committed ISR is smaller than
+//!   `min.insync.replicas`. So a replica that has left such an ISR still has every acknowledged
+//!   record (KIP-966).
+//! - The low watermark follows the same rules, for the durable log start offsets. DeleteRecords
+//!   waits for it, and a follower whose log starts before the leader's cannot join the ISR. So
+//!   deleted records never reappear after an election.
+//! - A follower joins the ISR only once it has reached the high watermark and the start of the
+//!   leader's epoch.
+//! - A follower is emptied if its log ends before tombstones or markers that compaction may have
+//!   removed (`Removals`).
+//! - What the leader knows of a follower's log lasts until the leader epoch or the follower's
+//!   process ends. So the controller starts a new epoch before a replica discards its log.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -133,14 +151,6 @@ pub(super) struct Removals {
 /// - [`isr_proposal`](Self::isr_proposal) from time to time; a proposal that it returns ends with
 ///   [`proposal_settled`](Self::proposal_settled) or
 ///   [`proposal_unanswered`](Self::proposal_unanswered).
-///
-/// Invariants of the high watermark, which hold for the low watermark too:
-///
-/// - It never goes back.
-/// - It is at most the durable end of each member of the *maximal* ISR: the committed one and the
-///   proposed one together (KIP-497).
-/// - It stands still while the committed ISR is smaller than `min.insync.replicas`. So a replica
-///   that left such an ISR still holds everything that was acknowledged (KIP-966).
 #[derive(Clone, Debug)]
 pub struct Leader {
     me: NodeId,

@@ -8,6 +8,9 @@
 //! what is not the leader's, epoch by epoch (KIP-101, KIP-279), and from then on sends batches as
 //! they are appended, before they are durable at home. A follower answers what is durable with it.
 //! The high watermark is what is durable on every replica in sync.
+//!
+//! The durable end belongs to one node, and the high watermark to the cluster. [`leader`] and
+//! [`state`] list the invariants.
 
 pub mod call;
 mod comparison;

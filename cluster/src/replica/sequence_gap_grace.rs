@@ -1,13 +1,16 @@
 //! Gaps in the sequence numbers of idempotent producers (KIP-98) that close by themselves.
 //!
-//! A leader that refuses a batch before it is appended, or has just begun to lead, lacks batches
-//! whose producer has more in flight. A gap (OUT_OF_ORDER_SEQUENCE_NUMBER) would have a producer
-//! that numbers anew then, as librdkafka does, write a second time what is here and was not
-//! acknowledged; told to try again, it sends all of them in order.
+//! After an election or a rejected batch, a leader may lack batches whose successors are still in
+//! flight. OUT_OF_ORDER_SEQUENCE_NUMBER would make librdkafka renumber its batches, and so write
+//! duplicates of those that were appended but not acknowledged.
 //!
-//! A log takes any batch as the first of a producer that it does not know. That must not be the
-//! second of several in flight, of which the first came a moment earlier and was kept out: the
-//! producer would take the first for written, too. So the first that was kept out has to come first.
+//! # Invariants
+//!
+//! - For a few seconds after either event, a sequence gap gets NOT_LEADER_OR_FOLLOWER. The producer
+//!   then sends all its batches again, in order.
+//! - A producer that the log does not know must resume with its first rejected batch. The log
+//!   accepts any sequence number from such a producer, which would then treat its earlier batches
+//!   as written.
 
 use std::collections::BTreeMap;
 

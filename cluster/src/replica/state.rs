@@ -3,6 +3,17 @@
 //!
 //! Owns no log and no time. `src/replication` runs it beside a partition's log, `cluster/sim`
 //! beside a simulated one.
+//!
+//! # Invariants
+//!
+//! - Only the leader computes the high watermark. A follower adopts it once its log is known to be
+//!   a prefix of the leader's.
+//! - Only the current leader, in its own epoch, can change a follower's log.
+//! - After an unclean stop, a replica in the ISR or ELR takes no appends and truncates no follower
+//!   until it has compared its log with another replica's (`comparison.rs`), or a leader has filled
+//!   it.
+//! - Consumers never get a lower bound in place of an exact offset. A new leader returns
+//!   OFFSET_NOT_AVAILABLE until it knows the high watermark.
 
 use millrace_engine::{LeaderEpoch, Offset, kafka_batch::BatchInfo, log::ProducerStates};
 use thiserror::Error;

@@ -1,4 +1,13 @@
 //! The transactional ids of one partition of `__transaction_state`.
+//!
+//! # Invariants
+//!
+//! - An id has at most one record in flight, and none while its markers are being written.
+//! - An id takes a new state only once the record is committed. So no client or partition sees a
+//!   decision that the next coordinator could lack. Only `Complete` is written later: without it,
+//!   the next coordinator sends the markers again.
+//! - A decided outcome never changes, an open transaction never loses a partition, and the epoch of
+//!   a producer id never goes back (`transitions.rs`).
 
 mod eviction;
 
@@ -100,10 +109,6 @@ impl Entry {
 /// requests and [`handle_due`](Self::handle_due) for the ids that are [`due`](Self::due). An id in
 /// `Prepare` waits until the driver has written its markers and called [`marked`](Self::marked).
 /// Times are ms since 1970 by a clock that does not jump.
-///
-/// Invariants: an id has at most one record in flight, and takes a state only once its record is
-/// committed, except for `Complete`. So no client and no partition sees a decision that the next
-/// coordinator could lack.
 pub struct Coordinator {
     config: TransactionConfig,
     entries: BTreeMap<Rc<str>, Entry>,

@@ -1,4 +1,11 @@
 //! The state of one consumer or share group, and what time and offset requests do with it.
+//!
+//! # Invariants
+//!
+//! - Member epochs ≤ assignment epoch ≤ group epoch. Without members the last two are equal.
+//! - In a consumer group, a member gets a partition only while no other member has it or has yet to
+//!   revoke it.
+//! - Each member has a timer that fires no later than its session ends.
 
 use std::{cmp::Reverse, collections::HashSet, sync::Arc};
 
@@ -15,10 +22,6 @@ use crate::group::{
 };
 
 /// The members and assignments of a consumer or share group.
-///
-/// Invariants: member epochs ≤ `assignment_epoch` ≤ `epoch`; without members the last two are
-/// equal. In a consumer group a partition is in at most one member's assignment, and is given to a
-/// member only while no other has it or still has to revoke it.
 #[derive(Clone, Debug)]
 pub struct ModernGroup {
     pub(super) keys: Keys,

@@ -1,8 +1,11 @@
 //! Which partitions of a share group have state at the share coordinator.
 //!
-//! The group records what it is about to initialize or delete, the driver makes the calls, and the
-//! group records that they are done. The calls may be repeated, so the next coordinator finishes
-//! what it finds. Only initialized partitions are assigned.
+//! # Invariants
+//!
+//! - A share group assigns only partitions whose state is initialized.
+//! - The group records an initialization or deletion before the driver makes the call, and again
+//!   when the call is done. Calls are safe to repeat, so the next coordinator repeats the
+//!   unfinished ones.
 
 use std::collections::BTreeMap;
 

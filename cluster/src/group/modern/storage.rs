@@ -1,13 +1,18 @@
-//! How a group gets into the log and out of it.
+//! Writes a consumer or share group to the log, and loads it.
 //!
 //! A change is one batch with the records that it has touched. The *whole* group is written when it
-//! is created, after the log has refused a change, and in a snapshot. It begins with the tombstone
-//! of the target's epoch and ends with the group's own record. A snapshot may end at any batch
-//! between the two:
+//! is created, after the log has refused a change, and in a snapshot. A whole group begins with the
+//! tombstone of the assignment epoch and ends with the group's own record.
 //!
-//! - If the log has no group of this type yet, nothing counts before the last record.
-//! - Otherwise each record replaces its key, and the members may be from different moments. Those
-//!   that hold a partition together then all revoke it, and the group computes a new target.
+//! # Invariants
+//!
+//! - After the log has refused a change, members learn nothing new until their group is written
+//!   whole.
+//! - A snapshot may end at any batch. If the log has no earlier group of this type, the group
+//!   counts only with its last record.
+//! - Otherwise each record replaces its key, so the loaded members may be from different moments.
+//!   Members that are loaded with the same partition all revoke it, and the group computes a new
+//!   target.
 
 use std::sync::Arc;
 

@@ -5,9 +5,9 @@
 //! what it gives at once, persist what it wants persisted, then [`finish`](Quorum::finish), send
 //! what that gives, and take note of what was applied. Time is in ms of a clock that does not jump.
 //!
-//! A proposal states the version of the image that it was decided on. It counts if nothing changed
-//! the image in between, which every member finds out for itself when the proposal is applied; so
-//! any member may propose, and a leader judges nothing.
+//! A proposal states the version of the image that it is based on. If that image is outdated when
+//! the proposal is applied, the proposal has no effect on any member. So any member may propose,
+//! and the leader checks nothing.
 
 mod step;
 

@@ -4,6 +4,17 @@
 //! `runs.rs` stores that, `acquire.rs` locks records, `acknowledge.rs` unlocks them, and `writes.rs`
 //! tracks what the share coordinator has committed. The broker's `share` module drives it on the
 //! shard that leads the partition.
+//!
+//! # Invariants
+//!
+//! - All records below the start offset are finished, and the record at it is not.
+//! - A finished record stays finished. A locked record has one holder, and each delivery counts
+//!   once.
+//! - A change is never rolled back, because a failed write may have been stored. The whole state is
+//!   written again, and no new record is acquired until that succeeds.
+//! - A new group's start offset is committed before its first record is delivered.
+//! - Locks are not stored, and a share partition lives for one leader epoch. The next leader finds
+//!   locked records available.
 
 mod acknowledge;
 mod acquire;
@@ -77,11 +88,6 @@ pub struct Counts {
 ///
 /// After any change, call [`take_write`](Self::take_write), and look at
 /// [`next_expiry_ms`](Self::next_expiry_ms) and [`dead_letters`](Self::dead_letters).
-///
-/// - All records below the start offset are finished, and the one at it is not.
-/// - A change is never rolled back, because a failed write may have been stored. It is written
-///   again, and no new record is acquired until that succeeds.
-/// - Locks are not stored. The next leader finds locked records available.
 #[derive(Debug)]
 pub struct SharePartition {
     runs: Runs,

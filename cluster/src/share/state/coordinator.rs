@@ -1,4 +1,14 @@
 //! The share partitions of one partition of `__share_group_state`.
+//!
+//! # Invariants
+//!
+//! - Writes commute: the start offset only grows, and each offset keeps its furthest state. So a
+//!   late or repeated call cannot bring back an acknowledged record.
+//! - A state epoch is the end offset of the coordinator's log when the state was created or reset,
+//!   modulo 2³¹. So a deletion does not bring an earlier epoch back.
+//! - A reset or deletion names the state epoch that it replaces, so a late call cannot replace a
+//!   newer state.
+//! - One record holds a share partition's whole state, so a snapshot may end at any batch.
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc};
 

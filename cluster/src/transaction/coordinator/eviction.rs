@@ -4,9 +4,9 @@
 //! before the first record, or never write with it, and after a restart it repeats the commits of its
 //! last checkpoint. So the oldest ids go first, and only when the memory is needed.
 //!
-//! An evicted id no longer says which of its producers is the newest. So its partition records the
-//! eviction, and fences every producer that comes back with an unknown id until the evicted id would
-//! have expired.
+//! After an eviction the coordinator no longer knows the id's newest producer. So an id is always
+//! removed in one batch with a record of the eviction. Until the evicted id would have expired,
+//! that record fences every producer that returns with an unknown id.
 
 use std::sync::Arc;
 
