@@ -1,0 +1,151 @@
+//! Who may commit offsets, and when committed offsets are removed.
+
+use std::collections::HashSet;
+
+use millrace_cluster::group::{GroupError, classic::GroupState, coordinator::Caller, offsets::Committed, records};
+use millrace_engine::{LeaderEpoch, Offset};
+use uuid::Uuid;
+
+use super::{Story, config};
+
+#[test]
+fn offsets_of_a_deleted_topic_do_not_count_for_a_new_one_of_its_name() {
+    let mut story = Story::new(config());
+    let [old, new] = [1, 2].map(|id| Some(Uuid::from_u128(id)));
+    for (partition, topic_id) in [(0, old), (1, new), (2, None)] {
+        let committed = Committed {
+            offset: Offset(5),
+            leader_epoch: LeaderEpoch(1),
+            metadata: String::new(),
+            commit_ms: story.now,
+            topic_id,
+        };
+        story.groups.committed("g", "t", partition, committed, story.now);
+    }
+    // As a snapshot has them.
+    let mut after = Story::after(&story.groups.snapshot(&story.groups.ids()));
+    let mut topics = after.groups.committed_topics(|_| true);
+    assert_eq!(topics["t"], HashSet::from([old, new, None]));
+    topics.insert("t".into(), [old, None].into());
+    after.groups.topics_deleted(|_| true, &topics);
+    after.drain();
+    let group = after.groups.group("g").expect("it has an offset left");
+    let left: Vec<i32> = group.offsets.iter().map(|(_, partition, _)| partition).collect();
+    assert_eq!(left, [1]);
+}
+
+#[test]
+fn whoever_states_no_generation_commits_for_a_group_without_members() {
+    let (mut story, one, two, generation) = Story::stable();
+    let commit = |story: &mut Story, group: &str, member_id: &str, instance_id: Option<&str>, generation: i32| {
+        let caller = Caller {
+            member_id,
+            instance_id,
+            generation,
+        };
+        story.groups.check_commit(group, caller, story.now)
+    };
+    assert_eq!(
+        commit(&mut story, "", "", None, -1),
+        Ok(()),
+        "the empty id is one like any other"
+    );
+    assert_eq!(commit(&mut story, "new", "x", Some("y"), -1), Ok(()));
+    assert_eq!(commit(&mut story, "other", "", None, 0), Err(GroupError::GroupNotFound));
+    for member in [&one, &two] {
+        story.groups.leave("g", member, None, story.now).expect("a member");
+    }
+    story.drain();
+    assert_eq!(story.state(), GroupState::Empty);
+    for (member, instance) in [("", None), (one.as_str(), None), ("stranger", None), ("", Some("i"))] {
+        assert_eq!(
+            commit(&mut story, "g", member, instance, -1),
+            Ok(()),
+            "{member} {instance:?}"
+        );
+        let late = commit(&mut story, "g", member, instance, generation);
+        assert_eq!(late, Err(GroupError::UnknownMember), "{member} {instance:?}");
+    }
+}
+
+#[test]
+fn offsets_of_deleted_topics_and_expired_ones_are_removed_from_the_groups_that_were_loaded() {
+    let is_loaded = |group: &str| group == "loaded";
+    for expire in [false, true] {
+        let mut story = Story::new(config());
+        for group in ["loaded", "other"] {
+            let committed = Committed {
+                offset: Offset(5),
+                leader_epoch: LeaderEpoch(1),
+                metadata: String::new(),
+                commit_ms: story.now,
+                topic_id: None,
+            };
+            story.groups.committed(group, "t", 0, committed, story.now);
+        }
+        let topics = story.groups.committed_topics(is_loaded);
+        assert!(topics.len() == 1 && topics.contains_key("t"));
+        if expire {
+            story.expire(is_loaded, story.now + config().offsets_retention_ms);
+        } else {
+            story.groups.topics_deleted(is_loaded, &topics);
+        }
+        story.drain();
+        let committed = |group| {
+            let group = story.groups.group(group);
+            group.is_some_and(|g| g.offsets.get("t", 0).is_some())
+        };
+        assert!(!committed("loaded") && committed("other"));
+        let mut removed = vec![(records::offset_key("loaded", "t", 0), None)];
+        if expire {
+            removed.push((records::group_key("loaded"), None));
+        }
+        assert_eq!(story.log, removed);
+    }
+}
+
+#[test]
+fn offsets_of_topics_that_nobody_subscribes_to_any_more_expire() {
+    let (mut story, one, two, generation) = Story::stable();
+    for topic in ["t", "old"] {
+        let committed = Committed {
+            offset: Offset(5),
+            leader_epoch: LeaderEpoch(1),
+            metadata: String::new(),
+            commit_ms: story.now,
+            topic_id: None,
+        };
+        story.groups.committed("g", topic, 0, committed, story.now);
+    }
+    let topics = |story: &Story| -> Vec<String> {
+        let group = story.groups.group("g").expect("it lives");
+        group.offsets.iter().map(|(topic, ..)| topic.to_owned()).collect()
+    };
+    for _ in 0..20 {
+        story.pass(5_000);
+        assert_eq!(story.heartbeat(&one, generation), Ok(()));
+        assert_eq!(story.heartbeat(&two, generation), Ok(()));
+        assert_eq!(topics(&story), ["old", "t"], "not before the time is up");
+        story.expire(|_| true, story.now - 1);
+    }
+    story.expire(|_| true, story.now);
+    story.drain();
+    assert_eq!(topics(&story), ["t"]);
+    let key = records::offset_key("g", "old", 0);
+    assert!(
+        story.log.iter().any(|(k, v)| *k == key && v.is_none()),
+        "the log says so"
+    );
+}
+
+#[test]
+fn a_commit_of_nothing_makes_no_group() {
+    let mut story = Story::new(config());
+    let nobody = Caller {
+        member_id: "",
+        instance_id: None,
+        generation: -1,
+    };
+    assert_eq!(story.groups.check_commit("new", nobody, story.now), Ok(()));
+    assert!(story.groups.group("new").is_none());
+}
