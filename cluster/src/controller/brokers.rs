@@ -350,15 +350,9 @@ pub(super) mod tests {
 
     pub(in super::super) fn registration(node: i32, directory: u8) -> Registration {
         Registration {
-            node: NodeId(node),
-            incarnation: [0; 16],
             directory: [directory; 16],
-            clients: Vec::new(),
-            peers: Vec::new(),
-            rack: None,
-            min_insync: 1,
-            start: 1,
             levels: (0, 1),
+            ..Registration::for_test(NodeId(node))
         }
     }
 

@@ -219,15 +219,9 @@ mod tests {
                 name: "x".repeat(249),
             },
             MetadataRecord::Broker(crate::metadata::Registration {
-                node: NodeId(1),
-                incarnation: [0; 16],
-                directory: [0; 16],
                 clients: vec![address.clone(); 8],
                 peers: vec![address; 8],
-                rack: None,
-                min_insync: 1,
-                start: 1,
-                levels: (1, 1),
+                ..crate::metadata::Registration::for_test(NodeId(1))
             }),
         ] {
             let one = record::encode(&vec![record.clone()]).len();

@@ -595,15 +595,9 @@ mod tests {
 
     fn registration(node: i32) -> Registration {
         Registration {
-            node: NodeId(node),
             incarnation: [1; 16],
             directory: [2; 16],
-            clients: Vec::new(),
-            peers: Vec::new(),
-            rack: None,
-            min_insync: 1,
-            start: 1,
-            levels: (1, 1),
+            ..Registration::for_test(NodeId(node))
         }
     }
 

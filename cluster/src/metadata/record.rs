@@ -77,6 +77,24 @@ pub struct Registration {
     pub levels: (u16, u16),
 }
 
+#[cfg(test)]
+impl Registration {
+    /// The first start of a broker without listeners or a rack.
+    pub(crate) fn for_test(node: NodeId) -> Self {
+        Self {
+            node,
+            incarnation: [0; 16],
+            directory: [0; 16],
+            clients: Vec::new(),
+            peers: Vec::new(),
+            rack: None,
+            min_insync: 1,
+            start: 1,
+            levels: (1, 1),
+        }
+    }
+}
+
 /// A partition's placement and leadership.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub struct PartitionImage {

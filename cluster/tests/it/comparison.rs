@@ -13,6 +13,8 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, log::EpochCache};
 use uuid::Uuid;
 
+use crate::fixtures::registration;
+
 const TIMING: Timing = Timing {
     lag_ms: 1_000,
     gap_grace_ms: 0,
@@ -269,15 +271,9 @@ fn record(state: PartitionImage) -> MetadataRecord {
 fn cluster(level: u16, state: PartitionImage) -> Image {
     let broker = |node| {
         MetadataRecord::Broker(Registration {
-            node,
-            incarnation: [0; 16],
-            directory: [0; 16],
-            clients: Vec::new(),
-            peers: Vec::new(),
-            rack: None,
             min_insync: 2,
-            start: 1,
             levels: (1, level),
+            ..registration(node)
         })
     };
     let topic = MetadataRecord::Topic {

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 
 use millrace_cluster::{
     cores::{Homes, Placement},
-    metadata::{ConfigResource, Delta, Image, Member, MetadataRecord, NodeId, PartitionImage, Registration},
+    metadata::{ConfigResource, Delta, Image, Member, MetadataRecord, NodeId, PartitionImage},
 };
 use millrace_engine::PartitionKey;
 use proptest::{collection::vec, prelude::*};
 use uuid::Uuid;
+
+use crate::fixtures::registration;
 
 const ME: NodeId = NodeId(1);
 const CORES: usize = 3;
@@ -17,20 +19,6 @@ const PINNED: &str = "pinned";
 /// Two of them collide in metric names.
 const NAMES: [&str; 5] = [PINNED, "a.b", "a_b", "c", "d"];
 const TOPICS: u8 = 5;
-
-fn registration(node: NodeId) -> Registration {
-    Registration {
-        node,
-        incarnation: [0; 16],
-        directory: [0; 16],
-        clients: Vec::new(),
-        peers: Vec::new(),
-        rack: None,
-        min_insync: 1,
-        start: 1,
-        levels: (1, 1),
-    }
-}
 
 fn resources() -> impl Strategy<Value = ConfigResource> {
     prop_oneof![

@@ -2,6 +2,7 @@
 
 mod assignors;
 mod comparison;
+mod fixtures;
 mod golden;
 mod group;
 mod group_modern;

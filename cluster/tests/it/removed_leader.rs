@@ -11,6 +11,8 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 use uuid::Uuid;
 
+use crate::fixtures::registration;
+
 const TOPIC: Uuid = Uuid::from_u128(9);
 const OLD: NodeId = NodeId(1);
 const NEW: NodeId = NodeId(2);
@@ -20,15 +22,8 @@ const THIRD: NodeId = NodeId(3);
 fn cluster(level: u16, isr: &[NodeId]) -> Image {
     let broker = |node| {
         MetadataRecord::Broker(Registration {
-            node,
-            incarnation: [0; 16],
-            directory: [0; 16],
-            clients: Vec::new(),
-            peers: Vec::new(),
-            rack: None,
-            min_insync: 1,
-            start: 1,
             levels: (1, level),
+            ..registration(node)
         })
     };
     let topic = TOPIC.into_bytes();
