@@ -9,7 +9,7 @@ use std::{
     io,
     ops::{Deref, DerefMut},
     path::Path,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::BytesMut;
@@ -119,6 +119,10 @@ pub trait Host: Clone + 'static {
     fn sync_all(&self) -> impl Future<Output = io::Result<()>>;
     /// Free bytes for files under `path`.
     fn free_space(&self, path: &Path) -> io::Result<u64>;
+    /// Size of the file system that holds `path`, bytes.
+    fn total_space(&self, _path: &Path) -> io::Result<u64> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Creates a file of `len` zeros on a tmpfs, which only this user can open. All its memory is
     /// allocated.
     fn create_memory_file(&self, _path: &Path, _len: u64) -> impl Future<Output = io::Result<Box<dyn MemoryFile>>> {
@@ -131,11 +135,24 @@ pub trait Host: Clone + 'static {
     }
     /// Removes such a file, if it is there.
     fn remove_memory_file(&self, _path: &Path) {}
+    /// Reads up to `bytes_max` bytes of a file that [`write_unflushed`](Self::write_unflushed) wrote.
+    fn read_unflushed(&self, _path: &Path, _bytes_max: u64) -> impl Future<Output = io::Result<Vec<u8>>> {
+        async { Err(io::ErrorKind::Unsupported.into()) }
+    }
+    /// Replaces a small file without a flush, so a power cut may leave the file empty.
+    fn write_unflushed(&self, _path: &Path, _content: Vec<u8>) -> impl Future<Output = io::Result<()>> {
+        async { Err(io::ErrorKind::Unsupported.into()) }
+    }
     /// Wall clock, ms since 1970.
     fn now_ms(&self) -> i64;
     /// Monotonic time since some moment before the start of the host: to measure how long something
     /// takes.
     fn uptime(&self) -> Duration;
+    /// Monotonic time that the shards of a node can compare.
+    #[expect(clippy::disallowed_methods, reason = "only a simulated host has another clock")]
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
     /// Monotonic time that also counts while the machine is suspended: for leases.
     fn time_since_boot(&self) -> Duration {
         self.uptime()

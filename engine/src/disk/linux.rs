@@ -7,7 +7,7 @@
 use std::{
     cell::Cell,
     future::Future,
-    io,
+    io::{self, Read},
     os::fd::AsFd,
     path::Path,
     rc::Rc,
@@ -297,6 +297,26 @@ impl Host for LinuxHost {
 
     fn remove_memory_file(&self, path: &Path) {
         tmpfs::remove(path);
+    }
+
+    fn total_space(&self, path: &Path) -> io::Result<u64> {
+        Self::total_space(self, path)
+    }
+
+    async fn read_unflushed(&self, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+        let path = path.to_owned();
+        let read = move || {
+            let mut content = Vec::new();
+            std::fs::File::open(path)?.take(bytes_max).read_to_end(&mut content)?;
+            Ok(content)
+        };
+        self.spawn_blocking(read).await
+    }
+
+    async fn write_unflushed(&self, path: &Path, content: Vec<u8>) -> io::Result<()> {
+        let (path, new) = (path.to_owned(), path.with_extension("new"));
+        let write = move || std::fs::write(&new, content).and_then(|()| std::fs::rename(new, path));
+        self.spawn_blocking(write).await
     }
 
     fn now_ms(&self) -> i64 {

@@ -5,8 +5,9 @@ use std::{
     future::{Future, poll_fn},
     io,
     path::{Path, PathBuf},
+    sync::LazyLock,
     task::Poll,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use uuid::Uuid;
@@ -178,6 +179,22 @@ impl Host for SimHost {
         self.0.borrow_mut().tmpfs.remove(path);
     }
 
+    async fn read_unflushed(&self, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+        let file = self.open(path, OpenMode::Existing).await?;
+        self.turns().await;
+        let content = &self.0.borrow().inodes[&file.inode].current;
+        Ok(content[..content.len().min(bytes_max as usize)].to_vec())
+    }
+
+    async fn write_unflushed(&self, path: &Path, content: Vec<u8>) -> io::Result<()> {
+        let file = self.open(path, OpenMode::Create).await?;
+        self.change().await;
+        let mut inode = Inode::default();
+        inode.current = content;
+        self.0.borrow_mut().inodes.insert(file.inode, inode);
+        Ok(())
+    }
+
     fn now_ms(&self) -> i64 {
         self.0.borrow().now_ms
     }
@@ -186,8 +203,15 @@ impl Host for SimHost {
         Duration::from_millis(self.now_ms().unsigned_abs())
     }
 
+    fn now(&self) -> Instant {
+        #[expect(clippy::disallowed_methods, reason = "only differences of instants can be observed")]
+        static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+        *ORIGIN + self.uptime()
+    }
+
     fn random_id(&self) -> Uuid {
-        Uuid::from_u128(u128::from(self.0.borrow().next_inode) << 64)
+        let ids = &mut self.0.borrow_mut().ids;
+        Uuid::from_u64_pair(ids.next_u64(), ids.next_u64())
     }
 
     async fn sleep(&self, time: Duration) {
@@ -199,7 +223,7 @@ impl Host for SimHost {
                 return Poll::Ready(());
             }
             if !std::mem::replace(&mut is_known, true) {
-                s.timers.push((at, cx.waker().clone()));
+                s.timers.entry(at).or_default().push(cx.waker().clone());
             }
             Poll::Pending
         })

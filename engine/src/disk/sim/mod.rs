@@ -6,8 +6,8 @@
 //! written, not written, or torn (in part old, in part new). Flushed writes are there. Creations,
 //! removals and renames are durable once their folder is synced; before that a power cut keeps or
 //! undoes each. Operations in flight may complete in any order. Writes and flushes can be made to
-//! fail with EIO or ENOSPC, and bits of durable bytes can be flipped. The writes in flight of a
-//! killed process can land while the next one runs.
+//! fail with EIO or ENOSPC, the disk can be slow or hang, and durable bytes can be flipped, zeroed or
+//! lost with their file. The writes in flight of a killed process can land while the next one runs.
 
 mod contents;
 mod executor;
@@ -33,6 +33,7 @@ use self::{
     memory::Tmpfs,
 };
 pub use self::{executor::Process, rng::SimRng};
+use crate::host::Host;
 
 /// Bytes of new buffers: not zero, so that tests notice bytes that were written without being set.
 pub const UNFILLED: u8 = 0xa5;
@@ -79,6 +80,12 @@ struct State {
     turn: u64,
     /// Decides how many turns operations take.
     pace: SimRng,
+    /// Draws random ids.
+    ids: SimRng,
+    /// Time that each disk operation takes besides its turns, ms.
+    latency_ms: i64,
+    /// No disk operation completes before this time, ms.
+    hangs_until_ms: i64,
     cut_at: Option<u64>,
     fail_write: Option<u64>,
     fail_flush: Option<u64>,
@@ -87,7 +94,8 @@ struct State {
     capacity: u64,
     lacks_descriptors: bool,
     now_ms: i64,
-    timers: Vec<(i64, Waker)>,
+    /// Sleeping tasks, by the time at which they wake.
+    timers: BTreeMap<i64, Vec<Waker>>,
     spawned: VecDeque<Pin<Box<dyn Future<Output = ()>>>>,
 }
 
@@ -149,6 +157,9 @@ impl SimHost {
             reading: (0, 0),
             turn: 0,
             pace: SimRng::new(0),
+            ids: SimRng::new(0),
+            latency_ms: 0,
+            hangs_until_ms: 0,
             cut_at: None,
             fail_write: None,
             fail_flush: None,
@@ -156,7 +167,7 @@ impl SimHost {
             capacity: u64::MAX,
             lacks_descriptors: false,
             now_ms: 1_700_000_000_000,
-            timers: Vec::new(),
+            timers: BTreeMap::new(),
             spawned: VecDeque::new(),
         })))
     }
@@ -171,6 +182,23 @@ impl SimHost {
             Fault::Full(bytes) => s.capacity = bytes,
             Fault::NoDescriptors(lacks) => s.lacks_descriptors = lacks,
         }
+    }
+
+    /// Seeds the random ids and the order in which disk operations complete.
+    pub fn reseed(&self, rng: &mut SimRng) {
+        let mut s = self.0.borrow_mut();
+        (s.ids, s.pace) = (SimRng::new(rng.next_u64()), SimRng::new(rng.next_u64()));
+    }
+
+    /// Makes each disk operation that begins from now on take `latency`.
+    pub fn set_disk_latency(&self, latency: Duration) {
+        self.0.borrow_mut().latency_ms = latency.as_millis() as i64;
+    }
+
+    /// Holds the disk operations that begin within `time` until that time has passed.
+    pub fn hang_disk(&self, time: Duration) {
+        let mut s = self.0.borrow_mut();
+        s.hangs_until_ms = s.now_ms + time.as_millis() as i64;
     }
 
     /// Number of operations so far that changed the disk.
@@ -211,6 +239,7 @@ impl SimHost {
             let mut new = host.0.borrow_mut();
             new.now_ms = old.now_ms + 1;
             new.next_inode = old.next_inode;
+            new.ids = old.ids.clone();
             new.dirs = old.dirs.clone();
         }
         host
@@ -339,6 +368,13 @@ impl SimHost {
         }
     }
 
+    /// Removes a file durably, as a repair of the file system may.
+    pub fn lose_file(&self, path: &Path) {
+        let mut s = self.0.borrow_mut();
+        s.names.remove(path);
+        s.durable_names.remove(path);
+    }
+
     /// Has reads of one block of a file fail from now on, as a disk with a bad sector does.
     pub fn spoil_block(&self, path: &Path, position: u64) {
         let mut s = self.0.borrow_mut();
@@ -358,9 +394,8 @@ impl SimHost {
             s.now_ms += by.as_millis() as i64;
             s.land_late_writes();
             let now = s.now_ms;
-            let (due, rest): (Vec<_>, Vec<_>) = s.timers.drain(..).partition(|(at, _)| *at <= now);
-            s.timers = rest;
-            due.into_iter().map(|(_, w)| w).collect()
+            let due = s.timers.extract_if(..=now, |_, _| true);
+            due.flat_map(|(_, wakers)| wakers).collect()
         };
         for waker in due {
             waker.wake();
@@ -377,6 +412,13 @@ impl SimHost {
     /// Lets other tasks run between a call and its effect, as with a real disk: mostly for a few
     /// turns, now and then for so many that later operations complete first.
     async fn turns(&self) {
+        let delay_ms = {
+            let s = self.0.borrow();
+            s.latency_ms.max(s.hangs_until_ms - s.now_ms)
+        };
+        if delay_ms > 0 {
+            self.sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
+        }
         let until = {
             let mut s = self.0.borrow_mut();
             let more = if s.pace.below(8) == 0 { 16 } else { 3 };
