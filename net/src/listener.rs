@@ -15,7 +15,7 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures_lite::{
-    AsyncRead, AsyncReadExt, AsyncWriteExt,
+    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt,
     io::{ReadHalf, WriteHalf},
 };
 use millrace_runtime::net::{TcpListener, TcpStream};
@@ -282,6 +282,7 @@ pub struct Incoming(Source);
 enum Source {
     Socket(ReadHalf<TcpStream>, Option<Decrypting>),
     Ring(Box<RingHalf>),
+    Other(Box<dyn AsyncRead + Unpin>),
 }
 
 impl AsyncRead for Incoming {
@@ -290,6 +291,7 @@ impl AsyncRead for Incoming {
             Source::Socket(half, None) => Pin::new(half).poll_read(context, out),
             Source::Socket(half, Some(tls)) => tls.poll_read(half, context, out),
             Source::Ring(half) => half.poll_read(context, out),
+            Source::Other(half) => Pin::new(half).poll_read(context, out),
         }
     }
 }
@@ -297,6 +299,7 @@ impl AsyncRead for Incoming {
 enum Sink {
     Socket(WriteHalf<TcpStream>),
     Ring(Box<RingHalf>),
+    Other(Box<dyn AsyncWrite + Unpin>),
 }
 
 impl Sink {
@@ -304,6 +307,7 @@ impl Sink {
         match self {
             Self::Socket(half) => half.write(bytes).await,
             Self::Ring(half) => poll_fn(|cx| half.poll_write(cx, &[IoSlice::new(bytes)])).await,
+            Self::Other(half) => half.write(bytes).await,
         }
     }
 }
@@ -404,8 +408,11 @@ impl Writer {
         for (slice, piece) in slices.iter_mut().zip(pieces) {
             *slice = IoSlice::new(piece);
         }
-        if let Sink::Ring(half) = &mut self.half {
-            return half.try_write(&slices[..count]);
+        match &mut self.half {
+            Sink::Socket(_) => {}
+            Sink::Ring(half) => return half.try_write(&slices[..count]),
+            // The caller then writes one piece.
+            Sink::Other(_) => return Err(io::ErrorKind::WouldBlock.into()),
         }
         let socket = self.traffic.socket().ok_or(io::ErrorKind::NotConnected)?;
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
@@ -426,6 +433,7 @@ impl Writer {
         match &mut self.half {
             Sink::Socket(half) => _ = half.close().await,
             Sink::Ring(half) => half.close(),
+            Sink::Other(half) => _ = half.close().await,
         }
     }
 }
@@ -462,6 +470,17 @@ pub fn split_ring(ring: &Rc<SharedRing>, limit: usize) -> (FrameReader<Incoming>
         traffic,
         limit,
     )
+}
+
+/// Splits a connection that has no socket, which [`Traffic::cut`] therefore cannot end.
+#[doc(hidden)]
+pub fn split_other(
+    read: impl AsyncRead + Unpin + 'static,
+    write: impl AsyncWrite + Unpin + 'static,
+    limit: usize,
+) -> (FrameReader<Incoming>, Writer) {
+    let (source, sink) = (Source::Other(Box::new(read)), Sink::Other(Box::new(write)));
+    halves(source, sink, Traffic::default(), limit)
 }
 
 fn halves(source: Source, half: Sink, traffic: Traffic, limit: usize) -> (FrameReader<Incoming>, Writer) {
