@@ -6,7 +6,7 @@ use std::rc::Rc;
 use millrace_cluster::cores::{Load, relief};
 use millrace_engine::{PartitionMap, host::Host, shard::Partition};
 
-use super::node::Node;
+use super::{node::Node, services::NodePlatform};
 use crate::{replication::after, shard::topics::OFFSETS_TOPIC};
 
 /// Load of a core, bytes a second as in `Partition::work`, below which it needs no relief: some
@@ -16,7 +16,7 @@ const ENOUGH: u64 = 16 << 20;
 const TURN: usize = 512;
 
 /// Compares the cores at intervals while the broker runs, and requests one transfer at a time.
-pub async fn run(node: &Rc<Node>) {
+pub async fn run(node: &Rc<Node<impl NodePlatform>>) {
     let settings = node.context.settings();
     let pause = settings.core_imbalance_check_interval;
     if node.router.shards() == 1 || !settings.auto_core_rebalance_enable {
@@ -59,7 +59,7 @@ pub async fn run(node: &Rc<Node>) {
 }
 
 /// The cores that are not offline, and the work of each partition on them since it came there.
-async fn totals(node: &Rc<Node>) -> (Vec<usize>, Vec<Load>) {
+async fn totals(node: &Rc<Node<impl NodePlatform>>) -> (Vec<usize>, Vec<Load>) {
     let (mut healthy, mut all) = (Vec::new(), Vec::new());
     for core in 0..node.router.shards() {
         let here = node.router.call(node, core, move |n| async move {

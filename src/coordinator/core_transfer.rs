@@ -4,9 +4,9 @@
 
 use std::{cell::RefCell, collections::BTreeMap, ops::Bound, rc::Rc, time::Duration};
 
-use millrace_engine::{PartitionKey, ShardId, StorageError, log::LogState, sync::WaitList};
+use millrace_engine::{PartitionKey, ShardId, StorageError, host::Host, log::LogState, sync::WaitList};
 
-use super::{brokers, controller::ControllerDriver, node::Node};
+use super::{brokers, controller::ControllerDriver, node::Node, services::NodePlatform};
 use crate::{
     error::{BrokerError, MetadataError},
     replication,
@@ -51,7 +51,7 @@ impl CoreTransfers {
     }
 
     /// Carries out the requested transfers while the broker runs.
-    pub async fn run(&self, node: &Rc<Node>) {
+    pub async fn run(&self, node: &Rc<Node<impl NodePlatform>>) {
         let mut last = None;
         loop {
             let next = move || self.next_after(last);
@@ -108,7 +108,7 @@ fn is_passing(error: &BrokerError) -> bool {
 ///
 /// # Errors
 /// [`BrokerError`].
-pub fn check(node: &Node, key: &PartitionKey, to: usize) -> Result<(), BrokerError> {
+pub fn check(node: &Node<impl NodePlatform>, key: &PartitionKey, to: usize) -> Result<(), BrokerError> {
     let view = node.context.view();
     let topic = view
         .image
@@ -132,19 +132,19 @@ pub fn check(node: &Node, key: &PartitionKey, to: usize) -> Result<(), BrokerErr
 }
 
 /// Transfers one partition.
-async fn carry(node: &Rc<Node>, key: PartitionKey, to: usize) -> Result<(), BrokerError> {
+async fn carry(node: &Rc<Node<impl NodePlatform>>, key: PartitionKey, to: usize) -> Result<(), BrokerError> {
     check(node, &key, to)?;
-    let from = |node: &Node| Some(node.context.view().placement.get(&key)?.index());
+    let from = |node: &Node<_>| Some(node.context.view().placement.get(&key)?.index());
     let Some(source) = from(node).filter(|s| *s != to) else {
         return Ok(());
     };
-    let begun = std::time::Instant::now();
+    let begun = node.context.now();
     // A core that cannot store a checkpoint cannot take over a log. Nothing is held yet.
     on(node, to, |n| async move { n.context.engine.flush_all().await }).await??;
     // Appends continue while most of the recent batches are written to segments, so that little is
     // left for the pause.
     on(node, source, |n| async move { n.context.engine.flush_all().await }).await??;
-    let held = std::time::Instant::now();
+    let held = node.context.now();
     let leads = on(node, source, move |n| async move {
         replication::hold(&n.replication, &key).await
     })
@@ -190,15 +190,15 @@ async fn carry(node: &Rc<Node>, key: PartitionKey, to: usize) -> Result<(), Brok
         from = source,
         to,
         %log_end,
-        held_ms = held.elapsed().as_millis() as u64,
-        took_ms = begun.elapsed().as_millis() as u64,
+        held_ms = (node.context.now() - held).as_millis() as u64,
+        took_ms = (node.context.now() - begun).as_millis() as u64,
         "transferred a partition to another core"
     );
     Ok(moved?)
 }
 
 /// Writes all of a held log to its segment files.
-async fn persist(context: &Context, key: &PartitionKey) -> Result<LogState, StorageError> {
+async fn persist(context: &Context<impl Host>, key: &PartitionKey) -> Result<LogState, StorageError> {
     let partition = context.engine.partition(key).ok_or(StorageError::InTransfer)?;
     context.engine.persist(&partition).await
 }
@@ -206,7 +206,7 @@ async fn persist(context: &Context, key: &PartitionKey) -> Result<LogState, Stor
 /// Transfers a log, all of which is in segment files, between shards. The inner error is the
 /// destination's, which then does not have the log.
 async fn hand_over(
-    node: &Rc<Node>,
+    node: &Rc<Node<impl NodePlatform>>,
     state: LogState,
     from: usize,
     to: usize,
@@ -233,7 +233,12 @@ async fn hand_over(
 }
 
 /// Takes a partition offline on a shard after a failed transfer.
-async fn fail(node: &Rc<Node>, shard: usize, key: PartitionKey, error: &StorageError) -> Result<(), BrokerError> {
+async fn fail(
+    node: &Rc<Node<impl NodePlatform>>,
+    shard: usize,
+    key: PartitionKey,
+    error: &StorageError,
+) -> Result<(), BrokerError> {
     let reason = error.to_string();
     on(node, shard, move |n| async move {
         if let Some(partition) = n.context.engine.partition(&key) {
@@ -244,11 +249,11 @@ async fn fail(node: &Rc<Node>, shard: usize, key: PartitionKey, error: &StorageE
     .await
 }
 
-async fn on<T, F, W>(node: &Rc<Node>, shard: usize, work: W) -> Result<T, BrokerError>
+async fn on<P: NodePlatform, T, F, W>(node: &Rc<Node<P>>, shard: usize, work: W) -> Result<T, BrokerError>
 where
     T: Send + 'static,
     F: Future<Output = T> + 'static,
-    W: FnOnce(Rc<Node>) -> F + Send + 'static,
+    W: FnOnce(Rc<Node<P>>) -> F + Send + 'static,
 {
     node.router
         .call(node, shard, work)

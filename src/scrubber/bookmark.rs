@@ -5,7 +5,7 @@
 
 use std::{
     cell::RefCell,
-    fs, io,
+    io,
     path::{Path, PathBuf},
     rc::Rc,
 };
@@ -64,14 +64,12 @@ pub(super) struct Bookmark {
 }
 
 impl Bookmark {
-    /// An empty one if there is no file. It blocks.
-    pub(super) fn read(path: &Path) -> io::Result<Self> {
-        let file = match fs::File::open(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            file => file?,
-        };
-        let text = io::read_to_string(io::Read::take(file, FILE_BYTES_MAX))?;
-        Ok(serde_json::from_str(&text)?)
+    /// An empty bookmark if there is no file.
+    pub(super) async fn read(host: &impl Host, path: &Path) -> io::Result<Self> {
+        match host.read_unflushed(path, FILE_BYTES_MAX).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            content => Ok(serde_json::from_slice(&content?)?),
+        }
     }
 }
 
@@ -86,20 +84,18 @@ pub(super) fn shard_of(path: &Path) -> Option<usize> {
 }
 
 /// A shard's bookmark, and its file.
-pub(super) struct Keeper {
-    context: Rc<Context>,
+pub(super) struct Keeper<H: Host> {
+    context: Rc<Context<H>>,
     path: PathBuf,
     pub bookmark: RefCell<Bookmark>,
     /// Held while the file is written.
     turn: Rc<Budget>,
 }
 
-impl Keeper {
-    pub(super) async fn load(context: Rc<Context>) -> Self {
+impl<H: Host> Keeper<H> {
+    pub(super) async fn load(context: Rc<Context<H>>) -> Self {
         let path = path_of(&context.shared.data_dir, context.shard);
-        let file = path.clone();
-        let read = move || Bookmark::read(&file);
-        let mut bookmark = context.host.spawn_blocking(read).await.unwrap_or_else(|error| {
+        let mut bookmark = Bookmark::read(&context.host, &path).await.unwrap_or_else(|error| {
             tracing::warn!(file = %path.display(), %error, "the scrubber's place is lost: it begins a new pass");
             Bookmark::default()
         });
@@ -114,13 +110,8 @@ impl Keeper {
 
     pub(super) async fn save(&self) {
         let _turn = self.turn.acquire(1).await;
-        let (path, bookmark) = (self.path.clone(), self.bookmark.borrow().clone());
-        let write = move || -> io::Result<()> {
-            let new = path.with_extension("new");
-            fs::write(&new, serde_json::to_vec(&bookmark)?)?;
-            fs::rename(new, path)
-        };
-        if let Err(error) = self.context.host.spawn_blocking(write).await {
+        let content = serde_json::to_vec(&*self.bookmark.borrow()).expect("a bookmark has only numbers");
+        if let Err(error) = self.context.host.write_unflushed(&self.path, content).await {
             tracing::warn!(
                 file = %self.path.display(), %error,
                 "the scrubber's place cannot be saved: after a restart it repeats some of its work"

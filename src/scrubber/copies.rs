@@ -15,12 +15,12 @@ use millrace_engine::{
 
 use super::proofs::{self, Proofs, Scope};
 use crate::{
-    coordinator::node::Node,
-    replication::{Replication, calls::CallKind, node_calls::call_node},
+    coordinator::{node::Node, services::NodePlatform},
+    replication::{Replication, calls::CallKind, node_calls::call_node, services::Platform},
 };
 
 /// Responds to other nodes, on the first shard.
-pub(super) fn serve(node: &Rc<Node>) {
+pub(super) fn serve(node: &Rc<Node<impl NodePlatform>>) {
     let (weak, proofs) = (Rc::downgrade(node), Rc::<RefCell<Proofs>>::default());
     let handler = move |request: Bytes| {
         let (node, proofs) = (weak.upgrade(), Rc::clone(&proofs));
@@ -33,7 +33,7 @@ pub(super) fn serve(node: &Rc<Node>) {
 }
 
 /// `None` if this node has no such replica, or cannot tell yet.
-async fn respond(node: &Rc<Node>, proofs: &Rc<RefCell<Proofs>>, request: &[u8]) -> Option<Vec<u8>> {
+async fn respond(node: &Rc<Node<impl NodePlatform>>, proofs: &Rc<RefCell<Proofs>>, request: &[u8]) -> Option<Vec<u8>> {
     let request: RepairRequest = record::decode(request)
         .inspect_err(|error| tracing::warn!(%error, "another node's request for sound batches is invalid"))
         .ok()?;
@@ -43,7 +43,12 @@ async fn respond(node: &Rc<Node>, proofs: &Rc<RefCell<Proofs>>, request: &[u8]) 
     }
 }
 
-async fn batches(node: &Rc<Node>, key: PartitionKey, offsets: Range<Offset>, skip: u64) -> Option<Vec<u8>> {
+async fn batches(
+    node: &Rc<Node<impl NodePlatform>>,
+    key: PartitionKey,
+    offsets: Range<Offset>,
+    skip: u64,
+) -> Option<Vec<u8>> {
     let shard = node.context.view().placement.get(&key)?.index();
     let read = node.router.call(node, shard, move |node| async move {
         let engine = &node.context.engine;
@@ -56,7 +61,7 @@ async fn batches(node: &Rc<Node>, key: PartitionKey, offsets: Range<Offset>, ski
 
 /// Whether the log is damaged below `until`. It counts as sound only after it has been verified.
 async fn damage(
-    node: &Rc<Node>,
+    node: &Rc<Node<impl NodePlatform>>,
     proofs: &Rc<RefCell<Proofs>>,
     key: PartitionKey,
     until: Offset,
@@ -81,14 +86,14 @@ async fn damage(
 }
 
 /// The other replicas of a partition. Those outside the ISR count, too: the repair compares epochs.
-pub(super) struct OtherNodes<'a> {
-    replication: &'a Rc<Replication>,
+pub(super) struct OtherNodes<'a, P: Platform> {
+    replication: &'a Rc<Replication<P>>,
     key: PartitionKey,
     nodes: Vec<NodeId>,
 }
 
-impl<'a> OtherNodes<'a> {
-    pub(super) fn of(replication: &'a Rc<Replication>, key: PartitionKey) -> Self {
+impl<'a, P: Platform> OtherNodes<'a, P> {
+    pub(super) fn of(replication: &'a Rc<Replication<P>>, key: PartitionKey) -> Self {
         let view = replication.context.view();
         let mut nodes = Vec::new();
         if let Some(image) = view.image.partition(&key.topic, key.partition) {
@@ -121,7 +126,7 @@ impl<'a> OtherNodes<'a> {
     }
 }
 
-impl Replicas for OtherNodes<'_> {
+impl<P: Platform> Replicas for OtherNodes<'_, P> {
     fn count(&self) -> usize {
         self.nodes.len()
     }

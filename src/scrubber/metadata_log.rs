@@ -9,7 +9,7 @@ use millrace_engine::{Offset, host::Host, scrub::ScrubError, shard::Partition, s
 
 use super::count;
 use crate::{
-    coordinator::node::Node,
+    coordinator::{node::Node, services::NodePlatform},
     replication::after,
     shard::{context::Context, topics::METADATA_KEY},
 };
@@ -24,7 +24,7 @@ const REWRITE_PATIENCE: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(50);
 
 /// Runs until the broker stops. `views` is woken at each new view, which may bring new settings.
-pub(super) async fn run(node: &Node, views: &WaitList) {
+pub(super) async fn run(node: &Node<impl NodePlatform>, views: &WaitList) {
     let context = &node.context;
     let Some(log) = context.engine.partition(&METADATA_KEY) else {
         return;
@@ -51,7 +51,7 @@ pub(super) async fn run(node: &Node, views: &WaitList) {
     }
 }
 
-async fn verify(context: &Context, log: &Partition) -> Result<(), ScrubError> {
+async fn verify(context: &Context<impl Host>, log: &Partition) -> Result<(), ScrubError> {
     let pace = async |_| {
         context.sleep(READ_PAUSE).await;
         !context.is_stopping()
@@ -66,7 +66,7 @@ async fn verify(context: &Context, log: &Partition) -> Result<(), ScrubError> {
 }
 
 /// Returns when the log has no damaged segment, or the broker stops.
-async fn repair(node: &Node, log: &Partition) {
+async fn repair(node: &Node<impl NodePlatform>, log: &Partition) {
     let (context, damage) = (&node.context, log.damage());
     let Some(first) = damage.first() else { return };
     tracing::error!(

@@ -22,12 +22,12 @@ use millrace_engine::{host::Host, sync::WaitList};
 
 use self::bookmark::Keeper;
 use crate::{
-    coordinator::node::Node,
+    coordinator::{node::Node, services::NodePlatform},
     shard::{context::Context, scrubber_stats::ScrubberStats, view::View},
 };
 
 /// Starts a shard's scrubber, which runs until the broker stops. Call it once.
-pub fn start(node: &Rc<Node>) {
+pub fn start(node: &Rc<Node<impl NodePlatform>>) {
     let context = &node.context;
     if context.shard == 0 {
         copies::serve(node);
@@ -60,7 +60,7 @@ fn may_repair(view: &View) -> bool {
     view.image.feature_level >= CLUSTER_WIDE_LEVEL
 }
 
-fn count(context: &Context, change: impl FnOnce(&mut ScrubberStats)) {
+fn count(context: &Context<impl Host>, change: impl FnOnce(&mut ScrubberStats)) {
     let mut stats = context.scrubber_stats.get();
     change(&mut stats);
     context.scrubber_stats.set(stats);

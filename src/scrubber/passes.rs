@@ -28,9 +28,9 @@ const BURST: Duration = Duration::from_millis(10);
 /// Attempts at a segment that keeps changing, before it is left to the next pass.
 const ATTEMPTS_MAX: u32 = 3;
 
-struct Passes<'a> {
-    context: &'a Context,
-    keeper: &'a Keeper,
+struct Passes<'a, H: Host> {
+    context: &'a Context<H>,
+    keeper: &'a Keeper<H>,
     /// Woken at each new view, which may bring new settings.
     views: &'a WaitList,
     pacer: Pacer,
@@ -38,7 +38,7 @@ struct Passes<'a> {
     saved: Cell<Duration>,
 }
 
-pub(super) async fn run(context: &Context, keeper: &Keeper, views: &WaitList) {
+pub(super) async fn run<H: Host>(context: &Context<H>, keeper: &Keeper<H>, views: &WaitList) {
     let started = context.host.uptime();
     let passes = Passes {
         context,
@@ -58,7 +58,7 @@ pub(super) async fn run(context: &Context, keeper: &Keeper, views: &WaitList) {
     }
 }
 
-impl Passes<'_> {
+impl<H: Host> Passes<'_, H> {
     /// Bytes per second of all shards together; `None` while this one is to verify nothing.
     fn rate(&self) -> Option<u64> {
         let of_node = self.context.settings().log_scrubber_io_max_bytes_per_second.0;

@@ -8,7 +8,10 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host, scrub::ScrubError};
 
-use crate::{coordinator::node::Node, shard::context::Context};
+use crate::{
+    coordinator::{node::Node, services::NodePlatform},
+    shard::context::Context,
+};
 
 /// Logs that a node verifies at once. The followers of other logs ask again.
 const RUNNING_MAX: usize = 4;
@@ -71,7 +74,13 @@ impl Proofs {
 }
 
 /// Starts to verify a log of `shard`, unless that is in progress or has to wait for other logs.
-pub(super) fn request(node: &Rc<Node>, proofs: &Rc<RefCell<Proofs>>, shard: usize, key: PartitionKey, scope: Scope) {
+pub(super) fn request(
+    node: &Rc<Node<impl NodePlatform>>,
+    proofs: &Rc<RefCell<Proofs>>,
+    shard: usize,
+    key: PartitionKey,
+    scope: Scope,
+) {
     let host = node.context.host.clone();
     if !proofs.borrow_mut().begin(key, host.uptime()) {
         return;
@@ -91,7 +100,7 @@ pub(super) fn request(node: &Rc<Node>, proofs: &Rc<RefCell<Proofs>>, shard: usiz
 
 /// Verifies every segment below `until`, without a rate limit: the partition lacks a replica meanwhile.
 /// False if the replica has left this shard, or the broker is stopping.
-async fn verify_log(context: &Context, key: PartitionKey, until: Offset) -> bool {
+async fn verify_log(context: &Context<impl Host>, key: PartitionKey, until: Offset) -> bool {
     let Some(partition) = context.engine.partition(&key) else {
         return false;
     };

@@ -4,7 +4,7 @@
 //! its own. Only when all have done so is anything dropped from a file, so that neither a slow shard
 //! nor a crash loses a segment.
 
-use std::{collections::BTreeSet, fs, path::PathBuf, rc::Rc, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, rc::Rc, time::Duration};
 
 use millrace_engine::host::Host;
 
@@ -12,22 +12,22 @@ use super::{
     bookmark::{self, Bookmark, DAMAGED_MAX, Keeper, Place},
     count,
 };
-use crate::{coordinator::node::Node, shard::context::Shared};
+use crate::{
+    coordinator::{node::Node, services::NodePlatform},
+    shard::context::Shared,
+};
 
 /// Time between two looks at a shard that is not done yet.
 const POLL: Duration = Duration::from_millis(20);
 
 /// Returns when all shards have their marks, or the broker stops.
-pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
+pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>, keeper: &Keeper<impl Host>) {
     let context = &node.context;
-    let (shared, shard) = (context.shared.clone(), context.shard);
-    let read = move || {
-        let surplus = surplus_files(&shared);
-        let others = (0..shared.shards).filter(|other| *other != shard);
-        let others = others.map(|other| bookmark::path_of(&shared.data_dir, other));
-        (damaged_in(others.chain(surplus.iter().cloned())), surplus)
-    };
-    let (mut listed, surplus) = context.host.spawn_blocking(read).await;
+    let (shared, shard) = (&context.shared, context.shard);
+    let surplus = surplus_files(&context.host, shared);
+    let others = (0..shared.shards).filter(|other| *other != shard);
+    let others = others.map(|other| bookmark::path_of(&shared.data_dir, other));
+    let mut listed = damaged_in(&context.host, others.chain(surplus.iter().cloned())).await;
     let mut own: BTreeSet<Place> = keeper.bookmark.borrow().damaged.iter().copied().collect();
     listed.extend(&own);
     let mut taken = 0;
@@ -44,7 +44,7 @@ pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
     }
     count(context, |stats| stats.has_recalled_damage = true);
 
-    let has_recalled = |node: Rc<Node>| async move { node.context.scrubber_stats.get().has_recalled_damage };
+    let has_recalled = |node: Rc<Node<_>>| async move { node.context.scrubber_stats.get().has_recalled_damage };
     for other in 0..context.shared.shards {
         while node.router.call(node, other, has_recalled).await != Ok(true) {
             if context.is_stopping() {
@@ -55,26 +55,27 @@ pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
     }
     if shard == 0 {
         // A file that stays only has its segments verified again at the next start.
-        let remove = move || surplus.iter().for_each(|path| _ = fs::remove_file(path));
-        context.host.spawn_blocking(remove).await;
+        for path in surplus {
+            _ = context.host.remove_file(&path).await;
+        }
     }
 }
 
 /// The files of shards that the node does not have any more.
-fn surplus_files(shared: &Shared) -> Vec<PathBuf> {
-    let entries = fs::read_dir(&shared.data_dir).inspect_err(|error| {
+fn surplus_files(host: &impl Host, shared: &Shared) -> Vec<PathBuf> {
+    let names = host.list(&shared.data_dir).inspect_err(|error| {
         let folder = shared.data_dir.display();
         tracing::warn!(%folder, %error, "the scrubber's files cannot be listed: the next pass finds their damage");
     });
-    let paths = entries.into_iter().flatten().flatten().map(|entry| entry.path());
+    let paths = names.into_iter().flatten().map(|name| shared.data_dir.join(name));
     let is_surplus = |path: &PathBuf| bookmark::shard_of(path).is_some_and(|shard| shard >= shared.shards);
     paths.filter(is_surplus).collect()
 }
 
-fn damaged_in(files: impl Iterator<Item = PathBuf>) -> BTreeSet<Place> {
+async fn damaged_in(host: &impl Host, files: impl Iterator<Item = PathBuf>) -> BTreeSet<Place> {
     let mut places = BTreeSet::new();
     for path in files {
-        match Bookmark::read(&path) {
+        match Bookmark::read(host, &path).await {
             Ok(bookmark) => places.extend(bookmark.damaged),
             Err(error) => tracing::warn!(
                 file = %path.display(), %error,

@@ -11,7 +11,11 @@ use super::{
     copies::OtherNodes,
     count, may_repair,
 };
-use crate::{coordinator::node::Node, replication::leading, shard::topics::METADATA_KEY};
+use crate::{
+    coordinator::{node::Node, services::NodePlatform},
+    replication::leading,
+    shard::topics::METADATA_KEY,
+};
 
 /// The pause after a failed repair doubles from the first of these to the second.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
@@ -70,7 +74,7 @@ impl Attempts {
     }
 }
 
-pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
+pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>, keeper: &Keeper<impl Host>) {
     let (context, engine) = (&node.context, &node.context.engine);
     let mut all: BTreeMap<Place, Attempts> = BTreeMap::new();
     let mut handovers: BTreeMap<PartitionKey, Duration> = BTreeMap::new();
@@ -115,7 +119,7 @@ pub(super) async fn run(node: &Rc<Node>, keeper: &Keeper) {
 
 /// Has the damaged offsets of a segment found, at full speed: readers may be waiting. A sound
 /// segment loses its mark. After an error the mark is as it was.
-async fn locate(node: &Node, partition: &Partition, base: Offset) -> Result<(), ScrubError> {
+async fn locate(node: &Node<impl NodePlatform>, partition: &Partition, base: Offset) -> Result<(), ScrubError> {
     let context = &node.context;
     let verify = context.engine.verify(partition, base, async |_| !context.is_stopping());
     verify.await.map(drop)
@@ -151,7 +155,7 @@ fn offsets_of(partition: &Partition, base: Offset) -> String {
 
 /// Tries to repair a segment. Returns whether its damage is gone.
 async fn attempt(
-    node: &Node,
+    node: &Node<impl NodePlatform>,
     partition: &Rc<Partition>,
     base: Offset,
     attempts: &mut Attempts,

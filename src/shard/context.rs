@@ -9,7 +9,7 @@ use std::{
         Arc, Mutex, PoisonError, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use millrace_cluster::{
@@ -174,6 +174,16 @@ impl<H: Host> Context<H> {
     #[must_use]
     pub fn monotonic_ms(&self) -> i64 {
         self.started_ms + (self.host.uptime() - self.started).as_millis() as i64
+    }
+
+    /// Monotonic clock, which all shards of the node share.
+    pub(crate) fn now(&self) -> Instant {
+        self.host.now()
+    }
+
+    /// Sleeps until a time of [`now`](Self::now).
+    pub(crate) async fn sleep_until(&self, until: Instant) {
+        self.sleep(until.saturating_duration_since(self.now())).await;
     }
 
     /// Sleeps.
