@@ -35,7 +35,7 @@ pub struct Hangup {
 }
 
 impl Hangup {
-    fn set(&self) {
+    pub(crate) fn set(&self) {
         self.happened.store(true, Ordering::Release);
         self.waiting.wake();
     }

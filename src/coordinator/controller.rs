@@ -285,6 +285,15 @@ where
     E: From<BrokerError> + Send + 'static,
     F: Fn(&Node, &Image) -> Result<Vec<MetadataRecord>, E> + Send + 'static,
 {
+    propose_on(node, validate_only, decide).await
+}
+
+/// As [`propose`], on any platform.
+pub(crate) async fn propose_on<P: NodePlatform, E: From<BrokerError> + Send + 'static>(
+    node: &Rc<Node<P>>,
+    validate_only: bool,
+    decide: impl Fn(&Node<P>, &Image) -> Result<Vec<MetadataRecord>, E> + Send + 'static,
+) -> Result<(), E> {
     let decided = node.router.call(node, 0, move |n| async move {
         let change = |image: &Image| match decide(&n, image) {
             Ok(_) if validate_only => (Vec::new(), Ok(())),
@@ -328,7 +337,7 @@ pub async fn create_internal<P: NodePlatform>(node: &Rc<Node<P>>, topic: NewTopi
 /// Each item is decided on the image that those before it make, with the [`defaults`] of the first,
 /// and has its own result. With `validate_only` everything is decided and nothing is committed.
 pub async fn propose_each<I, T, E, F>(
-    node: &Rc<Node>,
+    node: &Rc<Node<impl NodePlatform>>,
     items: Vec<I>,
     validate_only: bool,
     decide: F,

@@ -28,6 +28,7 @@ use crate::{config::LocalSocketUsers, host::leftovers, shard::context::Shared};
 const UNGREETED_MAX: u64 = 8;
 
 /// The sockets of all shards, with their paths; none without `local.socket.dir`.
+#[derive(Default)]
 pub(crate) struct LocalSockets(Vec<(SocketFile, ByteString)>);
 
 /// Makes the folder if it is missing, checks who controls it, and returns its absolute path.

@@ -71,10 +71,10 @@ impl<'a> Changes<'a> {
     fn check<'v>(&self, kind: i8, name: &str, new: impl Fn(&str) -> Option<&'v str>) -> Result<(), Denial> {
         let ask = self.ask;
         check(ask, Operation::AlterConfigs, kind, name)?;
-        if kind != GROUP || !ask.service.clients.authorizer.is_on {
+        if kind != GROUP || !ask.shard.authorizer().is_on {
             return Ok(());
         }
-        let view = ask.service.context.view();
+        let view = ask.shard.view();
         let own = view.image.group_configs(name);
         let [(topic, is_new_topic), (copy, is_new_copy)] = [DEAD_LETTER_TOPIC, DEAD_LETTER_COPY].map(|setting| {
             let old = own.and_then(|own| own.get(setting)).map_or("", String::as_str);
@@ -99,7 +99,7 @@ impl<'a> Changes<'a> {
 
     fn reads_all_topics(&self) -> bool {
         let reads = |name: &str| self.ask.would(Operation::Read, ResourceType::Topic, name);
-        let view = self.ask.service.context.view();
+        let view = self.ask.shard.view();
         // An ACL may name topics that do not exist yet.
         let of_acls = view
             .image
@@ -119,12 +119,12 @@ impl<'a> Changes<'a> {
             .into_iter()
             .filter(|s| !names(s))
             .collect();
-        let is_judged = resource.resource_type == GROUP && self.ask.service.clients.authorizer.is_on;
+        let is_judged = resource.resource_type == GROUP && self.ask.shard.authorizer().is_on;
         if let [other] = missing[..]
             && is_judged
             && !self.reads_all_topics()
         {
-            let view = self.ask.service.context.view();
+            let view = self.ask.shard.view();
             let value = (view.image.group_configs(&resource.resource_name)).and_then(|own| own.get(other));
             resource.configs.push(AlterableConfig {
                 name: other.into(),

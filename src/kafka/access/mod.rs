@@ -13,7 +13,7 @@ mod share_offsets;
 pub mod topics;
 mod transactions;
 
-use std::{net::IpAddr, rc::Rc};
+use std::{net::IpAddr, rc::Rc, sync::Arc};
 
 use bytestring::ByteString;
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
@@ -29,33 +29,54 @@ use super::{
     errors::Failure,
     service::{Peer, Service},
 };
-use crate::error::BrokerError;
+use crate::{config::BrokerSettings, coordinator::services::NodePlatform, error::BrokerError, shard::view::View};
+
+/// What a shard judges by. The trait keeps the platform out of [`Guarded`].
+trait Rules {
+    fn view(&self) -> Arc<View>;
+    fn settings(&self) -> Rc<BrokerSettings>;
+    fn authorizer(&self) -> &Authorizer;
+}
+
+impl<P: NodePlatform> Rules for Service<P> {
+    fn view(&self) -> Arc<View> {
+        self.context.view()
+    }
+
+    fn settings(&self) -> Rc<BrokerSettings> {
+        self.context.settings()
+    }
+
+    fn authorizer(&self) -> &Authorizer {
+        &self.clients.authorizer
+    }
+}
 
 /// Asks what the client of a request may do.
 #[derive(Clone)]
 pub struct Ask {
-    service: Rc<Service>,
+    shard: Rc<dyn Rules>,
     access: Rc<Access>,
 }
 
 impl Ask {
-    pub(super) fn new(service: &Rc<Service>, peer: &Peer) -> Self {
+    pub(super) fn new(service: &Rc<Service<impl NodePlatform>>, peer: &Peer) -> Self {
         Self {
-            service: Rc::clone(service),
+            shard: Rc::clone(service) as Rc<dyn Rules>,
             access: Rc::clone(&peer.access),
         }
     }
 
     fn may(&self, wanted: Operation, resource: ResourceType, name: &str) -> bool {
-        let view = self.service.context.view();
-        let rules = &self.service.clients.authorizer;
+        let view = self.shard.view();
+        let rules = self.shard.authorizer();
         self.access.may(rules, view.image.acls(), wanted, resource, name)
     }
 
     /// Whether it may do something that it does not do now, or has another right to do.
     fn would(&self, wanted: Operation, resource: ResourceType, name: &str) -> bool {
-        let view = self.service.context.view();
-        let rules = &self.service.clients.authorizer;
+        let view = self.shard.view();
+        let rules = self.shard.authorizer();
         self.access.judge(rules, view.image.acls(), wanted, resource, name)
     }
 
@@ -72,27 +93,20 @@ impl Ask {
         if id.is_nil() {
             return self.topic(wanted, name);
         }
-        let view = self.service.context.view();
+        let view = self.shard.view();
         (view.image.topic_by_id(&id)).is_none_or(|topic| self.topic(wanted, &topic.name))
     }
 
     /// Whether this node knows the topic with this id, as far as that matters: a nil id stands
     /// beside a name, and without an authorizer everybody may use every topic.
     fn can_judge(&self, id: Uuid) -> bool {
-        id.is_nil()
-            || !self.service.clients.authorizer.is_on
-            || self.service.context.view().image.topic_by_id(&id).is_some()
+        id.is_nil() || !self.shard.authorizer().is_on || self.shard.view().image.topic_by_id(&id).is_some()
     }
 
     /// The name of the topic with this id.
     #[must_use]
     pub fn name_of(&self, id: Uuid) -> Option<String> {
-        self.service
-            .context
-            .view()
-            .image
-            .topic_by_id(&id)
-            .map(|t| t.name.clone())
+        self.shard.view().image.topic_by_id(&id).map(|t| t.name.clone())
     }
 
     /// Whether it may create or delete this topic: the right to do so in the whole cluster is
@@ -142,12 +156,12 @@ impl Ask {
     /// Whether it may produce idempotently: to the cluster's right to it, or to any topic.
     #[must_use]
     pub fn produces(&self) -> bool {
-        let view = self.service.context.view();
+        let view = self.shard.view();
         let acls = view.image.acls();
         let writes = |user: &str| acls.allows_any(self.access.subject(user), Operation::Write, ResourceType::Topic);
         writes(&self.access.principal())
             || self.access.granting_alias().is_some_and(|alias| writes(&alias))
-            || self.service.clients.authorizer.allows_without_acl
+            || self.shard.authorizer().allows_without_acl
             || self.cluster(Operation::IdempotentWrite)
     }
 
@@ -245,7 +259,7 @@ fn is_administrative(api: ApiKey) -> bool {
 /// Whether somebody at the admin port may do this: a user, or a stranger.
 #[must_use]
 pub fn may(
-    service: &Service,
+    service: &Service<impl NodePlatform>,
     (user, host): (Option<&str>, IpAddr),
     wanted: Operation,
     resource: ResourceType,
@@ -261,7 +275,7 @@ pub fn may(
 
 /// Takes out of the request what its client may not do.
 pub async fn guard<Q: Guarded>(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     version: i16,
     request: &mut Q,

@@ -15,9 +15,12 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use super::{Ask, GROUP_DENIED, Guard, Guarded, message, take_refused};
-use crate::kafka::{
-    errors::Failure,
-    service::{Peer, Service},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        errors::Failure,
+        service::{Peer, Service},
+    },
 };
 
 /// The handler refuses a request without a group.
@@ -47,7 +50,7 @@ impl Guarded for ShareAcknowledgeRequest {
 
 /// Whether a client may read these partitions as a member of the group.
 pub fn may_read_all<'a>(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     group: &str,
     partitions: impl Iterator<Item = &'a PartitionKey>,
@@ -62,7 +65,11 @@ pub struct RefusedTopics(BTreeMap<Uuid, ResponseError>);
 
 impl RefusedTopics {
     /// Judges the topics of these partitions.
-    pub fn among<'a>(service: &Rc<Service>, peer: &Peer, partitions: impl Iterator<Item = &'a PartitionKey>) -> Self {
+    pub fn among<'a>(
+        service: &Rc<Service<impl NodePlatform>>,
+        peer: &Peer,
+        partitions: impl Iterator<Item = &'a PartitionKey>,
+    ) -> Self {
         let rules = &service.clients.authorizer;
         if !rules.is_on && !rules.notes_data_access {
             return Self::default();

@@ -120,11 +120,10 @@ impl Guarded for MetadataRequest {
     }
 
     fn guard(&mut self, version: i16, ask: &Ask) -> Guard<MetadataResponse> {
-        let creates =
-            (version < 4 || self.allow_auto_topic_creation) && ask.service.context.settings().auto_create_topics_enable;
+        let creates = (version < 4 || self.allow_auto_topic_creation) && ask.shard.settings().auto_create_topics_enable;
         let (mut denied, mut nothing_is_left) = (Vec::new(), false);
         if let Some(topics) = &mut self.topics {
-            let exists = |name: &str| ask.service.context.view().image.topic(name).is_some();
+            let exists = |name: &str| ask.shard.view().image.topic(name).is_some();
             denied = take_denied(topics, |t| {
                 let name = t.name.as_ref().map_or("", |n| n.as_str());
                 let may = ask.topic_or_id(Operation::Describe, name, t.topic_id);
@@ -194,7 +193,7 @@ impl Guarded for DescribeTopicPartitionsRequest {
         // An empty list means all topics. The cursor names the next one, so that others must not be
         // in the list.
         if self.topics.is_empty() && denied.is_empty() {
-            let view = ask.service.context.view();
+            let view = ask.shard.view();
             let mut names: Vec<&String> = view.image.topics().map(|t| &t.name).collect();
             names.retain(|name| ask.topic(Operation::Describe, name));
             let named = |name: &String| TopicRequest {

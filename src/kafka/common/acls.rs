@@ -6,7 +6,10 @@ use millrace_cluster::access::acl::{
 };
 use millrace_net::kafka::errors::ResponseError;
 
-use crate::kafka::{errors::Failure, service::Service};
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{errors::Failure, service::Service},
+};
 
 /// Kafka's number for "any" in filters.
 const ANY: i8 = 1;
@@ -17,7 +20,7 @@ const MATCH: i8 = 2;
 ///
 /// # Errors
 /// SECURITY_DISABLED.
-pub fn check_authorizer(service: &Service) -> Result<(), Failure> {
+pub fn check_authorizer(service: &Service<impl NodePlatform>) -> Result<(), Failure> {
     if service.clients.authorizer.is_on {
         return Ok(());
     }

@@ -21,6 +21,7 @@ use millrace_net::kafka::{
 
 use crate::{
     config::{CleanupPolicy, CompressionType, TimestampType, TopicSettings},
+    coordinator::services::NodePlatform,
     kafka::{errors::Failure, service::Service},
     peers::FRAME_MAX,
     shard::context::Context,
@@ -82,7 +83,7 @@ const fn repacked_here(codec: i16, level: Level) -> usize {
 }
 
 /// Bytes that a batch may have after decompression.
-fn decompressed_max(context: &Context, topic: &TopicSettings) -> usize {
+fn decompressed_max(context: &Context<impl Host>, topic: &TopicSettings) -> usize {
     let of_broker = context.settings().decompress_max_bytes;
     of_broker.min(topic.max_decompressed_message_bytes).as_usize()
 }
@@ -96,7 +97,7 @@ fn sets_append_time(topic: &TopicSettings) -> bool {
 /// # Errors
 /// [`Refused`].
 pub async fn batch(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     info: BatchInfo,
     batch: Bytes,
     topic: &TopicSettings,
@@ -300,7 +301,7 @@ fn unpack_failure(error: CompressionError) -> Failure {
 
 /// Reads the records of a compressed batch. Returns the walk over them, at its end, and their size.
 async fn open(
-    context: &Context,
+    context: &Context<impl Host>,
     topic: &TopicSettings,
     unpacker: &mut Unpacker,
     info: &BatchInfo,
@@ -336,7 +337,7 @@ async fn open(
 
 /// Recompresses the records of a batch with the topic's codec.
 async fn repack(
-    service: &Service,
+    service: &Service<impl NodePlatform>,
     from: i16,
     batch: Bytes,
     (to, level): (i16, Level),
@@ -354,7 +355,7 @@ async fn repack(
     };
     let packed = if unpacked > repacked_here(to, level) {
         let _turn = service.repacking.acquire(1).await;
-        millrace_runtime::spawn_blocking(work).await
+        service.context.host.spawn_blocking(work).await
     } else {
         let packed = work();
         // A request may have thousands of small batches.

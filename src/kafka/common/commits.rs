@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::topics::view_for;
 use crate::{
-    coordinator::groups::RequestedOffset,
+    coordinator::{groups::RequestedOffset, services::NodePlatform},
     kafka::{errors::Failure, service::Service},
 };
 
@@ -100,7 +100,7 @@ commit!(
 /// Checks each offset, on the first shard. Returns the error codes of all partitions in the order of
 /// the request, and the offsets of those without an error.
 pub(in crate::kafka) async fn accept<Q: Commit>(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     request: &Q,
 ) -> (Vec<i16>, Vec<(String, i32, Committed)>) {

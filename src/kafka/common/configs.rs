@@ -16,7 +16,7 @@ use crate::{
         GroupSources, Kind, StaticSettings, check_defaults,
         registry::{Entry, Scope, broker_settings, group_settings, topic_settings},
     },
-    coordinator::controller::propose_each,
+    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{
         errors::Failure,
         service::{Service, endpoints::node_of},
@@ -173,7 +173,7 @@ const fn derived(name: &'static str, doc: &'static str) -> Entry {
 
 /// The values of [`DERIVED`].
 #[must_use]
-pub fn derived_entries(service: &Service) -> Vec<Effective> {
+pub fn derived_entries(service: &Service<impl NodePlatform>) -> Vec<Effective> {
     let endpoints = service.endpoints.borrow();
     let advertised = endpoints.iter().flat_map(|listener| {
         let all = listener.all().iter();
@@ -229,7 +229,7 @@ pub type Named = (i8, ByteString);
 /// Alters the settings of resources. Each has a result of its own; a resource that is named more
 /// than once is refused. `decide` makes the records for what is asked of one resource.
 pub async fn alter<C, F>(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     asked: Vec<(Named, C)>,
     validate_only: bool,
     decide: F,
@@ -297,7 +297,7 @@ fn check_group(shared: &Shared, image: &Image, group: &str, records: &[MetadataR
 ///
 /// # Errors
 /// INVALID_REQUEST for an unknown type or broker, or an empty group id.
-pub fn resource(kind: i8, name: &ByteString, service: &Service) -> Result<ConfigResource, Failure> {
+pub fn resource(kind: i8, name: &ByteString, service: &Service<impl NodePlatform>) -> Result<ConfigResource, Failure> {
     let invalid = |reason: String| Failure::new(ResponseError::InvalidRequest, reason);
     let is_known = |id: NodeId| service.context.view().image.broker(id).is_some();
     match kind {

@@ -6,13 +6,17 @@ use millrace_cluster::{
     controller::topics::{self, Defaults, NewTopic},
     metadata::Image,
 };
+use millrace_engine::host::Host;
 use millrace_net::kafka::errors::ResponseError;
 use uuid::Uuid;
 
 use super::repeats::{Named, Repeats};
 use crate::{
     config::Alterable,
-    coordinator::controller::{create_internal, propose_each},
+    coordinator::{
+        controller::{create_internal, propose_each},
+        services::NodePlatform,
+    },
     kafka::{errors::Failure, service::Service},
     shard::topics::InternalTopic,
 };
@@ -25,16 +29,16 @@ pub type Created = Result<Uuid, Failure>;
 
 /// Creates topics, in as few changes of the metadata as possible. With `validate_only` nothing is
 /// changed.
-pub async fn topics(service: &Rc<Service>, new: Vec<NewTopic>, validate_only: bool) -> Vec<Created> {
+pub async fn topics(service: &Rc<Service<impl NodePlatform>>, new: Vec<NewTopic>, validate_only: bool) -> Vec<Created> {
     let mut repeats = Repeats::among(new.iter().map(|t| t.name.clone()));
-    let new = new.into_iter().map(|t| (repeats.next(&t.name), t)).collect();
-    let create = |defaults: &Defaults, image: &Image, (times, topic): &(Named, NewTopic)| {
+    let with_id = |topic: NewTopic| (repeats.next(&topic.name), topic, service.context.host.random_id());
+    let new = new.into_iter().map(with_id).collect();
+    let create = |defaults: &Defaults, image: &Image, (times, topic, id): &(Named, NewTopic, Uuid)| {
         if *times != Named::Once {
             return Err(Failure::new(ResponseError::InvalidRequest, "Duplicate topic name."));
         }
-        let id = Uuid::new_v4();
-        let records = topics::create(image, defaults, &Alterable, topic, id)?;
-        Ok((records, id))
+        let records = topics::create(image, defaults, &Alterable, topic, *id)?;
+        Ok((records, *id))
     };
     propose_each(&service.node, new, validate_only, create).await
 }
@@ -43,7 +47,7 @@ pub async fn topics(service: &Rc<Service>, new: Vec<NewTopic>, validate_only: bo
 ///
 /// # Errors
 /// [`Failure`]: the metadata cannot be changed, or no coordinator has a topic of this name.
-pub async fn internal_topic(service: &Rc<Service>, name: &str) -> Result<(), Failure> {
+pub async fn internal_topic(service: &Rc<Service<impl NodePlatform>>, name: &str) -> Result<(), Failure> {
     let internal = InternalTopic::find(name).ok_or(ResponseError::UnknownTopicOrPartition)?;
     if service.context.view().image.topic(name).is_none() {
         create_internal(&service.node, internal.new_topic(&service.context.settings())).await?;
@@ -53,7 +57,7 @@ pub async fn internal_topic(service: &Rc<Service>, name: &str) -> Result<(), Fai
 
 /// Creates topics with default settings because a client asked for their metadata. Returns those
 /// that were refused.
-pub async fn automatically(service: &Rc<Service>, mut names: Vec<String>) -> Vec<(String, Failure)> {
+pub async fn automatically(service: &Rc<Service<impl NodePlatform>>, mut names: Vec<String>) -> Vec<(String, Failure)> {
     names.sort_unstable();
     names.dedup();
     let (internal, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|n| InternalTopic::find(n).is_some());

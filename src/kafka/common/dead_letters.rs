@@ -7,14 +7,17 @@ use futures_lite::future::BoxedLocal;
 use millrace_engine::kafka_batch::BatchInfo;
 
 use super::check;
-use crate::{config::TopicSettings, error::BrokerError, kafka::service::Service, share::dead_letters::Validator};
+use crate::{
+    config::TopicSettings, coordinator::services::NodePlatform, error::BrokerError, kafka::service::Service,
+    share::dead_letters::Validator,
+};
 
 /// Has a shard's service validate the dead letters for its partitions.
-pub fn validate_with(service: &Rc<Service>) {
+pub fn validate_with(service: &Rc<Service<impl NodePlatform>>) {
     service.node.dead_letters.validated_by(Rc::downgrade(service));
 }
 
-impl Validator for Weak<Service> {
+impl<P: NodePlatform> Validator for Weak<Service<P>> {
     fn validate(
         &self,
         (info, batch): (BatchInfo, Bytes),

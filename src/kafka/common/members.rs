@@ -17,9 +17,12 @@ use millrace_net::kafka::errors::ResponseError;
 use uuid::Uuid;
 
 use super::repeats;
-use crate::kafka::{
-    errors::{Failure, of_heartbeat},
-    service::{Peer, Service},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        errors::{Failure, of_heartbeat},
+        service::{Peer, Service},
+    },
 };
 
 /// Bytes of subscribed topic names in one response. A copy of a short name takes many times what the
@@ -31,7 +34,7 @@ const ROUND_TRIPS_PER_INTERVAL: u32 = 3;
 
 /// Adds to a heartbeat who has sent it, and hands it to the coordinator.
 pub(in crate::kafka) async fn heartbeat(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     client_id: Option<ByteString>,
     mut heartbeat: Heartbeat,
@@ -56,7 +59,7 @@ pub(in crate::kafka) async fn heartbeat(
 }
 
 /// The shortest heartbeat interval that a member's link allows, up to the configured one.
-fn interval_min_ms(service: &Service, peer: &Peer, heartbeat: &Heartbeat) -> i32 {
+fn interval_min_ms(service: &Service<impl NodePlatform>, peer: &Peer, heartbeat: &Heartbeat) -> i32 {
     let Some(round_trip) = service.connections.round_trips.borrow().get(&peer.address).copied() else {
         return 0;
     };
@@ -76,7 +79,7 @@ pub(in crate::kafka) fn copied(names: Option<Vec<ByteString>>) -> Option<Vec<Str
 
 /// Each of these ids once, with what `describe` makes of the group if it has this type.
 pub(in crate::kafka) async fn describe<T: Send + 'static>(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     of_type: GroupType,
     mut ids: Vec<ByteString>,
     describe: fn(&Group, &ModernGroup, &Image) -> T,

@@ -7,7 +7,7 @@ use millrace_net::kafka::errors::ResponseError;
 use uuid::Uuid;
 
 use crate::{
-    coordinator::controller::propose,
+    coordinator::{controller::propose_on, services::NodePlatform},
     kafka::{errors::Failure, service::Service},
 };
 
@@ -16,21 +16,22 @@ use crate::{
 /// # Errors
 /// [`Failure`].
 pub async fn record(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     cluster_id: Option<&str>,
     voter: NodeId,
     directory: Uuid,
     votes: bool,
 ) -> Result<(), Failure> {
+    let own_id = &service.context.view().image.cluster_id;
     if let Some(id) = cluster_id.filter(|id| !id.is_empty())
-        && *id != service.node.peers.cluster_id()
+        && id != own_id
     {
         return Err(Failure::new(
             ResponseError::InconsistentClusterId,
-            format!("this is cluster {}", service.node.peers.cluster_id()),
+            format!("this is cluster {own_id}"),
         ));
     }
-    propose(&service.node, false, move |_, image| {
+    propose_on(&service.node, false, move |_, image| {
         members::set_voter(image, voter, directory, votes).map_err(Failure::from)
     })
     .await
@@ -41,7 +42,7 @@ pub async fn record(
 /// # Errors
 /// [`Failure`]; REQUEST_TIMED_OUT if the change is committed but not in effect yet.
 pub async fn set(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     cluster_id: Option<&str>,
     voter: NodeId,
     directory: Uuid,

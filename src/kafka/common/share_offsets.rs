@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::topics::catch_up;
 use crate::{
+    coordinator::services::NodePlatform,
     kafka::{errors::Failure, service::Service},
     shard::view::View,
     share::store::check_enabled,
@@ -27,7 +28,7 @@ pub fn check(view: &View, group: &str) -> Result<(), Failure> {
 
 /// Catches up with the quorum if this node knows nothing of share groups yet: another one may have
 /// just raised the feature level.
-pub async fn learn_level(service: &Rc<Service>) {
+pub async fn learn_level(service: &Rc<Service<impl NodePlatform>>) {
     if check_enabled(&service.context.view().image).is_err() {
         catch_up(service).await;
     }

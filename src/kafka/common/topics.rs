@@ -6,7 +6,7 @@ use millrace_cluster::metadata::TopicImage;
 use uuid::Uuid;
 
 use crate::{
-    coordinator::controller::CaughtUp,
+    coordinator::{controller::CaughtUp, services::NodePlatform},
     kafka::{errors::Failure, service::Service},
     shard::view::View,
 };
@@ -14,7 +14,10 @@ use crate::{
 /// The metadata to answer a request with. If it lacks a topic of the request, this node first
 /// catches up with the quorum: another one may have just created the topic. It does so after a
 /// pause, too.
-pub async fn view_for<'a>(service: &Rc<Service>, mut topics: impl Iterator<Item = (&'a str, Uuid)>) -> Arc<View> {
+pub async fn view_for<'a>(
+    service: &Rc<Service<impl NodePlatform>>,
+    mut topics: impl Iterator<Item = (&'a str, Uuid)>,
+) -> Arc<View> {
     service.context.wait_for_lease().await;
     let view = service.context.view();
     let is_known = |(name, id): (&str, Uuid)| match id.is_nil() {
@@ -29,7 +32,7 @@ pub async fn view_for<'a>(service: &Rc<Service>, mut topics: impl Iterator<Item 
 }
 
 /// Waits until this node has all metadata that was committed before the call.
-pub async fn catch_up(service: &Rc<Service>) -> CaughtUp {
+pub async fn catch_up(service: &Rc<Service<impl NodePlatform>>) -> CaughtUp {
     let caught_up = (service.router).call(service, 0, |service| async move {
         service.node.coordinator().controller.catch_up(&service.node).await
     });

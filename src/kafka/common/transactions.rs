@@ -20,7 +20,10 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::transactions::{Transactions, coordinating},
+    coordinator::{
+        services::NodePlatform,
+        transactions::{Transactions, coordinating},
+    },
     kafka::{errors::Failure, service::Service},
 };
 
@@ -33,6 +36,15 @@ pub async fn on_coordinator<T: Send + 'static>(
     id: ByteString,
     work: impl AsyncFnOnce(&Rc<Transactions>, &str) -> Result<T, TransactionError> + Send + 'static,
 ) -> Result<T, TransactionError> {
+    with_coordinator(service, id, work).await
+}
+
+/// As [`on_coordinator`], on any platform.
+pub(crate) async fn with_coordinator<P: NodePlatform, T: Send + 'static>(
+    service: &Rc<Service<P>>,
+    id: ByteString,
+    work: impl AsyncFnOnce(&Rc<Transactions<P>>, &str) -> Result<T, TransactionError> + Send + 'static,
+) -> Result<T, TransactionError> {
     if id.is_empty() {
         return Err(TransactionError::EmptyId);
     }
@@ -41,7 +53,7 @@ pub async fn on_coordinator<T: Send + 'static>(
         let shard = view.placement.get(&coordinating(&view.image, &id)?);
         shard.ok_or(TransactionError::NotCoordinator)?.index()
     };
-    let work = move |service: Rc<Service>| async move { work(&service.node.transactions, &id).await };
+    let work = move |service: Rc<Service<_>>| async move { work(&service.node.transactions, &id).await };
     (service.router.call(service, shard, work).await).unwrap_or(Err(TransactionError::NotCoordinator))
 }
 
@@ -51,12 +63,12 @@ pub async fn on_coordinator<T: Send + 'static>(
 /// Kafka's code. A request whose version predates PRODUCER_FENCED (KIP-588) gets
 /// INVALID_PRODUCER_EPOCH instead.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     id: ByteString,
     request: Request,
     knows_fenced: bool,
 ) -> Result<Producer, ResponseError> {
-    let handled = on_coordinator(service, id, async move |transactions, id| {
+    let handled = with_coordinator(service, id, async move |transactions, id| {
         transactions.handle(id, &request).await
     });
     handled.await.map_err(|error| match error {

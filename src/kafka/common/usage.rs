@@ -11,7 +11,7 @@ use millrace_cluster::{
 use millrace_engine::{host::Host, sync::Usage};
 use serde::{Deserialize, Serialize};
 
-use crate::{kafka::service::Service, router::Stopping};
+use crate::{coordinator::services::NodePlatform, kafka::service::Service, router::Stopping};
 
 /// The key under which DescribeConfigs has a node's table, as JSON. It is not a setting, so only a
 /// request that names it gets it.
@@ -144,17 +144,17 @@ pub(crate) fn fullest(rows: impl IntoIterator<Item = LimitUsage>) -> Vec<LimitUs
 }
 
 /// Asks all shards of this node.
-pub(crate) async fn of_node(service: &Rc<Service>) -> Result<Vec<LimitUsage>, Stopping> {
+pub(crate) async fn of_node(service: &Rc<Service<impl NodePlatform>>) -> Result<Vec<LimitUsage>, Stopping> {
     let mut rows = Vec::new();
     for shard in 0..service.router.shards() {
-        let ask = |service: Rc<Service>| async move { of_shard(&service) };
+        let ask = |service: Rc<Service<_>>| async move { of_shard(&service) };
         rows.extend(service.router.call(service, shard, ask).await?);
     }
     Ok(fullest(rows))
 }
 
 /// The rows of this shard. The first shard also has those of the node and of the cluster.
-pub(crate) fn of_shard(service: &Service) -> Vec<LimitUsage> {
+pub(crate) fn of_shard(service: &Service<impl NodePlatform>) -> Vec<LimitUsage> {
     let (node, view) = (&service.node, service.context.view());
     let [ids, enlisted] = node.transactions.usage();
     let [open_on_shard, open_in_partition] = service.context.engine.open_transactions();
@@ -191,7 +191,7 @@ pub(crate) fn of_shard(service: &Service) -> Vec<LimitUsage> {
     rows
 }
 
-fn of_first_shard(service: &Service, image: &Image) -> [LimitUsage; 6] {
+fn of_first_shard(service: &Service<impl NodePlatform>, image: &Image) -> [LimitUsage; 6] {
     let (taken, max) = service.node.coordinator().groups.memory();
     let [connections, of_address] = service.clients.connections.usage();
     let sessions = &service.clients.share_sessions;
@@ -218,7 +218,7 @@ fn of_first_shard(service: &Service, image: &Image) -> [LimitUsage; 6] {
 }
 
 /// `None` if the file system does not tell its size.
-fn of_disk(service: &Service) -> Option<LimitUsage> {
+fn of_disk(service: &Service<impl NodePlatform>) -> Option<LimitUsage> {
     let (host, folder) = (&service.context.host, &service.context.shared.data_dir);
     let (size, free) = (host.total_space(folder).ok()?, host.free_space(folder).ok()?);
     let used = size.saturating_sub(free);

@@ -9,17 +9,20 @@ use millrace_net::kafka::{
     versions::ApiKey,
 };
 
-use crate::kafka::{
-    access,
-    handlers::{self as h, produce::Prepared},
-    limits::request_memory::RequestPermit,
-    service::{Peer, Reply, Service, local},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        access,
+        handlers::{self as h, produce::Prepared},
+        limits::request_memory::RequestPermit,
+        service::{Peer, Reply, Service, local},
+    },
 };
 
 /// Response to an ApiVersions request of an unknown version: error 35 and the supported versions,
 /// in version 0 (KIP-511).
 #[must_use]
-pub fn unsupported_api_versions(service: &Service, correlation_id: i32) -> Reply {
+pub fn unsupported_api_versions(service: &Service<impl NodePlatform>, correlation_id: i32) -> Reply {
     let answer = h::api_versions::unsupported();
     let encoded = codec::encode::<ApiVersionsRequest>(&answer, 0, correlation_id);
     Reply::of(service, ApiKey::ApiVersions, encoded, Reply::Bytes)
@@ -27,7 +30,13 @@ pub fn unsupported_api_versions(service: &Service, correlation_id: i32) -> Reply
 
 /// Handles a Produce request whose batches were checked. Of all APIs only this one runs in a task
 /// of its own, which is therefore small.
-pub async fn produce(service: &Rc<Service>, version: i16, id: i32, prepared: Prepared, held: RequestPermit) -> Reply {
+pub async fn produce(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    id: i32,
+    prepared: Prepared,
+    held: RequestPermit,
+) -> Reply {
     match h::produce::append(service, prepared, held).await {
         h::produce::Outcome::Answer(response) => {
             let encoded = codec::encode::<ProduceRequest>(&response, version, id);
@@ -52,7 +61,7 @@ fn encoder<Q: Request>(_: &Q) -> Encoder<Q> {
 /// In a box, because its state is as large as that of the largest handler (5.6 kB), and would
 /// otherwise be part of each idle connection.
 pub fn handle<'a>(
-    service: &'a Rc<Service>,
+    service: &'a Rc<Service<impl NodePlatform>>,
     request: ClientRequest,
     held: RequestPermit,
     peer: &'a Peer,
@@ -60,7 +69,12 @@ pub fn handle<'a>(
     Box::pin(respond(service, request, held, peer))
 }
 
-async fn respond(service: &Rc<Service>, request: ClientRequest, held: RequestPermit, peer: &Peer) -> Reply {
+async fn respond(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: ClientRequest,
+    held: RequestPermit,
+    peer: &Peer,
+) -> Reply {
     let (api, version, id) = (request.api, request.version, request.correlation_id);
     macro_rules! answer {
         ($request:ident, $response:expr) => {{

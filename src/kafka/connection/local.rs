@@ -17,7 +17,7 @@ use millrace_ring::{
 };
 use millrace_runtime::net::UnixStream;
 
-use super::{Entrance, admit, converse, is_hang_up};
+use super::{Entrance, Peer, admit, converse, is_hang_up, new_peer};
 use crate::kafka::{
     auth::authorizer::{ANONYMOUS, Access},
     service::{
@@ -98,7 +98,11 @@ async fn run(
     };
     let access = Access::new(ANONYMOUS, origin.address.ip());
     service.local.connections.update(|open| open + 1);
-    let result = converse(service, reader, writer, access, origin.address, at, true).await;
+    let peer = Peer {
+        is_local: true,
+        ..new_peer(access, origin.address, at)
+    };
+    let result = converse(service, reader, writer, peer).await;
     if let Some((ring, _memory)) = ring {
         ring.reclaim().await;
     }

@@ -30,6 +30,7 @@ use millrace_net::kafka::{
 
 use crate::{
     config::SaslMechanism,
+    coordinator::services::NodePlatform,
     kafka::{
         auth::{authorizer::Access, security::Security, token_keys::TokenKeys},
         service::{Reply, Service},
@@ -139,7 +140,12 @@ impl Login {
     }
 
     /// Handles requests that log in, and refuses others before that.
-    pub async fn step(&mut self, service: &Rc<Service>, request: &ClientRequest, access: &Access) -> Step {
+    pub async fn step(
+        &mut self,
+        service: &Rc<Service<impl NodePlatform>>,
+        request: &ClientRequest,
+        access: &Access,
+    ) -> Step {
         let is_offered = !self.offered.is_empty();
         let (version, id) = (request.version, request.correlation_id);
         match &request.body {
@@ -161,7 +167,11 @@ impl Login {
                     Ok(bytes) => SaslAuthenticateResponse {
                         error_message: None,
                         auth_bytes: bytes.clone(),
-                        session_lifetime_ms: if version >= 1 { self.lifetime_ms() } else { 0 },
+                        session_lifetime_ms: if version >= 1 {
+                            self.lifetime_ms(service.context.now())
+                        } else {
+                            0
+                        },
                         ..Default::default()
                     },
                     Err(Refused(reason)) => SaslAuthenticateResponse {
@@ -186,7 +196,7 @@ impl Login {
                     request.api
                 ),
             ),
-            _ if self.expires.is_some_and(|at| Instant::now() > at) => {
+            _ if self.expires.is_some_and(|at| service.context.now() > at) => {
                 let reason =
                     "connections.max.reauth.ms or the token's time is over, and the client did not log in again";
                 Step::End(Reply::Nothing, reason.into())
@@ -207,7 +217,7 @@ impl Login {
     /// Why the log-in failed. The client can only be told by closing the connection.
     pub async fn take_bare_token(
         &mut self,
-        service: &Rc<Service>,
+        service: &Rc<Service<impl NodePlatform>>,
         token: Bytes,
         access: &Access,
     ) -> Result<BytesMut, String> {
@@ -221,8 +231,8 @@ impl Login {
         Ok(frame)
     }
 
-    fn lifetime_ms(&self) -> i64 {
-        let left = self.expires.map(|at| at.saturating_duration_since(Instant::now()));
+    fn lifetime_ms(&self, now: Instant) -> i64 {
+        let left = self.expires.map(|at| at.saturating_duration_since(now));
         left.map_or(0, |left| left.as_millis() as i64)
     }
 
@@ -244,7 +254,12 @@ impl Login {
         }
     }
 
-    async fn authenticate(&mut self, service: &Rc<Service>, token: Bytes, access: &Access) -> Result<Bytes, Refused> {
+    async fn authenticate(
+        &mut self,
+        service: &Rc<Service<impl NodePlatform>>,
+        token: Bytes,
+        access: &Access,
+    ) -> Result<Bytes, Refused> {
         let result = self.check(service, token, access).await;
         if result.is_err() {
             // Slows down whoever tries passwords.
@@ -257,7 +272,12 @@ impl Login {
         result
     }
 
-    async fn check(&mut self, service: &Rc<Service>, token: Bytes, access: &Access) -> Result<Bytes, Refused> {
+    async fn check(
+        &mut self,
+        service: &Rc<Service<impl NodePlatform>>,
+        token: Bytes,
+        access: &Access,
+    ) -> Result<Bytes, Refused> {
         let mut lifetime = Some(self.max_reauth).filter(|max| !max.is_zero());
         let (user, answer) = match std::mem::replace(&mut self.state, State::Begin) {
             State::Begin => return Err(Refused("SaslHandshake must come first".into())),
@@ -294,14 +314,18 @@ impl Login {
             return Err(Refused("another user has logged in on this connection before".into()));
         }
         access.log_in(&format!("User:{user}"));
-        self.expires = lifetime.map(|left| Instant::now() + left);
+        self.expires = lifetime.map(|left| service.context.now() + left);
         self.user = Some(user);
         Ok(answer)
     }
 
     /// Checks the token in a message of OAUTHBEARER. Returns the user, and for how long the token is
     /// valid.
-    async fn check_token(&self, service: &Rc<Service>, message: &[u8]) -> Result<(String, Duration), TokenError> {
+    async fn check_token(
+        &self,
+        service: &Rc<Service<impl NodePlatform>>,
+        message: &[u8],
+    ) -> Result<(String, Duration), TokenError> {
         let (token, acts_for) = token::read_message(message)?;
         let keys = self
             .token_keys
@@ -311,7 +335,7 @@ impl Login {
         let check = async || {
             let (token, keys, now_s) = (Arc::clone(&token), Arc::clone(&keys), service.context.wall_ms() / 1_000);
             let _turn = service.handshakes.acquire(1).await;
-            let checked = millrace_runtime::spawn_blocking(move || keys.check(&token, now_s));
+            let checked = service.context.host.spawn_blocking(move || keys.check(&token, now_s));
             checked.await
         };
         let bearer = match check().await {
@@ -337,7 +361,7 @@ fn credential(image: &Image, user: &str, mechanism: ScramMechanism) -> ScramCred
 }
 
 /// Checks the name and the password in a message of PLAIN (RFC 4616). Returns the name.
-async fn check_password(service: &Rc<Service>, token: &[u8]) -> Result<String, Refused> {
+async fn check_password(service: &Rc<Service<impl NodePlatform>>, token: &[u8]) -> Result<String, Refused> {
     let malformed = || Refused("the PLAIN message is malformed".into());
     let text = std::str::from_utf8(token).map_err(|_| malformed())?;
     // A fourth part is malformed, and there may be millions.
@@ -359,7 +383,7 @@ async fn check_password(service: &Rc<Service>, token: &[u8]) -> Result<String, R
 }
 
 /// Whether this is the password of a user.
-pub async fn is_password(service: &Rc<Service>, user: &str, password: &str) -> bool {
+pub async fn is_password(service: &Rc<Service<impl NodePlatform>>, user: &str, password: &str) -> bool {
     let view = service.context.view();
     let is_known = |m: &ScramMechanism| view.image.credential(user, *m).is_some();
     let mechanism = ScramMechanism::ALL.into_iter().find(is_known);
@@ -368,5 +392,9 @@ pub async fn is_password(service: &Rc<Service>, user: &str, password: &str) -> b
     let password = password.to_owned();
     // It takes milliseconds.
     let _turn = service.handshakes.acquire(1).await;
-    millrace_runtime::spawn_blocking(move || credential.is_of(mechanism, &password)).await
+    service
+        .context
+        .host
+        .spawn_blocking(move || credential.is_of(mechanism, &password))
+        .await
 }

@@ -28,7 +28,11 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use millrace_engine::sync::{Permit, WaitList};
+use futures_lite::{AsyncRead, AsyncWrite};
+use millrace_engine::{
+    host::Host,
+    sync::{Permit, WaitList},
+};
 use millrace_net::{
     kafka::{
         codec::{self, ClientRequest, DecodeError},
@@ -57,6 +61,7 @@ use super::{
     service::{Reply, Service, quotas},
     share,
 };
+use crate::coordinator::services::NodePlatform;
 
 /// Bytes of responses that are sent with one write. With so much unsent, no further request is
 /// read.
@@ -223,7 +228,11 @@ pub async fn serve(service: Rc<Service>, stream: TcpStream, at: Entrance) {
 }
 
 /// Runs `serving` if the limits on connections allow another one from `address`.
-async fn admit(service: &Rc<Service>, address: SocketAddr, serving: impl AsyncFnOnce() -> io::Result<()>) {
+async fn admit(
+    service: &Rc<Service<impl NodePlatform>>,
+    address: SocketAddr,
+    serving: impl AsyncFnOnce() -> io::Result<()>,
+) {
     match service.clients.connections.admit(address.ip()) {
         Ok(admitted) => {
             let excess = admitted.excess(service.context.view().image.quotas(), quotas::now(service));
@@ -243,7 +252,7 @@ async fn admit(service: &Rc<Service>, address: SocketAddr, serving: impl AsyncFn
 }
 
 /// Notes that a new connection is closed because of a limit.
-fn refuse(service: &Service, reason: &str) {
+fn refuse(service: &Service<impl NodePlatform>, reason: &str) {
     service.clients.connections.note_refused(RefusalReason::Limit);
     if let Some(before) = service.refusals.note() {
         tracing::warn!(before, "closed a new connection: {reason}");
@@ -256,7 +265,7 @@ fn is_hang_up(error: &io::Error) -> bool {
     matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
 }
 
-fn log_end(service: &Service, peer: SocketAddr, error: &io::Error) {
+fn log_end(service: &Service<impl NodePlatform>, peer: SocketAddr, error: &io::Error) {
     if is_hang_up(error) {
         tracing::debug!(%peer, %error, "connection ended");
     } else if let Some(before) = service.bad_connections.note() {
@@ -301,53 +310,89 @@ async fn run(service: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, 
         }
     })?;
     let (reader, writer) = listener::split(stream, session, frame_limit);
-    converse(service, reader, writer, access, address, at, false).await
+    converse(service, reader, writer, new_peer(access, address, at)).await
+}
+
+/// As [`serve`], for a connection without a socket or TLS. `hung_up` ends when the client has closed
+/// the connection, even if some of its bytes are unread.
+#[doc(hidden)]
+pub async fn serve_stream(
+    service: Rc<Service<impl NodePlatform>>,
+    (read, write): (impl AsyncRead + Unpin + 'static, impl AsyncWrite + Unpin + 'static),
+    hung_up: impl Future<Output = ()>,
+    address: SocketAddr,
+    at: Entrance,
+) {
+    let frame_limit = service.context.settings().socket_request_max_bytes.as_usize();
+    let (reader, writer) = listener::split_other(read, write, frame_limit);
+    let peer = new_peer(Access::new(ANONYMOUS, address.ip()), address, at);
+    let hangup = Arc::clone(&peer.hangup);
+    let watching = async {
+        hung_up.await;
+        hangup.set();
+        std::future::pending().await
+    };
+    let serving = admit(&service, address, async || {
+        converse(&service, reader, writer, peer).await
+    });
+    futures_lite::future::or(serving, watching).await;
+}
+
+fn new_peer(access: Access, address: SocketAddr, at: Entrance) -> Peer {
+    Peer {
+        address,
+        to_core: at.to_core,
+        listener: at.listener,
+        is_local: false,
+        is_first_contact: true,
+        hangup: Arc::default(),
+        access: Rc::new(access),
+        quotas: Rc::default(),
+        held_back: Arc::default(),
+    }
 }
 
 /// Reads requests and sends responses until either side closes the connection.
 async fn converse(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     mut reader: FrameReader<Incoming>,
     writer: Writer,
-    access: Access,
-    address: SocketAddr,
-    at: Entrance,
-    is_local: bool,
+    mut peer: Peer,
 ) -> io::Result<()> {
-    service.connections.add(address, reader.traffic());
+    service
+        .connections
+        .add_at(service.context.now(), peer.address, reader.traffic());
     let watch = reader
         .traffic()
         .socket()
         .map(|socket| service.clients.hangups.watch(socket));
-    let mut peer = Peer {
-        address,
-        to_core: at.to_core,
-        listener: at.listener,
-        is_local,
-        is_first_contact: true,
-        hangup: watch.as_ref().map_or_else(Arc::default, |w| Arc::clone(&w.hangup)),
-        access: Rc::new(access),
-        quotas: Rc::default(),
-        held_back: Arc::default(),
-    };
+    if let Some(watch) = &watch {
+        peer.hangup = Arc::clone(&watch.hangup);
+    }
     let unread = ConnectionUnread::new(&service.unread, reader.traffic());
     let answers = Rc::new(Answers::new(unread));
-    let sender = millrace_runtime::spawn(send_answers(Rc::clone(&answers), writer));
+    let ((has_sent, sent), sending) = (flume::bounded(1), send_answers(Rc::clone(&answers), writer));
+    service
+        .context
+        .host
+        .spawn(async move { _ = has_sent.send(sending.await) });
     let result = read_requests(service, &mut reader, &answers, &mut peer).await;
     share::close_sessions(service, &peer).await;
     answers.end_subscription().await;
     answers.closed.set(true);
     answers.changed.wake_all();
-    let sent = sender.await;
+    // The sending task is dropped unfinished only when the shard stops.
+    let sent = sent.recv_async().await.unwrap_or(Ok(()));
     result.and(sent)
 }
 
-async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
-    service: &Rc<Service>,
+async fn read_requests<R: AsyncRead + Unpin>(
+    service: &Rc<Service<impl NodePlatform>>,
     reader: &mut FrameReader<R>,
     answers: &Rc<Answers>,
     peer: &mut Peer,
 ) -> io::Result<()> {
+    let context = &service.context;
     let mut first_metadata: Option<Instant> = None;
     let mut login = Login::new(&service.clients.listeners[peer.listener]);
     let in_flight_max = service.context.settings().max_inflight_requests_per_connection;
@@ -356,10 +401,10 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
     while !answers.closed.get() {
         if std::mem::replace(&mut was_answered_here, true) && reader.has_more() {
             // A client that does not wait for answers could keep this thread with cheap requests.
-            millrace_runtime::yield_now().await;
+            context.host.yield_now().await;
         }
-        if let Some(pause) = peer.quotas.take_pause() {
-            service.context.sleep(pause).await;
+        if let Some(until) = peer.quotas.take_pause_end().filter(|until| *until > context.now()) {
+            context.sleep_until(until).await;
         }
         answers
             .changed
@@ -383,7 +428,7 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
             return Ok(());
         }
         login.check_length(length)?;
-        let mut stages = Stages::begin();
+        let mut stages = Stages::begin_at(context.now());
         let mut held = service.requests.begin(length);
         let is_trusted = !login.is_awaited();
         let frame = reader
@@ -421,7 +466,7 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
         let request = checked
             .decode()
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-        stages.receive();
+        stages.receive_at(context.now());
         workarounds.note(&request.body, peer);
         let below = match request.api {
             ApiKey::Produce => in_flight_max,
@@ -453,7 +498,7 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
             answers.fill(&slot, Reply::Close);
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, over));
         }
-        stages.admit();
+        stages.admit_at(context.now());
         let learns_leaders = matches!(request.api, ApiKey::Produce | ApiKey::Metadata);
         let (version, id, frame_len) = (request.version, request.correlation_id, request.frame_len);
         match request {
@@ -464,22 +509,21 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
                 // Batches are checked one request at a time, so that their order is kept.
                 let preparing = pin!(produce::prepare(service, version, peer, frame_len, body));
                 let prepared = peer.quotas.timed(service, preparing).await;
-                stages.check();
+                stages.check_at(context.now());
                 was_answered_here = false;
                 answers.in_flight.set(answers.in_flight.get() + 1);
                 service.in_flight.set(service.in_flight.get() + 1);
                 let (service, answers, address) = (Rc::clone(service), Rc::clone(answers), peer.address);
-                millrace_runtime::spawn(async move {
+                context.host.spawn(async move {
                     let reply = dispatch::produce(&service, version, id, prepared, held).await;
                     answers.in_flight.set(answers.in_flight.get() - 1);
                     service.in_flight.set(service.in_flight.get() - 1);
                     stages.end(&service, api, address);
                     answers.fill(&slot, reply);
-                })
-                .detach();
+                });
             }
             other => {
-                peer.is_first_contact = first_metadata.is_none_or(|first| first.elapsed() < FIRST_CONTACT);
+                peer.is_first_contact = first_metadata.is_none_or(|first| context.now() - first < FIRST_CONTACT);
                 let handling = match api {
                     ApiKey::Subscribe | ApiKey::GrantCredit => pushes::handle(service, answers, other, held, peer),
                     _ => dispatch::handle(service, other, held, peer),
@@ -490,7 +534,7 @@ async fn read_requests<R: futures_lite::AsyncRead + Unpin>(
             }
         }
         if learns_leaders {
-            first_metadata.get_or_insert_with(Instant::now);
+            first_metadata.get_or_insert_with(|| context.now());
         }
     }
     Ok(())

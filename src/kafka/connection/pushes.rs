@@ -25,12 +25,15 @@ use millrace_net::kafka::{
 };
 
 use super::Answers;
-use crate::kafka::{
-    access::Ask,
-    fetch::feed::{Due, Feed},
-    handlers::subscribe,
-    limits::{request_memory::RequestPermit, response_memory},
-    service::{Peer, Reply, Service},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        access::Ask,
+        fetch::feed::{Due, Feed},
+        handlers::subscribe,
+        limits::{request_memory::RequestPermit, response_memory},
+        service::{Peer, Reply, Service},
+    },
 };
 
 /// What a connection may push, and the subscription that does it.
@@ -79,8 +82,8 @@ impl Pushes {
         self.allowed_until.set(expires);
     }
 
-    fn is_allowed(&self) -> bool {
-        self.credit_bytes.get() > 0 && self.allowed_until.get().is_none_or(|end| Instant::now() <= end)
+    fn is_allowed(&self, now: impl FnOnce() -> Instant) -> bool {
+        self.credit_bytes.get() > 0 && self.allowed_until.get().is_none_or(|end| now() <= end)
     }
 
     fn grant(&self, bytes: i32) -> GrantCreditResponse {
@@ -119,7 +122,7 @@ impl Answers {
 
 /// Handles a Subscribe or GrantCredit request. Queueing the response wakes the subscription.
 pub(super) fn handle<'a>(
-    service: &'a Rc<Service>,
+    service: &'a Rc<Service<impl NodePlatform>>,
     answers: &'a Rc<Answers>,
     request: ClientRequest,
     held: RequestPermit,
@@ -163,8 +166,8 @@ pub(super) fn handle<'a>(
 }
 
 /// What the feeds of a subscription share.
-struct Pusher {
-    service: Rc<Service>,
+struct Pusher<P: NodePlatform> {
+    service: Rc<Service<P>>,
     answers: Rc<Answers>,
     peer: Peer,
     client_id: Option<ByteString>,
@@ -175,7 +178,7 @@ struct Pusher {
     turn: Rc<Budget>,
 }
 
-impl Pusher {
+impl<P: NodePlatform> Pusher<P> {
     /// Pushes the records of one shard until no partition is left.
     async fn run(&self, mut feed: Feed) {
         let answers = &*self.answers;
@@ -206,13 +209,11 @@ impl Pusher {
     /// Waits for credit, a valid login, the end of earlier writes and the quota.
     async fn wait_until_allowed(&self) {
         let (service, answers, quotas) = (&self.service, &*self.answers, &self.peer.quotas);
-        let is_open = || answers.pushes.is_allowed() && answers.unsent.get() == 0 && !answers.closed.get();
+        let now = || service.context.now();
+        let is_open = || answers.pushes.is_allowed(now) && answers.unsent.get() == 0 && !answers.closed.get();
         loop {
             if let Some(until) = answers.pushes.paused_until.get() {
-                service
-                    .context
-                    .sleep(until.saturating_duration_since(Instant::now()))
-                    .await;
+                service.context.sleep_until(until).await;
                 answers.pushes.paused_until.set(None);
             }
             answers.changed.wait(|| is_open().then_some(())).await;
@@ -227,8 +228,8 @@ impl Pusher {
     /// Makes a quota's pause that of the pushes. The connection is still read meanwhile, so that its
     /// client's heartbeats are answered.
     fn take_pause(&self) {
-        if let Some(pause) = self.peer.quotas.take_pause() {
-            self.answers.pushes.paused_until.set(Some(Instant::now() + pause));
+        if let Some(until) = self.peer.quotas.take_pause_end() {
+            self.answers.pushes.paused_until.set(Some(until));
         }
     }
 

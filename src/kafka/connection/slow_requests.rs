@@ -8,7 +8,7 @@ use std::{
 use millrace_engine::host::Host;
 use millrace_net::kafka::versions::ApiKey;
 
-use crate::kafka::service::Service;
+use crate::{coordinator::services::NodePlatform, kafka::service::Service};
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::kafka::slow_requests";
@@ -31,9 +31,7 @@ pub struct Stages {
 
 impl Stages {
     /// The request begins.
-    #[must_use]
-    pub fn begin() -> Self {
-        let now = Instant::now();
+    pub(crate) fn begin_at(now: Instant) -> Self {
         Self {
             began: now,
             received: now,
@@ -43,24 +41,24 @@ impl Stages {
     }
 
     /// The request is complete.
-    pub fn receive(&mut self) {
-        self.received = Instant::now();
+    pub(crate) fn receive_at(&mut self, now: Instant) {
+        self.received = now;
     }
 
     /// It is handled now.
-    pub fn admit(&mut self) {
-        self.admitted = Instant::now();
+    pub(crate) fn admit_at(&mut self, now: Instant) {
+        self.admitted = now;
     }
 
     /// Its batches are valid, and are appended now.
-    pub fn check(&mut self) {
-        self.checked = Some(Instant::now());
+    pub(crate) fn check_at(&mut self, now: Instant) {
+        self.checked = Some(now);
     }
 
     /// The response is ready: notes its latency, and writes a line if the request was slow. Requests
     /// that wait for records or for members of a group are as slow as their clients want.
-    pub fn end(self, service: &Service, api: ApiKey, peer: SocketAddr) {
-        let now = Instant::now();
+    pub fn end(self, service: &Service<impl NodePlatform>, api: ApiKey, peer: SocketAddr) {
+        let now = service.context.now();
         service.stats.note(api, now - self.admitted);
         let limit = service.context.settings().slow_request_log;
         let waits = matches!(
@@ -95,7 +93,7 @@ impl Stages {
 
 /// Notes when the shard's thread did not run its tasks for a while: one of them held it, or the host
 /// ran something else.
-pub async fn watch_pauses(service: &Service) {
+pub async fn watch_pauses(service: &Service<impl NodePlatform>) {
     let context = &service.context;
     while !context.is_stopping() {
         let due = context.host.uptime() + LOOK;

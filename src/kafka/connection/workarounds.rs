@@ -20,7 +20,7 @@ use std::{
 use millrace_net::kafka::messages::RequestBody;
 
 use crate::{
-    coordinator::groups::partition_of,
+    coordinator::{groups::partition_of, services::NodePlatform},
     kafka::service::{Peer, Service},
     shard::topics::OFFSETS_TOPIC,
 };
@@ -44,8 +44,8 @@ struct AddedOffsets {
 }
 
 /// The workarounds of one connection.
-pub(super) struct Workarounds<'a> {
-    service: &'a Rc<Service>,
+pub(super) struct Workarounds<'a, P: NodePlatform> {
+    service: &'a Rc<Service<P>>,
     address: SocketAddr,
     is_librdkafka: bool,
     /// When ApiVersions arrived, until the next request does.
@@ -53,8 +53,8 @@ pub(super) struct Workarounds<'a> {
     added: Option<AddedOffsets>,
 }
 
-impl<'a> Workarounds<'a> {
-    pub(super) fn new(service: &'a Rc<Service>, address: SocketAddr) -> Self {
+impl<'a, P: NodePlatform> Workarounds<'a, P> {
+    pub(super) fn new(service: &'a Rc<Service<P>>, address: SocketAddr) -> Self {
         Self {
             service,
             address,
@@ -66,21 +66,21 @@ impl<'a> Workarounds<'a> {
 
     /// Follows the connection's requests.
     pub(super) fn note(&mut self, request: &RequestBody, peer: &Peer) {
-        if let Some(round_trip) = self.greeted.take().map(|greeted| greeted.elapsed())
+        if let Some(round_trip) = self.greeted.take().map(|greeted| self.service.context.now() - greeted)
             && round_trip >= ROUND_TRIP_MIN
         {
             (self.service.connections.round_trips.borrow_mut()).insert(self.address, round_trip);
         }
         match request {
             RequestBody::ApiVersions(request) if is_librdkafka(&request.client_software_name) => {
-                (self.is_librdkafka, self.greeted) = (true, Some(Instant::now()));
+                (self.is_librdkafka, self.greeted) = (true, Some(self.service.context.now()));
             }
             RequestBody::AddOffsetsToTxn(request) if self.is_librdkafka => {
                 self.added = Some(AddedOffsets {
                     user: peer.access.principal(),
                     transactional_id: Arc::from(&*request.transactional_id),
                     group: Arc::from(&*request.group_id),
-                    at: Instant::now(),
+                    at: self.service.context.now(),
                 });
             }
             // AddPartitionsToTxn may still follow while the producer waits.
@@ -97,7 +97,7 @@ impl<'a> Workarounds<'a> {
     }
 }
 
-impl Drop for Workarounds<'_> {
+impl<P: NodePlatform> Drop for Workarounds<'_, P> {
     fn drop(&mut self) {
         self.service.connections.round_trips.borrow_mut().remove(&self.address);
     }
@@ -108,7 +108,7 @@ fn is_librdkafka(software: &str) -> bool {
     software.contains("rdkafka") || software.starts_with("confluent-kafka")
 }
 
-async fn wait_stalled(service: &Rc<Service>, peer: SocketAddr, added: &AddedOffsets) {
+async fn wait_stalled(service: &Rc<Service<impl NodePlatform>>, peer: SocketAddr, added: &AddedOffsets) {
     loop {
         let had_coordinator = has_coordinator(service, &added.group);
         service.context.sleep(STALL).await;
@@ -128,7 +128,7 @@ async fn wait_stalled(service: &Rc<Service>, peer: SocketAddr, added: &AddedOffs
 }
 
 /// Asks the first shard, because the producer's next connection may go to any shard.
-async fn claim_disconnection(service: &Rc<Service>, added: AddedOffsets) -> bool {
+async fn claim_disconnection(service: &Rc<Service<impl NodePlatform>>, added: AddedOffsets) -> bool {
     let claimed = service.router.call(service, 0, move |service| async move {
         let producer = (added.user, added.transactional_id, added.group);
         recent_departure(&service)
@@ -138,14 +138,14 @@ async fn claim_disconnection(service: &Rc<Service>, added: AddedOffsets) -> bool
 }
 
 /// When a broker last left, if clients may still have it cached. A single node is always listed.
-fn recent_departure(service: &Service) -> Option<Instant> {
+fn recent_departure(service: &Service<impl NodePlatform>) -> Option<Instant> {
     let is_cluster = service.context.view().image.brokers().nth(1).is_some();
     let latest = service.departures.borrow().latest();
-    latest.filter(|departed| is_cluster && departed.elapsed() < COORDINATOR_CACHED)
+    latest.filter(|departed| is_cluster && service.context.now() - *departed < COORDINATOR_CACHED)
 }
 
 /// Whether FindCoordinator would succeed for a group.
-fn has_coordinator(service: &Service, group: &str) -> bool {
+fn has_coordinator(service: &Service<impl NodePlatform>, group: &str) -> bool {
     let view = service.context.view();
     let leader = (view.image.topic(OFFSETS_TOPIC))
         .and_then(|topic| topic.partitions[partition_of(group, topic.partitions.len()) as usize].leader);

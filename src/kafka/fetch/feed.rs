@@ -19,6 +19,7 @@ use super::{
     response,
 };
 use crate::{
+    coordinator::services::NodePlatform,
     error::BrokerError,
     kafka::{errors::Failure, service::Service},
     replication::partition_operations::{self, Given, Isolation, Read},
@@ -95,7 +96,7 @@ impl Feed {
 
     /// Waits until there is something to read. Dropping the future ends the wait on the other shard,
     /// too.
-    pub(crate) async fn wait(&self, service: &Rc<Service>) -> Due {
+    pub(crate) async fn wait(&self, service: &Rc<Service<impl NodePlatform>>) -> Due {
         let isolation = self.isolation;
         if self.is_stalled {
             service.context.sleep(MOVING_PAUSE).await;
@@ -106,7 +107,7 @@ impl Feed {
         }
         let (_wanted, given_up) = flume::bounded::<()>(0);
         let reads = Arc::clone(&self.reads);
-        let wait_there = move |service: Rc<Service>| async move {
+        let wait_there = move |service: Rc<Service<_>>| async move {
             let news = partition_operations::wait_for_news(&service.replication, &reads, isolation);
             let given_up = async {
                 let _disconnected = given_up.recv_async().await;
@@ -122,7 +123,7 @@ impl Feed {
     /// a topic; it is asked again whenever the metadata, which holds the ACLs, has changed.
     pub(crate) async fn read(
         &mut self,
-        service: &Rc<Service>,
+        service: &Rc<Service<impl NodePlatform>>,
         due: Due,
         room: usize,
         may_read: impl Fn(Uuid) -> bool,
@@ -188,10 +189,10 @@ impl Feed {
             .ok_or(BrokerError::NotLeader)
     }
 
-    async fn ask(&self, service: &Rc<Service>, places: &[usize], room: usize) -> Outcomes {
+    async fn ask(&self, service: &Rc<Service<impl NodePlatform>>, places: &[usize], room: usize) -> Outcomes {
         let reads: Vec<Read> = places.iter().map(|place| self.reads[*place].clone()).collect();
         let isolation = self.isolation;
-        let read_there = move |service: Rc<Service>| async move {
+        let read_there = move |service: Rc<Service<_>>| async move {
             partition_operations::read_isolated(&service.replication, &reads, isolation, room, true).await
         };
         match service.router.call(service, self.shard, read_there).await {

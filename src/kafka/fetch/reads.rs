@@ -7,13 +7,17 @@ use millrace_engine::sync::{Permit, concurrently};
 
 use crate::{
     config::ReplicaSelector,
+    coordinator::services::NodePlatform,
     error::BrokerError,
     hangups::Hangup,
     kafka::{
         limits::response_memory,
         service::{Service, sessions::Partitions},
     },
-    replication::partition_operations::{self, Given, Isolation, More, Read, Together, Waiting},
+    replication::{
+        partition_operations::{self, Given, Isolation, More, Read, Together, Waiting},
+        services::LinuxQuic,
+    },
     router::{Stopping, by_shard},
     shard::view::{View, check_epoch},
 };
@@ -35,7 +39,7 @@ pub struct Asked {
 
 impl Asked {
     /// The rack that a client has named, if it counts.
-    pub(crate) fn rack(service: &Service, rack_id: &str) -> Option<Arc<str>> {
+    pub(crate) fn rack(service: &Service<impl NodePlatform>, rack_id: &str) -> Option<Arc<str>> {
         let by_rack = service.context.settings().replica_selector_class == ReplicaSelector::Rack;
         (by_rack && !rack_id.is_empty()).then(|| Arc::from(rack_id))
     }
@@ -52,8 +56,8 @@ struct Part {
 }
 
 /// The reads of a fetch under one version of the metadata.
-pub struct Reads<'a> {
-    service: &'a Rc<Service>,
+pub struct Reads<'a, P: NodePlatform = LinuxQuic> {
+    service: &'a Rc<Service<P>>,
     partitions: Partitions,
     asked: Asked,
     isolation: Isolation,
@@ -62,10 +66,10 @@ pub struct Reads<'a> {
     parts: Vec<Part>,
 }
 
-impl<'a> Reads<'a> {
+impl<'a, P: NodePlatform> Reads<'a, P> {
     /// Prepares the reads of `partitions`.
     #[must_use]
-    pub fn new(service: &'a Rc<Service>, partitions: Partitions, asked: Asked) -> Self {
+    pub fn new(service: &'a Rc<Service<P>>, partitions: Partitions, asked: Asked) -> Self {
         let mut reads = Self {
             service,
             partitions,
@@ -218,7 +222,7 @@ impl<'a> Reads<'a> {
     /// Reads at most `room` bytes on one shard.
     async fn ask(&self, part: &Part, room: usize, at_least_one: bool) -> Outcomes {
         let (reads, isolation) = (Arc::clone(&part.reads), self.isolation);
-        let read_there = move |service: Rc<Service>| async move {
+        let read_there = move |service: Rc<Service<P>>| async move {
             partition_operations::read_isolated(&service.replication, &reads, isolation, room, at_least_one).await
         };
         match self.service.router.call(self.service, part.shard, read_there).await {
@@ -242,7 +246,7 @@ impl<'a> Reads<'a> {
             .map(|part| {
                 let waiting = Arc::new(Waiting::new(Arc::clone(&together)));
                 let (reads, there) = (Arc::clone(&part.reads), Arc::clone(&waiting));
-                let wait_there = move |service: Rc<Service>| async move {
+                let wait_there = move |service: Rc<Service<P>>| async move {
                     partition_operations::wait_for_bytes(&service.replication, &reads, time, there).await
                 };
                 (

@@ -6,13 +6,17 @@ use bytes::Bytes;
 use millrace_engine::{BatchError, host::Host, kafka_batch::BatchInfo, record_walk::RecordWalk, shard::RecordTimes};
 use millrace_net::kafka::compression::{CompressionError, Unpacker};
 
-use crate::kafka::{common::check::TURN, service::Service};
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{common::check::TURN, service::Service},
+    replication::services::LinuxQuic,
+};
 
 /// Decompresses with the shard's decompressors, in pieces that are not kept, up to
 /// `decompress.max.bytes`.
-pub struct Unpacked<'a>(pub &'a Rc<Service>);
+pub struct Unpacked<'a, P: NodePlatform = LinuxQuic>(pub &'a Rc<Service<P>>);
 
-impl RecordTimes for Unpacked<'_> {
+impl<P: NodePlatform> RecordTimes for Unpacked<'_, P> {
     async fn each(
         &self,
         info: &BatchInfo,
@@ -25,7 +29,7 @@ impl RecordTimes for Unpacked<'_> {
     }
 }
 
-impl Unpacked<'_> {
+impl<P: NodePlatform> Unpacked<'_, P> {
     async fn walk(
         &self,
         unpacker: &mut Unpacker,

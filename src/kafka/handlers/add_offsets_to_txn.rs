@@ -10,7 +10,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::groups::partition_of,
+    coordinator::{groups::partition_of, services::NodePlatform},
     kafka::{
         common::{create, transactions},
         service::Service,
@@ -19,7 +19,11 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, version: i16, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    request: AddOffsetsToTxnRequest,
+) -> AddOffsetsToTxnResponse {
     let added = add(service, version, request).await;
     AddOffsetsToTxnResponse {
         error_code: added.err().map_or(0, ResponseError::code),
@@ -27,7 +31,11 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: AddOffsetsToTx
     }
 }
 
-async fn add(service: &Rc<Service>, version: i16, request: AddOffsetsToTxnRequest) -> Result<(), ResponseError> {
+async fn add(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    request: AddOffsetsToTxnRequest,
+) -> Result<(), ResponseError> {
     let not_available = ResponseError::CoordinatorNotAvailable;
     (create::internal_topic(service, OFFSETS_TOPIC).await).map_err(|_| not_available)?;
     let key = (service.context.view().image.topic(OFFSETS_TOPIC))

@@ -7,13 +7,16 @@ use std::{rc::Rc, time::Duration};
 use millrace_cluster::metadata::NodeId;
 use millrace_net::kafka::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 
-use crate::kafka::{
-    common::raft_voters,
-    service::{Service, idle},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::raft_voters,
+        service::{Service, idle},
+    },
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
+pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
     let patience = Duration::from_millis(request.timeout_ms.max(0) as u64).min(idle::wait_max(service));
     let (id, directory) = (NodeId(request.voter_id), request.voter_directory_id);
     let cluster_id = request.cluster_id.as_deref();

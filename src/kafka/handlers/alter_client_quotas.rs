@@ -16,12 +16,15 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::controller::propose_each,
+    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{common::quota_entities::read, errors::Failure, service::Service},
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
     let entities: Vec<Vec<AlteredEntity>> = (request.entries.iter())
         .map(|entry| {
             let same = entry.entity.iter().map(|e| AlteredEntity {

@@ -11,11 +11,12 @@ use millrace_net::kafka::messages::{
 
 use crate::{
     config::Alterable,
+    coordinator::services::NodePlatform,
     kafka::{common::configs, service::Service},
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: AlterConfigsRequest) -> AlterConfigsResponse {
+pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let asked = request.resources.into_iter();
     let asked = asked.map(|r| ((r.resource_type, r.resource_name), r.configs)).collect();
     let decide = |image: &_, resource: &_, asked: &Vec<AlterableConfig>| {

@@ -15,9 +15,12 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{
-    errors::Failure,
-    service::{Service, endpoints::nodes_of},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        errors::Failure,
+        service::{Service, endpoints::nodes_of},
+    },
 };
 
 /// A partition of the request.
@@ -54,7 +57,7 @@ fn decide(image: &Image, asked: &Asked, may_change_factor: bool) -> Result<Optio
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {

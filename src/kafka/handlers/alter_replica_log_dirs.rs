@@ -14,12 +14,15 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::core_transfer,
+    coordinator::{core_transfer, services::NodePlatform},
     kafka::{common::core_dirs::core_dir, errors::Failure, service::Service},
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: AlterReplicaLogDirsRequest,
+) -> AlterReplicaLogDirsResponse {
     let cores = service.router.shards();
     let data = &service.context.shared.data_dir;
     let mut wanted = Vec::new();

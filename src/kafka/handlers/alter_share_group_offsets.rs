@@ -17,6 +17,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
+    coordinator::services::NodePlatform,
     kafka::{
         common::{repeats, share_offsets, topics::view_for},
         errors::Failure,
@@ -27,7 +28,7 @@ use crate::{
 
 /// Handles a request of `user`, whose share of memory a new group takes.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     user: Arc<str>,
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
@@ -55,7 +56,7 @@ fn start(
 }
 
 async fn alter(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     user: Arc<str>,
     mut request: AlterShareGroupOffsetsRequest,
 ) -> Result<Vec<AlterShareGroupOffsetsResponseTopic>, Failure> {

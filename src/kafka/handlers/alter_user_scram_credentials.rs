@@ -22,7 +22,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::controller::propose_each,
+    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{errors::Failure, service::Service},
     random,
 };
@@ -48,7 +48,7 @@ impl Change {
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let deletions = request

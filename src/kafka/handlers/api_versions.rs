@@ -16,9 +16,12 @@ use millrace_net::kafka::{
     versions::{EXTENSIONS, SERVED, Served},
 };
 
-use crate::kafka::{
-    common::features::{DERIVED, LEVEL},
-    service::{Service, endpoints},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::features::{DERIVED, LEVEL},
+        service::{Service, endpoints},
+    },
 };
 
 fn ranges(apis: &[Served]) -> Vec<ApiVersion> {
@@ -31,7 +34,11 @@ fn ranges(apis: &[Served]) -> Vec<ApiVersion> {
         .collect()
 }
 
-fn check(service: &Service, version: i16, request: &ApiVersionsRequest) -> Result<(), ResponseError> {
+fn check(
+    service: &Service<impl NodePlatform>,
+    version: i16,
+    request: &ApiVersionsRequest,
+) -> Result<(), ResponseError> {
     let allowed = |s: &str| {
         let edge = |c: char| c.is_ascii_alphanumeric();
         s.chars().all(|c| edge(c) || c == '-' || c == '.') && s.starts_with(edge) && s.ends_with(edge)
@@ -45,14 +52,18 @@ fn check(service: &Service, version: i16, request: &ApiVersionsRequest) -> Resul
     match (request.cluster_id.as_deref(), request.node_id) {
         (None, -1) => Ok(()),
         (None, _) | (_, -1) => Err(ResponseError::InvalidRequest),
-        (Some(cluster), id) if *cluster == service.node.peers.cluster_id() && is_me(id) => Ok(()),
+        (Some(cluster), id) if *cluster == service.context.view().image.cluster_id && is_me(id) => Ok(()),
         _ => Err(ResponseError::RebootstrapRequired),
     }
 }
 
 /// Handles a request.
 #[must_use]
-pub fn handle(service: &Rc<Service>, version: i16, request: &ApiVersionsRequest) -> ApiVersionsResponse {
+pub fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    request: &ApiVersionsRequest,
+) -> ApiVersionsResponse {
     if let Err(error) = check(service, version, request) {
         return ApiVersionsResponse {
             error_code: error.code(),

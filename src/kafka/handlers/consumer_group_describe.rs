@@ -16,16 +16,22 @@ use millrace_net::kafka::messages::{
     consumer_group_describe::{Assignment, DescribedGroup, Member, TopicPartitions},
 };
 
-use crate::kafka::{
-    common::{
-        members,
-        operations::{self, OF_GROUPS},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::{
+            members,
+            operations::{self, OF_GROUPS},
+        },
+        service::Service,
     },
-    service::Service,
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: ConsumerGroupDescribeRequest,
+) -> ConsumerGroupDescribeResponse {
     let found = members::describe(service, GroupType::Consumer, request.group_ids, describe).await;
     let groups = found.map(|(group_id, found)| match found {
         Ok(group) => DescribedGroup {

@@ -5,20 +5,23 @@ use std::rc::Rc;
 
 use bytestring::ByteString;
 use millrace_cluster::group::{assignors::Assignment, modern::Heartbeat};
+use millrace_engine::host::Host;
 use millrace_net::kafka::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
     consumer_group_heartbeat::{self as message, AssignedPartitions, OwnedPartitions},
 };
-use uuid::Uuid;
 
-use crate::kafka::{
-    common::members,
-    service::{Peer, Service},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::members,
+        service::{Peer, Service},
+    },
 };
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     client_id: Option<ByteString>,
     peer: &Peer,
@@ -27,7 +30,7 @@ pub async fn handle(
     let heartbeat = Heartbeat {
         group: request.group_id.into(),
         member_id: match version == 0 && request.member_epoch == 0 && request.member_id.is_empty() {
-            true => Uuid::new_v4().to_string(),
+            true => service.context.host.random_id().to_string(),
             false => request.member_id.into(),
         },
         member_epoch: request.member_epoch,

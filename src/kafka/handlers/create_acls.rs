@@ -13,7 +13,7 @@ use millrace_net::kafka::messages::{
 };
 
 use crate::{
-    coordinator::controller::propose_each,
+    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{
         common::acls::{check_authorizer, one},
         errors::Failure,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: CreateAclsRequest) -> CreateAclsResponse {
+pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: CreateAclsRequest) -> CreateAclsResponse {
     let is_on = check_authorizer(service);
     let read = |asked: &AclCreation| is_on.clone().and_then(|()| read(asked));
     let asked: Vec<Result<Acl, Failure>> = request.creations.iter().map(read).collect();

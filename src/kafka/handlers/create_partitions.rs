@@ -17,7 +17,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::controller::propose_each,
+    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{
         common::repeats::{Named, Repeats},
         errors::Failure,
@@ -28,7 +28,7 @@ use crate::{
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,
     mut request: CreatePartitionsRequest,

@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use crate::{
     config::Alterable,
-    coordinator::controller,
+    coordinator::{controller, services::NodePlatform},
     kafka::{
         common::{
             configs::{self, SETTINGS_OF_ONE},
@@ -33,7 +33,7 @@ use crate::{
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,
     mut request: CreateTopicsRequest,

@@ -14,7 +14,7 @@ use millrace_net::kafka::messages::{
 };
 
 use crate::{
-    coordinator::controller::propose_each,
+    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{
         common::acls::{Given, check_authorizer},
         errors::Failure,
@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: DeleteAclsRequest) -> DeleteAclsResponse {
+pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let is_on = check_authorizer(service);
     let read = |asked: &DeleteAclsFilter| is_on.clone().and_then(|()| read(asked));
     let asked: Vec<Result<AclFilter, Failure>> = request.filters.iter().map(read).collect();

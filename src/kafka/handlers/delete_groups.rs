@@ -5,14 +5,17 @@ use std::rc::Rc;
 
 use millrace_net::kafka::messages::{DeleteGroupsRequest, DeleteGroupsResponse, delete_groups::DeletableGroupResult};
 
-use crate::kafka::{
-    common::repeats::{Named, Repeats},
-    errors::Failure,
-    service::Service,
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::repeats::{Named, Repeats},
+        errors::Failure,
+        service::Service,
+    },
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     let mut repeats = Repeats::among(request.groups_names.iter().cloned());
     for id in request.groups_names {

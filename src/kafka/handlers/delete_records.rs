@@ -20,18 +20,22 @@ use uuid::Uuid;
 
 use crate::{
     config::CleanupPolicy,
+    coordinator::services::NodePlatform,
     error::BrokerError,
     kafka::{
         common::{repeats, topics::find},
         errors::{Failure, of_partition},
         service::Service,
     },
-    replication::{Replication, slot::Slot},
+    replication::{Replication, services::Platform, slot::Slot},
     shard::{context::Context, topics::is_internal},
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, mut request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    mut request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
     let named = |t: &DeleteRecordsTopic, p: &DeleteRecordsPartition| (t.name.clone(), p.partition_index);
     repeats::keep_last(&mut request.topics, |t| &mut t.partitions, named);
     let view = service.context.view();
@@ -74,7 +78,7 @@ pub async fn handle(service: &Rc<Service>, mut request: DeleteRecordsRequest) ->
     let results = service
         .router
         .scatter(service, work, move |service, list| async move {
-            let until = Instant::now() + patience;
+            let until = service.context.now() + patience;
             let mut begun = Vec::with_capacity(list.len());
             for (key, epoch, to) in list {
                 let deleted = delete(&service.replication, key, epoch, to).await;
@@ -105,7 +109,7 @@ pub async fn handle(service: &Rc<Service>, mut request: DeleteRecordsRequest) ->
 
 /// Raises the log start offset on this broker. Returns the new one.
 async fn delete(
-    replication: &Rc<Replication>,
+    replication: &Rc<Replication<impl Platform>>,
     key: PartitionKey,
     epoch: LeaderEpoch,
     to: Offset,
@@ -125,17 +129,14 @@ async fn delete(
 
 /// Waits until the in-sync replicas have raised theirs.
 async fn everywhere(
-    context: &Context,
+    context: &Context<impl Host>,
     slot: &Slot,
     epoch: LeaderEpoch,
     low: Offset,
     until: Instant,
 ) -> Result<Offset, Failure> {
     let patience = async {
-        context
-            .host
-            .sleep(until.saturating_duration_since(Instant::now()))
-            .await;
+        context.sleep_until(until).await;
         Err(Failure::new(
             ResponseError::RequestTimedOut,
             "the in-sync replicas have not all deleted the records in time; try again",

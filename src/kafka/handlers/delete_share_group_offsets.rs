@@ -13,14 +13,20 @@ use millrace_net::kafka::{
 };
 use uuid::Uuid;
 
-use crate::kafka::{
-    common::{repeats, share_offsets, topics::view_for},
-    errors::Failure,
-    service::Service,
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::{repeats, share_offsets, topics::view_for},
+        errors::Failure,
+        service::Service,
+    },
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: DeleteShareGroupOffsetsRequest) -> DeleteShareGroupOffsetsResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: DeleteShareGroupOffsetsRequest,
+) -> DeleteShareGroupOffsetsResponse {
     let mut response = DeleteShareGroupOffsetsResponse::default();
     match delete(service, request).await {
         Ok(topics) => response.responses = topics,
@@ -30,7 +36,7 @@ pub async fn handle(service: &Rc<Service>, request: DeleteShareGroupOffsetsReque
 }
 
 async fn delete(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     mut request: DeleteShareGroupOffsetsRequest,
 ) -> Result<Vec<DeleteShareGroupOffsetsResponseTopic>, Failure> {
     share_offsets::learn_level(service).await;

@@ -14,7 +14,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::controller::propose_each,
+    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{
         common::repeats::{Named, Repeats},
         errors::Failure,
@@ -24,7 +24,7 @@ use crate::{
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,
     request: DeleteTopicsRequest,

@@ -9,15 +9,18 @@ use millrace_net::kafka::messages::{
     describe_acls::{AclDescription, DescribeAclsResource},
 };
 
-use crate::kafka::{
-    common::acls::{Given, check_authorizer},
-    errors::Failure,
-    service::Service,
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::acls::{Given, check_authorizer},
+        errors::Failure,
+        service::Service,
+    },
 };
 
 /// Handles a request.
 #[must_use]
-pub fn handle(service: &Rc<Service>, request: &DescribeAclsRequest) -> DescribeAclsResponse {
+pub fn handle(service: &Rc<Service<impl NodePlatform>>, request: &DescribeAclsRequest) -> DescribeAclsResponse {
     match found(service, request) {
         Ok(resources) => DescribeAclsResponse {
             resources,
@@ -32,7 +35,10 @@ pub fn handle(service: &Rc<Service>, request: &DescribeAclsRequest) -> DescribeA
     }
 }
 
-fn found(service: &Rc<Service>, request: &DescribeAclsRequest) -> Result<Vec<DescribeAclsResource>, Failure> {
+fn found(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: &DescribeAclsRequest,
+) -> Result<Vec<DescribeAclsResource>, Failure> {
     check_authorizer(service)?;
     let filter = Given {
         resource: request.resource_type_filter,

@@ -12,10 +12,13 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{
-    common::quota_entities::{CLIENT_ID, IP, USER, parts},
-    errors::Failure,
-    service::Service,
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::quota_entities::{CLIENT_ID, IP, USER, parts},
+        errors::Failure,
+        service::Service,
+    },
 };
 
 /// How a component of the filter selects.
@@ -25,7 +28,10 @@ const ANY: i8 = 2;
 
 /// Handles a request.
 #[must_use]
-pub fn handle(service: &Rc<Service>, request: &DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
+pub fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: &DescribeClientQuotasRequest,
+) -> DescribeClientQuotasResponse {
     if let Err(failure) = check(&request.components) {
         return DescribeClientQuotasResponse {
             error_code: failure.code(),

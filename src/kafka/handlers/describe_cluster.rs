@@ -8,15 +8,18 @@ use millrace_net::kafka::{
     messages::{DescribeClusterRequest, DescribeClusterResponse, describe_cluster::DescribeClusterBroker},
 };
 
-use crate::kafka::{
-    common::operations::{self, OF_CLUSTERS},
-    service::{Peer, Service, endpoints::node_of},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::operations::{self, OF_CLUSTERS},
+        service::{Peer, Service, endpoints::node_of},
+    },
 };
 
 /// Handles a request.
 #[must_use]
 pub fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,
     request: &DescribeClusterRequest,

@@ -17,6 +17,7 @@ use millrace_net::kafka::{
 
 use crate::{
     config::registry::Scope,
+    coordinator::services::NodePlatform,
     kafka::{
         common::{
             configs::{
@@ -31,7 +32,11 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, version: i16, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    request: &DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
     let mut resources: Vec<_> = request.resources.iter().collect();
     repeats::leave_out(&mut resources, |r| (r.resource_type, &r.resource_name));
     let room = service.settings_room();
@@ -81,14 +86,14 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: &DescribeConfi
     }
 }
 
-fn asks_for_limits(service: &Service, resource: &DescribeConfigsResource) -> bool {
+fn asks_for_limits(service: &Service<impl NodePlatform>, resource: &DescribeConfigsResource) -> bool {
     let me = ConfigResource::Broker(Some(service.context.shared.node_id));
     resource.resource_type == BROKER
         && (resource.configuration_keys.iter().flatten()).any(|key| key.as_str() == usage::CONFIG_KEY)
         && configs::resource(BROKER, &resource.resource_name, service).is_ok_and(|named| named == me)
 }
 
-async fn add_limits(service: &Rc<Service>, result: &mut DescribeConfigsResult) {
+async fn add_limits(service: &Rc<Service<impl NodePlatform>>, result: &mut DescribeConfigsResult) {
     match usage::of_node(service).await {
         Ok(table) => result.configs.push(DescribeConfigsResourceResult {
             name: ByteString::from_static(usage::CONFIG_KEY),
@@ -104,7 +109,10 @@ async fn add_limits(service: &Rc<Service>, result: &mut DescribeConfigsResult) {
     }
 }
 
-fn entries(service: &Service, resource: &DescribeConfigsResource) -> Result<Vec<Effective>, Failure> {
+fn entries(
+    service: &Service<impl NodePlatform>,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<Effective>, Failure> {
     let context = &service.context;
     if resource.resource_type == CLIENT_METRICS {
         return Ok(Vec::new());

@@ -14,17 +14,24 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{
-    common::{
-        operations::{self, OF_GROUPS},
-        repeats,
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::{
+            operations::{self, OF_GROUPS},
+            repeats,
+        },
+        errors::Failure,
+        service::Service,
     },
-    errors::Failure,
-    service::Service,
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, version: i16, mut request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    mut request: DescribeGroupsRequest,
+) -> DescribeGroupsResponse {
     repeats::leave_out(&mut request.groups, Clone::clone);
     let asked = request.groups.clone();
     let groups = service

@@ -19,9 +19,12 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{
-    common::core_dirs::{DAMAGED_DIR_SUFFIX, core_dir, damaged_offsets_dir},
-    service::{Peer, Service},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::core_dirs::{DAMAGED_DIR_SUFFIX, core_dir, damaged_offsets_dir},
+        service::{Peer, Service},
+    },
 };
 
 /// Ranges of damaged offsets that are listed for one replica. The last reaches to the end of all others.
@@ -31,7 +34,7 @@ type Topics = BTreeMap<String, Vec<DescribeLogDirsPartition>>;
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,
     request: DescribeLogDirsRequest,

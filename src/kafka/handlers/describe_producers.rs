@@ -11,17 +11,21 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use crate::{
+    coordinator::services::NodePlatform,
     error::BrokerError,
     kafka::{
         common::{repeats, topics::find},
         errors::of_partition,
         service::Service,
     },
-    replication::Replication,
+    replication::{Replication, services::Platform},
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, mut request: DescribeProducersRequest) -> DescribeProducersResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    mut request: DescribeProducersRequest,
+) -> DescribeProducersResponse {
     let named = |t: &TopicRequest, p: &i32| (t.name.clone(), *p);
     repeats::keep_last(&mut request.topics, |t| &mut t.partition_indexes, named);
     service.context.wait_for_lease().await;
@@ -84,7 +88,7 @@ pub async fn handle(service: &Rc<Service>, mut request: DescribeProducersRequest
 
 /// The producers of a partition of this shard, which this node leads under `epoch`.
 fn producers(
-    replication: &Rc<Replication>,
+    replication: &Rc<Replication<impl Platform>>,
     key: PartitionKey,
     epoch: LeaderEpoch,
 ) -> Result<Vec<ProducerState>, BrokerError> {

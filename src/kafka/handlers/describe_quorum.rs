@@ -15,7 +15,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::node::Node,
+    coordinator::{node::Node, services::NodePlatform},
     error::BrokerError,
     kafka::{errors::Failure, service::Service},
     router::Stopping,
@@ -35,7 +35,7 @@ struct Seen {
     observers: Vec<Member>,
 }
 
-fn look(node: &Node) -> Seen {
+fn look(node: &Node<impl NodePlatform>) -> Seen {
     let coordinator = node.coordinator();
     let driver = &coordinator.controller.quorum;
     driver.with(|quorum| {
@@ -66,7 +66,11 @@ fn look(node: &Node) -> Seen {
 }
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, version: i16, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    request: DescribeQuorumRequest,
+) -> DescribeQuorumResponse {
     let seen = match service
         .router
         .call(service, 0, |service| async move { look(&service.node) })

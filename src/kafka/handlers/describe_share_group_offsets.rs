@@ -18,6 +18,7 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use crate::{
+    coordinator::services::NodePlatform,
     kafka::{
         common::{repeats, share_offsets, topics::view_for},
         errors::Failure,
@@ -28,7 +29,7 @@ use crate::{
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     mut request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
@@ -53,7 +54,10 @@ pub async fn handle(
 }
 
 /// The partitions that a group has state for, and metadata that has their topics.
-async fn initialized(service: &Rc<Service>, group: &str) -> Result<(Arc<View>, Vec<Wanted>), Failure> {
+async fn initialized(
+    service: &Rc<Service<impl NodePlatform>>,
+    group: &str,
+) -> Result<(Arc<View>, Vec<Wanted>), Failure> {
     let group = group.to_owned();
     let found = service.router.call(service, 0, move |service| async move {
         let topics = service
@@ -77,7 +81,7 @@ async fn initialized(service: &Rc<Service>, group: &str) -> Result<(Arc<View>, V
 }
 
 async fn describe(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     group: &str,
     named: Option<Vec<Wanted>>,
     has_lag: bool,

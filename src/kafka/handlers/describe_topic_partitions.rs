@@ -14,6 +14,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
+    coordinator::services::NodePlatform,
     kafka::{
         common::operations::OF_TOPICS,
         service::{Service, endpoints},
@@ -26,7 +27,10 @@ const PARTITIONS_MAX: i32 = 2000;
 
 /// Handles a request.
 #[must_use]
-pub fn handle(service: &Rc<Service>, request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
+pub fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: &DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
     let view = service.context.view();
     let endpoints = service.endpoints();
     let down = endpoints::down(&view.image, &service.node.suspects.borrow());

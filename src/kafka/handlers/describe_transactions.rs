@@ -12,14 +12,20 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{
-    common::{repeats, transactions::on_coordinator},
-    errors::Failure,
-    service::Service,
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::{repeats, transactions::with_coordinator},
+        errors::Failure,
+        service::Service,
+    },
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, mut request: DescribeTransactionsRequest) -> DescribeTransactionsResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    mut request: DescribeTransactionsRequest,
+) -> DescribeTransactionsResponse {
     repeats::leave_out(&mut request.transactional_ids, Clone::clone);
     let mut transaction_states = Vec::with_capacity(request.transactional_ids.len());
     for transactional_id in request.transactional_ids {
@@ -36,8 +42,11 @@ pub async fn handle(service: &Rc<Service>, mut request: DescribeTransactionsRequ
     }
 }
 
-async fn describe(service: &Rc<Service>, transactional_id: ByteString) -> Result<TransactionState, Failure> {
-    let found = on_coordinator(service, transactional_id.clone(), async |transactions, id| {
+async fn describe(
+    service: &Rc<Service<impl NodePlatform>>,
+    transactional_id: ByteString,
+) -> Result<TransactionState, Failure> {
+    let found = with_coordinator(service, transactional_id.clone(), async |transactions, id| {
         transactions.describe(id).await
     });
     let transaction = found.await?.ok_or(ResponseError::TransactionalIdNotFound)?;

@@ -12,15 +12,18 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{
-    common::repeats::{Named, Repeats},
-    service::Service,
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::repeats::{Named, Repeats},
+        service::Service,
+    },
 };
 
 /// Handles a request.
 #[must_use]
 pub fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let view = service.context.view();

@@ -16,7 +16,10 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{errors::Failure, service::Service};
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{errors::Failure, service::Service},
+};
 
 /// Fails if there is nothing to elect for a partition, or nobody.
 fn check(image: &Image, topic: &str, partition: i32, unclean: bool) -> Result<(), Failure> {
@@ -54,7 +57,11 @@ fn check(image: &Image, topic: &str, partition: i32, unclean: bool) -> Result<()
 }
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, version: i16, request: ElectLeadersRequest) -> ElectLeadersResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    request: ElectLeadersRequest,
+) -> ElectLeadersResponse {
     let unclean = version >= 1 && request.election_type != 0;
     let view = service.context.view();
     let all = request.topic_partitions.is_none();

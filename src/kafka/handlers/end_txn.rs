@@ -7,10 +7,13 @@ use millrace_cluster::transaction::{Producer, Request};
 use millrace_engine::kafka_batch::Outcome;
 use millrace_net::kafka::messages::{EndTxnRequest, EndTxnResponse};
 
-use crate::kafka::{common::transactions, service::Service};
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{common::transactions, service::Service},
+};
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, version: i16, request: EndTxnRequest) -> EndTxnResponse {
+pub async fn handle(service: &Rc<Service<impl NodePlatform>>, version: i16, request: EndTxnRequest) -> EndTxnResponse {
     let end = Request::End {
         producer: Producer {
             id: request.producer_id,

@@ -7,7 +7,7 @@
 use std::{
     collections::{HashMap, HashSet},
     rc::Rc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytestring::ByteString;
@@ -21,6 +21,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
+    coordinator::services::NodePlatform,
     error::BrokerError,
     kafka::{
         access,
@@ -42,7 +43,7 @@ use crate::{
 /// Handles a request and returns the encoded response, which refers to large record batches instead
 /// of copying them.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     correlation_id: i32,
     peer: &Peer,
@@ -89,9 +90,14 @@ pub async fn handle(
             })
             .collect();
         let updated = match &correct {
-            None => {
-                (service.sessions.borrow_mut()).update(session_id, &owner, epoch, changed, &forgotten, Instant::now())
-            }
+            None => (service.sessions.borrow_mut()).update(
+                session_id,
+                &owner,
+                epoch,
+                changed,
+                &forgotten,
+                service.context.now(),
+            ),
             // The session would lack what was taken out, and the client does not name it again: it
             // has to begin anew.
             Some(_) => Err(SessionError::InvalidEpoch),
@@ -118,7 +124,7 @@ pub async fn handle(
         let mut partitions = Partitions::new(changed);
         let begins = epoch == 0 && !partitions.is_empty() && correct.is_none() && deferred_ms.is_none();
         let id = match begins {
-            true => sessions.create(owner.clone(), Rc::clone(&partitions), Instant::now()),
+            true => sessions.create(owner.clone(), Rc::clone(&partitions), service.context.now()),
             false => 0,
         };
         if id == 0 && !partitions.is_empty() {

@@ -12,7 +12,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::{groups::partition_of, transactions::check_enabled},
+    coordinator::{groups::partition_of, services::NodePlatform, transactions::check_enabled},
     kafka::{
         common::{create, repeats, topics::view_for},
         errors::Failure,
@@ -23,7 +23,11 @@ use crate::{
 };
 
 /// The topic of a type of coordinator.
-async fn topic_of(service: &Rc<Service>, version: i16, key_type: i8) -> Result<&'static str, Failure> {
+async fn topic_of(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    key_type: i8,
+) -> Result<&'static str, Failure> {
     match key_type {
         0 => Ok(OFFSETS_TOPIC),
         1 => {
@@ -46,7 +50,7 @@ async fn topic_of(service: &Rc<Service>, version: i16, key_type: i8) -> Result<&
 
 /// The coordinator of a key. Creates its topic if that does not exist.
 async fn coordinator(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     topic: Result<&str, Failure>,
     key: &str,
@@ -73,7 +77,7 @@ async fn coordinator(
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,
     mut request: FindCoordinatorRequest,

@@ -5,10 +5,13 @@ use std::rc::Rc;
 use millrace_cluster::group::{GroupError, coordinator::Caller};
 use millrace_net::kafka::messages::{HeartbeatRequest, HeartbeatResponse};
 
-use crate::kafka::{errors::Failure, service::Service};
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{errors::Failure, service::Service},
+};
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: HeartbeatRequest) -> HeartbeatResponse {
+pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: HeartbeatRequest) -> HeartbeatResponse {
     let result = service
         .router
         .call(service, 0, move |service| async move {

@@ -14,11 +14,15 @@ use millrace_net::kafka::{
 
 use crate::{
     config::AlterableWith,
+    coordinator::services::NodePlatform,
     kafka::{common::configs, errors::Failure, service::Service},
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
     let asked = request.resources.into_iter();
     let asked = asked.map(|r| ((r.resource_type, r.resource_name), r.configs)).collect();
     let shared = Arc::clone(&service.context.shared);

@@ -10,16 +10,22 @@ use millrace_net::kafka::{
     messages::{InitProducerIdRequest, InitProducerIdResponse},
 };
 
-use crate::kafka::{auth::authorizer::ANONYMOUS, common::transactions, service::Service};
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{auth::authorizer::ANONYMOUS, common::transactions, service::Service},
+};
 
 /// Handles a request of the first version, from a client that has not logged in.
-pub async fn handle(service: &Rc<Service>, request: InitProducerIdRequest) -> InitProducerIdResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: InitProducerIdRequest,
+) -> InitProducerIdResponse {
     handle_as(service, 0, ANONYMOUS.into(), request).await
 }
 
 /// Handles a request. A new transactional id takes memory from the share of `user`.
 pub async fn handle_as(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     user: Arc<str>,
     request: InitProducerIdRequest,
@@ -37,7 +43,7 @@ pub async fn handle_as(
 }
 
 async fn producer(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     user: Arc<str>,
     request: InitProducerIdRequest,

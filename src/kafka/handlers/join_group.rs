@@ -6,13 +6,16 @@ use std::{rc::Rc, sync::Arc};
 use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_cluster::group::coordinator::{Join, Joined};
+use millrace_engine::host::Host;
 use millrace_net::kafka::messages::{JoinGroupRequest, JoinGroupResponse, join_group::JoinGroupResponseMember};
-use uuid::Uuid;
 
-use crate::kafka::{
-    errors::Failure,
-    limits::request_memory::RequestPermit,
-    service::{Peer, Service},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        errors::Failure,
+        limits::request_memory::RequestPermit,
+        service::{Peer, Service},
+    },
 };
 
 /// Longest client id at the start of a member id, bytes.
@@ -20,7 +23,7 @@ const PREFIX_MAX: usize = 1_000;
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     client_id: Option<ByteString>,
     peer: &Peer,
@@ -57,7 +60,7 @@ pub async fn handle(
             .into(),
         require_member_id: version >= 4,
         knows_skip_assignment: version >= 9,
-        new_member_id: format!("{prefix}-{}", Uuid::new_v4()),
+        new_member_id: format!("{prefix}-{}", service.context.host.random_id()),
     };
     drop((request, held));
     let (hangup, user) = (Arc::clone(&peer.hangup), peer.access.principal());

@@ -10,10 +10,17 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{errors::Failure, service::Service};
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{errors::Failure, service::Service},
+};
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, version: i16, request: LeaveGroupRequest) -> LeaveGroupResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    request: LeaveGroupRequest,
+) -> LeaveGroupResponse {
     if request.group_id.is_empty() {
         return LeaveGroupResponse {
             error_code: ResponseError::InvalidGroupId.code(),

@@ -9,15 +9,18 @@ use millrace_net::kafka::{
     messages::{ListConfigResourcesRequest, ListConfigResourcesResponse, list_config_resources::ConfigResource},
 };
 
-use crate::kafka::{
-    common::configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
-    service::Service,
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
+        service::Service,
+    },
 };
 
 /// Handles a request.
 #[must_use]
 pub fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     request: &ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {

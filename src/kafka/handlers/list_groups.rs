@@ -6,14 +6,17 @@ use bytestring::ByteString;
 use millrace_cluster::group::classic::Group;
 use millrace_net::kafka::messages::{ListGroupsRequest, ListGroupsResponse, list_groups::ListedGroup};
 
-use crate::kafka::{
-    errors::Failure,
-    service::{Peer, Service},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        errors::Failure,
+        service::{Peer, Service},
+    },
 };
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     request: ListGroupsRequest,
     peer: &Peer,

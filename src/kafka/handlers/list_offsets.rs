@@ -15,6 +15,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
+    coordinator::services::NodePlatform,
     kafka::{
         common::{
             repeats::{Named, Repeats},
@@ -29,7 +30,11 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, version: i16, request: ListOffsetsRequest) -> ListOffsetsResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    request: ListOffsetsRequest,
+) -> ListOffsetsResponse {
     let named = request.topics.iter().map(|t| (t.name.as_str(), Uuid::nil()));
     let view = view_for(service, named).await;
     let isolation = Isolation::of_level(request.isolation_level);

@@ -9,12 +9,12 @@ use millrace_net::kafka::messages::{
     list_partition_reassignments::{OngoingPartitionReassignment, OngoingTopicReassignment},
 };
 
-use crate::kafka::service::Service;
+use crate::{coordinator::services::NodePlatform, kafka::service::Service};
 
 /// Handles a request.
 #[must_use]
 pub fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     request: &ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     let view = service.context.view();

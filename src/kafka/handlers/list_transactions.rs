@@ -11,9 +11,12 @@ use millrace_net::kafka::{
     messages::{ListTransactionsRequest, ListTransactionsResponse, list_transactions::TransactionState},
 };
 
-use crate::kafka::{
-    errors::Failure,
-    service::{Peer, Service},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        errors::Failure,
+        service::{Peer, Service},
+    },
 };
 
 /// States that Kafka's clients may ask for, and that no id here is ever in.
@@ -22,7 +25,11 @@ const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 const MATCHED_AT_ONCE: usize = 32 << 10;
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, peer: &Peer, request: ListTransactionsRequest) -> ListTransactionsResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    peer: &Peer,
+    request: ListTransactionsRequest,
+) -> ListTransactionsResponse {
     let states = transaction::TransactionState::ALL.map(transaction::TransactionState::name);
     let is_unknown = |name: &&ByteString| !states.iter().chain(&UNUSED_STATES).any(|known| *known == name.as_str());
     let mut response = ListTransactionsResponse {
@@ -41,7 +48,10 @@ pub async fn handle(service: &Rc<Service>, peer: &Peer, request: ListTransaction
     response
 }
 
-async fn list(service: &Rc<Service>, request: ListTransactionsRequest) -> Result<Vec<TransactionState>, Failure> {
+async fn list(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: ListTransactionsRequest,
+) -> Result<Vec<TransactionState>, Failure> {
     let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
     let pattern = pattern.map(|pattern| IdPattern::new(&pattern)).transpose();
     let pattern = pattern.map_err(|_| ResponseError::InvalidRegularExpression)?;
@@ -74,7 +84,11 @@ fn describe(id: &str, transaction: &Transaction) -> TransactionState {
 }
 
 /// Matches on a helper thread: the client chooses the pattern, and with it the time that this takes.
-async fn matching(service: &Service, pattern: IdPattern, all: Vec<TransactionState>) -> Vec<TransactionState> {
+async fn matching(
+    service: &Service<impl NodePlatform>,
+    pattern: IdPattern,
+    all: Vec<TransactionState>,
+) -> Vec<TransactionState> {
     let (pattern, mut rest, mut matched) = (Arc::new(pattern), all.into_iter().peekable(), Vec::new());
     while rest.peek().is_some() {
         let (mut some, mut bytes) = (Vec::new(), 0);

@@ -35,7 +35,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::{controller::CaughtUp, node::Node},
+    coordinator::{controller::CaughtUp, node::Node, services::NodePlatform},
     kafka::{
         common::{
             create,
@@ -58,7 +58,12 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_millis(5);
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, version: i16, peer: &Peer, request: MetadataRequest) -> MetadataResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    peer: &Peer,
+    request: MetadataRequest,
+) -> MetadataResponse {
     let context = &service.context;
     // Version 0 requests all topics with an empty list, later versions with null.
     let all = match &request.topics {
@@ -71,7 +76,7 @@ pub async fn handle(service: &Rc<Service>, version: i16, peer: &Peer, request: M
     let named = wanted
         .iter()
         .map(|t| (t.name.as_ref().map_or("", |n| n.as_str()), t.topic_id));
-    let until = Instant::now() + PATIENCE;
+    let until = service.context.now() + PATIENCE;
     let may_wait = peer.is_first_contact && hear_all(service, until).await;
     let mut view = match peer.is_first_contact {
         true => context.view(),
@@ -91,7 +96,7 @@ pub async fn handle(service: &Rc<Service>, version: i16, peer: &Peer, request: M
         }
     }
     while may_wait
-        && Instant::now() < until
+        && service.context.now() < until
         && !context.is_stopping()
         && awaits_election(&service.node, &view, &wanted, all)
     {
@@ -125,7 +130,7 @@ pub async fn handle(service: &Rc<Service>, version: i16, peer: &Peer, request: M
         topics.iter_mut().for_each(|topic| name_cores(service, &view, topic));
     }
     let departures = service.departures.borrow();
-    let now = Instant::now();
+    let now = service.context.now();
     let told = endpoints.of_cluster(&view.image, |broker| departures.tell_of(broker, &suspects, now));
     let brokers = told.into_iter().map(|(e, rack)| {
         let mut broker = MetadataResponseBroker {
@@ -156,7 +161,7 @@ pub async fn handle(service: &Rc<Service>, version: i16, peer: &Peer, request: M
 
 /// Says which core owns each partition that this node leads, so that a local client can use that
 /// core's socket.
-fn name_cores(service: &Service, view: &View, topic: &mut MetadataResponseTopic) {
+fn name_cores(service: &Service<impl NodePlatform>, view: &View, topic: &mut MetadataResponseTopic) {
     let Some(image) = topic.name.as_ref().and_then(|name| view.image.topic(name)) else {
         return;
     };
@@ -175,7 +180,7 @@ fn name_cores(service: &Service, view: &View, topic: &mut MetadataResponseTopic)
 
 /// Waits until this node has all metadata that was committed before the call. False if it is late,
 /// or if there is no quorum.
-async fn hear_all(service: &Rc<Service>, until: Instant) -> bool {
+async fn hear_all(service: &Rc<Service<impl NodePlatform>>, until: Instant) -> bool {
     let heard = async {
         loop {
             match catch_up(service).await {
@@ -186,17 +191,19 @@ async fn hear_all(service: &Rc<Service>, until: Instant) -> bool {
         }
     };
     let patience = async {
-        service
-            .context
-            .sleep(until.saturating_duration_since(Instant::now()))
-            .await;
+        service.context.sleep_until(until).await;
         false
     };
     futures_lite::future::or(heard, patience).await
 }
 
 /// Whether the leader of a requested partition seems to have died.
-fn awaits_election(node: &Node, view: &Arc<View>, wanted: &[MetadataRequestTopic], all: bool) -> bool {
+fn awaits_election(
+    node: &Node<impl NodePlatform>,
+    view: &Arc<View>,
+    wanted: &[MetadataRequestTopic],
+    all: bool,
+) -> bool {
     let suspects = node.suspects.borrow();
     if suspects.is_empty() {
         return false;

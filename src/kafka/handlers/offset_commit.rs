@@ -9,21 +9,28 @@ use millrace_net::kafka::{
     messages::{OffsetCommitRequest, OffsetCommitResponse},
 };
 
-use crate::kafka::{
-    auth::authorizer::ANONYMOUS,
-    common::commits::{self, Commit},
-    errors::Failure,
-    service::Service,
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        auth::authorizer::ANONYMOUS,
+        common::commits::{self, Commit},
+        errors::Failure,
+        service::Service,
+    },
 };
 
 /// Handles a request of a client that has not logged in.
-pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    request: OffsetCommitRequest,
+) -> OffsetCommitResponse {
     handle_as(service, version, ANONYMOUS.into(), request).await
 }
 
 /// Handles a request of `user`.
 pub async fn handle_as(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     user: Arc<str>,
     request: OffsetCommitRequest,
@@ -47,7 +54,7 @@ pub async fn handle_as(
 
 /// Error codes of all partitions, in the order of the request.
 async fn commit(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     user: &Arc<str>,
     request: OffsetCommitRequest,

@@ -7,10 +7,13 @@ use millrace_net::kafka::messages::{
     offset_delete::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic},
 };
 
-use crate::kafka::{errors::Failure, service::Service};
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{errors::Failure, service::Service},
+};
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let group = request.group_id.to_string();
     let view = service.context.view();
     let exists = |topic: &str, partition: i32| {

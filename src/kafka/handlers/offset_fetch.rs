@@ -22,6 +22,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
+    coordinator::services::NodePlatform,
     kafka::{common::topics::view_for, errors::Failure, service::Service},
     router::Stopping,
     shard::context::Context,
@@ -70,7 +71,11 @@ impl Stored {
 }
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetFetchRequest) -> OffsetFetchResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    request: OffsetFetchRequest,
+) -> OffsetFetchResponse {
     let host = &service.context.host;
     let stable_by = request.require_stable.then(|| host.uptime() + MARKER_WAIT);
     let marker_wait = || stable_by.map(|until| until.saturating_sub(host.uptime()));
@@ -135,7 +140,7 @@ pub async fn handle(service: &Rc<Service>, version: i16, request: OffsetFetchReq
 
 /// The topics asked for by their names, and the results of unknown ids.
 fn wanted(
-    context: &Context,
+    context: &Context<impl Host>,
     topics: Option<Vec<OffsetFetchRequestTopics>>,
     by_id: bool,
 ) -> (Wanted, Vec<OffsetFetchResponseTopics>) {
@@ -166,7 +171,7 @@ fn wanted(
 }
 
 /// Adds the ids of topics, and drops deleted topics.
-fn add_ids(context: &Context, topics: &mut Vec<OffsetFetchResponseTopics>) {
+fn add_ids(context: &Context<impl Host>, topics: &mut Vec<OffsetFetchResponseTopics>) {
     let view = context.view();
     topics.retain_mut(|topic| match view.image.topic(&topic.name) {
         Some(image) => {
@@ -179,7 +184,7 @@ fn add_ids(context: &Context, topics: &mut Vec<OffsetFetchResponseTopics>) {
 
 /// `marker_wait` is `None` unless stable offsets are required.
 async fn fetch(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     id: String,
     (member_id, member_epoch): Member,
     wanted: Wanted,

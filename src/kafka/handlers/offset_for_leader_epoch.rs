@@ -11,6 +11,7 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use crate::{
+    coordinator::services::NodePlatform,
     error::BrokerError,
     kafka::{
         common::topics::find,
@@ -41,7 +42,10 @@ fn end_of_epoch(
 }
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: OffsetForLeaderEpochRequest,
+) -> OffsetForLeaderEpochResponse {
     service.context.wait_for_lease().await;
     let view = service.context.view();
     let mut work = Vec::new();

@@ -25,6 +25,7 @@ use millrace_net::kafka::{
 
 use crate::{
     config::{TimestampType, TopicSettings},
+    coordinator::services::NodePlatform,
     kafka::{
         access,
         common::{
@@ -84,7 +85,7 @@ pub struct Prepared {
 /// Checks the batches of a request, which came in a frame of `frame_len` bytes. Requests of a
 /// connection are to be prepared in order.
 pub async fn prepare(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,
     frame_len: usize,
@@ -239,7 +240,7 @@ const FEW_PARTITIONS: usize = 128;
 
 /// Appends the batches, and waits until they are acknowledged. A slow replica must not keep the memory
 /// of the request, `held`, from the requests of others.
-pub async fn append(service: &Rc<Service>, prepared: Prepared, held: RequestPermit) -> Outcome {
+pub async fn append(service: &Rc<Service<impl NodePlatform>>, prepared: Prepared, held: RequestPermit) -> Outcome {
     let Prepared {
         version,
         acks,
@@ -311,7 +312,7 @@ fn fail(response: &mut PartitionProduceResponse, failure: Failure) {
 }
 
 async fn prepare_one(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     view: &View,
     (topic, partition): (&TopicImage, i32),
     records: Option<Bytes>,

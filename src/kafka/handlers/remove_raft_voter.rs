@@ -5,13 +5,19 @@ use std::{rc::Rc, time::Duration};
 use millrace_cluster::metadata::NodeId;
 use millrace_net::kafka::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 
-use crate::kafka::{common::raft_voters, service::Service};
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{common::raft_voters, service::Service},
+};
 
 /// Longest wait until the change is in effect.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: RemoveRaftVoterRequest) -> RemoveRaftVoterResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: RemoveRaftVoterRequest,
+) -> RemoveRaftVoterResponse {
     let (id, directory) = (NodeId(request.voter_id), request.voter_directory_id);
     let done = raft_voters::set(service, request.cluster_id.as_deref(), id, directory, false, PATIENCE);
     match done.await {

@@ -11,23 +11,30 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::kafka::{
-    access::share::RefusedTopics,
-    common::topics::view_for,
-    errors::Failure,
-    service::{
-        Peer, Service,
-        share_sessions::{CLOSING, Change, OPENING},
-    },
-    share::{
-        self,
-        acknowledgements::{Acknowledgements, Confirmations},
-        leaders::Leaders,
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        access::share::RefusedTopics,
+        common::topics::view_for,
+        errors::Failure,
+        service::{
+            Peer, Service,
+            share_sessions::{CLOSING, Change, OPENING},
+        },
+        share::{
+            self,
+            acknowledgements::{Acknowledgements, Confirmations},
+            leaders::Leaders,
+        },
     },
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, peer: &Peer, request: ShareAcknowledgeRequest) -> ShareAcknowledgeResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    peer: &Peer,
+    request: ShareAcknowledgeRequest,
+) -> ShareAcknowledgeResponse {
     let served = serve(service, peer, request).await;
     served.unwrap_or_else(|failure| ShareAcknowledgeResponse {
         error_code: failure.code(),
@@ -37,7 +44,7 @@ pub async fn handle(service: &Rc<Service>, peer: &Peer, request: ShareAcknowledg
 }
 
 async fn serve(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     request: ShareAcknowledgeRequest,
 ) -> Result<ShareAcknowledgeResponse, Failure> {
@@ -70,7 +77,7 @@ async fn serve(
     })
 }
 
-fn respond(mut leaders: Leaders<'_>, confirmations: Confirmations) -> ShareAcknowledgeResponse {
+fn respond(mut leaders: Leaders<'_, impl NodePlatform>, confirmations: Confirmations) -> ShareAcknowledgeResponse {
     let mut topics: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
     for (key, confirmed) in confirmations {
         let failure = confirmed.err();

@@ -20,6 +20,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
+    coordinator::services::NodePlatform,
     kafka::{
         access::{
             self,
@@ -58,7 +59,7 @@ struct Outcome {
 /// Handles a request and returns the encoded response, which refers to large record batches instead
 /// of copying them.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     correlation_id: i32,
     peer: &Peer,
@@ -82,7 +83,7 @@ pub async fn handle(
 }
 
 async fn serve(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     held: RequestPermit,
     request: ShareFetchRequest,
@@ -203,7 +204,7 @@ fn parse(request: &ShareFetchRequest) -> Result<(Vec<PartitionKey>, Acknowledgem
 
 /// Opens, advances or closes the request's session.
 fn enter(
-    service: &Service,
+    service: &Service<impl NodePlatform>,
     peer: &Peer,
     id: &SessionKey,
     request: &ShareFetchRequest,
@@ -229,7 +230,10 @@ fn enter(
     Ok(sessions.open(id, &peer.hangup, change, max)?)
 }
 
-fn respond(mut leaders: Leaders<'_>, outcomes: BTreeMap<PartitionKey, Outcome>) -> ShareFetchResponse {
+fn respond(
+    mut leaders: Leaders<'_, impl NodePlatform>,
+    outcomes: BTreeMap<PartitionKey, Outcome>,
+) -> ShareFetchResponse {
     let mut topics: Vec<ShareFetchableTopicResponse> = Vec::new();
     for (key, outcome) in outcomes {
         let (delivery, failure) = match outcome.fetched.transpose() {

@@ -14,16 +14,22 @@ use millrace_net::kafka::messages::{
     share_group_describe::{Assignment, DescribedGroup, Member, TopicPartitions},
 };
 
-use crate::kafka::{
-    common::{
-        members,
-        operations::{self, OF_GROUPS},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::{
+            members,
+            operations::{self, OF_GROUPS},
+        },
+        service::Service,
     },
-    service::Service,
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: ShareGroupDescribeRequest,
+) -> ShareGroupDescribeResponse {
     let mut response = ShareGroupDescribeResponse::default();
     for (group_id, found) in members::describe(service, GroupType::Share, request.group_ids, describe).await {
         let is_asked = request.include_authorized_operations && found.is_ok();

@@ -9,14 +9,17 @@ use millrace_net::kafka::messages::{
     share_group_heartbeat::{Assignment, TopicPartitions},
 };
 
-use crate::kafka::{
-    common::members,
-    service::{Peer, Service},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        common::members,
+        service::{Peer, Service},
+    },
 };
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     client_id: Option<ByteString>,
     peer: &Peer,
     request: ShareGroupHeartbeatRequest,

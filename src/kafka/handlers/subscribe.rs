@@ -14,6 +14,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
+    coordinator::services::NodePlatform,
     error::BrokerError,
     kafka::{
         access,
@@ -41,7 +42,7 @@ pub(crate) struct Subscription {
 
 /// Handles a request. Returns the response, and the subscription if it has partitions.
 pub(crate) async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,
     mut request: SubscribeRequest,

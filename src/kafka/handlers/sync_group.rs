@@ -8,15 +8,18 @@ use bytestring::ByteString;
 use millrace_cluster::group::{GroupError, coordinator::Caller};
 use millrace_net::kafka::messages::{SyncGroupRequest, SyncGroupResponse};
 
-use crate::kafka::{
-    errors::Failure,
-    limits::request_memory::RequestPermit,
-    service::{Peer, Service},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        errors::Failure,
+        limits::request_memory::RequestPermit,
+        service::{Peer, Service},
+    },
 };
 
 /// Handles a request.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     held: RequestPermit,
     request: SyncGroupRequest,

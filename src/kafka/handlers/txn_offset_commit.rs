@@ -12,7 +12,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::{groups::TransactionalCommit, transactions::Writer},
+    coordinator::{groups::TransactionalCommit, services::NodePlatform, transactions::Writer},
     error::BrokerError,
     kafka::{
         common::commits::{self, Commit},
@@ -24,7 +24,7 @@ use crate::{
 
 /// Handles a request of `user`.
 pub async fn handle(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     user: Arc<str>,
     request: TxnOffsetCommitRequest,
@@ -42,7 +42,7 @@ pub async fn handle(
 
 /// The error code of each partition in the order of the request, and that of all which have none.
 async fn commit(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     user: &Arc<str>,
     request: &TxnOffsetCommitRequest,

@@ -6,14 +6,17 @@ use millrace_cluster::{controller::brokers, metadata::NodeId};
 use millrace_net::kafka::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 use crate::{
-    coordinator::controller::propose,
+    coordinator::{controller::propose_on, services::NodePlatform},
     kafka::{errors::Failure, service::Service},
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: UnregisterBrokerRequest,
+) -> UnregisterBrokerResponse {
     let broker = NodeId(request.broker_id);
-    let done = propose(&service.node, false, move |_, image| {
+    let done = propose_on(&service.node, false, move |_, image| {
         brokers::unregister(image, broker).map_err(Failure::from)
     });
     match done.await {

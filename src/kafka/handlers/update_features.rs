@@ -10,16 +10,20 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::controller::propose,
+    coordinator::{controller::propose_on, services::NodePlatform},
     kafka::{common::features, errors::Failure, service::Service},
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, version: i16, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    request: UpdateFeaturesRequest,
+) -> UpdateFeaturesResponse {
     let mut response = UpdateFeaturesResponse::default();
     for update in request.feature_updates {
         let (feature, wanted) = (update.feature.clone(), update.max_version_level);
-        let raised = propose(&service.node, request.validate_only, move |_, image| {
+        let raised = propose_on(&service.node, request.validate_only, move |_, image| {
             let level = features::level_for(&feature, wanted, image.feature_level)
                 .map_err(|reason| Failure::new(ResponseError::InvalidUpdateVersion, reason))?;
             members::raise_level(image, level).map_err(Failure::from)

@@ -14,6 +14,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
+    coordinator::services::NodePlatform,
     kafka::{
         common::transactions,
         errors::{Failure, of_partition},
@@ -26,7 +27,10 @@ use crate::{
 const AT_ONCE: usize = 256;
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service>, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+pub async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
     let writes = request.markers.iter().flat_map(|asked| {
         let marker = Marker {
             producer_id: asked.producer_id,
@@ -47,7 +51,12 @@ pub async fn handle(service: &Rc<Service>, request: WriteTxnMarkersRequest) -> W
     transactions::marked(&request.markers, errors)
 }
 
-async fn write(service: &Rc<Service>, topic: &str, index: i32, marker: Marker) -> Result<(), Failure> {
+async fn write(
+    service: &Rc<Service<impl NodePlatform>>,
+    topic: &str,
+    index: i32,
+    marker: Marker,
+) -> Result<(), Failure> {
     if marker.producer_id < 0 || marker.producer_epoch < 0 {
         return Err(ResponseError::InvalidRequest.into());
     }

@@ -11,10 +11,11 @@ use std::{
 };
 
 use futures_lite::future;
+use millrace_engine::host::Host;
 use millrace_net::traffic::Traffic;
 
 use super::Service;
-use crate::{log_rate_limiter::LogRateLimiter, shard::context::Context};
+use crate::{coordinator::services::NodePlatform, log_rate_limiter::LogRateLimiter, shard::context::Context};
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::kafka::idle";
@@ -119,13 +120,13 @@ pub struct Connections {
 
 impl Connections {
     /// Watches a connection until it ends.
-    pub fn add(&self, peer: SocketAddr, traffic: &Rc<Traffic>) {
+    pub(crate) fn add_at(&self, now: Instant, peer: SocketAddr, traffic: &Rc<Traffic>) {
         self.watched.borrow_mut().push(Watched {
             peer,
             traffic: Rc::downgrade(traffic),
             bytes: traffic.bytes(),
             waits: false,
-            since: Instant::now(),
+            since: now,
         });
     }
 
@@ -175,7 +176,7 @@ impl Connections {
 
 /// Closes connections whose clients do not read, those with the longest responses first, until all
 /// unread responses are within their memory.
-async fn make_room(service: &Service) {
+async fn make_room(service: &Service<impl NodePlatform>) {
     let before = service.connections.reading();
     service.context.sleep(READING_PAUSE).await;
     let least = (RATE_MIN as f64 * READING_PAUSE.as_secs_f64()) as u64;
@@ -208,38 +209,38 @@ async fn make_room(service: &Service) {
     }
 }
 
-fn idle_max(context: &Context) -> Option<Duration> {
+fn idle_max(context: &Context<impl Host>) -> Option<Duration> {
     context.settings().connections_max_idle
 }
 
 /// Longest time that a request may wait for data or acknowledgements. The response then shows
 /// whether the client is still there, and a waiting client does not count as idle.
 #[must_use]
-pub fn wait_max(service: &Service) -> Duration {
+pub fn wait_max(service: &Service<impl NodePlatform>) -> Duration {
     idle_max(&service.context).map_or(Duration::MAX, |max| max / 2)
 }
 
 /// Closes idle connections of this shard while the broker runs.
-pub async fn watch(service: &Service) {
+pub async fn watch(service: &Service<impl NodePlatform>) {
     let idle_max = idle_max(&service.context);
     let stuck_max = idle_max.map_or(STUCK, |max| max.min(STUCK));
     let pause = stuck_max / LOOKS;
-    let mut next_look = Instant::now() + pause;
+    let mut next_look = service.context.now() + pause;
     while !service.context.is_stopping() {
-        let until_look = service
-            .context
-            .sleep(next_look.saturating_duration_since(Instant::now()));
+        let until_look = service.context.sleep_until(next_look);
         future::or(until_look, service.unread.wait_exceeded()).await;
         if service.unread.excess() > 0 {
             make_room(service).await;
         }
-        if Instant::now() < next_look {
+        if service.context.now() < next_look {
             continue;
         }
-        next_look = Instant::now() + pause;
+        next_look = service.context.now() + pause;
         let to_receive = Patience::new(stuck_max, service.requests.is_waited_for(), HURRY_TO_SEND);
         let to_send = Patience::new(stuck_max, service.answers.is_waited_for(), HURRY_TO_READ);
-        service.connections.look(Instant::now(), to_receive, to_send, idle_max);
+        service
+            .connections
+            .look(service.context.now(), to_receive, to_send, idle_max);
     }
 }
 
@@ -250,7 +251,7 @@ mod tests {
     #[test]
     fn a_connection_without_traffic_is_closed_after_the_idle_time() {
         let (connections, traffic) = (Connections::default(), Rc::new(Traffic::default()));
-        connections.add(SocketAddr::from(([127, 0, 0, 1], 1)), &traffic);
+        connections.add_at(Instant::now(), SocketAddr::from(([127, 0, 0, 1], 1)), &traffic);
         let watched = |after: u64, idle_max: Option<u64>| {
             let patience = Patience::new(STUCK, false, 1);
             let now = Instant::now() + Duration::from_secs(after);

@@ -15,7 +15,7 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes};
 use bytestring::ByteString;
-use millrace_engine::sync::Budget;
+use millrace_engine::{host::Host, sync::Budget};
 use millrace_net::kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use millrace_ring::greeting::{self, Proof, Ticket};
 use siphasher::sip128::SipHasher24;
@@ -23,7 +23,7 @@ use subtle::ConstantTimeEq;
 use thiserror::Error;
 
 use super::{Peer, Service};
-use crate::{random, shard::context::Context};
+use crate::{coordinator::services::NodePlatform, random, shard::context::Context};
 
 /// Time in which a ticket can be used.
 const TICKET_LIFE: Duration = Duration::from_secs(10);
@@ -143,7 +143,7 @@ pub struct Local {
 }
 
 impl Local {
-    pub(super) fn new(context: &Context) -> Self {
+    pub(super) fn new(context: &Context<impl Host>) -> Self {
         Self {
             offer: OnceCell::new(),
             rings: Budget::of(context.pools.rings.allowance(context.settings().memory.0 / RING_SHARE)),
@@ -158,7 +158,7 @@ impl Local {
 /// certificate. Nor does a client that is local already, which could otherwise go on opening
 /// connections after it has lost its access to the port.
 pub(crate) fn offer(
-    service: &Service,
+    service: &Service<impl NodePlatform>,
     peer: &Peer,
     request: &ApiVersionsRequest,
     mut response: ApiVersionsResponse,
@@ -175,7 +175,7 @@ pub(crate) fn offer(
         listener: peer.listener,
         to_core: peer.to_core,
     };
-    let (ticket, proof) = offer.tickets.issue(origin, Instant::now());
+    let (ticket, proof) = offer.tickets.issue(origin, service.context.now());
     response.local_sockets = match peer.to_core {
         true => vec![offer.sockets[service.context.shard].clone()],
         false => offer.sockets.clone(),

@@ -23,7 +23,7 @@ use std::{
     net::IpAddr,
     rc::Rc,
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use millrace_engine::{delays::Delays, host::Host, pool::Allowance, sync::Budget};
@@ -45,8 +45,12 @@ use super::{
     },
 };
 use crate::{
-    coordinator::node::Node, hangups::Hangups, log_rate_limiter::LogRateLimiter, replication::Replication,
-    router::Router, shard::context::Context,
+    coordinator::{node::Node, services::NodePlatform},
+    hangups::Hangups,
+    log_rate_limiter::LogRateLimiter,
+    replication::{Replication, services::LinuxQuic},
+    router::Router,
+    shard::context::Context,
 };
 
 /// TLS handshakes and checks of passwords of one shard that compute at the same time, on helper
@@ -99,15 +103,15 @@ pub struct Buffers {
 }
 
 /// One shard, serving clients.
-pub struct Service {
+pub struct Service<P: NodePlatform = LinuxQuic> {
     /// Storage, clock, settings and view.
-    pub context: Rc<Context>,
+    pub context: Rc<Context<P::Host>>,
     /// The replicas of this shard.
-    pub replication: Rc<Replication>,
+    pub replication: Rc<Replication<P>>,
     /// This shard as the coordinator knows it.
-    pub node: Rc<Node>,
+    pub node: Rc<Node<P>>,
     /// Runs work on other shards.
-    pub router: Router<Service>,
+    pub router: Router<Self>,
     /// The clients of all shards.
     pub clients: Arc<Clients>,
     /// Addresses that clients of each listener are told.
@@ -160,10 +164,10 @@ pub struct Service {
     pub slow_requests: LogRateLimiter,
 }
 
-impl Service {
+impl<P: NodePlatform> Service<P> {
     /// A shard without connections.
     #[must_use]
-    pub fn new(node: Rc<Node>, router: Router<Self>, clients: Arc<Clients>, buffers: Buffers) -> Rc<Self> {
+    pub fn new(node: Rc<Node<P>>, router: Router<Self>, clients: Arc<Clients>, buffers: Buffers) -> Rc<Self> {
         let context = Rc::clone(&node.context);
         let (pools, shards) = (&context.pools, context.shared.shards as u64);
         let slots = context.settings().max_incremental_fetch_session_cache_slots;
@@ -175,8 +179,8 @@ impl Service {
         let departures = Rc::new(RefCell::new(Departures::default()));
         let noting = Rc::clone(&departures);
         let unread = UnreadResponses::of(pools.other_responses.coarse_allowance(buffers.unread as u64 * shards));
-        node.context
-            .on_new_view(move |before, after| noting.borrow_mut().note(&before.image, &after.image, Instant::now()));
+        let host = context.host.clone();
+        context.on_new_view(move |before, after| noting.borrow_mut().note(&before.image, &after.image, host.now()));
         let service = Rc::new(Self {
             context: Rc::clone(&node.context),
             replication: Rc::clone(&node.replication),
@@ -218,7 +222,7 @@ impl Service {
     async fn release_sessions(self: Rc<Self>) {
         while !self.context.is_stopping() {
             self.context.sleep(SESSION_CHECK_INTERVAL).await;
-            self.sessions.borrow_mut().release_unused(Instant::now());
+            self.sessions.borrow_mut().release_unused(self.context.now());
         }
     }
 

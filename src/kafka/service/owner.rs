@@ -5,6 +5,7 @@ use std::sync::Arc;
 use millrace_cluster::access::acl::Acls;
 
 use super::{Peer, Service};
+use crate::coordinator::services::NodePlatform;
 
 /// Whose a fetch session is. It ends when the client is another one, or an ACL changes.
 #[derive(Clone, Default, Debug)]
@@ -17,7 +18,7 @@ pub struct Owner {
 impl Owner {
     /// The client of a connection.
     #[must_use]
-    pub fn of(service: &Service, peer: &Peer) -> Self {
+    pub fn of(service: &Service<impl NodePlatform>, peer: &Peer) -> Self {
         let is_on = service.clients.authorizer.is_on;
         Self {
             principal: peer.access.principal(),

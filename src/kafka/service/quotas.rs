@@ -21,7 +21,10 @@ use millrace_net::kafka::{codec::ClientRequest, messages::RequestBody, versions:
 use thiserror::Error;
 
 use super::{Peer, Service};
-use crate::kafka::limits::buckets::{Bucket, Tolerance, micros};
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::limits::buckets::{Bucket, Tolerance, micros},
+};
 
 /// For bytes and the time of requests.
 const STEADY: Tolerance = Tolerance {
@@ -123,7 +126,7 @@ struct Limits {
 impl Limits {
     /// The limit whose turn a request has to wait for longest, and that time; `None` if there is
     /// none.
-    fn awaited(&self, service: &Service, request: &ClientRequest) -> Option<(QuotaKey, Duration)> {
+    fn awaited(&self, service: &Service<impl NodePlatform>, request: &ClientRequest) -> Option<(QuotaKey, Duration)> {
         let of_api = match (request.api, request.version) {
             (ApiKey::Produce, _) => Some((QuotaKey::ProducerByteRate, &self.produce)),
             // Later versions have an error for it (KIP-599).
@@ -151,7 +154,7 @@ pub struct Excess<T> {
 
 impl ClientQuotas {
     /// Finds the limits of a client.
-    pub async fn update(&self, service: &Rc<Service>, peer: &Peer, client_id: Option<&ByteString>) {
+    pub async fn update(&self, service: &Rc<Service<impl NodePlatform>>, peer: &Peer, client_id: Option<&ByteString>) {
         let view = service.context.view();
         let quotas = view.image.quotas();
         if quotas.is_empty() {
@@ -213,7 +216,12 @@ impl ClientQuotas {
     /// # Errors
     /// The turn has not come in time, or other requests need the memory. The connection is to be
     /// closed: its client then sends this request and those behind it again, in their order.
-    pub async fn admit(&self, service: &Rc<Service>, peer: &Peer, request: &ClientRequest) -> Result<(), OverQuota> {
+    pub async fn admit(
+        &self,
+        service: &Rc<Service<impl NodePlatform>>,
+        peer: &Peer,
+        request: &ClientRequest,
+    ) -> Result<(), OverQuota> {
         let mut deadline = None;
         loop {
             self.update(service, peer, request.client_id.as_ref()).await;
@@ -241,10 +249,10 @@ impl ClientQuotas {
 
     /// If a fetch comes before the connection's turn, and must return no records: the pause that the
     /// client is told, ms.
-    pub fn defer_fetch(&self, service: &Service) -> Option<i32> {
+    pub fn defer_fetch(&self, service: &Service<impl NodePlatform>) -> Option<i32> {
         let wait = self.limits.borrow().fetch.as_ref()?.until_turn(now(service));
         // Clients know such a response by a pause above 0.
-        (!wait.is_zero()).then(|| self.pause(wait.min(PAUSE_MAX)).max(1))
+        (!wait.is_zero()).then(|| self.pause(service, wait.min(PAUSE_MAX)).max(1))
     }
 
     /// Bytes that one fetch may return: the connection's share of what the quota allows in the
@@ -262,12 +270,12 @@ impl ClientQuotas {
     }
 
     /// Counts produced bytes. Returns the pause that the client is told, ms.
-    pub fn produced(&self, service: &Service, bytes: usize) -> i32 {
+    pub fn produced(&self, service: &Service<impl NodePlatform>, bytes: usize) -> i32 {
         self.count(service, self.limits.borrow().produce.as_ref(), bytes as u64, &STEADY)
     }
 
     /// Counts fetched bytes. Returns the pause that the client is told, ms.
-    pub fn fetched(&self, service: &Service, bytes: usize) -> i32 {
+    pub fn fetched(&self, service: &Service<impl NodePlatform>, bytes: usize) -> i32 {
         self.count(service, self.limits.borrow().fetch.as_ref(), bytes as u64, &STEADY)
     }
 
@@ -276,7 +284,7 @@ impl ClientQuotas {
     /// is made to pause afterwards instead.
     pub fn take_excess<T>(
         &self,
-        service: &Service,
+        service: &Service<impl NodePlatform>,
         is_strict: bool,
         all: &mut Vec<T>,
         partitions: impl Fn(&T) -> usize,
@@ -305,15 +313,15 @@ impl ClientQuotas {
 
     /// Handles a request, and counts the time that it takes this shard if that is limited. What it
     /// waits for is not counted.
-    pub async fn timed<T>(&self, service: &Service, mut work: impl Future<Output = T> + Unpin) -> T {
+    pub async fn timed<T>(&self, service: &Service<impl NodePlatform>, mut work: impl Future<Output = T> + Unpin) -> T {
         if self.limits.borrow().requests.is_none() {
             return work.await;
         }
         let mut spent = Duration::ZERO;
         let done = poll_fn(|cx| {
-            let began = Instant::now();
+            let began = service.context.now();
             let polled = Pin::new(&mut work).poll(cx);
-            spent += began.elapsed();
+            spent += service.context.now() - began;
             polled
         })
         .await;
@@ -322,32 +330,37 @@ impl ClientQuotas {
         done
     }
 
-    fn count(&self, service: &Service, limit: Option<&Limit>, amount: u64, tolerance: &Tolerance) -> i32 {
+    fn count(
+        &self,
+        service: &Service<impl NodePlatform>,
+        limit: Option<&Limit>,
+        amount: u64,
+        tolerance: &Tolerance,
+    ) -> i32 {
         let Some(limit) = limit else { return 0 };
-        self.pause(limit.take(now(service), amount, tolerance))
+        self.pause(service, limit.take(now(service), amount, tolerance))
     }
 
     /// Notes that the connection is not to be read for some time. Returns what the client is told,
     /// ms.
-    fn pause(&self, pause: Duration) -> i32 {
+    fn pause(&self, service: &Service<impl NodePlatform>, pause: Duration) -> i32 {
         if pause.is_zero() {
             return 0;
         }
-        let until = Instant::now() + pause;
+        let until = service.context.now() + pause;
         self.paused_until.set(self.paused_until.get().max(Some(until)));
         i32::try_from(pause.min(TOLD_MAX).as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Takes the rest of the pause for which the connection is not to be read.
-    pub fn take_pause(&self) -> Option<Duration> {
-        let until = self.paused_until.take()?;
-        Some(until.saturating_duration_since(Instant::now())).filter(|d| !d.is_zero())
+    /// Takes the end of the pause for which the connection is not to be read.
+    pub(crate) fn take_pause_end(&self) -> Option<Instant> {
+        self.paused_until.take()
     }
 }
 
 /// Time on the clock of the buckets, which all shards share.
 #[must_use]
-pub fn now(service: &Service) -> Duration {
+pub fn now(service: &Service<impl NodePlatform>) -> Duration {
     Duration::from_millis(service.context.monotonic_ms().max(0) as u64)
 }
 

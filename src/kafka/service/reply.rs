@@ -8,6 +8,7 @@ use millrace_net::kafka::{
 };
 
 use super::Service;
+use crate::coordinator::services::NodePlatform;
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::kafka::dispatch";
@@ -28,7 +29,7 @@ impl Reply {
     /// An encoded response to a request of `api`, whose errors are counted. An encoding error
     /// closes the connection, since it cannot be answered.
     pub fn of<T>(
-        service: &Service,
+        service: &Service<impl NodePlatform>,
         api: ApiKey,
         encoded: Result<Encoded<T>, EncodeError>,
         reply: impl FnOnce(T) -> Self,

@@ -7,9 +7,12 @@ use millrace_cluster::share::partition::{Acknowledgement, Holder, Verdict};
 use millrace_engine::{Offset, PartitionKey, sync::concurrently};
 
 use super::{invalid, shard_of};
-use crate::kafka::{
-    errors::{Failure, of_partition},
-    service::Service,
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        errors::{Failure, of_partition},
+        service::Service,
+    },
 };
 
 /// Partitions of one request that wait for the share coordinator at once, on each shard.
@@ -55,7 +58,7 @@ impl Acknowledgements {
     /// committed.
     pub async fn confirm(
         self,
-        service: &Rc<Service>,
+        service: &Rc<Service<impl NodePlatform>>,
         group: &Arc<str>,
         holder: Holder,
         refusal: impl Fn(PartitionKey) -> Option<Failure>,
@@ -73,7 +76,7 @@ impl Acknowledgements {
             }
         }
         let group = Arc::clone(group);
-        let apply = move |service: Rc<Service>, items: Vec<(PartitionKey, Vec<Acknowledgement>)>| {
+        let apply = move |service: Rc<Service<_>>, items: Vec<(PartitionKey, Vec<Acknowledgement>)>| {
             let group = Arc::clone(&group);
             async move {
                 let shares = &service.node.shares;

@@ -12,6 +12,7 @@ use millrace_engine::{PartitionKey, host::Host, sync::Permit};
 
 use super::shard_of;
 use crate::{
+    coordinator::services::NodePlatform,
     error::BrokerError,
     hangups::Hangup,
     kafka::{
@@ -34,7 +35,11 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 pub type Outcomes = BTreeMap<PartitionKey, Result<Delivery, ShareError>>;
 
 /// Acquires records of the partitions of `fetch`, on any shards. Returns them with their memory.
-pub async fn acquire(service: &Rc<Service>, mut fetch: Fetch, hangup: &Hangup) -> (Outcomes, Permit) {
+pub async fn acquire(
+    service: &Rc<Service<impl NodePlatform>>,
+    mut fetch: Fetch,
+    hangup: &Hangup,
+) -> (Outcomes, Permit) {
     let context = &service.context;
     let deadline = context.host.uptime() + fetch.wait;
     let time_left = || deadline.saturating_sub(context.host.uptime());
@@ -95,7 +100,7 @@ fn is_lasting(error: &ShareError) -> bool {
 }
 
 /// The partitions without an outcome, by shard. Those that this node does not lead get one.
-fn plan(service: &Service, fetch: &Fetch, outcomes: &mut Outcomes) -> Vec<Part<PartitionKey>> {
+fn plan(service: &Service<impl NodePlatform>, fetch: &Fetch, outcomes: &mut Outcomes) -> Vec<Part<PartitionKey>> {
     let view = service.context.view();
     by_shard(fetch.partitions.iter().enumerate().filter_map(|(place, key)| {
         if outcomes.contains_key(key) {
@@ -106,15 +111,20 @@ fn plan(service: &Service, fetch: &Fetch, outcomes: &mut Outcomes) -> Vec<Part<P
     }))
 }
 
-async fn ask(service: &Rc<Service>, shard: usize, fetch: Fetch, ticket: Arc<Ticket>) -> Deliveries {
+async fn ask(service: &Rc<Service<impl NodePlatform>>, shard: usize, fetch: Fetch, ticket: Arc<Ticket>) -> Deliveries {
     let first = fetch.partitions[0];
-    let there = move |service: Rc<Service>| async move { service.node.shares.fetch(&fetch, &ticket).await };
+    let there = move |service: Rc<Service<_>>| async move { service.node.shares.fetch(&fetch, &ticket).await };
     let deliveries = service.router.call(service, shard, there).await;
     deliveries.unwrap_or_else(|_| vec![(first, Err(BrokerError::Stopping.into()))])
 }
 
 /// Takes what is there now, up to `room` bytes.
-async fn visit(service: &Rc<Service>, fetch: &Fetch, parts: Vec<Part<PartitionKey>>, mut room: usize) -> Deliveries {
+async fn visit(
+    service: &Rc<Service<impl NodePlatform>>,
+    fetch: &Fetch,
+    parts: Vec<Part<PartitionKey>>,
+    mut room: usize,
+) -> Deliveries {
     let (mut all, mut records_left) = (Deliveries::new(), fetch.max_records);
     for part in parts {
         let at_least_one = records_left == fetch.max_records;
@@ -142,7 +152,7 @@ async fn visit(service: &Rc<Service>, fetch: &Fetch, parts: Vec<Part<PartitionKe
 
 /// Waits until one shard has records or an error, until `time` is over, or until the client hangs up.
 async fn wait(
-    service: &Rc<Service>,
+    service: &Rc<Service<impl NodePlatform>>,
     fetch: &Fetch,
     parts: Vec<Part<PartitionKey>>,
     time: Duration,

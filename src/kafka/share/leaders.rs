@@ -6,9 +6,13 @@ use bytestring::ByteString;
 use millrace_engine::PartitionKey;
 use millrace_net::kafka::errors::ResponseError;
 
-use crate::kafka::{
-    errors::Failure,
-    service::{Peer, Service},
+use crate::{
+    coordinator::services::NodePlatform,
+    kafka::{
+        errors::Failure,
+        service::{Peer, Service},
+    },
+    replication::services::LinuxQuic,
 };
 
 /// Where clients reach a leader.
@@ -22,17 +26,17 @@ pub struct Address {
 }
 
 /// The leaders of one response.
-pub struct Leaders<'a> {
-    service: &'a Service,
+pub struct Leaders<'a, P: NodePlatform = LinuxQuic> {
+    service: &'a Service<P>,
     listener: usize,
     /// Those named so far, by broker id.
     pub named: BTreeMap<i32, Address>,
 }
 
-impl<'a> Leaders<'a> {
+impl<'a, P: NodePlatform> Leaders<'a, P> {
     /// For a response to this client.
     #[must_use]
-    pub fn new(service: &'a Service, peer: &Peer) -> Self {
+    pub fn new(service: &'a Service<P>, peer: &Peer) -> Self {
         Self {
             service,
             listener: peer.listener,

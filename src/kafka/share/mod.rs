@@ -22,14 +22,16 @@ use super::{
     errors::Failure,
     service::{Peer, Service, share_sessions::SessionKey},
 };
-use crate::{error::BrokerError, shard::view::View, share::partitions::ShareError};
+use crate::{
+    coordinator::services::NodePlatform, error::BrokerError, shard::view::View, share::partitions::ShareError,
+};
 
 /// The session that a request names.
 ///
 /// # Errors
 /// Share groups are not enabled, or an id is missing.
 pub fn identify(
-    service: &Service,
+    service: &Service<impl NodePlatform>,
     peer: &Peer,
     group: Option<&ByteString>,
     member: Option<&ByteString>,
@@ -76,14 +78,14 @@ fn shard_of(view: &View, key: PartitionKey) -> Result<usize, BrokerError> {
 
 /// How long the group's locks last, ms.
 #[must_use]
-pub fn lock_duration_ms(service: &Service, group: &str) -> i32 {
+pub fn lock_duration_ms(service: &Service<impl NodePlatform>, group: &str) -> i32 {
     service.context.group_settings(group).share.record_lock_duration_ms
 }
 
 /// Releases the records of a session that has ended. It may hold some in partitions that it has
 /// forgotten, so every shard looks.
-pub async fn release(service: &Rc<Service>, group: Arc<str>, holder: Holder) {
-    let release = move |service: Rc<Service>| {
+pub async fn release(service: &Rc<Service<impl NodePlatform>>, group: Arc<str>, holder: Holder) {
+    let release = move |service: Rc<Service<_>>| {
         service.node.shares.release(&group, holder);
         async {}
     };
@@ -92,7 +94,7 @@ pub async fn release(service: &Rc<Service>, group: Arc<str>, holder: Holder) {
 }
 
 /// Ends the sessions of a connection that was closed.
-pub async fn close_sessions(service: &Rc<Service>, peer: &Peer) {
+pub async fn close_sessions(service: &Rc<Service<impl NodePlatform>>, peer: &Peer) {
     for (group, holder) in service.clients.share_sessions.close_all(&peer.hangup) {
         release(service, group, holder).await;
     }
