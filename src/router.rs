@@ -13,6 +13,7 @@ use std::{
 };
 
 use atomic_waker::AtomicWaker;
+use millrace_engine::host::Host;
 use sharded_slab::Slab;
 use thiserror::Error;
 
@@ -265,6 +266,13 @@ pub fn by_shard<T>(items: impl Iterator<Item = (usize, usize, T)>) -> Vec<Part<T
 pub async fn run<S: 'static>(mailbox: flume::Receiver<Job<S>>, state: Rc<S>) {
     while let Ok(job) = mailbox.recv_async().await {
         millrace_runtime::spawn(job(Rc::clone(&state))).detach();
+    }
+}
+
+/// As [`run`], with the tasks of `host`.
+pub(crate) async fn run_on<S: 'static>(host: impl Host, mailbox: flume::Receiver<Job<S>>, state: Rc<S>) {
+    while let Ok(job) = mailbox.recv_async().await {
+        host.spawn(job(Rc::clone(&state)));
     }
 }
 

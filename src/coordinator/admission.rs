@@ -6,12 +6,22 @@ use millrace_cluster::{
     peer::{Hello, Introduction},
 };
 
-use super::node::Node;
+use super::{node::Node, services::NodePlatform};
 use crate::peers::introduce::is_refused;
 
 /// Makes the node that sends `hello` a member of the metadata quorum, unless there is a reason
 /// against it.
 pub async fn admit(node: &Node, hello: &Hello) -> Introduction {
+    admit_on(node, hello, async |address| is_refused(&node.peers, address).await).await
+}
+
+/// As [`admit`], on any platform. `is_refused` says whether no process listens at an address.
+#[doc(hidden)]
+pub async fn admit_on(
+    node: &Node<impl NodePlatform>,
+    hello: &Hello,
+    is_refused: impl AsyncFnOnce(&str) -> bool,
+) -> Introduction {
     let not_now = |reason: String| Introduction::NotNow { reason };
     let coordinator = node.coordinator();
     let quorum = &coordinator.controller.quorum;
@@ -26,7 +36,7 @@ pub async fn admit(node: &Node, hello: &Hello) -> Introduction {
     };
     let image = quorum.image();
     if let Some(address) = members::may_live(&image, &joining) {
-        joining.old_is_gone = is_refused(&node.peers, address).await;
+        joining.old_is_gone = is_refused(address).await;
     }
     let generation = image.member(hello.node).map(|member| member.generation);
     // A new data folder belongs to no cluster.

@@ -20,13 +20,7 @@ use millrace_cluster::{
 use millrace_engine::{ReadError, host::Host, log::LogState};
 use thiserror::Error;
 
-use super::{
-    balance,
-    brokers::{self, Cause, RegisterError},
-    liveness, member,
-    node::Node,
-    quorum,
-};
+use super::{brokers::RegisterError, liveness, member, node::Node, quorum};
 use crate::{
     data_dir::{
         identity::{Identity, IdentityError},
@@ -158,39 +152,18 @@ pub async fn register(
     clients: Vec<Address>,
 ) -> Result<Option<Registration>, JoinError> {
     let shared = &node.context.shared;
-    let incarnation = uuid::Uuid::new_v4().into_bytes();
     let io_error = |source| IdentityError::Io {
         path: shared.data_dir.clone(),
         source,
     };
-    let registration = Registration {
-        node: shared.node_id,
-        incarnation,
-        directory: shared.directory_id.into_bytes(),
-        clients,
-        peers: ports.iter().map(|(_, address)| address.clone()).collect(),
-        rack: node.context.settings().broker_rack.clone(),
-        min_insync: shared.static_settings.topic(|_| None).min_insync_replicas as u32,
-        start: node.context.start,
-        levels: FEATURE_LEVELS,
-    };
-    let stopped = async {
-        node.context
-            .stop
-            .wait(|| node.context.is_stop_wanted().then_some(()))
-            .await;
-        None
-    };
-    let start = Cause::Start {
-        power_loss: PowerLoss::find(&shared.data_dir),
-    };
-    let registering = async { Some(brokers::register(node, &registration, start).await) };
-    match futures_lite::future::or(registering, stopped).await {
-        None => Ok(None),
-        Some(Err(RegisterError::Folder(source))) => Err(io_error(source).into()),
-        Some(Err(refused)) => Err(JoinError::Refused(refused.to_string())),
-        Some(Ok(())) => {
-            registrations::accepted(&shared.data_dir, node.context.start, incarnation).map_err(io_error)?;
+    let peers = ports.iter().map(|(_, address)| address.clone()).collect();
+    match member::register(node, clients, peers, PowerLoss::find(&shared.data_dir)).await {
+        Ok(None) => Ok(None),
+        Err(RegisterError::Folder(source)) => Err(io_error(source).into()),
+        Err(refused) => Err(JoinError::Refused(refused.to_string())),
+        Ok(Some(registration)) => {
+            registrations::accepted(&shared.data_dir, node.context.start, registration.incarnation)
+                .map_err(io_error)?;
             note_flush_policy(node).map_err(io_error)?;
             Ok(Some(registration))
         }
@@ -339,8 +312,5 @@ async fn become_member(
 /// Starts the tasks of the coordinator; `view` is what the shards have installed.
 pub fn coordinate(node: &Rc<Node>, registration: Registration, view: &Arc<View>) {
     member::coordinate(node, registration, view);
-    let n = Rc::clone(node);
-    millrace_runtime::spawn(async move { n.coordinator().core_transfers.run(&n).await }).detach();
-    let n = Rc::clone(node);
-    millrace_runtime::spawn(async move { balance::run(&n).await }).detach();
+    member::balance_cores(node);
 }

@@ -10,12 +10,13 @@ use std::{
 use bytes::Bytes;
 use millrace_cluster::{
     group::GroupMemory,
-    metadata::{NodeId, Registration},
+    metadata::{Address, FEATURE_LEVELS, NodeId, Registration},
 };
 use millrace_engine::host::Host;
 
 use super::{
-    brokers,
+    balance,
+    brokers::{self, Cause, RegisterError},
     controller::ControllerDriver,
     core_transfer::CoreTransfers,
     groups::GroupsDriver,
@@ -25,7 +26,7 @@ use super::{
     quorum::{QuorumDriver, QuorumLink},
     services::{NodePlatform, Surroundings},
 };
-use crate::{error::MetadataError, shard::view::View};
+use crate::{data_dir::power_loss::PowerLoss, error::MetadataError, shard::view::View};
 
 fn spawn<P: NodePlatform, F: Future<Output = ()> + 'static>(node: &Rc<Node<P>>, task: impl FnOnce(Rc<Node<P>>) -> F) {
     node.context.host.spawn(task(Rc::clone(node)));
@@ -74,6 +75,42 @@ pub fn start<P: NodePlatform>(
         quorum.run_clock(&n.context.host, || n.context.is_stopping()).await
     });
     Ok(())
+}
+
+/// Registers the node as a broker with these addresses for clients and for other nodes. `None` if the
+/// node is told to stop first.
+///
+/// # Errors
+/// The cluster refuses the broker, or the data folder cannot be written.
+#[doc(hidden)]
+pub async fn register(
+    node: &Rc<Node<impl NodePlatform>>,
+    clients: Vec<Address>,
+    peers: Vec<Address>,
+    power_loss: Option<PowerLoss>,
+) -> Result<Option<Registration>, RegisterError> {
+    let (context, shared) = (&node.context, &node.context.shared);
+    let registration = Registration {
+        node: shared.node_id,
+        incarnation: context.host.random_id().into_bytes(),
+        directory: shared.directory_id.into_bytes(),
+        clients,
+        peers,
+        rack: context.settings().broker_rack.clone(),
+        min_insync: shared.static_settings.topic(|_| None).min_insync_replicas as u32,
+        start: context.start,
+        levels: FEATURE_LEVELS,
+    };
+    let stopped = context.stop.wait(|| context.is_stop_wanted().then_some(None));
+    let registering = async { Some(brokers::register(node, &registration, Cause::Start { power_loss }).await) };
+    let registered = futures_lite::future::or(registering, stopped).await;
+    Ok(registered.transpose()?.map(|()| registration))
+}
+
+/// Starts the tasks that move partitions between the node's cores.
+pub(crate) fn balance_cores<P: NodePlatform>(node: &Rc<Node<P>>) {
+    spawn(node, |n| async move { n.coordinator().core_transfers.run(&n).await });
+    spawn(node, |n| async move { balance::run(&n).await });
 }
 
 /// Starts the tasks of a registered node; `view` is what the shards have installed.

@@ -3,12 +3,14 @@
 //! Start: lock the data folder → bind sockets → shard 0 recovers the logs → join the metadata
 //! quorum → register as a broker → assign partitions to shards → every shard opens its storage →
 //! accept clients → ready. Stop: hand over leaderships → finish requests in flight → write
-//! everything to segments, with a checkpoint → exit.
+//! everything to segments, with a checkpoint → exit. `assemble.rs` has the shards' part of both.
 
+#[doc(hidden)]
+pub mod assemble;
 mod error;
 pub mod first_user;
 mod levels;
-mod shards;
+mod linux;
 mod signals;
 mod sizes;
 
@@ -27,7 +29,8 @@ use rustix::fs::Mode;
 
 pub use self::error::ServeError;
 use self::{
-    shards::{First, Init, Mailboxes, Setup, first_shard, other_shard},
+    assemble::{FirstShard, OtherShard},
+    linux::{LinuxStartup, Quic},
     sizes::{Sizes, check_memory},
 };
 use crate::{
@@ -40,13 +43,33 @@ use crate::{
         core_ports,
         limits::connection_counts::ConnectionCounts,
         listen::{self, Bound, ListenError},
+        local_sockets::LocalSockets,
         service::{Clients, share_sessions::ShareSessions},
     },
     monitoring::{self, Monitor},
     peers::{Members, credentials::NodeCredentials, ports},
-    router::Router,
+    replication::services::LinuxQuic,
     shard::context::Shared,
 };
+
+/// Name of a shard's start and stop in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::server::shards";
+
+/// What a shard's thread runs.
+enum Role {
+    First(FirstShard<LinuxQuic>, Box<LinuxStartup>),
+    Other(OtherShard<LinuxQuic>),
+}
+
+impl Role {
+    async fn run(self, data_dir: &Path, quic: &Quic) -> Result<(), ServeError> {
+        let host = linux::new_host(data_dir)?;
+        match self {
+            Self::First(shard, mut startup) => shard.run(host, quic, &mut *startup).await,
+            Self::Other(shard) => shard.run(host, quic).await,
+        }
+    }
+}
 
 /// Runs a broker until it is told to stop.
 ///
@@ -180,48 +203,34 @@ pub fn serve_announcing(
         addresses: b.endpoints.addresses(),
     });
     let client_listeners = all.collect();
-    let (nodes, of_nodes) = Router::new(cpus.len());
-    let (services, of_services) = Router::new(cpus.len());
-    let mailboxes = (of_nodes.into_iter().zip(of_services)).map(|(node, service)| Mailboxes { node, service });
     let helper_cores = cpus::of_helpers(&allowed, &cpus);
     let was_unclean = power_loss::was_unclean(&dir);
-    let setup = Setup {
-        shared: Arc::new(Shared {
-            client_listeners,
-            static_settings,
-            own_cluster_id: identity.cluster_id.clone(),
-            folder_is_new: identity.is_new,
-            node_id: identity.node_id,
-            directory_id: identity.directory_id,
-            registered_start: AtomicU64::new(registrations::last_start(&dir).unwrap_or(u64::MAX)),
-            undo_is_due: Arc::clone(&identity.undo_is_due),
-            data_dir: dir,
-            shards: cpus.len(),
-            is_ready: AtomicBool::new(false),
-            stop_wanted: AtomicBool::new(false),
-            stopping: AtomicBool::new(false),
-            is_offline: cpus.iter().map(|_| AtomicBool::new(false)).collect(),
-        }),
-        members,
-        clients: Arc::new(Clients {
-            connections: ConnectionCounts::new(sizes.connections, connections_by_ip),
-            hangups,
-            authorizer,
-            listeners: security,
-            open_at,
-            share_sessions: ShareSessions::new(sizes.share_sessions),
-        }),
-        nodes,
-        services,
-        sizes,
-        unwritten: cpus.iter().map(|_| AtomicU64::new(0)).collect(),
-        was_unclean,
-        has_unchecked_logs: Arc::default(),
-        ports,
-        credentials,
-        started,
-        announcement,
+    let storage = sizes.storage(&settings, &dir, cpus.len());
+    let shared = Shared {
+        client_listeners,
+        static_settings,
+        own_cluster_id: identity.cluster_id.clone(),
+        folder_is_new: identity.is_new,
+        node_id: identity.node_id,
+        directory_id: identity.directory_id,
+        registered_start: AtomicU64::new(registrations::last_start(&dir).unwrap_or(u64::MAX)),
+        undo_is_due: Arc::clone(&identity.undo_is_due),
+        data_dir: dir,
+        shards: cpus.len(),
+        is_ready: AtomicBool::new(false),
+        stop_wanted: AtomicBool::new(false),
+        stopping: AtomicBool::new(false),
+        is_offline: cpus.iter().map(|_| AtomicBool::new(false)).collect(),
     };
+    let clients = Clients {
+        connections: ConnectionCounts::new(sizes.connections, connections_by_ip),
+        hangups,
+        authorizer,
+        listeners: security,
+        open_at,
+        share_sessions: ShareSessions::new(sizes.share_sessions),
+    };
+    let (setup, first, others) = assemble::shards(shared, clients, storage, sizes.buffers, was_unclean);
     signals::watch(Arc::clone(&setup.shared), setup.nodes.clone()).map_err(|e| ServeError::Executor(e.to_string()))?;
     let monitor = Monitor {
         services: setup.services.clone(),
@@ -230,24 +239,29 @@ pub fn serve_announcing(
     };
     monitoring::start(monitoring, monitor, &helper_cores).map_err(|e| ServeError::Executor(e.to_string()))?;
 
-    let (ready_tx, ready_rx) = flume::unbounded::<usize>();
-    let (init_tx, init_rx): (Vec<_>, Vec<_>) = (0..cpus.len()).map(|_| flume::bounded::<Init>(1)).unzip();
-    // Only the first shard needs the identity, to store which cluster the folder joins, and all
-    // sockets until clients are accepted.
-    let mut first = Some(First {
-        inits: init_tx,
+    let quic = Quic {
+        members,
+        ports,
+        credentials,
+    };
+    let startup = LinuxStartup {
+        shared: Arc::clone(&setup.shared),
+        quic: quic.clone(),
         identity,
         bound,
+        local_sockets: LocalSockets::bind(&setup.shared)?,
+        groups_memory: sizes.groups,
         first_user,
-        ready: ready_rx,
-    });
+        started,
+        announcement,
+    };
+    let roles = std::iter::once(Role::First(first, Box::new(startup))).chain(others.into_iter().map(Role::Other));
     let shard_threads = ShardThreads::start(settings.shard_placement, allowed)
         .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the shards' cores: {e}")))?;
     let reactor = reactor(settings.runtime);
     let mut threads = Vec::new();
-    for (shard, ((cpu, mailboxes), init)) in cpus.into_iter().zip(mailboxes).zip(init_rx).enumerate() {
-        let (setup, ready_tx, shard_threads) = (setup.clone(), ready_tx.clone(), Arc::clone(&shard_threads));
-        let first = if shard == 0 { first.take() } else { None };
+    for (shard, (cpu, role)) in cpus.into_iter().zip(roles).enumerate() {
+        let (setup, quic, shard_threads) = (Arc::clone(&setup), quic.clone(), Arc::clone(&shard_threads));
         let executor = Builder {
             name: format!("shard-{shard}"),
             reactor,
@@ -258,26 +272,17 @@ pub fn serve_announcing(
         let thread = executor
             .spawn(move || async move {
                 shard_threads.add_shard(cpu);
-                let (failed, nodes) = (setup.shared.clone(), setup.nodes.clone());
-                let result = match first {
-                    Some(first) => {
-                        // It waits until all others are ready or have failed.
-                        drop(ready_tx);
-                        first_shard(setup, mailboxes, first).await
-                    }
-                    None => other_shard(setup, shard, mailboxes, init, ready_tx).await,
-                };
+                let result = role.run(&setup.shared.data_dir, &quic).await;
                 if let Err(error) = &result {
                     tracing::error!(shard, %error, "a shard failed; the broker stops");
-                    failed.stopping.store(true, Ordering::Release);
-                    signals::wake_all(&nodes);
+                    setup.shared.stopping.store(true, Ordering::Release);
+                    signals::wake_all(&setup.nodes);
                 }
                 result
             })
             .map_err(|e| ServeError::Executor(e.to_string()))?;
         threads.push(thread);
     }
-    drop(ready_tx);
     let mut result = Ok(());
     for thread in threads {
         let one = thread
@@ -288,7 +293,7 @@ pub fn serve_announcing(
             result = Err(error);
         }
     }
-    if result.is_ok() && !setup.has_unchecked_logs.load(Ordering::Acquire) {
+    if result.is_ok() && !setup.has_unchecked_logs() {
         power_loss::end(&setup.shared.data_dir);
     }
     result

@@ -1,6 +1,9 @@
 //! How the memory and the open files of the process are divided.
 
+use std::{path::Path, sync::atomic::AtomicU64};
+
 use millrace_cluster::group::GroupMemory;
+use millrace_engine::{ShardId, shard::ShardConfig};
 
 use crate::{
     config::{BrokerSettings, ByteSize, ConfigError},
@@ -118,4 +121,37 @@ impl Sizes {
             },
         }
     }
+
+    /// The settings of the first shard's storage, before the number of the start is known.
+    pub(super) fn storage(&self, settings: &BrokerSettings, data_dir: &Path, shards: usize) -> ShardConfig {
+        ShardConfig {
+            dir: data_dir.to_owned(),
+            shard: ShardId::FIRST,
+            incarnation: 0,
+            journal_slot_bytes: self.journal_slot,
+            journal_slots: self.journal_slots,
+            direct_bytes_min: 64 << 10,
+            room_ahead_min: 256 << 10,
+            queue_bytes: self.queue,
+            recent_bytes: self.recent,
+            read_cache_bytes: self.read_cache,
+            open_files: self.open_files,
+            sync_all_min: match has_syncfs(data_dir) {
+                true => 32,
+                false => usize::MAX,
+            },
+            free_bytes_min: settings.disk_free_bytes_min.0,
+            retention_check: settings.log_retention_check_interval,
+            producer_expiration_ms: settings.producer_id_expiration.as_millis() as i64,
+            producers_max: self.producers,
+            unwritten: (0..shards).map(|_| AtomicU64::new(0)).collect(),
+        }
+    }
+}
+
+/// Whether `syncfs` flushes files in this folder: on FUSE the kernel does not pass it on, and reports
+/// success.
+fn has_syncfs(dir: &Path) -> bool {
+    const FUSE_SUPER_MAGIC: u64 = 0x6573_5546;
+    rustix::fs::statfs(dir).is_ok_and(|stat| stat.f_type as u64 != FUSE_SUPER_MAGIC)
 }

@@ -20,7 +20,8 @@ use millrace_cluster::{
 };
 use millrace_engine::{StorageError, host::Host, sync::WaitList};
 
-pub(super) use self::log::{clear_log, read_log};
+#[doc(hidden)]
+pub use self::log::{clear_log, read_log};
 pub use self::{
     link::QuorumLink,
     log::{begin_log, open_log},
