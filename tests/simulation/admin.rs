@@ -1,8 +1,8 @@
 //! An operator's changes of the metadata. Each is asked of one node, and may fail.
 
-use std::{cell::Cell, rc::Rc};
+use std::{cell::Cell, path::Path, rc::Rc, time::Duration};
 
-use millrace::{config::Alterable, coordinator::controller};
+use millrace::{config::Alterable, coordinator::controller, kafka::common::core_dirs::core_dir};
 use millrace_cluster::{
     controller::{
         ControllerError, brokers,
@@ -12,9 +12,15 @@ use millrace_cluster::{
     metadata::{Image, MetadataRecord, NodeId},
 };
 use millrace_engine::{PartitionKey, host::Host};
+use millrace_net::kafka::{errors::ResponseError, messages::alter_replica_log_dirs::*};
 use uuid::Uuid;
 
-use super::cluster::{Cluster, Member, NODES};
+use super::{
+    cluster::{Cluster, Member, NODES},
+    plan::DATA,
+    requests,
+    wire::Wire,
+};
 
 /// The topic that is deleted and created again.
 pub(crate) const SCRATCH: &str = "scratch";
@@ -124,6 +130,17 @@ impl Admin {
         });
     }
 
+    /// Removes any replica of a partition, even its leader, and adds it again after a while.
+    pub(crate) fn remove_replica(&self, member: &Member, key: PartitionKey, node: usize, time: Duration) {
+        let all = all_replicas(key.partition);
+        self.spawn(member, |member| async move {
+            let fewer: Vec<_> = all.iter().copied().filter(|other| other.0 as usize != node).collect();
+            change(&member, |image| assign(image, key, fewer.clone())).await;
+            member.context.sleep(time).await;
+            change(&member, |image| assign(image, key, all.clone())).await;
+        });
+    }
+
     /// Gives a partition all its replicas back, in case [`replace_followers`](Self::replace_followers)
     /// was interrupted.
     pub(crate) fn restore_followers(&self, member: &Member, key: PartitionKey) {
@@ -144,6 +161,25 @@ impl Admin {
             change(&member, |image| brokers::elect_unclean(image, image.partitions())).await;
         });
     }
+}
+
+/// Asks a node to move its replica to another core. Returns the request's result.
+pub(crate) async fn move_to_core(
+    wire: &Wire,
+    node: usize,
+    key: PartitionKey,
+    core: usize,
+) -> Option<Result<(), ResponseError>> {
+    let topics = vec![AlterReplicaLogDirTopic {
+        name: wire.cluster.image().topic_by_id(&key.topic)?.name.as_str().into(),
+        partitions: vec![key.partition as i32],
+    }];
+    let path = core_dir(Path::new(DATA), core, wire.cluster.plan.shards).into();
+    let request = AlterReplicaLogDirsRequest {
+        dirs: vec![AlterReplicaLogDir { path, topics }],
+    };
+    let response = wire.exchange(node, 2, &request).await?;
+    Some(requests::result(response.results[0].partitions[0].error_code))
 }
 
 /// The replicas of the partition with this index; each index prefers another leader.

@@ -12,7 +12,7 @@ use millrace_cluster::{
     replica::call::{Call, CallKind, Reply},
     transaction::calls::Mark,
 };
-use millrace_engine::{disk::sim::SimRng, kafka_batch::Marker};
+use millrace_engine::{ShardId, disk::sim::SimRng, kafka_batch::Marker};
 
 use super::network::Ends;
 
@@ -35,7 +35,7 @@ impl Strays {
 
 /// The frame of a call, to be delivered again.
 pub(crate) struct Repeated {
-    pub(crate) to: usize,
+    pub(crate) to: (usize, ShardId),
     pub(crate) frame: Bytes,
     pub(crate) stray: Option<Stray>,
 }
@@ -70,8 +70,8 @@ impl CallFaults {
         self.is_on.get() && self.rng.borrow_mut().below(one_in) == 0
     }
 
-    /// Watches the caller's ends of a stream to a node.
-    pub(crate) fn watch_caller(self: &Rc<Self>, to: usize, (tx, rx): Ends) -> Ends {
+    /// Watches the caller's ends of a stream to a shard of a node.
+    pub(crate) fn watch_caller(self: &Rc<Self>, to: (usize, ShardId), (tx, rx): Ends) -> Ends {
         let stream = self.streams.replace(self.streams.get() + 1);
         let faults = Rc::clone(self);
         let tx = tx.tapped(move |frame| {

@@ -35,7 +35,9 @@ use millrace_net::quic::LinkError;
 
 use super::{
     network::{Network, Simulated},
-    node::{self, Broker, TOPIC, key},
+    node::{Broker, TOPIC, key},
+    plan::{self, Plan},
+    startup::{self, Folder},
 };
 
 const SHARDS: usize = 2;
@@ -121,11 +123,20 @@ impl Bench {
     async fn add_shard(self: &Rc<Self>, number: usize) {
         let config = |incarnation| ShardConfig {
             dir: format!("/data-{number}").into(),
-            ..node::config(incarnation)
+            incarnation,
+            ..plan::storage(0)
         };
         let recovered = recovery::recover(&self.host, &config(0), 1).await.expect("empty");
         let engine = Shard::open(self.host.clone(), config(recovered.incarnation)).await;
-        let (engine, shared) = (engine.expect("opened"), node::shared(number / SHARDS));
+        let (engine, shared) = (
+            engine.expect("opened"),
+            Arc::new(startup::shared(
+                number / SHARDS,
+                1,
+                Plan::new(1).settings(),
+                Folder::new(0),
+            )),
+        );
         let shard = Replication::new(Context::new(number % SHARDS, shared, engine, self.host.clone(), 1));
         let wires = Wires(Rc::downgrade(self), number / SHARDS);
         shard.connect_by(wires.clone());

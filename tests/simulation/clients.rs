@@ -1,290 +1,292 @@
-//! Producers and consumers, and what they know of the records.
+//! Producers and consumers of the plain topic, and what they know of its records. They send many requests
+//! at once, also to nodes that do not lead.
 
-use std::{cell::RefCell, collections::BTreeMap, ops::Range, rc::Rc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    net::Ipv4Addr,
+    ops::Range,
+    rc::Rc,
+};
 
 use bytes::Bytes;
-use millrace::{
-    error::BrokerError,
-    replication::partition_operations::{self, Append, Lookup, Read, Wait},
-};
 use millrace_engine::{
-    BatchError, LeaderEpoch, Offset, PartitionKey, ReadError,
-    disk::sim::SimRng,
+    LeaderEpoch, Offset, PartitionKey,
     host::Host,
-    kafka_batch::{self, BatchInfo, NewRecord},
-    shard::RecordTimes,
+    kafka_batch::{self, NewRecord},
 };
+use millrace_net::kafka::{errors::ResponseError, messages::list_offsets::*};
+use uuid::Uuid;
 
-use super::{
+use crate::{
     admin::SCRATCH,
-    cluster::Cluster,
-    node::{Broker, MIN_INSYNC, key},
+    connection::Connection,
+    logs,
+    node::PARTITIONS,
+    requests::{self, FETCH, PRODUCE},
+    wire::{To, Wire},
 };
 
-/// Time that a producer waits for an acknowledgement.
-const PATIENCE: Duration = Duration::from_millis(400);
+pub(crate) const PLAIN: Uuid = Uuid::from_u128(6);
+pub(crate) const PLAIN_NAME: &str = "plain";
+/// The address of a client that ACLs deny the plain topic.
+pub(crate) const INTRUDER_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 66);
+/// Time that a broker has for an acknowledgement, ms.
+const TIMEOUT_MS: i32 = 400;
+
+pub(crate) fn plain(partition: u32) -> PartitionKey {
+    PartitionKey {
+        topic: PLAIN,
+        partition,
+    }
+}
 
 /// The records of a partition, as clients know them.
 #[derive(Default)]
 pub(crate) struct Known {
-    /// Values by offset, of records that were acknowledged.
-    pub(crate) acknowledged: BTreeMap<Offset, u64>,
-    /// Values by offset, of records that were read.
-    read: BTreeMap<Offset, u64>,
+    /// Values by offset, of records that were acknowledged or read.
+    pub(crate) values: BTreeMap<Offset, u64>,
+    /// The highest log start offset that a client has asked for.
+    pub(crate) deleted_below: Offset,
     /// Where the consumer reads next.
     position: Offset,
     /// Latest leader epoch that the consumer has heard of.
     epoch: LeaderEpoch,
 }
 
-/// All clients of the cluster.
 pub(crate) struct Clients {
-    pub(crate) partitions: RefCell<Vec<Known>>,
-    cluster: Rc<Cluster>,
-    next_value: RefCell<u64>,
+    pub(crate) partitions: Vec<RefCell<Known>>,
+    /// Records that were acknowledged.
+    pub(crate) acknowledged: Cell<usize>,
+    wire: Rc<Wire>,
+    next_value: Cell<u64>,
 }
 
 /// The records of whole batches: offset and value.
-pub(crate) fn records(mut batches: &[u8]) -> Vec<(Offset, u64)> {
-    let mut found = Vec::new();
-    while !batches.is_empty() {
-        let base = kafka_batch::base_offset(batches).expect("whole batches");
-        let (info, len) = kafka_batch::parse(batches).expect("whole batches");
-        kafka_batch::for_each_record(&batches[kafka_batch::BATCH_HEADER_LEN..len], &info, |record| {
-            let value = record.value.expect("all have one");
-            let number = u64::from_le_bytes(*value.first_chunk().expect("it begins with its number"));
-            found.push((base + i64::from(record.offset_delta), number));
-            true
-        })
-        .expect("valid records");
-        batches = &batches[len..];
-    }
-    found
-}
-
-/// No batch is compressed.
-pub(crate) struct NoTimes;
-
-impl RecordTimes for NoTimes {
-    async fn each(&self, _: &BatchInfo, _: Bytes, _: &mut dyn FnMut(i32, i64) -> bool) -> Result<(), BatchError> {
-        unreachable!("nothing is looked up by time")
-    }
-}
-
-/// A batch of a produce request.
-struct Produced {
-    partition: u32,
-    /// One for each record.
-    values: Range<u64>,
-    bytes: Bytes,
+pub(crate) fn records(batches: Bytes) -> Vec<(Offset, u64)> {
+    let number = |value: Bytes| u64::from_le_bytes(*value.first_chunk().expect("it begins with its number"));
+    let records = logs::records(batches).into_iter();
+    (records.map(|(offset, record)| (offset, number(record.value.expect("all have one"))))).collect()
 }
 
 impl Clients {
-    pub(crate) fn new(cluster: &Rc<Cluster>, partitions: u32) -> Rc<Self> {
+    pub(crate) fn new(wire: &Rc<Wire>) -> Rc<Self> {
         Rc::new(Self {
-            partitions: RefCell::new((0..partitions).map(|_| Known::default()).collect()),
-            cluster: Rc::clone(cluster),
-            next_value: RefCell::default(),
+            partitions: (0..PARTITIONS).map(|_| RefCell::default()).collect(),
+            acknowledged: Cell::new(0),
+            wire: Rc::clone(wire),
+            next_value: Cell::new(0),
         })
     }
 
-    pub(crate) fn acknowledged(&self) -> usize {
-        self.partitions.borrow().iter().map(|p| p.acknowledged.len()).sum()
+    /// Begins one request.
+    pub(crate) fn act(self: &Rc<Self>) {
+        let (wire, clients) = (&self.wire, Rc::clone(self));
+        let key = plain(wire.below(u64::from(PARTITIONS)) as u32);
+        let leader = wire.cluster.leader_of(key).filter(|_| wire.one_in(2));
+        let node = leader.unwrap_or_else(|| wire.any_node());
+        match wire.below(100) {
+            0..=49 => wire.host.spawn(async move { clients.produce(node, key).await }),
+            50..=84 => wire.host.spawn(async move { _ = clients.consume(node, key).await }),
+            85..=94 => wire.host.spawn(async move { _ = clients.look_up_end(node, key).await }),
+            95 if wire.one_in(2) => wire
+                .host
+                .spawn(async move { _ = clients.delete_records(node, key).await }),
+            96 if wire.cluster.plan.has_acls => wire.host.spawn(async move { _ = clients.intrude(node, key).await }),
+            _ => wire.host.spawn(async move { _ = clients.use_scratch(node).await }),
+        }
+    }
+
+    fn known(&self, key: PartitionKey) -> std::cell::RefMut<'_, Known> {
+        self.partitions[key.partition as usize].borrow_mut()
     }
 
     fn violate(&self, text: String) {
-        self.cluster.violate(text);
+        self.wire.cluster.violate(text);
     }
 
-    /// Sends a request to a broker, which may lead the partition or not. Some have a batch for another
-    /// partition, too.
-    pub(crate) fn produce(self: &Rc<Self>, broker: &Broker, partition: u32, rng: &mut SimRng) {
-        let mut batches = vec![self.batch(broker, partition, rng)];
-        let other = rng.below(self.partitions.borrow().len() as u64) as u32;
-        if other != partition && rng.below(3) == 0 {
-            batches.push(self.batch(broker, other, rng));
+    /// Notes a record that was acknowledged or read. An offset has one value for ever.
+    fn note(&self, key: PartitionKey, offset: Offset, value: u64) {
+        if let Some(other) = self
+            .known(key)
+            .values
+            .insert(offset, value)
+            .filter(|other| *other != value)
+        {
+            self.violate(format!("record {offset} of {key} was {other}, and now it is {value}"));
         }
-        let (clients, broker) = (Rc::clone(self), Rc::clone(broker));
-        broker.context.host.clone().spawn(async move {
-            let appends = batches.iter().map(|batch| Append {
-                key: key(batch.partition),
-                epoch: leader_epoch(&broker, batch.partition),
-                batches: kafka_batch::split(batch.bytes.clone()).expect("built here"),
-                min_insync: MIN_INSYNC,
-            });
-            let answers = partition_operations::append(&broker, appends.collect(), Wait::InSync(PATIENCE), || ()).await;
-            for (batch, answer) in batches.iter().zip(answers) {
-                let Ok(acked) = answer else { continue };
-                for (delta, value) in batch.values.clone().enumerate() {
-                    clients.note_acknowledged(batch.partition, acked.base_offset + delta as i64, value);
+    }
+
+    /// Some requests have a batch for another partition, too.
+    async fn produce(&self, node: usize, key: PartitionKey) {
+        let other = plain(self.wire.below(u64::from(PARTITIONS)) as u32);
+        let keys = [key]
+            .into_iter()
+            .chain((other != key && self.wire.one_in(3)).then_some(other));
+        let batches: Vec<_> = keys.map(|key| (key, self.batch())).collect();
+        let request = requests::produce(
+            batches.iter().map(|(key, (_, bytes))| (*key, bytes.clone())),
+            TIMEOUT_MS,
+        );
+        let Some(response) = self.wire.exchange(node, PRODUCE, &request).await else {
+            return;
+        };
+        for (key, (values, _)) in batches {
+            let Ok(base) = requests::produced(&response, key) else {
+                continue;
+            };
+            for (delta, value) in (0..).zip(values) {
+                self.acknowledged.update(|count| count + 1);
+                self.note(key, base + delta, value);
+            }
+        }
+    }
+
+    /// A batch, and the values of its records.
+    fn batch(&self) -> (Range<u64>, Bytes) {
+        let (wire, first) = (&self.wire, self.next_value.get());
+        self.next_value.set(first + 1 + wire.below(3));
+        let record = |value: u64| {
+            let mut bytes = value.to_le_bytes().to_vec();
+            let most = if wire.one_in(10) { 9_000 } else { 300 };
+            bytes.resize(8 + wire.below(most) as usize, 7);
+            NewRecord {
+                key: None,
+                value: Some(bytes.into()),
+                timestamp: wire.now(),
+            }
+        };
+        let values = first..self.next_value.get();
+        let records: Vec<NewRecord> = values.clone().map(record).collect();
+        (values, kafka_batch::build(&records, (-1, -1, -1)))
+    }
+
+    /// Reads on from a leader or a follower, and now and then from an earlier offset. A node that knows only
+    /// an earlier leader than the consumer refuses (KIP-320).
+    async fn consume(&self, node: usize, key: PartitionKey) -> Option<()> {
+        let member = self.wire.cluster.serving(node)?;
+        let (epoch, from) = {
+            let mut known = self.known(key);
+            known.epoch = known.epoch.max(logs::leader_epoch(&member, key));
+            let earlier = self
+                .wire
+                .one_in(8)
+                .then(|| self.wire.below(known.position.0 as u64) as i64);
+            (known.epoch, earlier.map_or(known.position, Offset))
+        };
+        let request = requests::fetch(key, epoch, from, 20_000);
+        let data = requests::fetched(self.wire.exchange(node, FETCH, &request).await?)?;
+        let mut position = from;
+        match requests::result(data.error_code) {
+            Ok(()) => {
+                for (offset, value) in records(data.records?).into_iter().filter(|(offset, _)| *offset >= from) {
+                    if offset != position {
+                        self.violate(format!(
+                            "node {node} skips the records of {key} from {position} to {offset}"
+                        ));
+                    }
+                    self.note(key, offset, value);
+                    position = offset + 1;
                 }
             }
-        });
-    }
-
-    fn batch(&self, broker: &Broker, partition: u32, rng: &mut SimRng) -> Produced {
-        let first = *self.next_value.borrow();
-        let count = 1 + rng.below(3);
-        *self.next_value.borrow_mut() += count;
-        let records: Vec<NewRecord> = (first..first + count)
-            .map(|value| {
-                let mut bytes = value.to_le_bytes().to_vec();
-                let most = if rng.below(10) == 0 { 9_000 } else { 300 };
-                bytes.resize(8 + rng.below(most) as usize, 7);
-                NewRecord {
-                    key: None,
-                    value: Some(bytes.into()),
-                    timestamp: broker.context.host.now_ms(),
-                }
-            })
-            .collect();
-        Produced {
-            partition,
-            values: first..first + count,
-            bytes: kafka_batch::build(&records, (-1, -1, -1)),
+            Err(ResponseError::OffsetOutOfRange) if from < self.known(key).deleted_below => {
+                position = self.known(key).deleted_below;
+            }
+            Err(ResponseError::OffsetOutOfRange) => self.violate(format!(
+                "offset {from} of {key} is out of range on node {node} in epoch {epoch}: {data:?}"
+            )),
+            Err(_) => {}
         }
+        let mut known = self.known(key);
+        known.position = known.position.max(position);
+        Some(())
     }
 
-    fn note_acknowledged(&self, partition: u32, offset: Offset, value: u64) {
-        let mut partitions = self.partitions.borrow_mut();
-        let known = &mut partitions[partition as usize];
-        if let Some(other) = known.acknowledged.insert(offset, value) {
+    /// Asks for the end of a partition, without naming an epoch. No known record may lie beyond it.
+    async fn look_up_end(&self, node: usize, key: PartitionKey) -> Option<()> {
+        let last = *self.known(key).values.last_key_value()?.0;
+        let partitions = vec![ListOffsetsPartition {
+            partition_index: key.partition as i32,
+            current_leader_epoch: -1,
+            timestamp: -1,
+        }];
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            topics: vec![ListOffsetsTopic {
+                name: PLAIN_NAME.into(),
+                partitions,
+            }],
+            ..Default::default()
+        };
+        let end = self
+            .wire
+            .exchange(node, 7, &request)
+            .await?
+            .topics
+            .pop()?
+            .partitions
+            .pop()?;
+        if end.error_code == 0 && end.offset <= last.0 {
             self.violate(format!(
-                "offset {offset} of partition {partition} was acknowledged as {other} and as {value}"
+                "{key} ends at {} on node {node}, and {last} is committed",
+                end.offset
             ));
         }
-        check_same(self, partition, offset, value, known.read.get(&offset));
+        Some(())
     }
 
-    /// Reads on from a broker, which may lead or follow. One that knows only an earlier leader than
-    /// the consumer refuses (KIP-320).
-    pub(crate) fn consume(self: &Rc<Self>, broker: &Broker, partition: u32) {
-        let epoch = leader_epoch(broker, partition);
-        let known = &mut self.partitions.borrow_mut()[partition as usize];
-        if epoch < known.epoch {
-            return;
+    /// Deletes the first few records, often up to the middle of a batch.
+    pub(crate) async fn delete_records(&self, node: usize, key: PartitionKey) -> Option<Offset> {
+        let to = {
+            let mut known = self.known(key);
+            let to = known.deleted_below + 1 + self.wire.below(5) as i64;
+            known.values.range(to..).next()?;
+            known.deleted_below = to;
+            to
+        };
+        requests::delete_records(&self.wire, To::Node(node), (PLAIN_NAME, key.partition), to).await
+    }
+
+    /// Tries to read and to write from an address that ACLs deny.
+    async fn intrude(&self, node: usize, key: PartitionKey) -> Option<()> {
+        let connection = Connection::open(&self.wire.cluster, node, INTRUDER_IP)?;
+        let fetch = requests::fetch(key, LeaderEpoch::NONE, self.known(key).deleted_below, 20_000);
+        let read = requests::result(requests::fetched(connection.exchange(FETCH, &fetch).await?)?.error_code);
+        let produce = requests::produce([(key, self.batch().1)], TIMEOUT_MS);
+        let written = requests::produced(&connection.exchange(PRODUCE, &produce).await?, key);
+        match (read, written) {
+            (Err(ResponseError::TopicAuthorizationFailed), Err(ResponseError::TopicAuthorizationFailed)) => {
+                self.wire.cluster.count("intruders denied");
+            }
+            results => self.violate(format!("node {node} tells the intruder {results:?}")),
         }
-        known.epoch = epoch;
-        let from = known.position;
-        let (clients, broker) = (Rc::clone(self), Rc::clone(broker));
-        broker.context.host.clone().spawn(async move {
-            let read = Read {
-                key: key(partition),
-                epoch,
-                followers: true,
-                rack: None,
-                offset: from,
-                max_bytes: 20_000,
-                last_fetched_epoch: LeaderEpoch::NONE,
-            };
-            let mut given = partition_operations::read(&broker, &[read], 20_000, true).await;
-            match given.pop() {
-                Some(Ok(given)) => clients.note_read(partition, from, &given.bytes),
-                Some(Err(BrokerError::Read(ReadError::OffsetOutOfRange { log_start, .. }))) if from < log_start => {
-                    let known = &mut clients.partitions.borrow_mut()[partition as usize];
-                    known.position = known.position.max(log_start);
-                }
-                Some(Err(BrokerError::Read(ReadError::OffsetOutOfRange { log_end, .. }))) => clients.violate(format!(
-                    "partition {partition} ends at {log_end} in epoch {epoch}, and a consumer has read up to {from}"
-                )),
-                _ => {}
-            }
-        });
-    }
-
-    /// Asks a broker for the end of a partition, without naming an epoch. No acknowledged record may
-    /// lie beyond the answer.
-    pub(crate) fn look_up_end(self: &Rc<Self>, broker: &Broker, partition: u32) {
-        let last = self.partitions.borrow()[partition as usize]
-            .acknowledged
-            .keys()
-            .next_back()
-            .copied();
-        let (clients, broker) = (Rc::clone(self), Rc::clone(broker));
-        broker.context.host.clone().spawn(async move {
-            let epoch = leader_epoch(&broker, partition);
-            let end = partition_operations::lookup(&broker, key(partition), epoch, Lookup::Latest, &NoTimes).await;
-            if let (Ok(end), Some(last)) = (end, last)
-                && end.offset <= last
-            {
-                clients.violate(format!(
-                    "partition {partition} ends at {}, and {last} was acknowledged",
-                    end.offset
-                ));
-            }
-        });
+        Some(())
     }
 
     /// Writes the id of the topic [`SCRATCH`] to it, and reads it from its start: it must have nothing
     /// of an earlier topic of that name.
-    pub(crate) fn use_scratch(self: &Rc<Self>, broker: &Broker) {
-        let view = broker.context.view();
-        let Some(topic) = view.image.topic(SCRATCH) else { return };
-        let (key, epoch, mark) = (topic.key(0), topic.partitions[0].leader_epoch, topic.id.as_u64_pair().1);
-        let (clients, broker) = (Rc::clone(self), Rc::clone(broker));
-        broker.context.host.clone().spawn(async move {
-            let record = NewRecord {
-                key: None,
-                value: Some(mark.to_le_bytes().repeat(200).into()),
-                timestamp: broker.context.host.now_ms(),
-            };
-            let append = Append {
-                key,
-                epoch,
-                batches: kafka_batch::split(kafka_batch::build(&[record], (-1, -1, -1))).expect("built here"),
-                min_insync: MIN_INSYNC,
-            };
-            partition_operations::append(&broker, vec![append], Wait::InSync(PATIENCE), || ()).await;
-            if let Ok(read) = broker.context.engine.read(key, Offset(0), 4_000, true).await
-                && let Some((offset, other)) = records(&read.bytes).into_iter().find(|(_, value)| *value != mark)
-            {
-                clients.violate(format!("topic {mark} has a record of topic {other} at {offset}"));
-            }
-        });
+    async fn use_scratch(&self, node: usize) -> Option<()> {
+        let key = self
+            .wire
+            .cluster
+            .serving(node)?
+            .context
+            .view()
+            .image
+            .topic(SCRATCH)?
+            .key(0);
+        let mark = key.topic.as_u64_pair().1;
+        let record = NewRecord {
+            key: None,
+            value: Some(mark.to_le_bytes().repeat(200).into()),
+            timestamp: self.wire.now(),
+        };
+        let produce = requests::produce([(key, kafka_batch::build(&[record], (-1, -1, -1)))], TIMEOUT_MS);
+        self.wire.exchange(node, PRODUCE, &produce).await?;
+        let fetch = requests::fetch(key, LeaderEpoch::NONE, Offset(0), 4_000);
+        let read = requests::fetched(self.wire.exchange(node, FETCH, &fetch).await?)?.records?;
+        let (offset, other) = records(read).into_iter().find(|(_, value)| *value != mark)?;
+        self.violate(format!("topic {mark} has a record of topic {other} at {offset}"));
+        Some(())
     }
-
-    fn note_read(&self, partition: u32, from: Offset, bytes: &Bytes) {
-        let mut partitions = self.partitions.borrow_mut();
-        let known = &mut partitions[partition as usize];
-        for (offset, value) in records(bytes) {
-            if offset < from {
-                continue;
-            }
-            check_same(self, partition, offset, value, known.acknowledged.get(&offset));
-            let before = known.read.insert(offset, value);
-            check_same(self, partition, offset, value, before.as_ref());
-            known.position = known.position.max(offset + 1);
-        }
-    }
-}
-
-/// Deletes the first records of a partition if the broker leads it: often up to the middle of a
-/// batch. Returns the log start offset that it asks for.
-pub(crate) fn delete_records(broker: &Broker, partition: u32, rng: &mut SimRng) -> Option<Offset> {
-    let epoch = leader_epoch(broker, partition);
-    let slot = (broker.slot(&key(partition))).filter(|slot| slot.check_leads(epoch).is_ok())?;
-    let to = slot.partition.status().log_start + 1 + rng.below(5) as i64;
-    let broker = Rc::clone(broker);
-    broker.context.host.clone().spawn(async move {
-        // A log that has failed keeps them.
-        _ = broker.context.engine.delete_records(&slot.partition, to).await;
-    });
-    Some(to)
-}
-
-fn check_same(clients: &Clients, partition: u32, offset: Offset, value: u64, other: Option<&u64>) {
-    if let Some(other) = other.filter(|other| **other != value) {
-        clients.violate(format!(
-            "record {offset} of partition {partition} was {other}, and now it is {value}"
-        ));
-    }
-}
-
-/// The leader epoch that a broker knows: clients that it has told send it back.
-fn leader_epoch(broker: &Broker, partition: u32) -> LeaderEpoch {
-    let PartitionKey { topic, partition } = key(partition);
-    let view = broker.context.view();
-    view.image
-        .partition(&topic, partition)
-        .map_or(LeaderEpoch::NONE, |p| p.leader_epoch)
 }

@@ -6,19 +6,21 @@ use std::{
     rc::Rc,
 };
 
-use millrace::coordinator::node::Node;
-use millrace_cluster::metadata::{Image, MetadataRecord, NodeId};
-use millrace_engine::{LeaderEpoch, PartitionKey};
+use millrace::{coordinator::node::Node, kafka::service::Service, server::ServeError};
+use millrace_cluster::metadata::{Image, NodeId};
+use millrace_engine::{LeaderEpoch, PartitionKey, ShardId};
 
 use super::{
     call_faults::CallFaults,
     network::{Network, Simulated},
+    node::Broker,
+    plan::Plan,
 };
 
 /// Brokers of the cluster.
 pub(crate) const NODES: usize = 3;
 
-/// A running node.
+/// A shard of a running node: the first one, unless a partition is named.
 pub(crate) type Member = Rc<Node<Simulated>>;
 
 /// What others can find out about a machine.
@@ -33,16 +35,27 @@ pub(crate) enum Life {
     Joining(Member),
     /// It accepts clients, too.
     Serving(Member),
-    /// The node could not start, since its disk has failed.
-    GivenUp,
+    /// The process is about to end by itself, in order or with this error.
+    Exited(Option<Rc<ServeError>>),
+}
+
+/// What others can reach of a node's process.
+#[derive(Clone, Default)]
+struct Reachable {
+    life: Life,
+    /// The shards that other nodes can connect to, by number.
+    ports: BTreeMap<usize, Broker>,
+    /// The shards that clients can connect to.
+    services: Vec<Rc<Service<Simulated>>>,
 }
 
 pub(crate) struct Cluster {
+    pub(crate) plan: Plan,
     pub(crate) network: Network,
     pub(crate) call_faults: Rc<CallFaults>,
-    /// What the cluster is founded with, beside the topic that every history has.
-    pub(crate) founding: Vec<MetadataRecord>,
-    lives: RefCell<Vec<Life>>,
+    nodes: RefCell<Vec<Reachable>>,
+    /// Connections of clients so far.
+    connections: Cell<usize>,
     image: RefCell<Image>,
     elections: Cell<usize>,
     /// What was seen first that must not be.
@@ -50,31 +63,83 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(seed: u64, founding: Vec<MetadataRecord>) -> Rc<Self> {
+    pub(crate) fn new(plan: Plan) -> Rc<Self> {
         Rc::new(Self {
-            network: Network::new(seed),
-            call_faults: CallFaults::new(seed ^ 0xca),
-            founding,
-            lives: RefCell::new(vec![Life::Off; NODES]),
+            network: Network::new(plan.seed ^ 0xae),
+            call_faults: CallFaults::new(plan.seed ^ 0x64),
+            plan,
+            nodes: RefCell::new(vec![Reachable::default(); NODES]),
+            connections: Cell::new(0),
             image: RefCell::default(),
             elections: Cell::new(0),
             violation: RefCell::default(),
         })
     }
 
+    pub(crate) fn count(&self, event: &'static str) {
+        self.plan.tally.borrow_mut().add(event, 1);
+    }
+
     pub(crate) fn life(&self, node: usize) -> Life {
-        self.lives.borrow()[node].clone()
+        self.nodes.borrow()[node].life.clone()
     }
 
     pub(crate) fn set_life(&self, node: usize, life: Life) {
-        self.lives.borrow_mut()[node] = life;
+        let reachable = &mut self.nodes.borrow_mut()[node];
+        if matches!(life, Life::Off | Life::NoProcess) {
+            *reachable = Reachable::default();
+        }
+        reachable.life = life;
+    }
+
+    pub(crate) fn add_port(&self, broker: &Broker) {
+        let node = broker.context.shared.node_id.0 as usize;
+        self.nodes.borrow_mut()[node]
+            .ports
+            .insert(broker.context.shard, Rc::clone(broker));
+    }
+
+    /// A shard, if it accepts other nodes.
+    pub(crate) fn port(&self, node: usize, shard: ShardId) -> Option<Broker> {
+        self.member(node)?;
+        self.nodes.borrow()[node].ports.get(&shard.index()).cloned()
+    }
+
+    pub(crate) fn add_service(&self, node: usize, service: &Rc<Service<Simulated>>) {
+        self.nodes.borrow_mut()[node].services.push(Rc::clone(service));
+    }
+
+    /// The shard that accepts a node's next client, and a port for that client.
+    pub(crate) fn accepting(&self, node: usize) -> Option<(Rc<Service<Simulated>>, u16)> {
+        self.serving(node).filter(|member| !member.context.is_stopping())?;
+        let (number, services) = (
+            self.connections.replace(self.connections.get() + 1),
+            &self.nodes.borrow()[node].services,
+        );
+        Some((Rc::clone(&services[number % services.len()]), number as u16))
+    }
+
+    /// All shards of a node that has accepted clients.
+    pub(crate) fn shards(&self, node: usize) -> Vec<Member> {
+        let services = &self.nodes.borrow()[node].services;
+        services.iter().map(|service| Rc::clone(&service.node)).collect()
+    }
+
+    /// The shard that has a node's replica of a partition.
+    pub(crate) fn replica(&self, node: usize, key: PartitionKey) -> Option<Member> {
+        self.serving(node)?;
+        let services = &self.nodes.borrow()[node].services;
+        let service = services
+            .iter()
+            .find(|service| service.replication.slot(&key).is_some())?;
+        Some(Rc::clone(&service.node))
     }
 
     /// The node, if it accepts other nodes.
     pub(crate) fn member(&self, node: usize) -> Option<Member> {
         match self.life(node) {
             Life::Joining(member) | Life::Serving(member) => Some(member),
-            Life::Off | Life::NoProcess | Life::GivenUp => None,
+            Life::Off | Life::NoProcess | Life::Exited(_) => None,
         }
     }
 
@@ -86,10 +151,14 @@ impl Cluster {
         }
     }
 
-    /// The leader of a partition by the latest metadata, if it accepts clients.
+    /// The leader of a partition by the latest metadata.
+    pub(crate) fn leader_of(&self, key: PartitionKey) -> Option<usize> {
+        Some(self.image.borrow().partition(&key.topic, key.partition)?.leader?.0 as usize)
+    }
+
+    /// That leader's replica, if it accepts clients.
     pub(crate) fn leader(&self, key: PartitionKey) -> Option<Member> {
-        let leader = self.image.borrow().partition(&key.topic, key.partition)?.leader?;
-        self.serving(leader.0 as usize)
+        self.replica(self.leader_of(key)?, key)
     }
 
     pub(crate) fn image(&self) -> Image {
@@ -100,8 +169,11 @@ impl Cluster {
     pub(crate) fn is_healthy(&self) -> bool {
         let image = self.image.borrow();
         let is_current = |node: usize| {
-            let has_all = |member: Member| member.context.view().image.version == image.version;
-            image.is_active(NodeId(node as i32)) && self.serving(node).is_some_and(has_all)
+            let has_all = |member: &Member| member.context.view().image.version == image.version;
+            let is_up = self
+                .serving(node)
+                .is_some_and(|member| !member.context.is_stop_wanted());
+            image.is_active(NodeId(node as i32)) && is_up && self.shards(node).iter().all(has_all)
         };
         (0..NODES).all(is_current) && image.partitions().all(|(_, _, p)| p.isr.len() == p.replicas.len())
     }

@@ -30,9 +30,11 @@ pub(crate) fn min_insync(replicas: usize) -> Vec<MetadataRecord> {
     TOPICS.map(set).into()
 }
 
-/// Replaces the logs of a node's group and share coordinators by snapshots.
+/// Replaces the logs of a shard's group and share coordinators by snapshots.
 pub(crate) async fn snapshot(member: Member) {
-    member.coordinator().groups.snapshot().await;
+    if member.is_coordinator() {
+        member.coordinator().groups.snapshot().await;
+    }
     member.share_coordinator.snapshot().await;
 }
 
@@ -92,16 +94,19 @@ impl CoordinatorFaults {
             return;
         };
         let (node, status) = (member.context.shared.node_id.0 as usize, slot.partition.status());
+        let Some(first) = wire.cluster.serving(node) else {
+            return;
+        };
         let image = wire.cluster.image();
         let lacks_replica = (image.partition(&key.topic, key.partition)).is_some_and(|p| p.isr.len() < NODES);
         if self.strict_until.take_if(|at| *at <= world.now).is_some() {
-            world.admin.apply(&member, min_insync(MIN_INSYNC));
+            world.admin.apply(&first, min_insync(MIN_INSYNC));
             if self.doomed.is_none() && wire.one_in(3) {
                 self.doomed = Some((node, world.now + wire.below(40) as i64));
             }
         } else if self.strict_until.is_none() && lacks_replica && wire.one_in(25) {
             // The coordinators stay, and their appends are refused.
-            world.admin.apply(&member, min_insync(NODES));
+            world.admin.apply(&first, min_insync(NODES));
             self.strict_until = Some(world.now + 50 + wire.below(250) as i64);
         } else if self.doomed.is_none() && status.high_watermark < status.log_end && wire.one_in(120) {
             (0..NODES).for_each(|other| wire.cluster.network.cut_for(node, other, 500));

@@ -4,14 +4,12 @@
 use std::{cell::RefCell, rc::Rc};
 
 use bytes::Bytes;
-use futures_lite::future::{self, BoxedLocal};
 use millrace::{
-    config::TopicSettings,
     replication::{
         calls::{self, CallKind},
         partition_operations::{self, Append, Wait},
     },
-    share::dead_letters::{Sent, Validator},
+    share::dead_letters::Sent,
 };
 use millrace_cluster::{
     metadata::{ConfigResource, MetadataRecord, NodeId, PartitionImage, record::decode},
@@ -21,11 +19,11 @@ use millrace_engine::{
     PartitionKey,
     disk::sim::Fault,
     host::Host,
-    kafka_batch::{self, BatchInfo, BatchWriter},
+    kafka_batch::{self, BatchWriter},
 };
 use uuid::Uuid;
 
-use crate::{cluster::Member, logs, node, stage::Stage};
+use crate::{cluster::Member, logs, node, plan::Plan, stage::Stage};
 
 const GROUP: &str = "workers";
 const SOURCE: PartitionKey = key(20);
@@ -43,9 +41,10 @@ const fn key(topic: u128) -> PartitionKey {
     }
 }
 
+/// A compacted topic refuses the value `bad`, which has no key.
 fn batch(value: &[u8]) -> Bytes {
     let mut batch = BatchWriter::new(0, 0);
-    batch.push(0, None, Some([value]), &[]);
+    batch.push(0, (value != b"bad").then_some(value), Some([value]), &[]);
     batch.finish((-1, -1, -1))
 }
 
@@ -72,7 +71,7 @@ impl Scene {
                 of_group("errors.deadletterqueue.copy.record.enable", "true"),
             ],
         ];
-        let mut stage = Stage::new(1, founding.concat());
+        let mut stage = Stage::new(Plan::one_shard().with(founding.concat()));
         stage.heal().expect("a start");
         let mut scene = Self(stage);
         scene.wait(500);
@@ -145,25 +144,11 @@ fn copies<const N: usize>(values: [&'static str; N]) -> [Option<Bytes>; N] {
     values.map(|value| Some(value.into()))
 }
 
-/// Refuses every batch with this value.
-struct Refuses(&'static str);
-
-impl Validator for Refuses {
-    fn validate(
-        &self,
-        batch: (BatchInfo, Bytes),
-        _: Rc<TopicSettings>,
-    ) -> BoxedLocal<Result<(BatchInfo, Bytes), String>> {
-        let records = logs::records(batch.1.clone());
-        let is_refused = (records.iter()).any(|(_, letter)| letter.value == Some(self.0.into()));
-        Box::pin(future::ready(if is_refused { Err(self.0.into()) } else { Ok(batch) }))
-    }
-}
-
 #[test]
 fn only_the_letters_that_the_topic_refuses_are_dropped() {
     let mut scene = Scene::new();
-    scene.member(RECEIVER).dead_letters.validated_by(Refuses("bad"));
+    let compact = node::setting(ConfigResource::Topic("dlq.jobs".into()), "cleanup.policy", "compact");
+    scene.0.apply(LEADER, vec![compact]).expect("the quorum is up");
     for value in ["bad", "a", "b", "bad", "bad", "c", "d", "e", "bad"] {
         scene.produce(value.as_bytes());
     }

@@ -11,30 +11,20 @@ use std::{
 };
 
 use bytes::Bytes;
-use millrace::{hangups::Hangup, shard::topics::OFFSETS_TOPIC};
-use millrace_cluster::group::{
-    GroupError,
-    coordinator::{Caller, Join},
-    offsets::Committed,
-};
-use millrace_engine::{LeaderEpoch, Offset, host::Host};
+use millrace::shard::topics::OFFSETS_TOPIC;
+use millrace_engine::host::Host;
+use millrace_net::kafka::messages::{DeleteGroupsRequest, join_group::*, sync_group::*};
 use uuid::Uuid;
 
 use super::{
     admin::SCRATCH,
-    cluster::{Cluster, Member},
-    node::TOPIC_NAME,
+    clients::{PLAIN_NAME, plain},
+    requests::{self, OFFSET_COMMIT, OFFSET_FETCH},
+    wire::Wire,
 };
 
 /// Groups that commit offsets. With two partitions of the offsets topic, each has two.
 pub(crate) const GROUPS: usize = 4;
-
-/// A client without a group, which may commit while the group has no members.
-pub(crate) const NO_MEMBER: Caller<'static> = Caller {
-    member_id: "",
-    instance_id: None,
-    generation: -1,
-};
 
 struct Write {
     /// `None` for a deletion.
@@ -51,7 +41,7 @@ struct Register {
 }
 
 pub(crate) struct Groups {
-    cluster: Rc<Cluster>,
+    wire: Rc<Wire>,
     events: Cell<u64>,
     registers: RefCell<Vec<Register>>,
     pub(crate) commits: Cell<usize>,
@@ -61,7 +51,7 @@ pub(crate) struct Groups {
     pub(crate) of_scratch: RefCell<Vec<Option<Uuid>>>,
 }
 
-/// A write in flight. It ends when it is dropped, also with its broker's process.
+/// A write in flight. It ends when it is dropped: with its response, or with its broker's process.
 struct Writing {
     groups: Rc<Groups>,
     group: usize,
@@ -90,7 +80,7 @@ fn count(counter: &Cell<usize>) {
 }
 
 impl Groups {
-    pub(crate) fn new(cluster: &Rc<Cluster>) -> Rc<Self> {
+    pub(crate) fn new(wire: &Rc<Wire>) -> Rc<Self> {
         let empty = |_| Register {
             writes: vec![Write {
                 value: None,
@@ -100,7 +90,7 @@ impl Groups {
             floor: 0,
         };
         Rc::new(Self {
-            cluster: Rc::clone(cluster),
+            wire: Rc::clone(wire),
             events: Cell::new(0),
             registers: RefCell::new((0..GROUPS).map(empty).collect()),
             commits: Cell::new(0),
@@ -129,67 +119,73 @@ impl Groups {
         }
     }
 
-    /// Commits a new offset, and one of [`SCRATCH`] if the node knows that topic.
-    pub(crate) fn commit(self: &Rc<Self>, member: &Member, group: usize) {
-        let value = self.event() as i64;
-        let (writing, member) = (self.begin(group, Some(value)), Rc::clone(member));
-        member.context.host.clone().spawn(async move {
-            let view = member.context.view();
-            let offset_of = |topic: &str| {
-                let committed = Committed {
-                    offset: Offset(value),
-                    leader_epoch: LeaderEpoch::NONE,
-                    metadata: String::new(),
-                    commit_ms: member.context.wall_ms(),
-                    topic_id: Some(view.image.topic(topic)?.id),
+    /// Begins one request to any node.
+    pub(crate) fn act(self: &Rc<Self>) {
+        let (wire, groups) = (&self.wire, Rc::clone(self));
+        let (node, group) = (wire.any_node(), wire.below(GROUPS as u64) as usize);
+        match wire.below(54) {
+            0..=11 => wire.host.spawn(async move { _ = groups.commit(node, group).await }),
+            12..=49 => self.start_read(node, group),
+            50 => wire.host.spawn(async move { _ = groups.delete(node, group).await }),
+            51 | 52 => wire.host.spawn(async move { _ = groups.join(node).await }),
+            _ => {
+                let Some(member) = wire.cluster.serving(node) else {
+                    return;
                 };
-                Some((topic.to_owned(), 0, committed))
-            };
-            let offsets = [TOPIC_NAME, SCRATCH].into_iter().filter_map(offset_of).collect();
-            let groups = &member.coordinator().groups;
-            if groups
-                .commit(&member.replication, &id(group), NO_MEMBER, offsets)
-                .await
-                .is_ok()
-            {
-                count(&writing.groups.commits);
-                writing.acknowledged();
+                let host = member.context.host.clone();
+                host.spawn(async move { member.coordinator().groups.snapshot().await });
             }
-        });
+        }
     }
 
-    pub(crate) fn delete(self: &Rc<Self>, member: &Member, group: usize) {
-        let (writing, member) = (self.begin(group, None), Rc::clone(member));
-        member.context.host.clone().spawn(async move {
-            let (coordinator, id) = (member.coordinator(), id(group));
-            if coordinator
-                .groups
-                .remove(&member.replication, &id, |state| state.delete(&id))
-                .await
-                .is_ok()
-            {
-                writing.acknowledged();
-            }
-        });
+    /// Commits a new offset, and one of [`SCRATCH`] with that topic's id as its metadata.
+    async fn commit(self: &Rc<Self>, node: usize, group: usize) -> Option<()> {
+        let (view, value) = (self.wire.cluster.serving(node)?.context.view(), self.event() as i64);
+        let keys = [plain(0)]
+            .into_iter()
+            .chain(view.image.topic(SCRATCH).map(|topic| topic.key(0)));
+        let offsets: Vec<_> = keys.map(|key| (key, value, key.topic.to_string())).collect();
+        let (request, writing) = (requests::commit(&id(group), &offsets), self.begin(group, Some(value)));
+        let response = self.wire.exchange(node, OFFSET_COMMIT, &request).await?;
+        if requests::is_committed(&response, plain(0)) {
+            count(&self.commits);
+            writing.acknowledged();
+        }
+        Some(())
+    }
+
+    async fn delete(self: &Rc<Self>, node: usize, group: usize) -> Option<()> {
+        let request = DeleteGroupsRequest {
+            groups_names: vec![id(group).into()],
+        };
+        let writing = self.begin(group, None);
+        let response = self.wire.exchange(node, 2, &request).await?;
+        (response.results[0].error_code == 0).then(|| writing.acknowledged())
+    }
+
+    pub(crate) fn start_read(self: &Rc<Self>, node: usize, group: usize) {
+        let groups = Rc::clone(self);
+        self.wire.host.spawn(async move { _ = groups.read(node, group).await });
     }
 
     /// Reads the offset. A real client asks only a node that has heard of the offsets topic.
-    pub(crate) fn read(self: &Rc<Self>, member: &Member, group: usize) {
-        if member.context.view().image.topic(OFFSETS_TOPIC).is_none() {
-            return;
-        }
+    async fn read(&self, node: usize, group: usize) -> Option<()> {
+        self.wire
+            .cluster
+            .serving(node)?
+            .context
+            .view()
+            .image
+            .topic(OFFSETS_TOPIC)?;
         let floor = self.registers.borrow()[group].floor;
-        let (groups, member) = (Rc::clone(self), Rc::clone(member));
-        member.context.host.clone().spawn(async move {
-            let (coordinator, id) = (member.coordinator(), id(group));
-            let read = coordinator.groups.read(&member.replication, &id, |found| {
-                [TOPIC_NAME, SCRATCH].map(|topic| found?.offsets.get(topic, 0).cloned())
-            });
-            if let Ok([offset, of_scratch]) = read.await {
-                groups.of_scratch.borrow_mut()[group] = of_scratch.and_then(|committed| committed.topic_id);
-                groups.note_read(group, floor, offset.map(|committed| committed.offset.0));
-            }
-        });
+        let request = requests::fetch_offsets(&id(group), &[PLAIN_NAME, SCRATCH], 0);
+        let response = self.wire.exchange(node, OFFSET_FETCH, &request).await?;
+        let offset = requests::offset_of(&response, PLAIN_NAME)?.committed_offset;
+        let of_scratch =
+            requests::offset_of(&response, SCRATCH).and_then(|found| found.metadata.as_ref()?.parse().ok());
+        self.of_scratch.borrow_mut()[group] = of_scratch;
+        self.note_read(group, floor, (offset >= 0).then_some(offset));
+        Some(())
     }
 
     fn note_read(&self, group: usize, floor: u64, value: Option<i64>) {
@@ -207,55 +203,58 @@ impl Groups {
                     .iter()
                     .find(|write| write.began == floor)
                     .map(|write| write.value);
-                (self.cluster).violate(format!("group {group} has offset {value:?} after {later:?}"));
+                self.wire
+                    .cluster
+                    .violate(format!("group {group} has offset {value:?} after {later:?}"));
             }
         }
     }
 
     /// A static member joins its group, assigns itself something, and must be told just that.
-    pub(crate) fn join(self: &Rc<Self>, member: &Member) {
-        let (groups, member, name) = (Rc::clone(self), Rc::clone(member), format!("member-{}", self.event()));
-        let join = Join {
-            group: "members".into(),
-            member_id: String::new(),
-            instance_id: Some("static".into()),
-            client_id: String::new(),
-            client_host: String::new(),
+    async fn join(&self, node: usize) -> Option<()> {
+        // Another subscription each time, which begins a rebalance.
+        let assignment = Bytes::from(format!("member-{}", self.event()));
+        let join = JoinGroupRequest {
+            group_id: "members".into(),
             session_timeout_ms: 200,
             rebalance_timeout_ms: 200,
+            group_instance_id: Some("static".into()),
             protocol_type: "simulated".into(),
-            // Another subscription each time, which begins a rebalance.
-            protocols: vec![("only".to_owned(), Bytes::from(name.clone()))].into(),
-            require_member_id: false,
-            knows_skip_assignment: true,
-            new_member_id: name.clone(),
+            protocols: vec![JoinGroupRequestProtocol {
+                name: "only".into(),
+                metadata: assignment.clone(),
+            }],
+            ..Default::default()
         };
-        member.context.host.clone().spawn(async move {
-            let (coordinator, hangup, assignment) = (member.coordinator(), Hangup::default(), Bytes::from(name));
-            let synced = async {
-                let joined = coordinator.groups.join(&member.replication, join, &hangup).await;
-                let joined = joined.map_err(|(error, _)| error)?;
-                let caller = Caller {
-                    member_id: &joined.member_id,
-                    instance_id: Some("static"),
-                    generation: joined.generation,
-                };
-                let assignments = vec![(joined.member_id.clone(), assignment.clone())];
-                let synced = coordinator.groups.sync(
-                    &member.replication,
-                    "members",
-                    caller,
-                    (None, None),
-                    assignments,
-                    &hangup,
-                );
-                Ok::<_, GroupError>(synced.await?.assignment)
-            };
-            match synced.await {
-                Ok(told) if told == assignment => count(&groups.syncs),
-                Ok(told) => groups.cluster.violate(format!("{assignment:?} is assigned {told:?}")),
-                Err(_) => {}
-            }
-        });
+        let joined = self
+            .wire
+            .exchange(node, 9, &join)
+            .await
+            .filter(|joined| joined.error_code == 0)?;
+        let sync = SyncGroupRequest {
+            group_id: join.group_id,
+            generation_id: joined.generation_id,
+            member_id: joined.member_id.clone(),
+            group_instance_id: join.group_instance_id,
+            protocol_type: joined.protocol_type,
+            protocol_name: joined.protocol_name,
+            assignments: vec![SyncGroupRequestAssignment {
+                member_id: joined.member_id,
+                assignment: assignment.clone(),
+            }],
+        };
+        let synced = self
+            .wire
+            .exchange(node, 5, &sync)
+            .await
+            .filter(|synced| synced.error_code == 0)?;
+        match synced.assignment == assignment {
+            true => count(&self.syncs),
+            false => self
+                .wire
+                .cluster
+                .violate(format!("{assignment:?} is assigned {:?}", synced.assignment)),
+        }
+        Some(())
     }
 }

@@ -1,31 +1,66 @@
-//! Heartbeats of consumer groups and share groups, without Kafka's encoding.
+//! Heartbeats of consumer groups and share groups.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
-use millrace_cluster::group::{
-    assignors::Assignment,
-    modern::{Heartbeat, HeartbeatResult, MayDescribe},
-};
+use millrace_cluster::group::{assignors::Assignment, modern::Heartbeat};
 use millrace_engine::PartitionKey;
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest, consumer_group_heartbeat::OwnedPartitions},
+};
 
 use crate::{
-    cluster::Member,
-    wire::{PATIENCE_MS, To, Wire},
+    requests,
+    wire::{To, Wire},
 };
 
+/// What the responses of both protocols say.
+#[derive(Debug)]
+pub(crate) struct Response {
+    pub(crate) member_epoch: i32,
+    pub(crate) interval_ms: i32,
+    pub(crate) assignment: Option<Assignment>,
+}
+
 /// `None` if no response has come in time.
-pub(crate) async fn send(wire: &Wire, to: To, request: Heartbeat) -> Option<HeartbeatResult> {
-    let handle = move |member: Member| {
-        let request = request.clone();
-        async move {
-            let (coordinator, user) = (member.coordinator(), "User:ANONYMOUS".into());
-            let sees_all: MayDescribe = Arc::new(|_, _| true);
-            (coordinator.groups)
-                .member_heartbeat(&member.replication, &user, &sees_all, request)
-                .await
-        }
-    };
-    wire.ask_once(to, PATIENCE_MS, handle).await
+pub(crate) async fn send(wire: &Wire, to: To, heartbeat: Heartbeat) -> Option<Result<Response, ResponseError>> {
+    macro_rules! exchange {
+        ($request:expr) => {{
+            let response = wire.request(to, 1, &$request).await?;
+            let topics = response
+                .assignment
+                .map(|assignment| assignment.topic_partitions.into_iter());
+            Some(requests::result(response.error_code).map(|()| Response {
+                member_epoch: response.member_epoch,
+                interval_ms: response.heartbeat_interval_ms,
+                assignment: topics.map(|topics| topics.map(|t| (t.topic_id, t.partitions)).collect()),
+            }))
+        }};
+    }
+    let (group_id, member_id) = (heartbeat.group.into(), heartbeat.member_id.into());
+    let subscribed_topic_names = (heartbeat.topics).map(|names| names.iter().map(|name| (&**name).into()).collect());
+    if heartbeat.is_share {
+        return exchange!(ShareGroupHeartbeatRequest {
+            group_id,
+            member_id,
+            member_epoch: heartbeat.member_epoch,
+            rack_id: None,
+            subscribed_topic_names,
+        });
+    }
+    let owned = |(topic_id, partitions)| OwnedPartitions { topic_id, partitions };
+    exchange!(ConsumerGroupHeartbeatRequest {
+        group_id,
+        member_id,
+        member_epoch: heartbeat.member_epoch,
+        instance_id: heartbeat.instance_id.map(Into::into),
+        rack_id: None,
+        rebalance_timeout_ms: heartbeat.rebalance_timeout_ms.unwrap_or(-1),
+        subscribed_topic_names,
+        subscribed_topic_regex: heartbeat.pattern.map(Into::into),
+        server_assignor: heartbeat.assignor.map(Into::into),
+        topic_partitions: heartbeat.owned.map(|topics| topics.into_iter().map(owned).collect()),
+    })
 }
 
 pub(crate) fn keys_of(assignment: &Assignment) -> BTreeSet<PartitionKey> {

@@ -1,18 +1,21 @@
-//! Appends and reads of whole partitions, for clients on a [`Wire`].
+//! Reads of whole partitions, for clients on a [`Wire`], and appends that no request may make.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace::{
     error::BrokerError,
-    replication::partition_operations::{self, Append, Read, Wait},
+    replication::partition_operations::{self, Append, Wait},
 };
-use millrace_engine::{LeaderEpoch, Offset, PartitionKey, ReadError, kafka_batch};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, kafka_batch};
+use millrace_net::kafka::errors::ResponseError;
 use millrace_records::{Record, fetched};
+use uuid::Uuid;
 
 use crate::{
     cluster::Member,
     node::MIN_INSYNC,
+    requests,
     wire::{PATIENCE_MS, To, Wire},
 };
 
@@ -34,7 +37,8 @@ pub(crate) fn records(mut batches: Bytes) -> Vec<(Offset, Record)> {
     found
 }
 
-/// Appends batches with acks=all, and returns the offset of the first.
+/// Appends batches inside the leader, also to an internal topic, and returns the offset of the first once it is
+/// committed.
 pub(crate) async fn append(member: Member, key: PartitionKey, batches: Bytes) -> Result<Offset, BrokerError> {
     let replicas = (member.context.view().image.partition(&key.topic, key.partition)).map_or(1, |p| p.replicas.len());
     let append = Append {
@@ -61,32 +65,43 @@ pub(crate) async fn read(wire: &Wire, key: PartitionKey) -> Log {
     let mut log = Log::default();
     loop {
         let offset = log.end;
-        let fetch = move |member: Member| async move {
-            let read = Read {
-                key,
-                epoch: leader_epoch(&member, key),
-                followers: false,
-                rack: None,
-                offset,
-                max_bytes: 1 << 20,
-                last_fetched_epoch: LeaderEpoch::NONE,
-            };
-            let mut given = partition_operations::read(&member.replication, &[read], 1 << 20, true).await;
-            given.pop().expect("one for each")
+        let mut fetch = requests::fetch(key, LeaderEpoch::NONE, offset, 1 << 20);
+        // Version 10 reads from no follower, which may lag.
+        let name = wire
+            .cluster
+            .image()
+            .topic_by_id(&key.topic)
+            .map(|topic| topic.name.clone());
+        (fetch.topics[0].topic, fetch.topics[0].topic_id) = (name.expect("it exists").into(), Uuid::nil());
+        let Some(data) = wire
+            .request(To::Leader(key), 10, &fetch)
+            .await
+            .and_then(requests::fetched)
+        else {
+            continue;
         };
-        match wire.ask_once(To::Leader(key), PATIENCE_MS, fetch).await {
-            Some(Ok(given)) => {
-                log.end = fetched::next_offset(&given.bytes).map_or(offset, Offset);
+        match requests::result(data.error_code) {
+            Ok(()) => {
+                let batches = data.records.unwrap_or_default();
+                log.end = fetched::next_offset(&batches).map_or(offset, Offset);
                 log.records
-                    .extend(records(given.bytes).into_iter().filter(|(at, _)| *at >= offset));
-                if log.end >= given.high_watermark {
+                    .extend(records(batches).into_iter().filter(|(at, _)| *at >= offset));
+                if log.end.0 >= data.high_watermark {
                     return log;
                 }
             }
-            Some(Err(BrokerError::Read(ReadError::OffsetOutOfRange { log_start, .. }))) if offset < log_start => {
-                (log.start, log.end) = (log_start, log_start);
+            Err(ResponseError::OffsetOutOfRange) => {
+                let Some(leader) = wire.cluster.leader(key) else {
+                    continue;
+                };
+                let start = leader
+                    .replication
+                    .slot(&key)
+                    .map(|slot| slot.partition.status().log_start);
+                let start = start.unwrap_or(offset).max(offset);
+                (log.start, log.end) = (start, start);
             }
-            _ => {}
+            Err(_) => {}
         }
     }
 }

@@ -33,6 +33,7 @@ mod call_faults;
 mod calls;
 mod clients;
 mod cluster;
+mod connection;
 mod consumer_groups;
 mod coordinator_faults;
 mod dead_letters;
@@ -43,19 +44,23 @@ mod logs;
 mod network;
 mod node;
 mod peers;
+mod plan;
 mod real_clients;
+mod requests;
 mod share_groups;
 mod snapshots;
 mod stage;
+mod startup;
 mod tally;
 mod wire;
 mod world;
 
-use std::{fmt::Debug, thread};
+use std::{fmt::Debug, panic, rc::Rc, thread};
 
 use self::{
-    tally::assert_happened,
-    world::{Mistake, Outcome, World},
+    plan::Plan,
+    tally::{Tally, assert_happened},
+    world::histories::{self, Mistake, Outcome},
 };
 
 /// Seeds of a run without `MILLRACE_SEED` or `MILLRACE_SEEDS`.
@@ -70,16 +75,24 @@ const MEMORY_SEEDS: u64 = 4;
 const BAD_DISK_SEEDS: u64 = 6;
 /// The same for histories of consumer groups, and of share groups.
 const GROUP_SEEDS: u64 = 16;
+/// The same for histories that mix everything.
+const MIXED_SEEDS: u64 = 20;
 
 fn number_in(variable: &str) -> Option<u64> {
     let number = std::env::var(variable).ok()?.parse();
     Some(number.unwrap_or_else(|error| panic!("{variable} is not a number: {error}")))
 }
 
-fn history<T>(seed: u64, run: fn(u64) -> Result<T, String>) -> T {
-    run(seed).unwrap_or_else(|violation| {
-        panic!("seed {seed}: {violation}\nrepeat it: MILLRACE_SEED={seed} cargo test --test simulation -- --nocapture")
+/// The outcome of a history, or what it has found: a violation or a failed assertion.
+fn try_history<T>(seed: u64, run: fn(u64) -> Result<T, String>) -> Result<T, String> {
+    let outcome = panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| Err("a panic, which is printed above".into()));
+    outcome.map_err(|found| {
+        format!("seed {seed}: {found}\nrepeat it: MILLRACE_SEED={seed} cargo test --test simulation -- --nocapture")
     })
+}
+
+fn history<T>(seed: u64, run: fn(u64) -> Result<T, String>) -> T {
+    try_history(seed, run).unwrap_or_else(|found| panic!("{found}"))
 }
 
 /// Runs the histories of so many seeds on all cores. `None` if `MILLRACE_SEED` has chosen one.
@@ -95,11 +108,11 @@ fn histories<T: Debug + Send>(seeds: u64, run: fn(u64) -> Result<T, String>) -> 
     let from = number_in("MILLRACE_SEEDS_FROM").unwrap_or(1);
     let seeds = number_in("MILLRACE_SEEDS").unwrap_or(seeds);
     let threads = thread::available_parallelism().map_or(1, |cores| cores.get()) as u64;
-    Some(thread::scope(|scope| {
+    let results: Vec<_> = thread::scope(|scope| {
         let run_from = |first: u64| {
             (first..from + seeds)
                 .step_by(threads as usize)
-                .map(|seed| history(seed, run))
+                .map(|seed| try_history(seed, run).inspect_err(|found| println!("{found}")))
                 .collect::<Vec<_>>()
         };
         let running: Vec<_> = (from..from + threads)
@@ -107,13 +120,38 @@ fn histories<T: Debug + Send>(seeds: u64, run: fn(u64) -> Result<T, String>) -> 
             .collect();
         running
             .into_iter()
-            .flat_map(|thread| thread.join().expect("no violation"))
+            .flat_map(|thread| thread.join().expect("panics are caught"))
             .collect()
-    }))
+    });
+    let failed = results.iter().filter(|result| result.is_err()).count();
+    assert_eq!(failed, 0, "{failed} of {seeds} histories have failed");
+    Some(results.into_iter().flatten().collect())
 }
 
 fn plain(seed: u64) -> Result<Outcome, String> {
-    World::run(seed, Mistake::None)
+    histories::run(histories::busy(seed), Mistake::None)
+}
+
+/// One of the workloads beside the plain clients, with all faults, and the settings that the seed chooses.
+fn mixed(seed: u64) -> Result<Tally, String> {
+    let plan = Plan::mixed(seed);
+    let tally = Rc::clone(&plan.tally);
+    match seed % 5 {
+        0 => _ = histories::run(plan, Mistake::None)?,
+        1 => _ = exactly_once::run(plan)?,
+        2 => _ = real_clients::run(plan, real_clients::Mistake::None)?,
+        3 => _ = consumer_groups::run(plan)?,
+        _ => _ = share_groups::run(plan)?,
+    }
+    Ok(tally.take())
+}
+
+#[test]
+fn nothing_is_lost_under_any_mix_of_features_and_faults() {
+    let Some(tallies) = histories(MIXED_SEEDS, mixed) else {
+        return;
+    };
+    assert_happened(&tallies, &[]);
 }
 
 #[test]
@@ -133,7 +171,7 @@ fn nothing_acknowledged_is_lost_by_brokers() {
 
 #[test]
 fn transactions_are_atomic_and_compaction_keeps_last_values() {
-    let Some(outcomes) = histories(EXACTLY_ONCE_SEEDS, exactly_once::run) else {
+    let Some(outcomes) = histories(EXACTLY_ONCE_SEEDS, |seed| exactly_once::run(Plan::new(seed))) else {
         return;
     };
     let sum = |part: fn(&exactly_once::Outcome) -> usize| outcomes.iter().map(part).sum::<usize>();
@@ -150,7 +188,7 @@ fn transactions_are_atomic_and_compaction_keeps_last_values() {
 
 #[test]
 fn a_topic_in_memory_survives_all_kills_and_one_loss_at_a_time() {
-    let Some(staged) = histories(MEMORY_SEEDS, World::run_in_memory) else {
+    let Some(staged) = histories(MEMORY_SEEDS, histories::in_memory) else {
         return;
     };
     assert!(staged.iter().all(|batches| *batches > 0), "{staged:?}");
@@ -158,7 +196,7 @@ fn a_topic_in_memory_survives_all_kills_and_one_loss_at_a_time() {
 
 #[test]
 fn records_survive_a_crash_of_all_brokers_with_one_bad_disk() {
-    let Some(endangered) = histories(BAD_DISK_SEEDS, World::run_with_a_bad_disk) else {
+    let Some(endangered) = histories(BAD_DISK_SEEDS, histories::with_snapshots) else {
         return;
     };
     assert!(endangered.iter().all(|records| *records > 0), "{endangered:?}");
@@ -166,7 +204,7 @@ fn records_survive_a_crash_of_all_brokers_with_one_bad_disk() {
 
 #[test]
 fn consumer_groups_have_one_owner_for_each_partition_and_migrate() {
-    let Some(tallies) = histories(GROUP_SEEDS, consumer_groups::run) else {
+    let Some(tallies) = histories(GROUP_SEEDS, |seed| consumer_groups::run(Plan::new(seed))) else {
         return;
     };
     let in_ten_histories = [
@@ -190,7 +228,7 @@ fn consumer_groups_have_one_owner_for_each_partition_and_migrate() {
 
 #[test]
 fn share_groups_finish_each_record_and_deliver_none_after_its_acknowledgement() {
-    let Some(tallies) = histories(GROUP_SEEDS, share_groups::run) else {
+    let Some(tallies) = histories(GROUP_SEEDS, |seed| share_groups::run(Plan::new(seed))) else {
         return;
     };
     let in_ten_histories = [
@@ -213,7 +251,7 @@ fn share_groups_finish_each_record_and_deliver_none_after_its_acknowledgement() 
 }
 
 fn with_real_clients(seed: u64) -> Result<real_clients::Outcome, String> {
-    real_clients::run(seed, real_clients::Mistake::None)
+    real_clients::run(Plan::new(seed), real_clients::Mistake::None)
 }
 
 #[test]
@@ -241,21 +279,21 @@ fn mistakes_with_the_real_client_are_found() {
         (NoRewind, "is not a copy of the next input"),
     ] {
         // This seed has no faults of brokers, so that the first finding is of the mistake itself.
-        let found = real_clients::run(4, mistake).expect_err("it is found");
+        let found = real_clients::run(Plan::new(4), mistake).expect_err("it is found");
         assert!(found.contains(finding), "{mistake:?}: {found}");
     }
 }
 
 #[test]
 fn a_mistake_of_the_controller_is_found() {
-    let found = (1..=SEEDS).find_map(|seed| World::run(seed, Mistake::UncleanElections).err());
+    let found = (1..=SEEDS).find_map(|seed| histories::run(histories::busy(seed), Mistake::UncleanElections).err());
     println!("{}", found.expect("a replica that lacks records has led"));
 }
 
 #[test]
 fn brokers_without_disk_space_do_not_hand_leaderships_round() {
     for seed in 1..=6 {
-        let done = World::run_out_of_space(seed);
+        let done = histories::out_of_space(seed);
         assert!(done.is_ok(), "seed {seed}: {done:?}");
     }
 }
@@ -263,8 +301,7 @@ fn brokers_without_disk_space_do_not_hand_leaderships_round() {
 #[test]
 fn a_seed_gives_one_history() {
     assert_eq!(history(1, plain), history(1, plain));
-    assert_eq!(history(1, exactly_once::run), history(1, exactly_once::run));
-    assert_eq!(history(1, with_real_clients), history(1, with_real_clients));
-    assert_eq!(history(1, consumer_groups::run), history(1, consumer_groups::run));
-    assert_eq!(history(1, share_groups::run), history(1, share_groups::run));
+    for seed in 1..=5 {
+        assert_eq!(history(seed, mixed), history(seed, mixed), "seed {seed}");
+    }
 }

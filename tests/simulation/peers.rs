@@ -16,9 +16,10 @@ use millrace::{
     },
     peers::Members,
     replication::{
-        calls, following,
+        calls, following, high_watermark_checkpoints, leading,
         services::{Connector, ReceiveFrames, Stream},
     },
+    server::{ServeError, assemble::Transport},
 };
 use millrace_cluster::{
     metadata::{NodeId, Registration},
@@ -28,7 +29,7 @@ use millrace_engine::{ShardId, disk::sim::SimHost, host::Host};
 use millrace_net::quic::LinkError;
 
 use super::{
-    cluster::{Cluster, Life, Member, NODES},
+    cluster::{Cluster, Life, NODES},
     network::{Ends, Simulated},
     node::Broker,
 };
@@ -54,13 +55,13 @@ impl Dialer {
     /// Connects, and has the other node run `serve` with its ends of the stream.
     async fn open<F: Future<Output = ()> + 'static>(
         &self,
-        to: NodeId,
-        serve: impl FnOnce(Member, NodeId, Ends) -> F,
+        (to, shard): (NodeId, ShardId),
+        serve: impl FnOnce(Broker, NodeId, Ends) -> F,
     ) -> Result<Stream<Simulated>, LinkError> {
         self.host.sleep(HANDSHAKE).await;
         let (cluster, to) = (self.cluster(), to.0 as usize);
         let peer = cluster
-            .member(to)
+            .port(to, shard)
             .ok_or_else(|| LinkError::Lost("nobody answers".into()))?;
         let (connection, (tx, rx), theirs) = cluster.network.connect(self.from, to)?;
         (peer.context.host.clone()).spawn(serve(peer, NodeId(self.from as i32), theirs));
@@ -83,24 +84,24 @@ impl Dialer {
 }
 
 impl Connector<Simulated> for Dialer {
-    fn open(&self, follower: NodeId, _shard: ShardId) -> BoxedLocal<Result<Stream<Simulated>, LinkError>> {
+    fn open(&self, follower: NodeId, shard: ShardId) -> BoxedLocal<Result<Stream<Simulated>, LinkError>> {
         let dialer = self.clone();
-        let serve = |peer: Member, from, (tx, rx): Ends| async move {
+        let serve = |peer: Broker, from, (tx, rx): Ends| async move {
             // Why it ended is the leader's to tell.
-            let _ = following::serve(&peer.replication, from, VERSIONS.1, tx, rx).await;
+            let _ = following::serve(&peer, from, VERSIONS.1, tx, rx).await;
         };
-        Box::pin(async move { dialer.open(follower, serve).await })
+        Box::pin(async move { dialer.open((follower, shard), serve).await })
     }
 
-    fn open_calls(&self, node: NodeId, _shard: ShardId) -> BoxedLocal<Result<Stream<Simulated>, LinkError>> {
+    fn open_calls(&self, node: NodeId, shard: ShardId) -> BoxedLocal<Result<Stream<Simulated>, LinkError>> {
         let (dialer, faults) = (self.clone(), Rc::clone(&self.cluster().call_faults));
         Box::pin(async move {
-            let serve = |peer: Member, _, ends| {
+            let serve = |peer: Broker, _, ends| {
                 let (tx, rx) = faults.watch_callee(node.0 as usize, ends);
-                async move { drop(calls::serve_stream(&peer.replication, tx, rx).await) }
+                async move { drop(calls::serve_stream(&peer, tx, rx).await) }
             };
-            let stream = dialer.open(node, serve).await?;
-            let (tx, rx) = faults.watch_caller(node.0 as usize, (stream.tx, stream.rx));
+            let stream = dialer.open((node, shard), serve).await?;
+            let (tx, rx) = faults.watch_caller((node.0 as usize, shard), (stream.tx, stream.rx));
             Ok(Stream { tx, rx, ..stream })
         })
     }
@@ -113,7 +114,7 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    pub(crate) fn new(cluster: &Rc<Cluster>, broker: &Broker) -> Rc<Self> {
+    fn new(cluster: &Rc<Cluster>, broker: &Broker) -> Rc<Self> {
         let dialer = Dialer {
             cluster: Rc::downgrade(cluster),
             from: broker.context.shared.node_id.0 as usize,
@@ -130,9 +131,34 @@ impl Peers {
         })
     }
 
+    pub(crate) fn cluster(&self) -> Rc<Cluster> {
+        self.dialer.cluster()
+    }
+
     pub(crate) fn address(node: usize) -> String {
         format!("node-{node}:9192")
     }
+}
+
+/// The ports of a process for other nodes.
+#[derive(Clone)]
+pub(crate) struct Ports(pub(crate) Rc<Cluster>);
+
+impl Transport<Simulated> for Ports {
+    fn peers(&self, broker: Broker) -> Rc<Peers> {
+        Peers::new(&self.0, &broker)
+    }
+
+    fn listen(&self, peers: &Rc<Peers>) -> Result<(), ServeError> {
+        let (broker, host) = (&peers.broker, &peers.dialer.host);
+        self.0.add_port(broker);
+        host.spawn(leading::run(Rc::clone(broker)));
+        host.spawn_background(high_watermark_checkpoints::run(Rc::clone(broker)));
+        Ok(())
+    }
+
+    /// Connections end with the process.
+    async fn close(&self, _: &Peers) {}
 }
 
 impl NodePlatform for Simulated {
@@ -154,8 +180,11 @@ impl Surroundings<Simulated> for Peers {
 
     async fn open_quorum_stream(self: &Rc<Self>, to: NodeId) -> Result<Stream<Simulated>, LinkError> {
         let cluster = self.dialer.cluster.clone();
-        let serve = |peer: Member, from, (tx, mut rx): Ends| async move {
+        let serve = |_, from, (tx, mut rx): Ends| async move {
             let _keeps_it_open = tx;
+            let Some(peer) = cluster.upgrade().and_then(|cluster| cluster.member(to.0 as usize)) else {
+                return;
+            };
             while let Ok(Some(frame)) = rx.next().await {
                 if let Err(error) = peer.coordinator().controller.quorum.receive(from, &frame)
                     && let Some(cluster) = cluster.upgrade()
@@ -164,7 +193,7 @@ impl Surroundings<Simulated> for Peers {
                 }
             }
         };
-        self.dialer.open(to, serve).await
+        self.dialer.open((to, ShardId::FIRST), serve).await
     }
 
     async fn is_refused(self: &Rc<Self>, peer: NodeId) -> bool {
@@ -192,7 +221,7 @@ impl Surroundings<Simulated> for Peers {
     }
 
     fn begin_registration(&self, _: &Registration) -> io::Result<Option<Vec<[u8; 16]>>> {
-        // No simulated folder is an old copy.
+        // A simulated folder is never a copy from before its last registration.
         Ok(None)
     }
 }

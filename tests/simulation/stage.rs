@@ -1,17 +1,18 @@
-//! A world together with the machine of its clients, which are tasks that send requests over a
+//! A world whose history is told by clients of its own, which are tasks that send requests over its
 //! [`Wire`].
 
-use std::{cell::RefCell, rc::Rc, time::Duration};
+use std::{cell::RefCell, rc::Rc};
 
 use millrace::replication::{
     calls,
     services::{ReceiveFrames, SendFrames},
 };
 use millrace_cluster::metadata::MetadataRecord;
-use millrace_engine::{disk::sim::Process, host::Host};
+use millrace_engine::host::Host;
 
 use crate::{
     call_faults::Repeated,
+    plan::Plan,
     wire::Wire,
     world::{RECOVERY_MS, World},
 };
@@ -19,7 +20,6 @@ use crate::{
 pub(crate) struct Stage {
     pub(crate) world: World,
     pub(crate) wire: Rc<Wire>,
-    clients: Process,
     /// Requests and calls that came again.
     pub(crate) repeated: usize,
 }
@@ -31,38 +31,27 @@ fn take_due<T>(wire: &Wire, waiting: &RefCell<Vec<T>>) -> Option<T> {
 }
 
 impl Stage {
-    /// Three brokers that start with this metadata, and no clients yet.
-    pub(crate) fn new(seed: u64, founding: Vec<MetadataRecord>) -> Self {
-        let world = World::without_clients(seed, founding);
-        let wire = Rc::new(Wire::new(seed ^ 0x7a, &world.cluster));
+    /// Three brokers that start.
+    pub(crate) fn new(plan: Plan) -> Self {
+        let world = World::new(plan);
         Self {
-            clients: Process::new(&wire.host),
+            wire: Rc::clone(&world.wire),
             world,
-            wire,
             repeated: 0,
         }
     }
 
     /// A millisecond.
     pub(crate) fn step(&mut self) -> Result<(), String> {
-        self.wire.host.advance(Duration::from_millis(1));
-        self.clients.turn();
         self.world.step()
     }
 
     pub(crate) fn step_for(&mut self, ms: i64) -> Result<(), String> {
-        (0..ms).try_for_each(|_| self.step())
+        self.world.step_for(ms)
     }
 
     pub(crate) fn step_until(&mut self, what: &str, is_reached: impl Fn(&World) -> bool) -> Result<(), String> {
-        let until = self.world.now + RECOVERY_MS;
-        while !is_reached(&self.world) {
-            self.step()?;
-            if self.world.now > until {
-                return Err(format!("it does not come about that {what}: {}", self.world.state()));
-            }
-        }
-        Ok(())
+        self.world.step_until(what, RECOVERY_MS, is_reached)
     }
 
     /// Ends the faults, and waits until all replicas are in sync.
@@ -104,16 +93,20 @@ impl Stage {
     /// Now and then delivers a request or a call again.
     pub(crate) fn repeat_messages(&mut self) {
         let (wire, cluster) = (&self.wire, &self.wire.cluster);
-        if let Some(send) = take_due(wire, &wire.repeated) {
-            send(wire);
+        if let Some(request) = take_due(wire, &wire.repeated) {
+            wire.repeat(request);
             self.repeated += 1;
         }
-        if let Some(Repeated { to, frame, stray }) = take_due(wire, &cluster.call_faults.repeated)
-            && let Some(member) = cluster.member(to)
+        if let Some(Repeated {
+            to: (to, shard),
+            frame,
+            stray,
+        }) = take_due(wire, &cluster.call_faults.repeated)
+            && let Some(broker) = cluster.port(to, shard)
             && let Ok((_, (mut tx, mut rx), theirs)) = cluster.network.connect(to, to)
         {
-            let host = member.context.host.clone();
-            host.spawn(async move { drop(calls::serve_stream(&member.replication, theirs.0, theirs.1).await) });
+            let host = broker.context.host.clone();
+            host.spawn(async move { drop(calls::serve_stream(&broker, theirs.0, theirs.1).await) });
             host.spawn(async move {
                 let is_answered = tx.send(vec![vec![frame]]).await.is_ok() && rx.next().await.is_ok();
                 if !is_answered {

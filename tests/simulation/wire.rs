@@ -6,16 +6,19 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures_lite::future;
 use millrace_engine::{
     PartitionKey,
     disk::sim::{SimHost, SimRng},
     host::Host,
 };
+use millrace_net::kafka::messages::Request;
 
 use crate::{
-    call_faults::Strays,
+    call_faults::{Stray, Strays},
     cluster::{Cluster, Member, NODES},
+    connection::{self, CLIENT_IP, Connection},
 };
 
 /// Time that a client waits for a response unless it is impatient, ms.
@@ -29,14 +32,59 @@ pub(crate) enum To {
     Node(usize),
 }
 
-/// Sends a request again.
-type Resend = Box<dyn FnOnce(&Wire)>;
+/// How a request is sent.
+#[derive(Clone)]
+pub(crate) struct Route {
+    to: To,
+    patience_ms: u64,
+    may_repeat: bool,
+    /// Held while the request may still take effect.
+    stray: Option<Stray>,
+}
+
+impl From<To> for Route {
+    fn from(to: To) -> Self {
+        Self {
+            to,
+            patience_ms: PATIENCE_MS,
+            may_repeat: false,
+            stray: None,
+        }
+    }
+}
+
+impl To {
+    /// For a request that may come again much later.
+    pub(crate) fn repeatedly(self) -> Route {
+        Route {
+            may_repeat: true,
+            ..self.into()
+        }
+    }
+
+    pub(crate) fn within(self, patience_ms: u64) -> Route {
+        Route::from(self).within(patience_ms)
+    }
+}
+
+impl Route {
+    pub(crate) fn within(self, patience_ms: u64) -> Self {
+        Self { patience_ms, ..self }
+    }
+
+    pub(crate) fn holding(self, stray: Option<Stray>) -> Self {
+        Self { stray, ..self }
+    }
+}
 
 pub(crate) struct Wire {
     pub(crate) host: SimHost,
     pub(crate) cluster: Rc<Cluster>,
     rng: RefCell<SimRng>,
-    pub(crate) repeated: RefCell<Vec<Resend>>,
+    /// Open connections without a request in flight.
+    idle: RefCell<Vec<Connection>>,
+    /// Requests that will come again.
+    pub(crate) repeated: RefCell<Vec<(Route, Bytes)>>,
     /// Requests of version 1 that nothing tells from those of the next transaction.
     pub(crate) strays: Strays,
     /// Clients begin nothing new.
@@ -51,6 +99,7 @@ impl Wire {
             host: SimHost::new(),
             cluster: Rc::clone(cluster),
             rng: RefCell::new(SimRng::new(seed)),
+            idle: RefCell::default(),
             repeated: RefCell::default(),
             strays: Strays::default(),
             is_closing: Cell::new(false),
@@ -93,67 +142,126 @@ impl Wire {
         self.host.sleep(Duration::from_millis(ms)).await;
     }
 
+    /// `None` if `task` has not ended within so many ms.
+    pub(crate) async fn timeout<T>(&self, ms: u64, task: impl Future<Output = T>) -> Option<T> {
+        let late = async {
+            self.sleep(ms).await;
+            None
+        };
+        future::or(async { Some(task.await) }, late).await
+    }
+
     pub(crate) fn any_node(&self) -> usize {
         self.below(NODES as u64) as usize
     }
 
-    fn find(&self, to: To) -> Option<Member> {
+    /// The node that a request goes to now.
+    pub(crate) fn node_of(&self, to: To) -> Option<usize> {
         match to {
-            To::Node(node) => self.cluster.serving(node),
-            To::Leader(_) if self.one_in(30) => self.cluster.serving(self.any_node()),
-            To::Leader(key) => self.cluster.leader(key),
+            To::Node(node) => Some(node),
+            To::Leader(_) if self.one_in(30) => Some(self.any_node()),
+            To::Leader(key) => self.cluster.leader_of(key),
         }
     }
 
-    /// Has a node run `handle`. `None` if no response has come in time; the node may still act.
-    pub(crate) async fn ask<T: 'static, F: Future<Output = T> + 'static>(
-        &self,
-        to: To,
-        patience_ms: u64,
-        handle: impl Fn(Member) -> F + 'static,
-    ) -> Option<T> {
-        self.exchange(to, patience_ms, true, handle).await
+    fn connect(&self, node: usize) -> Option<Connection> {
+        let mut idle = self.idle.borrow_mut();
+        idle.retain(|connection| !connection.is_closed());
+        match idle.iter().position(|connection| connection.node == node) {
+            Some(index) => Some(idle.remove(index)),
+            None => Connection::open(&self.cluster, node, CLIENT_IP),
+        }
     }
 
-    /// As [`ask`](Self::ask), for a request that never comes again.
-    pub(crate) async fn ask_once<T: 'static, F: Future<Output = T> + 'static>(
-        &self,
-        to: To,
-        patience_ms: u64,
-        handle: impl Fn(Member) -> F + 'static,
-    ) -> Option<T> {
-        self.exchange(to, patience_ms, false, handle).await
+    /// Sends a request, and waits without a limit. After `None` the broker has closed the connection or died.
+    pub(crate) async fn exchange<Q: Request>(&self, node: usize, version: i16, request: &Q) -> Option<Q::Response> {
+        let connection = self.connect(node)?;
+        let response = connection.exchange(version, request).await?;
+        self.idle.borrow_mut().push(connection);
+        Some(response)
     }
 
-    async fn exchange<T: 'static, F: Future<Output = T> + 'static>(
+    /// Sends a request. `None` if no response has come in time; the broker may still act.
+    pub(crate) async fn request<Q: Request>(
         &self,
-        to: To,
-        patience_ms: u64,
-        may_repeat: bool,
-        handle: impl Fn(Member) -> F + 'static,
-    ) -> Option<T> {
-        let (tx, rx) = flume::bounded(1);
-        let send = move |wire: &Self, tx: Option<flume::Sender<T>>| {
-            let Some(member) = wire.find(to) else { return };
-            let handling = handle(Rc::clone(&member));
-            member.context.host.spawn(async move {
-                let response = handling.await;
-                // It fails if the client has given up.
-                let _ = tx.map(|tx| tx.send(response));
-            });
-        };
-        send(self, Some(tx));
+        route: impl Into<Route>,
+        version: i16,
+        request: &Q,
+    ) -> Option<Q::Response> {
+        Some(self.request_at(route, version, request).await?.1)
+    }
+
+    /// As [`request`](Self::request), with the node that has responded.
+    pub(crate) async fn request_at<Q: Request>(
+        &self,
+        route: impl Into<Route>,
+        version: i16,
+        request: &Q,
+    ) -> Option<(usize, Q::Response)> {
+        let (node, frame) = self.send(route.into(), connection::encode(version, request)).await?;
+        Some((node, connection::decode::<Q>(version, &frame)))
+    }
+
+    async fn send(&self, route: Route, frame: Bytes) -> Option<(usize, Bytes)> {
         let has_faults = self.cluster.call_faults.is_on.get();
-        match may_repeat && has_faults && self.one_in(15) {
-            true => (self.repeated.borrow_mut()).push(Box::new(move |wire| send(wire, None))),
-            false => drop(send),
+        if route.may_repeat && has_faults && self.one_in(15) {
+            self.repeated.borrow_mut().push((route.clone(), frame.clone()));
         }
-        let late = async {
-            self.sleep(patience_ms).await;
-            None
-        };
-        let response = future::or(async { rx.into_recv_async().await.ok() }, late).await;
+        let mut response = None;
+        if let Some(connection) = self.node_of(route.to).and_then(|node| self.connect(node)) {
+            connection.write(&frame);
+            match self.timeout(route.patience_ms, connection.next_frame()).await {
+                Some(frame) => {
+                    response = frame.map(|frame| (connection.node, frame));
+                    self.idle.borrow_mut().push(connection);
+                }
+                None => self.abandon(connection, route.stray),
+            }
+        }
         self.sleep(1).await;
         response.filter(|_| !(has_faults && self.one_in(40)))
+    }
+
+    /// Sends a request again, for which nobody waits.
+    pub(crate) fn repeat(&self, (route, frame): (Route, Bytes)) {
+        if let Some(connection) = self.node_of(route.to).and_then(|node| self.connect(node)) {
+            connection.write(&frame);
+            self.abandon(connection, route.stray);
+        }
+    }
+
+    /// Hangs up, and holds `stray` until the broker is done with the connection's request.
+    fn abandon(&self, connection: Connection, stray: Option<Stray>) {
+        connection.shut_down();
+        self.host.spawn(async move {
+            connection.next_frame().await;
+            drop(stray);
+        });
+    }
+
+    /// Runs `task` inside a broker, for checks and faults that no request offers: on the partition's shard
+    /// of a leader, or else on shard 0. `None` if it has not ended in time.
+    pub(crate) async fn inside<T: 'static, F: Future<Output = T> + 'static>(
+        &self,
+        to: To,
+        patience_ms: u64,
+        task: impl FnOnce(Member) -> F,
+    ) -> Option<T> {
+        let (tx, rx) = flume::bounded(1);
+        let member = match to {
+            To::Node(node) => self.cluster.serving(node),
+            To::Leader(key) => self.cluster.leader(key),
+        };
+        match member {
+            Some(member) => {
+                let (host, task) = (member.context.host.clone(), task(member));
+                // The send fails if the client has given up.
+                host.spawn(async move { _ = tx.send(task.await) });
+            }
+            None => drop(tx),
+        }
+        let result = self.timeout(patience_ms, rx.into_recv_async()).await;
+        self.sleep(1).await;
+        result?.ok()
     }
 }

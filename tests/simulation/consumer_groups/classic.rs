@@ -5,20 +5,18 @@ use std::{
     rc::Rc,
 };
 
-use bytes::Bytes;
-use millrace::hangups::Hangup;
 use millrace_client::assignors::{self, Assignor, Partitions, Subscription};
-use millrace_cluster::group::{
-    GroupError,
-    coordinator::{Join, Joined},
-};
 use millrace_engine::PartitionKey;
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{HeartbeatRequest, join_group::*, leave_group::*, sync_group::*},
+};
 
 use super::{
     GROUPS, INTERESTS, LASTING, MIGRATING, REBALANCE_MS, Shared, coordinator,
     holdings::{Holdings, lasting_name},
 };
-use crate::{cluster::Member, node::GROUP_SESSION_MS};
+use crate::{node::GROUP_SESSION_MS, requests};
 
 const GROUP: &str = GROUPS[MIGRATING];
 const TOPICS: &[&str] = INTERESTS[0].2;
@@ -62,12 +60,14 @@ pub(super) async fn run(holdings: Holdings) {
 }
 
 impl Classic {
-    fn recover(&mut self, error: GroupError) {
+    fn recover(&mut self, error: ResponseError) {
         match error {
-            GroupError::NotCoordinator | GroupError::Loading | GroupError::MemberIdRequired => return,
-            GroupError::RebalanceInProgress => {}
-            GroupError::IllegalGeneration => self.holdings.lose(),
-            GroupError::UnknownMember | GroupError::FencedInstance => {
+            ResponseError::NotCoordinator
+            | ResponseError::CoordinatorLoadInProgress
+            | ResponseError::MemberIdRequired => return,
+            ResponseError::RebalanceInProgress => {}
+            ResponseError::IllegalGeneration => self.holdings.lose(),
+            ResponseError::UnknownMemberId | ResponseError::FencedInstanceId => {
                 self.holdings.lose();
                 self.holdings.me.member_id.clear();
             }
@@ -80,33 +80,33 @@ impl Classic {
         self.needs_join = true;
     }
 
-    async fn beat(&mut self) -> Option<Result<(), GroupError>> {
+    async fn beat(&mut self) -> Option<Result<(), ResponseError>> {
         let (me, sent) = (self.holdings.me.clone(), self.shared.wire.now());
-        let handle = move |member: Member| {
-            let me = me.clone();
-            async move {
-                let groups = &member.coordinator().groups;
-                (groups.with(&member.replication, GROUP, |state, now| {
-                    state.heartbeat(GROUP, me.caller(), now)
-                }))
-                .await
-            }
+        let request = HeartbeatRequest {
+            group_id: GROUP.into(),
+            generation_id: me.epoch,
+            member_id: me.member_id.into(),
+            group_instance_id: me.instance_id.map(Into::into),
         };
-        let outcome = self.shared.ask(MIGRATING, handle).await?;
+        let outcome = requests::result(
+            self.shared
+                .wire
+                .request(coordinator(MIGRATING), 4, &request)
+                .await?
+                .error_code,
+        );
         Some(outcome.map(|()| self.holdings.trust(TOPICS, true, sent + GROUP_SESSION_MS)))
     }
 
-    async fn rebalance(&mut self) -> Option<Result<(), GroupError>> {
-        let joined = match self.join().await? {
-            Ok(joined) => joined,
-            Err((error, member_id)) => {
-                if error == GroupError::MemberIdRequired {
-                    self.holdings.me.member_id = member_id;
-                }
-                return Some(Err(error));
+    async fn rebalance(&mut self) -> Option<Result<(), ResponseError>> {
+        let joined = self.join().await?;
+        if let Err(error) = requests::result(joined.error_code) {
+            if error == ResponseError::MemberIdRequired {
+                self.holdings.me.member_id = joined.member_id.into();
             }
-        };
-        (self.holdings.me.member_id, self.holdings.me.epoch) = (joined.member_id.clone(), joined.generation);
+            return Some(Err(error));
+        }
+        (self.holdings.me.member_id, self.holdings.me.epoch) = (joined.member_id.to_string(), joined.generation_id);
         let sent = self.shared.wire.now();
         let assigned = match self.sync(self.assign(&joined)).await? {
             Ok(assigned) => assigned,
@@ -121,7 +121,7 @@ impl Classic {
         Some(Ok(()))
     }
 
-    async fn join(&mut self) -> Option<Result<Joined, (GroupError, String)>> {
+    async fn join(&mut self) -> Option<JoinGroupResponse> {
         let assignor = self.shared.assignor;
         if assignor == Assignor::Range {
             self.holdings.keep(&BTreeSet::new());
@@ -137,70 +137,63 @@ impl Classic {
             owned,
             generation: me.epoch,
         };
-        let join = Join {
-            group: GROUP.into(),
-            member_id: me.member_id.clone(),
-            instance_id: me.instance_id.clone(),
-            client_id: String::new(),
-            client_host: String::new(),
+        let join = JoinGroupRequest {
+            group_id: GROUP.into(),
+            member_id: me.member_id.as_str().into(),
+            group_instance_id: me.instance_id.as_deref().map(Into::into),
             session_timeout_ms: GROUP_SESSION_MS as i32,
             rebalance_timeout_ms: REBALANCE_MS as i32,
             protocol_type: "consumer".into(),
-            protocols: vec![(
-                assignor.name().to_owned(),
-                assignors::encode_subscription(&subscription),
-            )]
-            .into(),
-            require_member_id: true,
-            knows_skip_assignment: true,
-            new_member_id: self.holdings.new_member_id(),
+            protocols: vec![JoinGroupRequestProtocol {
+                name: assignor.name().into(),
+                metadata: assignors::encode_subscription(&subscription),
+            }],
+            reason: None,
         };
-        let handle = move |member: Member| {
-            let join = join.clone();
-            async move {
-                (member.coordinator().groups)
-                    .join(&member.replication, join, &Hangup::default())
-                    .await
-            }
-        };
-        self.shared.wire.ask_once(coordinator(MIGRATING), JOIN_MS, handle).await
+        self.shared
+            .wire
+            .request(coordinator(MIGRATING).within(JOIN_MS), 9, &join)
+            .await
     }
 
     /// The assignments of all members if this one leads, and else none.
-    fn assign(&self, joined: &Joined) -> Vec<(String, Bytes)> {
+    fn assign(&self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
         let members = joined.members.iter().filter(|_| !joined.skip_assignment);
-        let members = members.map(|(id, _, metadata)| {
-            let subscription = assignors::read_subscription(metadata.clone());
-            (id.as_str().into(), subscription.expect("a valid subscription"))
+        let members = members.map(|member| {
+            let subscription = assignors::read_subscription(member.metadata.clone());
+            (member.member_id.clone(), subscription.expect("a valid subscription"))
         });
         let image = self.shared.wire.cluster.image();
         let count = |name: &str| image.topic(name).map_or(0, |topic| topic.partitions.len() as i32);
         let counts: BTreeMap<_, _> = TOPICS.iter().map(|name| ((*name).into(), count(name))).collect();
         let shares = self.shared.assignor.assign(&members.collect(), &counts);
-        (shares
-            .iter()
-            .map(|(id, share)| (id.to_string(), assignors::encode(share))))
-        .collect()
+        let assignment = |(member_id, share)| SyncGroupRequestAssignment {
+            member_id,
+            assignment: assignors::encode(&share),
+        };
+        shares.into_iter().map(assignment).collect()
     }
 
-    async fn sync(&self, assignments: Vec<(String, Bytes)>) -> Option<Result<BTreeSet<PartitionKey>, GroupError>> {
-        let (me, protocol) = (
-            self.holdings.me.clone(),
-            (Some("consumer"), Some(self.shared.assignor.name())),
-        );
-        let handle = move |member: Member| {
-            let (me, assignments) = (me.clone(), assignments.clone());
-            async move {
-                let (groups, hangup) = (&member.coordinator().groups, Hangup::default());
-                (groups.sync(&member.replication, GROUP, me.caller(), protocol, assignments, &hangup)).await
-            }
+    async fn sync(
+        &self,
+        assignments: Vec<SyncGroupRequestAssignment>,
+    ) -> Option<Result<BTreeSet<PartitionKey>, ResponseError>> {
+        let me = self.holdings.me.clone();
+        let request = SyncGroupRequest {
+            group_id: GROUP.into(),
+            generation_id: me.epoch,
+            member_id: me.member_id.into(),
+            group_instance_id: me.instance_id.map(Into::into),
+            protocol_type: Some("consumer".into()),
+            protocol_name: Some(self.shared.assignor.name().into()),
+            assignments,
         };
         let synced = self
             .shared
             .wire
-            .ask_once(coordinator(MIGRATING), JOIN_MS, handle)
+            .request(coordinator(MIGRATING).within(JOIN_MS), 5, &request)
             .await?;
-        Some(synced.map(|synced| {
+        Some(requests::result(synced.error_code).map(|()| {
             let partitions = assignors::read_assignment(synced.assignment).expect("a valid assignment");
             let keys = LASTING.iter().flat_map(|&(topic, name)| {
                 partitions
@@ -223,15 +216,15 @@ impl Classic {
         if me.instance_id.is_some() {
             return;
         }
-        let handle = move |member: Member| {
-            let id = me.member_id.clone();
-            async move {
-                (member.coordinator().groups)
-                    .leave(&member.replication, GROUP, &[(&id, None)])
-                    .await
-            }
+        let request = LeaveGroupRequest {
+            group_id: GROUP.into(),
+            members: vec![MemberIdentity {
+                member_id: me.member_id.into(),
+                ..Default::default()
+            }],
+            ..Default::default()
         };
         // Otherwise its session ends.
-        _ = self.shared.ask(MIGRATING, handle).await;
+        self.shared.wire.request(coordinator(MIGRATING), 5, &request).await;
     }
 }

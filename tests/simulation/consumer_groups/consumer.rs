@@ -3,11 +3,9 @@
 
 use std::{collections::BTreeSet, rc::Rc};
 
-use millrace_cluster::group::{
-    GroupError,
-    modern::{Heartbeat, HeartbeatError, HeartbeatResponse},
-};
+use millrace_cluster::group::modern::Heartbeat;
 use millrace_engine::PartitionKey;
+use millrace_net::kafka::errors::ResponseError;
 
 use super::{GROUPS, INTERESTS, Interest, MIGRATING, REBALANCE_MS, Shared, coordinator, holdings::Holdings};
 use crate::{
@@ -100,20 +98,18 @@ impl Consumer {
                 self.follow(&response, sent);
                 return response.interval_ms as u64;
             }
-            Some(Err(HeartbeatError::Group(GroupError::UnknownMember | GroupError::FencedMemberEpoch))) => {
+            Some(Err(ResponseError::UnknownMemberId | ResponseError::FencedMemberEpoch)) => {
                 self.start_over();
             }
             // The group is a classic one again, or its members are gone.
-            Some(Err(HeartbeatError::OtherType { .. } | HeartbeatError::Group(GroupError::GroupNotFound)))
-                if self.holdings.me.epoch > 0 =>
-            {
+            Some(Err(ResponseError::GroupIdNotFound)) if self.holdings.me.epoch > 0 => {
                 self.start_over();
             }
             // A late join of an earlier process has taken the instance id.
-            Some(Err(HeartbeatError::Group(GroupError::FencedInstance))) => self.start_over(),
-            Some(Err(HeartbeatError::Group(GroupError::UnreleasedInstance))) => shared.count("unreleased instances"),
-            Some(Err(HeartbeatError::Group(GroupError::Loading))) => shared.count("heartbeats put off"),
-            Some(Err(HeartbeatError::Group(GroupError::NotCoordinator))) | None => {}
+            Some(Err(ResponseError::FencedInstanceId)) => self.start_over(),
+            Some(Err(ResponseError::UnreleasedInstanceId)) => shared.count("unreleased instances"),
+            Some(Err(ResponseError::CoordinatorLoadInProgress)) => shared.count("heartbeats put off"),
+            Some(Err(ResponseError::NotCoordinator)) | None => {}
             Some(Err(error)) => shared
                 .wire
                 .cluster
@@ -122,7 +118,7 @@ impl Consumer {
         10
     }
 
-    fn follow(&mut self, response: &HeartbeatResponse, sent: i64) {
+    fn follow(&mut self, response: &heartbeats::Response, sent: i64) {
         let (wire, me) = (&self.shared.wire, &mut self.holdings.me);
         if response.member_epoch < me.epoch.max(1) {
             (wire.cluster).violate(format!("{} is told {response:?} in epoch {}", me.member_id, me.epoch));

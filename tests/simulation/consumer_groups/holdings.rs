@@ -5,14 +5,17 @@ use std::{
     rc::Rc,
 };
 
-use millrace_cluster::group::{classic::Group, coordinator::Caller, offsets::Committed};
-use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
+use millrace_engine::PartitionKey;
+use millrace_net::kafka::messages::OffsetCommitRequest;
 
 use super::{
-    GROUPS, LASTING, Shared,
+    GROUPS, LASTING, Shared, coordinator,
     ledger::{Claim, Ledger, Seat},
 };
-use crate::{cluster::Member, node::GROUP_SESSION_MS};
+use crate::{
+    node::GROUP_SESSION_MS,
+    requests::{self, OFFSET_COMMIT, OFFSET_FETCH},
+};
 
 /// A member as its requests name it.
 #[derive(Clone)]
@@ -21,16 +24,6 @@ pub(super) struct Identity {
     pub(super) instance_id: Option<String>,
     /// Its member epoch or generation.
     pub(super) epoch: i32,
-}
-
-impl Identity {
-    pub(super) fn caller(&self) -> Caller<'_> {
-        Caller {
-            member_id: &self.member_id,
-            instance_id: self.instance_id.as_deref(),
-            generation: self.epoch,
-        }
-    }
 }
 
 /// Dropping it is the end of the process.
@@ -55,28 +48,19 @@ pub(super) fn lasting_name(key: PartitionKey) -> Option<&'static str> {
 
 /// Whether the commit was acknowledged, if there is a response.
 async fn commit(shared: &Rc<Shared>, group: usize, who: Identity, key: PartitionKey, offset: i64) -> Option<bool> {
-    let (name, checker) = (lasting_name(key)?, Rc::clone(shared));
-    let handle = move |member: Member| {
-        let (shared, who) = (Rc::clone(&checker), who.clone());
-        async move {
-            let committed = Committed {
-                offset: Offset(offset),
-                leader_epoch: LeaderEpoch::NONE,
-                metadata: String::new(),
-                commit_ms: member.context.wall_ms(),
-                topic_id: Some(key.topic),
-            };
-            let offsets = vec![(name.to_owned(), key.partition as i32, committed)];
-            let (coordinator, floor) = (member.coordinator(), shared.ledger.borrow().floor(group, key));
-            let commit = (coordinator.groups).commit(&member.replication, GROUPS[group], who.caller(), offsets);
-            let is_accepted = commit.await.is_ok();
-            if is_accepted {
-                shared.check(|ledger, _| ledger.committed(group, key, floor, offset));
-            }
-            is_accepted
-        }
+    let request = OffsetCommitRequest {
+        generation_id_or_member_epoch: who.epoch,
+        member_id: who.member_id.into(),
+        group_instance_id: who.instance_id.map(Into::into),
+        ..requests::commit(GROUPS[group], &[(key, offset, String::new())])
     };
-    shared.ask(group, handle).await
+    let floor = shared.ledger.borrow().floor(group, key);
+    let response = shared.wire.request(coordinator(group), OFFSET_COMMIT, &request).await?;
+    let is_accepted = requests::is_committed(&response, key);
+    if is_accepted {
+        shared.check(|ledger, _| ledger.committed(group, key, floor, offset));
+    }
+    Some(is_accepted)
 }
 
 /// Delivers a commit of a partition's previous owner again, once a later one has moved on. As in
@@ -192,11 +176,9 @@ impl Holdings {
             return;
         }
         let floor = shared.ledger.borrow().floor(group, key);
-        let look = move |found: Option<&Group>| {
-            let committed = found.and_then(|found| found.offsets.get(name, key.partition as i32));
-            committed.map_or(0, |committed| committed.offset.0)
-        };
-        *position = shared.look(group, look).await;
+        let request = requests::fetch_offsets(GROUPS[group], &[name], key.partition);
+        let response = shared.wire.request(coordinator(group), OFFSET_FETCH, &request).await;
+        *position = response.and_then(|response| Some(requests::offset_of(&response, name)?.committed_offset.max(0)));
         if let Some(offset) = position.filter(|offset| *offset < floor) {
             let text = format!(
                 "{} reads offset {offset} of {key} after a commit of {floor}",

@@ -41,6 +41,7 @@ use crate::{
     cluster::Member,
     coordinator_faults::{CoordinatorFaults, OFFSETS, internal_topics},
     node::{self, GROUP_SESSION_MS, TOPIC, TOPIC_NAME},
+    plan::Plan,
     stage::Stage,
     tally::Tally,
     wire::{PATIENCE_MS, To, Wire},
@@ -105,28 +106,16 @@ impl Shared {
         group == MIGRATING && is_classic != self.wants_classic.get() && self.wire.strikes(3)
     }
 
-    /// Sends a request to a group's coordinator.
-    async fn ask<T: 'static, F: Future<Output = T> + 'static>(
-        &self,
-        group: usize,
-        handle: impl Fn(Member) -> F + 'static,
-    ) -> Option<T> {
-        self.wire.ask_once(coordinator(group), PATIENCE_MS, handle).await
-    }
-
-    /// Reads a group at its coordinator.
-    async fn look<T: 'static>(&self, group: usize, look: impl Fn(Option<&Group>) -> T + Clone + 'static) -> Option<T> {
-        let read = move |member: Member| {
-            let look = look.clone();
-            async move {
-                member
-                    .coordinator()
-                    .groups
-                    .read(&member.replication, GROUPS[group], look)
-                    .await
-            }
+    /// Reads a group inside its coordinator.
+    async fn look<T: 'static>(&self, group: usize, look: impl Fn(Option<&Group>) -> T + 'static) -> Option<T> {
+        let read = async move |member: Member| {
+            member
+                .coordinator()
+                .groups
+                .read(&member.replication, GROUPS[group], look)
+                .await
         };
-        self.ask(group, read).await?.ok()
+        self.wire.inside(coordinator(group), PATIENCE_MS, read).await?.ok()
     }
 }
 
@@ -181,12 +170,12 @@ async fn observe(shared: Rc<Shared>, group: usize) {
 ///
 /// # Errors
 /// The check that failed.
-pub(crate) fn run(seed: u64) -> Result<Tally, String> {
+pub(crate) fn run(plan: Plan) -> Result<Tally, String> {
     let founding = [
         node::topic(WIDE, WIDE_NAME, 4, &[]),
         internal_topics(INTERNAL_PARTITIONS, 1),
     ];
-    let mut stage = Stage::new(seed, founding.concat());
+    let (seed, mut stage) = (plan.seed, Stage::new(plan.with(founding.concat())));
     let shared = Rc::new(Shared {
         wire: Rc::clone(&stage.wire),
         ledger: RefCell::default(),
@@ -212,6 +201,7 @@ pub(crate) fn run(seed: u64) -> Result<Tally, String> {
     })?;
     wait_until_stable(&mut stage, &shared)?;
     check_quiet(&mut stage, &shared)?;
+    stage.world.check_plain_clients()?;
     let mut tally = shared.tally.take();
     tally.add("ambushes", faults.ambushes);
     tally.add("elections", stage.wire.cluster.elections());
@@ -253,6 +243,7 @@ fn wait_until_stable(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), Strin
 /// Stable groups stay so for longer than a session, and write nothing.
 fn check_quiet(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), String> {
     shared.is_idle.set(true);
+    stage.world.runs_plain_clients = false;
     stage.step_for(GROUP_SESSION_MS)?;
     let cluster = Rc::clone(&stage.wire.cluster);
     let ends = || -> Vec<Option<Offset>> {

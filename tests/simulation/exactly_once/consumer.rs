@@ -2,15 +2,20 @@
 
 use std::{collections::BTreeSet, rc::Rc};
 
-use millrace::replication::partition_operations::Given;
 use millrace_engine::{
-    Offset, PartitionKey,
+    LeaderEpoch, Offset, PartitionKey,
     kafka_batch::{self, BATCH_HEADER_LEN, stored},
 };
+use millrace_net::kafka::messages::{FetchRequest, OffsetFetchRequest, fetch::PartitionData};
 
-use super::{CLIENTS, Shared, group_partition, identity, ledger::Found, requests};
-use crate::wire::{PATIENCE_MS, To};
+use super::{CLIENTS, Shared, group_partition, identity, ledger::Found};
+use crate::{
+    node::TOPIC_NAME,
+    requests::{self, FETCH, OFFSET_FETCH},
+    wire::To,
+};
 
+const READ_COMMITTED: i8 = 1;
 /// Bits of a batch's attributes.
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
@@ -23,14 +28,14 @@ fn number(bytes: &[u8]) -> u64 {
 
 /// The records of a response from an offset on, and the next offset. A producer's batches are skipped
 /// from the first offset of its aborted transaction up to its abort marker, as Kafka's clients do.
-fn unpack(given: &Given, from: Offset) -> (Vec<Found>, Offset) {
-    let (mut found, mut next, mut batches) = (Vec::new(), from, &given.bytes[..]);
-    let (mut listed, mut aborting) = (given.aborted.iter().peekable(), BTreeSet::new());
+fn unpack(given: &PartitionData, from: Offset) -> (Vec<Found>, Offset) {
+    let (mut found, mut next, mut batches) = (Vec::new(), from, given.records.as_deref().unwrap_or_default());
+    let (mut listed, mut aborting) = (given.aborted_transactions.iter().flatten().peekable(), BTreeSet::new());
     while !batches.is_empty() {
         let base = kafka_batch::base_offset(batches).expect("whole batches");
         let (info, len) = stored::parse(batches).expect("valid batches");
         next = base + i64::from(info.last_offset_delta) + 1;
-        while let Some(aborted) = listed.next_if(|aborted| aborted.first_offset < next) {
+        while let Some(aborted) = listed.next_if(|aborted| aborted.first_offset < next.0) {
             aborting.insert(aborted.producer_id);
         }
         for record in stored::records(&batches[BATCH_HEADER_LEN..len], &info) {
@@ -56,9 +61,16 @@ fn unpack(given: &Given, from: Offset) -> (Vec<Found>, Offset) {
 
 /// Fetches once from a node, checks the records, and moves the position past them.
 async fn poll(shared: &Shared, node: usize, key: PartitionKey, position: &mut Offset) -> Vec<Found> {
-    let (from, max_bytes) = (*position, 1 + shared.wire.below(20_000) as usize);
-    let fetch = move |member| requests::fetch(member, key, from, max_bytes);
-    let Some(Some(given)) = shared.wire.ask(To::Node(node), PATIENCE_MS, fetch).await else {
+    let (from, max_bytes) = (*position, 1 + shared.wire.below(20_000) as i32);
+    let fetch = FetchRequest {
+        isolation_level: READ_COMMITTED,
+        ..requests::fetch(key, LeaderEpoch::NONE, from, max_bytes)
+    };
+    let response = shared.wire.request(To::Node(node).repeatedly(), FETCH, &fetch).await;
+    let Some(given) = response
+        .and_then(requests::fetched)
+        .filter(|given| given.error_code == 0)
+    else {
         return Vec::new();
     };
     let found;
@@ -95,10 +107,18 @@ pub(super) async fn scan(shared: &Shared, node: usize, key: PartitionKey, end: O
 pub(super) async fn check_offset(shared: &Shared, client: usize) -> bool {
     let (group, floor) = (identity(client).id, shared.ledger.borrow().committed_offset(client));
     let to = To::Leader(group_partition(&group));
-    let fetch = move |member| requests::fetch_offset(member, Rc::clone(&group));
-    let Some(Some(read)) = shared.wire.ask(to, PATIENCE_MS, fetch).await else {
+    let fetch = OffsetFetchRequest {
+        require_stable: true,
+        ..requests::fetch_offsets(&group, &[TOPIC_NAME], 0)
+    };
+    let response = shared.wire.request(to.repeatedly(), OFFSET_FETCH, &fetch).await;
+    let Some(found) = response
+        .as_ref()
+        .and_then(|response| requests::offset_of(response, TOPIC_NAME))
+    else {
         return false;
     };
+    let read = usize::try_from(found.committed_offset).ok();
     shared.check(|ledger| ledger.read_offset(client, floor, read));
     true
 }

@@ -1,6 +1,5 @@
 //! Histories with transactions and a compacted topic, under the faults of `world.rs` and some of
-//! their own. The transaction coordinator, calls, markers, offsets in transactions and the cleaner
-//! are the code that brokers run.
+//! their own.
 //!
 //! Producers of both protocol versions commit, abort, time out, die, and go on as zombies. Requests
 //! and calls come again, often several transactions later. A leader is cut off and crashes with a
@@ -24,7 +23,6 @@
 mod consumer;
 mod ledger;
 mod producer;
-mod requests;
 
 use std::{
     cell::{Cell, RefCell},
@@ -39,10 +37,11 @@ use millrace_cluster::metadata::MetadataRecord;
 use millrace_engine::{Offset, PartitionKey, host::Host};
 use uuid::Uuid;
 
-use self::{ledger::Ledger, requests::Identity};
+use self::ledger::Ledger;
 use crate::{
     cluster::NODES,
     node::{self, PARTITIONS, TABLE, key},
+    plan::Plan,
     stage::Stage,
     wire::Wire,
     world::World,
@@ -58,6 +57,13 @@ const INTERNAL_PARTITIONS: u32 = 2;
 const FAULTS_MS: i64 = 8_000;
 /// Time for which a replica is away, ms: several times what a tombstone needs to go.
 const AWAY_MS: i64 = 2_000;
+
+/// A transactional id, which is also the name of its group.
+#[derive(Clone)]
+struct Identity {
+    id: Rc<str>,
+    is_version_2: bool,
+}
 
 fn identity(client: usize) -> Identity {
     Identity {
@@ -85,11 +91,9 @@ fn consumed() -> impl Iterator<Item = PartitionKey> {
     (0..PARTITIONS).map(key).chain([TABLE])
 }
 
-/// What the cluster is founded with. Producer ids would begin at random otherwise.
 fn founding() -> Vec<MetadataRecord> {
     let small = ("segment.bytes", "16384");
     [
-        vec![MetadataRecord::ProducerIds { next: 1_000 }],
         node::table(),
         node::topic(OFFSETS, OFFSETS_TOPIC, INTERNAL_PARTITIONS, &[small]),
         node::topic(TRANSACTIONS, TRANSACTIONS_TOPIC, INTERNAL_PARTITIONS, &[small]),
@@ -144,8 +148,8 @@ struct History {
 ///
 /// # Errors
 /// The check that failed.
-pub(crate) fn run(seed: u64) -> Result<Outcome, String> {
-    let mut history = History::new(seed);
+pub(crate) fn run(plan: Plan) -> Result<Outcome, String> {
+    let mut history = History::new(plan);
     let shared = Rc::clone(&history.shared);
     shared.wire.cluster.call_faults.is_on.set(true);
     while history.stage.world.now < FAULTS_MS {
@@ -160,6 +164,7 @@ pub(crate) fn run(seed: u64) -> Result<Outcome, String> {
     stage.step_until("transactions commit again", |_| committed() > before + CLIENTS)?;
     stage.close()?;
     history.check_end()?;
+    history.stage.world.check_plain_clients()?;
     let ledger = shared.ledger.borrow();
     Ok(Outcome {
         committed: ledger.count(true),
@@ -174,7 +179,7 @@ pub(crate) fn run(seed: u64) -> Result<Outcome, String> {
 /// The end of a partition, if it is the last stable offset of every replica.
 fn stable_end(world: &World, key: PartitionKey) -> Option<Offset> {
     let mut ends = (0..NODES).map(|node| {
-        let slot = world.cluster.serving(node)?.replication.slot(&key)?;
+        let slot = world.cluster.replica(node, key)?.replication.slot(&key)?;
         Some(slot.partition.last_stable_offset()).filter(|stable| *stable == slot.partition.status().log_end)
     });
     let first = ends.next()??;
@@ -182,8 +187,8 @@ fn stable_end(world: &World, key: PartitionKey) -> Option<Offset> {
 }
 
 impl History {
-    fn new(seed: u64) -> Self {
-        let stage = Stage::new(seed, founding());
+    fn new(plan: Plan) -> Self {
+        let stage = Stage::new(plan.with(founding()));
         let shared = Rc::new(Shared {
             wire: Rc::clone(&stage.wire),
             ledger: RefCell::default(),
@@ -223,8 +228,12 @@ impl History {
         let host = member.context.host.clone();
         match wire.below(6_000) {
             0 => world.pause(node, AWAY_MS),
-            1 | 2 => world.admin.replace_followers(&member, TABLE, wire.below(1 << NODES)),
-            3..=15 => host.spawn(async move { member.transactions.snapshot().await }),
+            1 | 2 => world.replace_followers(&member, TABLE),
+            3..=15 => {
+                for shard in wire.cluster.shards(node) {
+                    host.spawn(async move { shard.transactions.snapshot().await });
+                }
+            }
             16..=40 => host.spawn(async move { member.coordinator().groups.snapshot().await }),
             _ => {}
         }
@@ -238,6 +247,7 @@ impl History {
         let all: Vec<_> = consumed().chain(offsets).collect();
         let is_stable = |world: &World| world.is_restored() && all.iter().all(|key| stable_end(world, *key).is_some());
         let stage = &mut self.stage;
+        stage.world.wait_for_repairs()?;
         stage.step_until("the last stable offsets reach the log ends", is_stable)?;
         // The cleaner has time to remove what it may. Followers report once a second.
         stage.step_for(2_500)?;

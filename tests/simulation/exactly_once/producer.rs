@@ -6,22 +6,28 @@ use std::{
 };
 
 use bytes::Bytes;
-use millrace::{error::BrokerError, shard::topics::OFFSETS_TOPIC};
-use millrace_cluster::transaction::{Partitions, Producer, Request, TransactionError};
+use millrace_cluster::transaction::Producer;
 use millrace_engine::{
     PartitionKey,
     host::Host,
-    kafka_batch::{self, NewRecord, Outcome},
+    kafka_batch::{self, NewRecord},
 };
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{
+        AddOffsetsToTxnRequest, EndTxnRequest, InitProducerIdRequest, Request, add_partitions_to_txn::*,
+        txn_offset_commit::*,
+    },
+};
+use uuid::Uuid;
 
 use super::{
-    Shared, TABLE, coordinator_partition, group_partition, identity,
+    Identity, OFFSETS, Shared, TABLE, coordinator_partition, group_partition, identity,
     ledger::{Number, Written},
-    requests::{self, Identity},
 };
 use crate::{
-    cluster::Member,
     node::{PARTITIONS, TABLE_NAME, TOPIC_NAME, key},
+    requests,
     wire::{PATIENCE_MS, To},
 };
 
@@ -31,6 +37,12 @@ const TIMEOUT_MS: u64 = 700;
 const ATTEMPTS: usize = 6;
 /// Pause before a retry, ms.
 const BACKOFF_MS: u64 = 15;
+/// Part of the message for a batch that meets an earlier transaction of its producer.
+const STILL_OPEN: &str = "commit or abort the transaction first";
+
+fn topic_name(partition: PartitionKey) -> &'static str {
+    if partition == TABLE { TABLE_NAME } else { TOPIC_NAME }
+}
 
 /// The records of a batch, which the ledger has from here on, and the index of the first.
 fn new_records(shared: &Shared, transaction: Option<Number>, partition: PartitionKey) -> (Vec<NewRecord>, usize) {
@@ -67,16 +79,35 @@ async fn send(
     values: std::ops::Range<usize>,
     patience_ms: u64,
 ) -> Option<bool> {
-    let (cluster, who, batch) = (Rc::clone(&shared.wire.cluster), who.clone(), batch.clone());
-    let produce = move |member| requests::produce(Rc::clone(&cluster), member, who.clone(), partition, batch.clone());
-    match shared.wire.ask(To::Leader(partition), patience_ms, produce).await? {
+    let cluster = &shared.wire.cluster;
+    let mut produce = requests::produce([(partition, batch.clone())], 400);
+    (produce.topic_data[0].name, produce.topic_data[0].topic_id) = (topic_name(partition).into(), Uuid::nil());
+    let is_transactional = shared.ledger.borrow().records[values.start].transaction.is_some();
+    produce.transactional_id = is_transactional.then(|| (*who.id).into());
+    let leadership =
+        || (cluster.image().partition(&partition.topic, partition.partition)).map(|p| (p.leader, p.leader_epoch));
+    let (before, route) = (leadership(), To::Leader(partition).repeatedly().within(patience_ms));
+    // Version 12 adds the partition to the transaction (KIP-890).
+    let version = if who.is_version_2 { 12 } else { 11 };
+    let (node, response) = shared.wire.request_at(route, version, &produce).await?;
+    // The coordinator admits an epoch only when the markers of earlier ones are committed, and only a
+    // deposed leader can lack those.
+    if let Some(message) = &response.responses[0].partition_responses[0].error_message
+        && message.contains(STILL_OPEN)
+        && cluster.leader_of(partition) == Some(node)
+        && leadership() == before
+    {
+        cluster.violate(format!("hanging transaction of {} on {partition}: {message}", who.id));
+    }
+    use ResponseError::{InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState, TransactionAbortable};
+    match requests::produced(&response, partition) {
         Ok(base) => {
             for (delta, value) in (0..).zip(values) {
                 shared.check(|ledger| ledger.place(value, base + delta));
             }
             Some(true)
         }
-        Err(BrokerError::Transaction(error)) if !error.is_retriable() => Some(false),
+        Err(InvalidProducerEpoch | InvalidProducerIdMapping | InvalidTxnState | TransactionAbortable) => Some(false),
         Err(_) => None,
     }
 }
@@ -159,6 +190,11 @@ impl Instance {
         self.be_replaced(BACKOFF_MS);
     }
 
+    /// The version of EndTxn and TxnOffsetCommit that belongs to the producer's protocol.
+    fn version(&self) -> i16 {
+        if self.who.is_version_2 { 5 } else { 4 }
+    }
+
     fn be_replaced(&mut self, delay_ms: u64) {
         if !std::mem::replace(&mut self.has_successor, true) && !self.shared.wire.is_closing.get() {
             start(&self.shared, self.client, self.generation + 1, delay_ms);
@@ -166,25 +202,25 @@ impl Instance {
     }
 
     /// Asks the coordinator until it decides.
-    async fn coordinate(&self, request: Request) -> Result<Producer, TransactionError> {
+    async fn coordinate<Q: Request>(
+        &self,
+        (request, version): (Q, i16),
+        error_code: fn(&Q::Response) -> i16,
+    ) -> Result<Q::Response, ResponseError> {
+        use ResponseError::{ConcurrentTransactions, CoordinatorLoadInProgress, NotCoordinator};
         let wire = &self.shared.wire;
-        let stray =
-            matches!(request, Request::End { .. }).then(|| wire.strays.add(self.producer.id, self.producer.epoch));
-        let id = Rc::clone(&self.who.id);
-        let handle = move |member: Member| {
-            let (id, request, stray) = (Rc::clone(&id), request.clone(), stray.clone());
-            async move {
-                let _stray = stray;
-                member.transactions.handle(&id, &request).await
-            }
-        };
-        let to = To::Leader(coordinator_partition(&self.who.id));
+        let stray = (Q::API == EndTxnRequest::API).then(|| wire.strays.add(self.producer.id, self.producer.epoch));
+        let route = To::Leader(coordinator_partition(&self.who.id))
+            .repeatedly()
+            .holding(stray);
         loop {
-            match wire.ask(to, PATIENCE_MS, handle.clone()).await {
-                Some(Ok(producer)) => return Ok(producer),
-                Some(Err(error)) if !error.is_retriable() => return Err(error),
-                _ => wire.sleep(BACKOFF_MS).await,
+            if let Some(response) = wire.request(route.clone(), version, &request).await {
+                match requests::result(error_code(&response)) {
+                    Err(NotCoordinator | CoordinatorLoadInProgress | ConcurrentTransactions) => {}
+                    result => return result.map(|()| response),
+                }
             }
+            wire.sleep(BACKOFF_MS).await;
         }
     }
 
@@ -195,29 +231,55 @@ impl Instance {
     }
 
     async fn initialize(&mut self, expected: Option<Producer>) -> bool {
-        let request = Request::Init {
-            timeout_ms: TIMEOUT_MS as i32,
-            expected,
-            user: "User:ANONYMOUS".into(),
+        let expected = expected.unwrap_or(Producer { id: -1, epoch: -1 });
+        let request = InitProducerIdRequest {
+            transactional_id: Some((*self.who.id).into()),
+            transaction_timeout_ms: TIMEOUT_MS as i32,
+            producer_id: expected.id,
+            producer_epoch: expected.epoch,
         };
-        self.coordinate(request).await.map(|p| self.go_on_as(p)).is_ok()
+        let Ok(response) = self.coordinate((request, 5), |response| response.error_code).await else {
+            return false;
+        };
+        self.go_on_as(Producer {
+            id: response.producer_id,
+            epoch: response.producer_epoch,
+        });
+        true
     }
 
     /// Adds a partition to a transaction of version 1.
-    async fn enlist(&mut self, number: Number, topic: &str, partition: PartitionKey) -> bool {
+    async fn enlist(&mut self, number: Number, partition: PartitionKey) -> bool {
         if self.who.is_version_2 || !self.enlisted.insert(partition) {
             return true;
         }
-        let mut partitions = Partitions::default();
-        partitions.insert(topic, partition);
-        let request = Request::Enlist {
-            producer: self.producer,
-            partitions,
-            bumps_epoch: false,
-        };
         let (wire, Producer { id, epoch }) = (&self.shared.wire, self.producer);
         let had_strays = wire.strays.exist(id, epoch);
-        let is_enlisted = self.coordinate(request).await.is_ok();
+        let is_enlisted = if partition.topic == OFFSETS {
+            let request = AddOffsetsToTxnRequest {
+                transactional_id: (*self.who.id).into(),
+                producer_id: id,
+                producer_epoch: epoch,
+                group_id: (*self.who.id).into(),
+            };
+            self.coordinate((request, 3), |response| response.error_code)
+                .await
+                .is_ok()
+        } else {
+            let request = AddPartitionsToTxnRequest {
+                transactional_id: (*self.who.id).into(),
+                producer_id: id,
+                producer_epoch: epoch,
+                topics: vec![AddPartitionsToTxnTopic {
+                    name: topic_name(partition).into(),
+                    partitions: vec![partition.partition as i32],
+                }],
+            };
+            let error_code = |response: &AddPartitionsToTxnResponse| {
+                response.results[0].results_by_partition[0].partition_error_code
+            };
+            self.coordinate((request, 3), error_code).await.is_ok()
+        };
         // The coordinator has had a reply to each marker of the previous transaction by now.
         let is_excused = had_strays || wire.cluster.call_faults.markers.exist(id, epoch);
         if self.enlisted.len() == 1 {
@@ -233,20 +295,20 @@ impl Instance {
         self.enlisted.clear();
         for _ in 0..=wire.below(3) {
             let partition = key(wire.below(u64::from(PARTITIONS)) as u32);
-            if !self.produce(number, TOPIC_NAME, partition).await {
+            if !self.produce(number, partition).await {
                 return false;
             }
         }
         // The last values of an excused transaction would be anybody's guess.
         let is_excused = shared.ledger.borrow().transactions[number].is_excused;
-        if !is_excused && wire.one_in(2) && !self.produce(number, TABLE_NAME, TABLE).await {
+        if !is_excused && wire.one_in(2) && !self.produce(number, TABLE).await {
             return false;
         }
         wire.one_in(2) || self.commit_offset(number).await
     }
 
-    async fn produce(&mut self, number: Number, topic: &str, partition: PartitionKey) -> bool {
-        if !self.enlist(number, topic, partition).await {
+    async fn produce(&mut self, number: Number, partition: PartitionKey) -> bool {
+        if !self.enlist(number, partition).await {
             return false;
         }
         let (shared, wire) = (&self.shared, &self.shared.wire);
@@ -279,24 +341,34 @@ impl Instance {
 
     async fn commit_offset(&mut self, number: Number) -> bool {
         let partition = group_partition(&self.who.id);
-        if !self.enlist(number, OFFSETS_TOPIC, partition).await {
+        if !self.enlist(number, partition).await {
             return false;
         }
         self.shared.ledger.borrow_mut().transactions[number].has_offset = true;
-        let (wire, who, producer) = (&self.shared.wire, self.who.clone(), self.producer);
-        let stray = wire.strays.add(producer.id, producer.epoch);
-        let commit = move |member| {
-            let (commit, stray) = (
-                requests::commit_offset(member, who.clone(), producer, number),
-                stray.clone(),
-            );
-            async move {
-                let _stray = stray;
-                commit.await
-            }
+        let (wire, producer) = (&self.shared.wire, self.producer);
+        let partitions = vec![TxnOffsetCommitRequestPartition {
+            committed_offset: number as i64,
+            ..Default::default()
+        }];
+        let commit = TxnOffsetCommitRequest {
+            transactional_id: (*self.who.id).into(),
+            group_id: (*self.who.id).into(),
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
+            generation_id_or_member_epoch: -1,
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: TOPIC_NAME.into(),
+                partitions,
+                ..Default::default()
+            }],
+            ..Default::default()
         };
+        let route = To::Leader(partition)
+            .repeatedly()
+            .holding(Some(wire.strays.add(producer.id, producer.epoch)));
         for _ in 0..ATTEMPTS {
-            if let Some(Ok(())) = wire.ask(To::Leader(partition), PATIENCE_MS, commit.clone()).await {
+            let response = wire.request(route.clone(), self.version(), &commit).await;
+            if response.is_some_and(|response| response.topics[0].partitions[0].error_code == 0) {
                 return true;
             }
             wire.sleep(BACKOFF_MS).await;
@@ -309,18 +381,27 @@ impl Instance {
         let shared = Rc::clone(&self.shared);
         let is_fenced = shared.initialized[self.client].get() > self.generation;
         shared.ledger.borrow_mut().transactions[number].may_commit = commits && !is_fenced;
-        let request = Request::End {
-            producer: self.producer,
-            outcome: if commits { Outcome::Commit } else { Outcome::Abort },
-            bumps_epoch: self.who.is_version_2,
+        let request = EndTxnRequest {
+            transactional_id: (*self.who.id).into(),
+            producer_id: self.producer.id,
+            producer_epoch: self.producer.epoch,
+            committed: commits,
         };
-        match self.coordinate(request).await {
-            Ok(producer) => {
+        match self
+            .coordinate((request, self.version()), |response| response.error_code)
+            .await
+        {
+            Ok(response) => {
                 shared.check(|ledger| ledger.judge(number, commits, || "the response to EndTxn".into()));
-                self.go_on_as(producer);
+                if self.who.is_version_2 {
+                    self.go_on_as(Producer {
+                        id: response.producer_id,
+                        epoch: response.producer_epoch,
+                    });
+                }
                 true
             }
-            Err(TransactionError::InvalidState) if self.who.is_version_2 => {
+            Err(ResponseError::InvalidTxnState) if self.who.is_version_2 => {
                 shared.check(|ledger| ledger.judge(number, false, || "INVALID_TXN_STATE".into()));
                 false
             }

@@ -1,6 +1,5 @@
 //! Histories in which the state machines of `millrace-client` are the clients, under the faults of
-//! `world.rs`. They speak Kafka's protocol to a thin request layer over the brokers' real storage,
-//! replication and coordinators.
+//! `world.rs`.
 //!
 //! An idempotent and a transactional producer write the input. Two members of a group copy it to a
 //! second topic in transactions. Consumers of both topics fetch or subscribe, go back, pause and are
@@ -17,10 +16,7 @@
 //! or not at all and as its producer was told, and all input is copied.
 
 mod applications;
-mod coordinators;
 mod ledger;
-mod partitions;
-mod server;
 mod sockets;
 
 use std::{
@@ -42,6 +38,7 @@ use self::{
 };
 use crate::{
     node::{self, PARTITIONS},
+    plan::Plan,
     world::{RECOVERY_MS, World},
 };
 
@@ -96,12 +93,10 @@ struct History {
     others: Vec<Box<dyn Application>>,
 }
 
-/// What the cluster is founded with. Producer ids would begin at random otherwise.
 fn founding() -> Vec<MetadataRecord> {
     let topic =
         |id, name, partitions| node::topic(Uuid::from_u128(id), name, partitions, &[("segment.bytes", "40960")]);
     [
-        vec![MetadataRecord::ProducerIds { next: 1_000 }],
         topic(8, COPIES_NAME, PARTITIONS),
         topic(9, OFFSETS_TOPIC, INTERNAL_PARTITIONS),
         topic(10, TRANSACTIONS_TOPIC, INTERNAL_PARTITIONS),
@@ -113,11 +108,11 @@ fn founding() -> Vec<MetadataRecord> {
 ///
 /// # Errors
 /// The check that failed.
-pub(crate) fn run(seed: u64, mistake: Mistake) -> Result<Outcome, String> {
+pub(crate) fn run(plan: Plan, mistake: Mistake) -> Result<Outcome, String> {
     // Version 1 cannot tell a late marker from one of the next transaction (KIP-890), so its histories
     // have only the faults of clients.
-    let transaction_version = if seed.is_multiple_of(4) { 1 } else { 2 };
-    let mut history = History::new(seed, mistake, transaction_version);
+    let transaction_version = if plan.seed.is_multiple_of(4) { 1 } else { 2 };
+    let mut history = History::new(plan, mistake, transaction_version);
     let shared = Rc::clone(&history.shared);
     while history.world.now < FAULTS_MS {
         if transaction_version == 2 {
@@ -133,6 +128,7 @@ pub(crate) fn run(seed: u64, mistake: Mistake) -> Result<Outcome, String> {
     history.step_until("transactions commit again", |_| committed() > before)?;
     shared.is_closing.set(true);
     history.step_until("all input is read and copied", History::is_done)?;
+    history.world.check_plain_clients()?;
     let ledger = shared.ledger.borrow();
     ledger.check_end()?;
     Ok(Outcome {
@@ -146,8 +142,8 @@ pub(crate) fn run(seed: u64, mistake: Mistake) -> Result<Outcome, String> {
 }
 
 impl History {
-    fn new(seed: u64, mistake: Mistake, transaction_version: i16) -> Self {
-        let world = World::without_clients(seed, founding());
+    fn new(plan: Plan, mistake: Mistake, transaction_version: i16) -> Self {
+        let (seed, world) = (plan.seed, World::new(plan.with(founding())));
         let around = Surroundings::new(seed ^ 0xc1, &world.cluster);
         let shared = Rc::new(Shared {
             assignor: [Assignor::Range, Assignor::CooperativeSticky][around.below(2) as usize],
@@ -200,8 +196,7 @@ impl History {
     fn input_ends(&self) -> Option<Vec<i64>> {
         let cluster = &self.world.cluster;
         let end = |key: PartitionKey| {
-            let leader = cluster.image().partition(&key.topic, key.partition)?.leader?;
-            let slot = cluster.serving(leader.0 as usize)?.replication.slot(&key)?;
+            let slot = cluster.leader(key)?.replication.slot(&key)?;
             Some(slot.partition.status().log_end.0)
         };
         (0..PARTITIONS).map(node::key).map(end).collect()

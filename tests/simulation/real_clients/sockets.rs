@@ -12,15 +12,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::BytesMut;
 use millrace_client::{
     Config, Transport,
     network::{Action, ConnectionId, Endpoint, Machine, Network},
 };
-use millrace_engine::{disk::sim::SimRng, host::Host};
+use millrace_engine::disk::sim::SimRng;
 
-use super::server::{self, FIRST_PORT, HOST};
-use crate::cluster::{Cluster, Life, NODES};
+use crate::{
+    cluster::{Cluster, Life, NODES},
+    connection::{CLIENT_IP, Connection},
+    startup::{FIRST_PORT, HOST},
+};
 
 /// What all clients share: the cluster, the time and chance.
 pub(super) struct Surroundings {
@@ -28,8 +31,7 @@ pub(super) struct Surroundings {
     pub(super) now: Cell<Instant>,
     /// Connections are cut, and clients do what is unusual.
     pub(super) has_faults: Cell<bool>,
-    /// Connections so far, and those of them that were cut.
-    connections: Cell<usize>,
+    /// Connections that were cut.
     pub(super) cuts: Cell<usize>,
     rng: RefCell<SimRng>,
 }
@@ -40,7 +42,6 @@ impl Surroundings {
             cluster: Rc::clone(cluster),
             now: Cell::new(Instant::now()),
             has_faults: Cell::new(true),
-            connections: Cell::new(0),
             cuts: Cell::new(0),
             rng: RefCell::new(SimRng::new(seed)),
         })
@@ -72,11 +73,7 @@ impl Surroundings {
 }
 
 struct Socket {
-    node: usize,
-    /// Sent by the client, and not yet a whole request at the broker.
-    outbound: BytesMut,
-    requests: flume::Sender<Bytes>,
-    responses: flume::Receiver<Bytes>,
+    connection: Connection,
     /// Sent by the broker, and not yet at the client.
     inbound: BytesMut,
 }
@@ -126,20 +123,13 @@ impl<M: Machine> Driven<M> {
             port.expect("an address with a port") - FIRST_PORT,
             self.machine.network(),
         );
-        let member = match self.around.cluster.life(node) {
-            Life::Serving(member) => member,
-            Life::Off => return,
-            _ => return network.failed(id, ErrorKind::ConnectionRefused.into()),
+        let connection = match Connection::open(&self.around.cluster, node, CLIENT_IP) {
+            Some(connection) => connection,
+            None if matches!(self.around.cluster.life(node), Life::Off) => return,
+            None => return network.failed(id, ErrorKind::ConnectionRefused.into()),
         };
-        let ((requests, received), (sent, responses)) = (flume::unbounded(), flume::unbounded());
-        self.around.connections.update(|n| n + 1);
-        let name = format!("connection-{}", self.around.connections.get());
-        (member.context.host.clone()).spawn(server::serve(member, name, received, sent));
         let socket = Socket {
-            node,
-            outbound: BytesMut::new(),
-            requests,
-            responses,
+            connection,
             inbound: BytesMut::new(),
         };
         self.sockets.insert(id, socket);
@@ -151,7 +141,7 @@ impl Socket {
     /// Moves some bytes in both directions.
     fn transfer(&mut self, around: &Surroundings, id: ConnectionId, network: &mut Network) -> Result<(), ErrorKind> {
         let has_unsent = network.has_unsent(id);
-        self.inbound.extend(self.responses.try_iter());
+        self.inbound.unsplit(self.connection.read());
         // A response that is lost is what makes a client send a request twice.
         let is_busy = has_unsent || !self.inbound.is_empty();
         if around.strikes(if is_busy { 150 } else { 3_000 }) {
@@ -169,22 +159,12 @@ impl Socket {
             let unsent: Vec<&[u8]> = slices[..count].iter().map(|slice| &**slice).collect();
             let unsent = unsent.concat();
             let taken = some(unsent.len());
-            self.outbound.extend_from_slice(&unsent[..taken]);
+            self.connection.write(&unsent[..taken]);
             network.sent(id, taken);
-        }
-        while let Some(length) = self
-            .outbound
-            .first_chunk()
-            .map(|prefix| u32::from_be_bytes(*prefix) as usize)
-            && self.outbound.len() >= 4 + length
-        {
-            self.outbound.advance(4);
-            // It fails if the broker has died.
-            let _ = self.requests.send(self.outbound.split_to(length).freeze());
         }
         if !self.inbound.is_empty() {
             network.receive(id, &self.inbound.split_to(some(self.inbound.len())));
-        } else if self.responses.is_disconnected() && !matches!(around.cluster.life(self.node), Life::Off) {
+        } else if self.connection.is_closed() && !matches!(around.cluster.life(self.connection.node), Life::Off) {
             return Err(ErrorKind::UnexpectedEof);
         }
         Ok(())

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use millrace::share::partitions::Delivery;
 use millrace_cluster::{
     metadata::{Image, NodeId},
     share::partition::{Holder, Verdict},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
+use millrace_net::kafka::messages::share_fetch::PartitionData;
 use millrace_records::Record;
 
 use super::{COMMITTED, DELIVERY_LIMIT, GROUPS, LETTERED, producers::is_aborted};
@@ -43,7 +43,7 @@ impl Leadership {
     }
 }
 
-/// A fetch or acknowledgement of one partition, as it arrives at a broker.
+/// A fetch or acknowledgement of one partition, as it is sent to a broker.
 pub(super) struct Request {
     pub(super) group: usize,
     pub(super) key: PartitionKey,
@@ -130,13 +130,13 @@ impl Ledger {
         &mut self,
         request: &Request,
         has_lasted: bool,
-        delivery: &Delivery,
+        delivery: &PartitionData,
         now: i64,
     ) -> Result<(), String> {
         let records: BTreeMap<Offset, Record> = logs::records(delivery.records.clone()).into_iter().collect();
         let is_current = has_lasted && !self.parted.contains(&request.holder);
-        for run in &delivery.acquired {
-            for offset in (run.offsets.start.0..run.offsets.end.0).map(Offset) {
+        for run in &delivery.acquired_records {
+            for offset in (run.first_offset..=run.last_offset).map(Offset) {
                 let fate = self.fates.entry((request.group, request.key, offset)).or_default();
                 let record = records.get(&offset);
                 let is_after = |(event, by)| event < request.event || is_current && by == request.leadership;

@@ -1,6 +1,4 @@
-//! Histories of share groups, under the faults of `world.rs` and `coordinator_faults.rs`. Share
-//! partitions, their stored state, dead letters and the group coordinator are the code that brokers
-//! run.
+//! Histories of share groups, under the faults of `world.rs` and `coordinator_faults.rs`.
 //!
 //! Workers accept, release, reject and renew, outlast their locks, hang up and die. Some records
 //! are released by all. One partition has transactions, one loses its oldest records, and one is
@@ -23,6 +21,7 @@
 mod ledger;
 mod producers;
 mod scripted;
+mod session;
 mod worker;
 
 use std::{cell::RefCell, rc::Rc};
@@ -31,15 +30,17 @@ use millrace_cluster::{
     metadata::{ConfigResource, MetadataRecord},
     share::partition::Holder,
 };
-use millrace_engine::{Offset, PartitionKey};
+use millrace_engine::PartitionKey;
+use millrace_net::kafka::messages::alter_share_group_offsets::*;
 use uuid::Uuid;
 
-use self::ledger::Ledger;
+use self::{ledger::Ledger, session::Session};
 use crate::{
     cluster::{Member, NODES},
     coordinator_faults::{CoordinatorFaults, OFFSETS, SHARE_STATE, internal_topics},
     logs,
-    node::{self, PARTITIONS, TABLE, key},
+    node::{self, PARTITIONS, TABLE, TOPIC_NAME, key},
+    plan::Plan,
     stage::Stage,
     tally::Tally,
     wire::{PATIENCE_MS, To, Wire},
@@ -122,8 +123,8 @@ impl Shared {
 ///
 /// # Errors
 /// The check that failed.
-pub(crate) fn run(seed: u64) -> Result<Tally, String> {
-    let mut stage = Stage::new(seed, founding());
+pub(crate) fn run(plan: Plan) -> Result<Tally, String> {
+    let mut stage = Stage::new(plan.with(founding()));
     let shared = Rc::new(Shared {
         wire: Rc::clone(&stage.wire),
         ledger: RefCell::default(),
@@ -145,6 +146,7 @@ pub(crate) fn run(seed: u64) -> Result<Tally, String> {
     stage.close()?;
     stage.finish("the logs are read", check_logs(Rc::clone(&shared)))?;
     stage.finish("a start offset is altered", check_alter(Rc::clone(&shared)))?;
+    stage.world.check_plain_clients()?;
     let mut tally = shared.ledger.take().tally;
     tally.add("ambushes", faults.ambushes);
     tally.add("elections", stage.wire.cluster.elections());
@@ -159,7 +161,7 @@ async fn drain(shared: Rc<Shared>) {
         for group in GROUPS {
             let summary = move |member: Member| async move { member.share_store.summaries(group, &[key]).await };
             while !matches!(
-                wire.ask_once(To::Leader(key), PATIENCE_MS, summary).await.as_deref(),
+                wire.inside(To::Leader(key), PATIENCE_MS, summary).await.as_deref(),
                 Some([Ok(Some(summary))]) if summary.start_offset == Some(end.0)
             ) {
                 wire.sleep(20).await;
@@ -190,35 +192,55 @@ async fn check_logs(shared: Rc<Shared>) {
 
 /// Moves a start offset back, while the partition's leader has the state in memory.
 async fn check_alter(shared: Rc<Shared>) {
-    let (wire, key, holder) = (&shared.wire, key(1), shared.new_holder());
-    let start = Offset(wire.below(logs::read(wire, key).await.end.0 as u64) as i64);
-    let fetch = move |member: Member| async move {
-        let fetch = worker::fetch_request(LETTERED, holder, &[key], 1);
-        member.shares.fetch(&fetch, &Default::default()).await
+    let (wire, key) = (&shared.wire, key(1));
+    let start = wire.below(logs::read(wire, key).await.end.0 as u64) as i64;
+    let fetch = async || {
+        wire.sleep(1).await;
+        let mut session = Session::open(
+            wire,
+            wire.cluster.leader_of(key)?,
+            GROUPS[LETTERED],
+            shared.new_holder(),
+        )?;
+        let response = session.fetch(&[key].into(), 1, 10 * PATIENCE_MS as i32).await?;
+        session::partitions(response)
+            .map(|(_, data)| data)
+            .find(|data| data.error_code == 0)
     };
-    wire.ask_once(To::Leader(key), PATIENCE_MS, fetch).await;
-    let alter = move |member: Member| async move {
-        let (groups, user) = (&member.coordinator().groups, "User:ANONYMOUS".into());
-        (groups.alter_share_offsets(&member.replication, &user, GROUPS[LETTERED], vec![(key, start)])).await
+    wire.timeout(PATIENCE_MS, fetch()).await;
+    let partitions = vec![AlterShareGroupOffsetsRequestPartition {
+        partition_index: key.partition as i32,
+        start_offset: start,
+    }];
+    let alter = AlterShareGroupOffsetsRequest {
+        group_id: GROUPS[LETTERED].into(),
+        topics: vec![AlterShareGroupOffsetsRequestTopic {
+            topic_name: TOPIC_NAME.into(),
+            partitions,
+        }],
+    };
+    let is_altered = |response: AlterShareGroupOffsetsResponse| {
+        response.error_code == 0 && response.responses[0].partitions[0].error_code == 0
     };
     // The group has members until the sessions of dead workers end.
-    while !matches!(wire.ask_once(COORDINATOR, 10 * PATIENCE_MS, alter).await, Some(Ok(all)) if all == [Ok(())]) {
+    while !wire
+        .request(COORDINATOR.within(10 * PATIENCE_MS), 0, &alter)
+        .await
+        .is_some_and(is_altered)
+    {
         wire.sleep(50).await;
     }
-    loop {
-        let first = match wire.ask_once(To::Leader(key), 10 * PATIENCE_MS, fetch).await.as_deref() {
-            Some([(_, Ok(delivery))]) => delivery
-                .acquired
+    let first = loop {
+        if let Some(data) = fetch().await {
+            break data
+                .acquired_records
                 .first()
-                .map(|run| (run.offsets.start, run.delivery_count)),
-            Some([]) => None,
-            _ => continue,
-        };
-        if first != Some((start, 1)) {
-            wire.cluster.violate(format!(
-                "{key} delivers {first:?} after its start offset was set to {start}"
-            ));
+                .map(|run| (run.first_offset, run.delivery_count));
         }
-        return;
+    };
+    if first != Some((start, 1)) {
+        wire.cluster.violate(format!(
+            "{key} delivers {first:?} after its start offset was set to {start}"
+        ));
     }
 }

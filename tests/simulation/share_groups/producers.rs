@@ -7,17 +7,17 @@ use futures_lite::future;
 use millrace::replication::partition_operations;
 use millrace_engine::{
     PartitionKey,
-    disk::sim::SimRng,
+    host::Host,
     kafka_batch::{self, Marker, NewRecord, Outcome},
 };
 use millrace_records::Record;
 
 use super::Shared;
 use crate::{
-    clients,
     cluster::Member,
     logs::{self, leader_epoch},
-    node::{MIN_INSYNC, PARTITIONS, TABLE, key},
+    node::{MIN_INSYNC, PARTITIONS, TABLE, TOPIC_NAME, key},
+    requests::{self, PRODUCE},
     wire::{PATIENCE_MS, To},
 };
 
@@ -45,11 +45,9 @@ fn new_records(shared: &Shared, prefix: &str) -> Vec<NewRecord> {
 }
 
 async fn send(shared: &Shared, key: PartitionKey, batch: Bytes) -> bool {
-    let append = move |member| logs::append(member, key, batch.clone());
-    matches!(
-        shared.wire.ask_once(To::Leader(key), PATIENCE_MS, append).await,
-        Some(Ok(_))
-    )
+    let produce = requests::produce([(key, batch)], PATIENCE_MS as i32);
+    let response = shared.wire.request(To::Leader(key), PRODUCE, &produce).await;
+    response.is_some_and(|response| requests::produced(&response, key).is_ok())
 }
 
 /// Starts producers that write for so long. The result waits until their last appends have ended.
@@ -94,24 +92,33 @@ async fn write_plainly(shared: Rc<Shared>, until: i64) {
 
 /// Deletes about as many records as were written, so the log start offset now and then overtakes
 /// the workers.
-fn delete_oldest(shared: &Shared, key: PartitionKey) {
-    let mut rng = SimRng::new(shared.wire.below(u64::MAX));
-    if let Some(leader) = shared.wire.cluster.leader(key)
-        && let Some(start) = clients::delete_records(&leader.replication, key.partition, &mut rng)
-    {
-        let mut ledger = shared.ledger.borrow_mut();
-        let below = ledger.deleted_below.entry(key).or_default();
-        *below = start.max(*below);
-    }
+fn delete_oldest(shared: &Rc<Shared>, key: PartitionKey) {
+    let Some(slot) = shared
+        .wire
+        .cluster
+        .leader(key)
+        .and_then(|leader| leader.replication.slot(&key))
+    else {
+        return;
+    };
+    let start = slot.partition.status().log_start + 1 + shared.wire.below(5) as i64;
+    let mut ledger = shared.ledger.borrow_mut();
+    let below = ledger.deleted_below.entry(key).or_default();
+    *below = start.max(*below);
+    let wire = Rc::clone(&shared.wire);
+    shared.wire.host.spawn(async move {
+        requests::delete_records(&wire, To::Leader(key), (TOPIC_NAME, key.partition), start).await;
+    });
 }
 
-/// Writes its markers itself, since the transaction coordinator has histories of its own.
+/// Writes its batches and markers inside the leader, since the transaction coordinator has histories of its own.
 async fn write_transactions(shared: Rc<Shared>, until: i64) {
     let (wire, key, mut epoch) = (&shared.wire, key(TRANSACTIONAL), 0);
     while wire.now() < until {
         let (outcome, prefix) = [(Outcome::Commit, ""), (Outcome::Abort, ABORTED)][wire.below(2) as usize];
         let batch = kafka_batch::build_transactional(&new_records(&shared, prefix), (1, epoch, 0));
-        while !send(&shared, key, batch.clone()).await {
+        let append = |member| logs::append(member, key, batch.clone());
+        while !matches!(wire.inside(To::Leader(key), PATIENCE_MS, append).await, Some(Ok(_))) {
             wire.sleep(15).await;
         }
         wire.sleep(wire.below(60)).await;
@@ -128,7 +135,7 @@ async fn write_transactions(shared: Rc<Shared>, until: i64) {
             let appended = partition_operations::append_marker(&member.replication, key, epoch, marker, MIN_INSYNC);
             appended.await?.committed_within(&member.context.host, patience).await
         };
-        while !matches!(wire.ask_once(To::Leader(key), PATIENCE_MS, mark).await, Some(Ok(()))) {
+        while !matches!(wire.inside(To::Leader(key), PATIENCE_MS, mark).await, Some(Ok(()))) {
             wire.sleep(15).await;
         }
         wire.sleep(wire.below(60)).await;

@@ -18,12 +18,13 @@ use millrace_engine::{
     kafka_batch::{self, NewRecord},
 };
 
-use super::{COORDINATOR, GROUPS, worker::fetch_request};
+use super::{COORDINATOR, GROUPS};
 use crate::{
     cluster::{Member, NODES},
     coordinator_faults::{OFFSETS, SHARE_STATE, internal_topics},
     heartbeats, logs,
     node::{self, PARTITIONS, SESSION_MS, TOPIC, TOPIC_NAME, key},
+    plan::Plan,
     stage::Stage,
     wire::To,
     world::RECOVERY_MS,
@@ -59,7 +60,7 @@ struct Script {
 
 impl Script {
     fn new(state_partitions: u32) -> Self {
-        let mut stage = Stage::new(1, internal_topics(1, state_partitions));
+        let mut stage = Stage::new(Plan::one_shard().with(internal_topics(1, state_partitions)));
         stage.heal().expect("the brokers start");
         let member = stage.world.cluster.serving(0).expect("it is up");
         let leader = member.coordinator().controller.quorum.with(|quorum| quorum.leader());
@@ -155,8 +156,14 @@ impl Script {
     /// The offset of the record that a fetch acquires within so many ms.
     fn fetch(&mut self, node: usize, wait_ms: u64) -> Option<Offset> {
         let fetch = Fetch {
+            group: GROUP.into(),
+            holder: HOLDER,
+            partitions: vec![key(0)],
+            max_records: 1,
+            is_record_limit: true,
+            max_bytes: 1 << 20,
+            at_least_one: true,
             wait: Duration::from_millis(wait_ms),
-            ..fetch_request(0, HOLDER, &[key(0)], 1)
         };
         let mut deliveries = self.at(node, async move |member| {
             member.shares.fetch(&fetch, &Default::default()).await

@@ -1,32 +1,26 @@
-//! A member of a share group. It does what the handlers of ShareFetch and ShareAcknowledge would,
-//! and tells the ledger from the broker's side, so a lost response hides nothing.
+//! A member of a share group. The ledger sees every response, even one that the worker has stopped waiting
+//! for, so a lost response hides nothing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
-    time::Duration,
 };
 
-use millrace::share::partitions::{Delivery, Fetch, ShareError, Ticket};
-use millrace_cluster::{
-    group::{
-        GroupError,
-        modern::{Heartbeat, HeartbeatError},
-    },
-    share::partition::{Acknowledgement, Holder, Verdict},
-};
+use millrace_cluster::{group::modern::Heartbeat, metadata::NodeId, share::partition::Verdict};
 use millrace_engine::{Offset, PartitionKey, host::Host};
+use millrace_net::kafka::{errors::ResponseError, messages::share_fetch::PartitionData};
 
 use super::{
     COORDINATOR, GROUPS, Shared,
     ledger::{Answer, Leadership, Request},
+    session::{self, Session},
 };
 use crate::{
-    cluster::{Member, NODES},
     heartbeats::{self, keys_of},
     logs,
     node::{LOCK_MS, TABLE_NAME, TOPIC_NAME},
-    wire::{PATIENCE_MS, To},
+    requests,
+    wire::PATIENCE_MS,
 };
 
 struct Worker {
@@ -37,20 +31,7 @@ struct Worker {
     /// All partitions that it was ever assigned, so that workers compete.
     partitions: BTreeSet<PartitionKey>,
     /// Its share session with each broker.
-    sessions: BTreeMap<usize, Holder>,
-}
-
-pub(super) fn fetch_request(group: usize, holder: Holder, keys: &[PartitionKey], max_records: usize) -> Fetch {
-    Fetch {
-        group: GROUPS[group].into(),
-        holder,
-        partitions: keys.to_vec(),
-        max_records,
-        is_record_limit: !max_records.is_multiple_of(2),
-        max_bytes: 1 << 20,
-        at_least_one: true,
-        wait: Duration::from_millis(40),
-    }
+    sessions: BTreeMap<usize, Session>,
 }
 
 /// Runs one process after another.
@@ -92,10 +73,10 @@ impl Worker {
                 self.heartbeat_due = wire.now() + i64::from(response.interval_ms);
                 self.partitions.extend(response.assignment.iter().flat_map(keys_of));
             }
-            Some(Err(HeartbeatError::Group(GroupError::UnknownMember | GroupError::FencedMemberEpoch))) => {
+            Some(Err(ResponseError::UnknownMemberId | ResponseError::FencedMemberEpoch)) => {
                 self.heartbeat.member_epoch = 0;
             }
-            Some(Err(HeartbeatError::Group(GroupError::NotCoordinator | GroupError::Loading))) | None => {
+            Some(Err(ResponseError::NotCoordinator | ResponseError::CoordinatorLoadInProgress)) | None => {
                 self.heartbeat_due = wire.now() + 20;
             }
             Some(Err(error)) => wire
@@ -112,54 +93,70 @@ impl Worker {
         let Some(&key) = self.partitions.iter().nth(chosen) else {
             return;
         };
-        let leader_of = |key| {
-            wire.cluster
-                .leader(key)
-                .map(|leader| leader.context.shared.node_id.0 as usize)
-        };
         // Now and then its metadata is out of date.
-        let Some(node) = (wire.strikes(10).then(|| wire.any_node())).or_else(|| leader_of(key)) else {
+        let Some(node) = (wire.strikes(10).then(|| wire.any_node())).or_else(|| wire.cluster.leader_of(key)) else {
             return;
         };
-        let holder = *self.sessions.entry(node).or_insert_with(|| shared.new_holder());
-        let keys = (self.partitions.iter()).filter(|other| **other == key || leader_of(**other) == Some(node));
-        let keys: Vec<_> = keys.copied().collect();
-        let (max_records, checker) = (1 + wire.below(12) as usize, Rc::clone(&shared));
-        let handle = move |member| {
-            fetch(
-                Rc::clone(&checker),
-                member,
-                group,
-                fetch_request(group, holder, &keys, max_records),
-            )
-        };
-        let Some(deliveries) = wire.ask_once(To::Node(node), PATIENCE_MS, handle).await else {
-            return self.hang_up(node);
-        };
-        for (key, delivery) in deliveries {
-            if !self.work(node, holder, key, &delivery).await {
-                return self.hang_up(node);
+        if !self.sessions.contains_key(&node) {
+            let session = Session::open(wire, node, GROUPS[group], shared.new_holder());
+            self.sessions.extend(session.map(|session| (node, session)));
+        }
+        let is_there = |other: &PartitionKey| *other == key || wire.cluster.leader_of(*other) == Some(node);
+        let keys = self.partitions.iter().copied().filter(is_there).collect();
+        let fetching = async move |shared: &Shared, session: &mut Session| fetch(shared, session, group, keys).await;
+        for (key, delivery) in self.call(node, fetching).await.unwrap_or_default() {
+            if !self.work(node, key, &delivery).await {
+                return;
+            }
+        }
+    }
+
+    /// Makes a request in the session with a node. Without a response in time the worker hangs up, and the
+    /// request goes on in a task of its own.
+    async fn call<T: 'static>(
+        &mut self,
+        node: usize,
+        request: impl AsyncFnOnce(&Shared, &mut Session) -> Option<T> + 'static,
+    ) -> Option<T> {
+        let mut session = self.sessions.remove(&node)?;
+        let (holder, connection) = (session.holder, Rc::clone(&session.connection));
+        let (shared, wire, (respond, response)) = (Rc::clone(&self.shared), &self.shared.wire, flume::bounded(1));
+        wire.host.spawn(async move {
+            match request(&shared, &mut session).await {
+                Some(result) => _ = respond.send((session, result)),
+                None => shared.ledger.borrow_mut().part(holder),
+            }
+        });
+        match wire.timeout(PATIENCE_MS, response.recv_async()).await {
+            Some(Ok((session, result))) if !wire.strikes(40) => {
+                self.sessions.insert(node, session);
+                Some(result)
+            }
+            _ => {
+                self.shared.ledger.borrow_mut().part(holder);
+                connection.shut_down();
+                None
             }
         }
     }
 
     /// False if the session is lost.
-    async fn work(&self, node: usize, holder: Holder, key: PartitionKey, delivery: &Delivery) -> bool {
-        let wire = &self.shared.wire;
+    async fn work(&mut self, node: usize, key: PartitionKey, delivery: &PartitionData) -> bool {
+        let wire = Rc::clone(&self.shared.wire);
         let present: BTreeSet<Offset> = logs::records(delivery.records.clone())
             .iter()
             .map(|(at, _)| *at)
             .collect();
         let acquired = delivery
-            .acquired
+            .acquired_records
             .iter()
-            .flat_map(|run| run.offsets.start.0..run.offsets.end.0);
+            .flat_map(|run| run.first_offset..=run.last_offset);
         let offsets: Vec<Offset> = acquired.map(Offset).collect();
         if wire.strikes(60) {
             // It takes longer than a lock lasts, and may renew it in time.
             wire.sleep(2 * LOCK_MS as u64 / 3).await;
             let renewals = offsets.iter().map(|offset| (*offset, Verdict::Renew)).collect();
-            if wire.one_in(2) && !self.acknowledge(node, holder, key, renewals).await {
+            if wire.one_in(2) && !self.acknowledge(node, key, renewals).await {
                 return false;
             }
             wire.sleep(2 * LOCK_MS as u64 / 3).await;
@@ -179,46 +176,26 @@ impl Worker {
         let mut verdicts: Vec<_> = offsets.iter().map(|offset| (*offset, verdict(offset))).collect();
         let later = verdicts.split_off(wire.below(verdicts.len() as u64 * 3 + 1).min(verdicts.len() as u64) as usize);
         wire.sleep(wire.below(15)).await;
-        self.acknowledge(node, holder, key, later).await && self.acknowledge(node, holder, key, verdicts).await
+        self.acknowledge(node, key, later).await && self.acknowledge(node, key, verdicts).await
     }
 
-    /// False if there is no response.
-    async fn acknowledge(
-        &self,
-        node: usize,
-        holder: Holder,
-        key: PartitionKey,
-        verdicts: Vec<(Offset, Verdict)>,
-    ) -> bool {
+    /// False if the session is lost.
+    async fn acknowledge(&mut self, node: usize, key: PartitionKey, verdicts: Vec<(Offset, Verdict)>) -> bool {
         if verdicts.is_empty() {
             return true;
         }
-        let (shared, group) = (Rc::clone(&self.shared), self.group);
-        let handle = move |member| acknowledge(Rc::clone(&shared), member, (group, holder), key, verdicts.clone());
-        self.shared
-            .wire
-            .ask_once(To::Node(node), PATIENCE_MS, handle)
-            .await
-            .is_some()
+        let group = self.group;
+        let acknowledging = async move |shared: &Shared, session: &mut Session| {
+            acknowledge(shared, session, (group, key), verdicts).await
+        };
+        self.call(node, acknowledging).await.is_some()
     }
 
-    fn hang_up(&mut self, node: usize) {
-        let Some(holder) = self.sessions.remove(&node) else {
-            return;
-        };
-        let Some(member) = self.shared.wire.cluster.serving(node) else {
-            return;
-        };
-        let (shared, group) = (Rc::clone(&self.shared), GROUPS[self.group]);
-        member.context.host.clone().spawn(async move {
-            shared.ledger.borrow_mut().part(holder);
-            member.shares.release(group, holder);
-        });
-    }
-
-    /// Closes its sessions and leaves, or dies.
+    /// Hangs up, and leaves or dies.
     async fn end(mut self) {
-        (0..NODES).for_each(|node| self.hang_up(node));
+        for session in std::mem::take(&mut self.sessions).into_values() {
+            self.shared.ledger.borrow_mut().part(session.holder);
+        }
         if !self.shared.wire.strikes(2) {
             self.heartbeat.member_epoch = -1;
             heartbeats::send(&self.shared.wire, COORDINATOR, self.heartbeat).await;
@@ -226,73 +203,71 @@ impl Worker {
     }
 }
 
-/// A request as it arrives at a broker.
-fn arrive(shared: &Shared, member: &Member, (group, holder): (usize, Holder), key: PartitionKey) -> Request {
-    Request {
+/// A request as it is sent. `None` if the broker has died.
+fn begin(shared: &Shared, session: &Session, group: usize, key: PartitionKey) -> Option<Request> {
+    let (cluster, node) = (&shared.wire.cluster, session.connection.node);
+    let member = cluster.replica(node, key).or_else(|| cluster.serving(node))?;
+    Some(Request {
         group,
         key,
-        holder,
-        leadership: Leadership::of(member.context.shared.node_id, &member.context.view().image, key),
+        holder: session.holder,
+        leadership: Leadership::of(NodeId(node as i32), &member.context.view().image, key),
         event: shared.ledger.borrow_mut().event(),
         at: shared.wire.now(),
-    }
+    })
 }
 
-async fn fetch(shared: Rc<Shared>, member: Member, group: usize, fetch: Fetch) -> Vec<(PartitionKey, Delivery)> {
-    let request = |key: &PartitionKey| (*key, arrive(&shared, &member, (group, fetch.holder), *key));
-    let requests: BTreeMap<_, _> = fetch.partitions.iter().map(request).collect();
-    let results = member.shares.fetch(&fetch, &Ticket::default()).await;
-    if results.is_empty() {
-        shared.count("empty fetches");
-    }
-    let mut deliveries = Vec::new();
-    for (key, result) in results {
-        match result {
-            Ok(delivery) => {
-                let has_lasted = requests[&key].leadership.has_lasted(&shared.wire.cluster.image(), key);
-                shared.check(|ledger, now| ledger.deliver(&requests[&key], has_lasted, &delivery, now));
-                deliveries.push((key, delivery));
+async fn fetch(
+    shared: &Shared,
+    session: &mut Session,
+    group: usize,
+    keys: BTreeSet<PartitionKey>,
+) -> Option<Vec<(PartitionKey, PartitionData)>> {
+    let request = |key: &PartitionKey| Some((*key, begin(shared, session, group, *key)?));
+    let begun: BTreeMap<_, _> = keys.iter().map(request).collect::<Option<_>>()?;
+    let response = session.fetch(&keys, 1 + shared.wire.below(12) as i32, 40).await?;
+    let (mut deliveries, mut is_empty) = (Vec::new(), true);
+    for (key, data) in session::partitions(response) {
+        is_empty &= data.error_code == 0 && data.acquired_records.is_empty();
+        match requests::result(data.error_code) {
+            Ok(()) if !data.acquired_records.is_empty() => {
+                let has_lasted = begun[&key].leadership.has_lasted(&shared.wire.cluster.image(), key);
+                shared.check(|ledger, now| ledger.deliver(&begun[&key], has_lasted, &data, now));
+                deliveries.push((key, data));
             }
-            Err(ShareError::NotInitialized) => {
-                (shared.wire.cluster).violate(format!("{key} is assigned in {}, and has no state", GROUPS[group]));
+            Err(ResponseError::UnknownTopicOrPartition) => {
+                let text = format!("{key} is assigned in {}, and has no state: {data:?}", GROUPS[group]);
+                shared.wire.cluster.violate(text);
             }
-            Err(_) => {}
+            _ => {}
         }
     }
-    deliveries
+    if is_empty {
+        shared.count("empty fetches");
+    }
+    Some(deliveries)
 }
 
 async fn acknowledge(
-    shared: Rc<Shared>,
-    member: Member,
-    who: (usize, Holder),
-    key: PartitionKey,
+    shared: &Shared,
+    session: &mut Session,
+    (group, key): (usize, PartitionKey),
     verdicts: Vec<(Offset, Verdict)>,
-) {
-    let mut runs: Vec<Acknowledgement> = Vec::new();
-    for &(offset, verdict) in &verdicts {
-        match runs
-            .last_mut()
-            .filter(|run| run.offsets.end == offset && run.verdict == verdict)
-        {
-            Some(run) => run.offsets.end = offset + 1,
-            None => runs.push(Acknowledgement {
-                offsets: offset..offset + 1,
-                verdict,
-            }),
-        }
-    }
-    let request = arrive(&shared, &member, who, key);
+) -> Option<()> {
+    let request = begin(shared, session, group, key)?;
     let locked_until = shared.ledger.borrow_mut().begin_acknowledgement(&request, &verdicts);
-    let result = member.shares.acknowledge(GROUPS[who.0], key, who.1, &runs).await;
+    let result = session.acknowledge(key, &verdicts).await;
     let has_lasted = request.leadership.has_lasted(&shared.wire.cluster.image(), key);
     let answer = match result {
-        Ok(()) => Answer::Confirmed,
-        Err(ShareError::Acknowledge(error)) => Answer::Refused(error.to_string()),
-        Err(_) => Answer::Unknown,
+        Some(Ok(())) => Answer::Confirmed,
+        Some(Err(error @ (ResponseError::InvalidRecordState | ResponseError::InvalidRequest))) => {
+            Answer::Refused(format!("{error:?}"))
+        }
+        _ => Answer::Unknown,
     };
     shared.check(|ledger, now| {
         let had_locks = has_lasted && now < locked_until;
         ledger.end_acknowledgement(&request, &verdicts, had_locks, answer)
     });
+    result.map(|_| ())
 }

@@ -9,22 +9,21 @@ use millrace::hangups::Hangup;
 use millrace_client::assignors::{self, Partitions};
 use millrace_cluster::{
     group::{
-        GroupError,
         assignors::Assignment,
         classic::Group,
         coordinator::{Caller, Join},
-        modern::{GroupType, Heartbeat, HeartbeatError},
+        modern::{GroupType, Heartbeat},
         offsets::Committed,
     },
     metadata::ConfigResource,
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
+use millrace_net::kafka::errors::ResponseError;
 
 use super::{Bench, remains};
 use crate::{
     cluster::{Member, NODES},
     coordinator_faults::{OFFSETS, min_insync},
-    groups::NO_MEMBER,
     heartbeats::{self, assignment_of, keys_of},
     node::{self, MIN_INSYNC, PARTITIONS, TOPIC, TOPIC_NAME},
     wire::{To, Wire},
@@ -40,6 +39,12 @@ const GROUPS: [&str; 3] = ["consumers", "upgraded", "workers"];
 const CONSUMERS: &str = GROUPS[0];
 const UPGRADED: &str = GROUPS[1];
 const WORKERS: &str = GROUPS[2];
+/// A client outside the group, which may commit while the group has no members.
+const NO_MEMBER: Caller<'static> = Caller {
+    member_id: "",
+    instance_id: None,
+    generation: -1,
+};
 /// No member expires in a test.
 const SESSION_MS: i32 = 60_000;
 
@@ -123,12 +128,12 @@ impl Scripted {
         }
     }
 
-    async fn try_beat(&mut self, wire: &Wire) -> Result<(), HeartbeatError> {
+    async fn try_beat(&mut self, wire: &Wire) -> Result<(), ResponseError> {
         self.owned = self.assigned.clone();
         let owned: Assignment = assignment_of(&self.owned);
         self.request.owned = (!self.request.is_share).then_some(owned);
         let response = heartbeats::send(wire, To::Node(0), self.request.clone()).await;
-        let response = response.unwrap_or(Err(GroupError::Loading.into()))?;
+        let response = response.unwrap_or(Err(ResponseError::CoordinatorLoadInProgress))?;
         self.request.member_epoch = response.member_epoch;
         if let Some(assignment) = &response.assignment {
             self.assigned = keys_of(assignment);
@@ -267,8 +272,8 @@ async fn go_on(wire: &Wire, mut members: Vec<Scripted>) -> Result<(), String> {
             };
             match result {
                 Ok(()) if members.iter().enumerate().any(is_rival) => return Err(format!("two owners: {members:?}")),
-                Ok(()) | Err(HeartbeatError::Group(GroupError::Loading)) => {}
-                Err(HeartbeatError::Group(GroupError::UnknownMember)) if member.request.member_epoch < 0 => {}
+                Ok(()) | Err(ResponseError::CoordinatorLoadInProgress) => {}
+                Err(ResponseError::UnknownMemberId) if member.request.member_epoch < 0 => {}
                 Err(error) => return Err(format!("{member:?} is told {error:?}")),
             }
         }

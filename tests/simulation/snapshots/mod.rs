@@ -19,6 +19,7 @@ use crate::{
     cluster::Member,
     coordinator_faults::{self, internal_topics},
     logs,
+    plan::Plan,
     stage::Stage,
     wire::{To, Wire},
 };
@@ -35,7 +36,7 @@ struct Bench(Stage);
 
 impl Bench {
     fn new(settings: Vec<MetadataRecord>) -> Self {
-        let mut bench = Self(Stage::new(1, [internal_topics(1, 1), settings].concat()));
+        let mut bench = Self(Stage::new(Plan::one_shard().with(internal_topics(1, 1)).with(settings)));
         bench.0.heal().expect("the brokers start");
         bench.0.step_for(100).expect("the coordinators load");
         bench
@@ -50,7 +51,7 @@ impl Bench {
         &mut self,
         task: impl Fn(Member) -> F + 'static,
     ) -> T {
-        self.as_client(async move |wire| wire.ask_once(To::Node(0), 10_000, task).await.expect("it responds"))
+        self.as_client(async move |wire| wire.inside(To::Node(0), 10_000, task).await.expect("it responds"))
     }
 
     fn apply(&mut self, records: Vec<MetadataRecord>) {

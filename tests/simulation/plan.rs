@@ -1,0 +1,234 @@
+//! What a history's cluster is like: its settings and sizes, its metadata, and the faults that it has.
+
+use std::{cell::RefCell, path::PathBuf, rc::Rc, sync::atomic::AtomicU64, time::Duration};
+
+use millrace::{
+    config::{Sources, StaticSettings},
+    kafka::service::Buffers,
+};
+use millrace_cluster::{
+    access::acl::{Acl, Operation, PatternType, Permission, ResourceType},
+    metadata::{ConfigResource, MetadataRecord},
+};
+use millrace_engine::{ShardId, disk::sim::SimRng, shard::ShardConfig};
+
+use crate::{
+    clients::{INTRUDER_IP, PLAIN, PLAIN_NAME},
+    cluster::NODES,
+    node::{self, FREE_BYTES_MIN, GROUP_SESSION_MS, LOCK_MS, MIN_INSYNC, PARTITIONS, SESSION_MS, TOPIC, TOPIC_NAME},
+    tally::Tally,
+};
+
+/// The data folder of every machine.
+pub(crate) const DATA: &str = "/data";
+
+#[derive(Clone)]
+pub(crate) struct Plan {
+    pub(crate) seed: u64,
+    pub(crate) shards: usize,
+    /// The metadata that the cluster is founded with.
+    pub(crate) founding: Vec<MetadataRecord>,
+    /// Broker settings that replace those of [`Plan::settings`].
+    pub(crate) overrides: Vec<(&'static str, String)>,
+    pub(crate) storage: ShardConfig,
+    pub(crate) buffers: Buffers,
+    /// The clients of `clients.rs` and `groups.rs` each begin a request once in so many ms. They do not run
+    /// if it is 0.
+    pub(crate) plain_interval_ms: u64,
+    /// ACLs deny the intruder the plain topic.
+    pub(crate) has_acls: bool,
+    /// No fault may take what was written and not flushed.
+    pub(crate) keeps_unflushed: bool,
+    /// The node whose disk damages and loses what it has flushed.
+    pub(crate) bad_disk: Option<usize>,
+    /// Disks are slow or hang, nodes stop in order or stay away for long, and leaders are reassigned.
+    pub(crate) has_slow_faults: bool,
+    /// Counts the faults and repairs of the history. Clones share it.
+    pub(crate) tally: Rc<RefCell<Tally>>,
+}
+
+/// Sizes at which segments roll and records leave the memory soon.
+pub(crate) fn storage(shards: usize) -> ShardConfig {
+    ShardConfig {
+        dir: PathBuf::from(DATA),
+        shard: ShardId::FIRST,
+        incarnation: 0,
+        journal_slot_bytes: 64 << 10,
+        journal_slots: 8,
+        direct_bytes_min: 6_000,
+        room_ahead_min: 6 << 10,
+        queue_bytes: 64 << 10,
+        recent_bytes: 48 << 10,
+        read_cache_bytes: 1 << 20,
+        open_files: 4,
+        sync_all_min: usize::MAX,
+        free_bytes_min: FREE_BYTES_MIN,
+        retention_check: Duration::from_secs(30),
+        producer_expiration_ms: i64::MAX / 2,
+        producers_max: 1_000,
+        unwritten: (0..shards).map(|_| AtomicU64::new(0)).collect(),
+    }
+}
+
+fn one_of<T: Copy>(rng: &mut SimRng, all: &[T]) -> T {
+    all[rng.below(all.len() as u64) as usize]
+}
+
+impl Plan {
+    /// Nodes with two shards, the topic that every history has, and no clients.
+    pub(crate) fn new(seed: u64) -> Self {
+        // Producer ids would begin at random otherwise.
+        let mut founding = vec![MetadataRecord::ProducerIds { next: 1_000 }];
+        founding.extend(node::topic(
+            TOPIC,
+            TOPIC_NAME,
+            PARTITIONS,
+            &[("segment.bytes", "40960")],
+        ));
+        Self {
+            seed,
+            shards: 2,
+            founding,
+            overrides: Vec::new(),
+            storage: storage(2),
+            buffers: Buffers {
+                requests: 1 << 20,
+                answers: 1 << 20,
+                unread: 1 << 20,
+                settings_told: 10_000,
+                sessions: 1 << 20,
+            },
+            plain_interval_ms: 0,
+            has_acls: false,
+            keeps_unflushed: false,
+            bad_disk: None,
+            has_slow_faults: false,
+            tally: Rc::default(),
+        }
+    }
+
+    /// Nodes with one shard, for scripts that call a broker's parts.
+    pub(crate) fn one_shard() -> Self {
+        Self {
+            shards: 1,
+            ..Self::new(1)
+        }
+    }
+
+    /// All faults, the plain clients, and settings and limits that the seed chooses.
+    pub(crate) fn mixed(seed: u64) -> Self {
+        let rng = &mut SimRng::new(seed ^ 0x91a7);
+        let mut plan = Self::new(seed).with_plain_clients(one_of(rng, &[4, 8, 16]));
+        plan.shards = one_of(rng, &[1, 2, 2, 2, 3]);
+        plan.has_slow_faults = rng.below(3) > 0;
+        plan.bad_disk = (rng.below(3) > 0).then(|| rng.below(NODES as u64) as usize);
+        plan.storage = ShardConfig {
+            journal_slots: one_of(rng, &[4, 8]),
+            direct_bytes_min: one_of(rng, &[2_000, 6_000, 64 << 10]),
+            queue_bytes: one_of(rng, &[16 << 10, 64 << 10]),
+            recent_bytes: one_of(rng, &[48 << 10, 256 << 10]),
+            open_files: one_of(rng, &[2, 4, 64]),
+            sync_all_min: one_of(rng, &[2, usize::MAX]),
+            ..plan.storage
+        };
+        plan.buffers.requests = one_of(rng, &[32 << 10, 1 << 20]);
+        plan.buffers.answers = one_of(rng, &[64 << 10, 1 << 20]);
+        if rng.below(4) == 0 {
+            plan = plan.in_memory();
+        }
+        if rng.below(3) == 0 {
+            plan = plan.with_acls();
+        }
+        plan.set("log.scrubber.interval.ms", one_of(rng, &[200, 1_000]))
+            .set("max.incremental.fetch.session.cache.slots", one_of(rng, &[1, 1_000]))
+            .set("max.inflight.requests.per.connection", one_of(rng, &[1, 100]))
+            .set("replica.lag.time.max.ms", one_of(rng, &[2_500, 10_000]))
+    }
+
+    /// Adds to the metadata that the cluster is founded with.
+    pub(crate) fn with(mut self, records: Vec<MetadataRecord>) -> Self {
+        self.founding.extend(records);
+        self
+    }
+
+    /// Replaces a broker setting.
+    pub(crate) fn set(mut self, name: &'static str, value: impl ToString) -> Self {
+        self.overrides.push((name, value.to_string()));
+        self
+    }
+
+    pub(crate) fn with_plain_clients(mut self, interval_ms: u64) -> Self {
+        self.plain_interval_ms = interval_ms;
+        self.with(node::topic(
+            PLAIN,
+            PLAIN_NAME,
+            PARTITIONS,
+            &[("segment.bytes", "40960")],
+        ))
+    }
+
+    /// The plain topic has `durability=memory`.
+    pub(crate) fn in_memory(mut self) -> Self {
+        self.keeps_unflushed = true;
+        let topic = ConfigResource::Topic(PLAIN_NAME.into());
+        self.with(vec![node::setting(topic, "durability", "memory")])
+    }
+
+    fn with_acls(mut self) -> Self {
+        self.has_acls = true;
+        let acl = |host: String, permission| {
+            MetadataRecord::Acl(Acl {
+                resource: ResourceType::Topic,
+                pattern: PatternType::Literal,
+                name: PLAIN_NAME.into(),
+                principal: "User:ANONYMOUS".into(),
+                host,
+                operation: Operation::All,
+                permission,
+            })
+        };
+        self.with(vec![
+            acl("*".into(), Permission::Allow),
+            acl(INTRUDER_IP.to_string(), Permission::Deny),
+        ])
+        .set(
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        )
+        .set("allow.everyone.if.no.acl.found", true)
+    }
+
+    /// Timeouts at which much happens in some seconds.
+    pub(crate) fn settings(&self) -> StaticSettings {
+        let usual = [
+            ("broker.session.timeout.ms", SESSION_MS),
+            ("controller.quorum.election.timeout.ms", 100),
+            ("group.consumer.assignment.interval.ms", 20),
+            ("group.consumer.heartbeat.interval.ms", 40),
+            ("group.consumer.min.heartbeat.interval.ms", 1),
+            ("group.consumer.min.session.timeout.ms", 100),
+            ("group.consumer.session.timeout.ms", GROUP_SESSION_MS),
+            ("group.initial.rebalance.delay.ms", 0),
+            ("group.min.session.timeout.ms", 100),
+            ("group.share.assignment.interval.ms", 20),
+            ("group.share.heartbeat.interval.ms", 100),
+            ("group.share.min.heartbeat.interval.ms", 1),
+            ("group.share.min.record.lock.duration.ms", LOCK_MS),
+            ("group.share.min.session.timeout.ms", 100),
+            ("group.share.record.lock.duration.ms", LOCK_MS),
+            ("group.share.session.timeout.ms", GROUP_SESSION_MS),
+            ("log.cleaner.backoff.ms", 50),
+            ("log.scrubber.interval.ms", 2_000),
+            ("memory", 64 << 20),
+            ("min.insync.replicas", MIN_INSYNC as i64),
+            ("offsets.topic.num.partitions", 2),
+            ("offsets.topic.segment.bytes", 40_960),
+        ];
+        let usual = usual.map(|(name, value)| (name, value.to_string()));
+        let mut sources = Sources::default();
+        for (name, value) in usual.iter().chain(&self.overrides) {
+            sources.set("--set", name, value).expect("a setting");
+        }
+        sources.finish().expect("valid settings")
+    }
+}

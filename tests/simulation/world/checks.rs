@@ -1,0 +1,187 @@
+//! The checks at the end of a history: everything makes progress again, and no record is lost.
+
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
+
+use millrace_engine::{Offset, PartitionKey, ReadError, host::Host};
+
+use super::{RECOVERY_MS, World};
+use crate::{
+    admin::SCRATCH,
+    clients::{plain, records},
+    cluster::NODES,
+    groups::GROUPS,
+    node::{PARTITIONS, SESSION_MS},
+};
+
+/// Longest time until everything is committed after connections between healthy brokers broke, ms.
+/// It is below `replica.lag.time.max.ms`, so that no follower has to leave the ISR for it.
+pub(super) const RECONNECTION_MS: i64 = 2_000;
+/// A pause of all machines, ms. Nodes notice pauses of more than a second.
+const COMMON_PAUSE_MS: i64 = 1_200;
+
+impl World {
+    /// Ends the faults, and checks what the plain clients know, if the history has them. After damage the
+    /// replicas are compared once more after a restart, when no record is in memory.
+    pub(crate) fn check_plain_clients(&mut self) -> Result<(), String> {
+        if self.cluster.plan.plain_interval_ms == 0 {
+            return Ok(());
+        }
+        self.recover()?;
+        self.runs_plain_clients = false;
+        self.check_offsets()?;
+        self.wait_for_repairs()?;
+        self.compare_logs(RECOVERY_MS)?;
+        if self.cluster.plan.bad_disk.is_some() {
+            (0..NODES).for_each(|node| self.kill(node));
+            self.heal();
+            self.wait_for_repairs()?;
+            self.compare_logs(RECOVERY_MS)?;
+        }
+        (0..NODES).for_each(|node| self.count_repairs(node));
+        let mut tally = self.cluster.plan.tally.borrow_mut();
+        tally.add("ms", self.now as usize);
+        tally.add("records acknowledged", self.clients.acknowledged.get());
+        tally.add(
+            "disk operations",
+            self.machines.iter().map(|m| m.host.operations() as usize).sum(),
+        );
+        Ok(())
+    }
+
+    /// Ends the faults, and waits until the plain clients make progress.
+    pub(super) fn recover(&mut self) -> Result<(), String> {
+        self.heal();
+        self.runs_plain_clients = true;
+        self.step_until("all replicas are in sync", RECOVERY_MS, Self::is_restored)?;
+        let progress = |world: &Self| {
+            [&world.clients.acknowledged, &world.groups.commits, &world.groups.syncs].map(|count| count.get())
+        };
+        let before = progress(self);
+        self.step_until("records, commits and members are acknowledged", RECOVERY_MS, |world| {
+            progress(world).iter().zip(before).all(|(now, before)| *now > before) && world.is_restored()
+        })
+    }
+
+    /// Waits until the scrubbers of the bad disk have made a whole pass, and no damage is left.
+    pub(crate) fn wait_for_repairs(&mut self) -> Result<(), String> {
+        let Some(node) = self.cluster.plan.bad_disk else {
+            return Ok(());
+        };
+        let (since_ms, first_ends) = (self.host(node).now_ms(), RefCell::new(BTreeMap::new()));
+        self.step_until("all damage is found and repaired", RECOVERY_MS, |world| {
+            let shards = world.cluster.shards(node);
+            // The first pass that ends may have begun before the damage.
+            let is_verified = |shard: &crate::cluster::Member| {
+                let stats = shard.context.scrubber_stats.get();
+                let ended = stats.pass_ended_ms.filter(|ms| *ms > since_ms && stats.passes > 0);
+                ended.is_some_and(|ms| ms > *first_ends.borrow_mut().entry(shard.context.shard).or_insert(ms))
+            };
+            shards.iter().filter(|shard| is_verified(shard)).count() == world.cluster.plan.shards
+                && shards
+                    .iter()
+                    .all(|shard| shard.context.engine.damaged_partitions().is_empty())
+                && world.is_restored()
+        })
+    }
+
+    /// Reads every group's offsets until none is of a deleted topic.
+    pub(super) fn check_offsets(&mut self) -> Result<(), String> {
+        let reads = self.groups.reads.get();
+        self.step_until("no offset of a deleted topic is left", RECOVERY_MS, |world| {
+            for node in (0..NODES).filter(|_| world.now % 10 == 0) {
+                (0..GROUPS).for_each(|group| world.groups.start_read(node, group));
+            }
+            let scratch = world.cluster.image().topic(SCRATCH).map(|topic| topic.id);
+            let are_current = (world.groups.of_scratch.borrow().iter()).all(|id| id.is_none() || *id == scratch);
+            are_current && world.groups.reads.get() >= reads + 2 * GROUPS
+        })
+    }
+
+    /// In a healthy cluster the quorum gets other leaders, and then all machines stand still at once.
+    /// No partition may get another leader by that.
+    pub(super) fn check_nobody_is_fenced_in_vain(&mut self) -> Result<(), String> {
+        // A reassignment raises the leader epoch too, and so does a move to another core.
+        self.step_until("the operator's changes end", RECOVERY_MS, |world| {
+            let mut members = (0..NODES).filter_map(|node| world.cluster.member(node));
+            world.admin.is_idle() && members.all(|member| member.coordinator().core_transfers.is_idle())
+        })?;
+        self.step_for(SESSION_MS)?;
+        self.step_until("all replicas are in sync", RECOVERY_MS, |world| {
+            world.cluster.is_healthy()
+        })?;
+        let (elections, offline) = (self.cluster.elections(), self.crashes);
+        for _ in 0..2 {
+            let members = (0..NODES).filter_map(|node| self.cluster.member(node));
+            members.for_each(|member| member.coordinator().controller.quorum.hand_over());
+            self.step_for(100)?;
+        }
+        (0..NODES).for_each(|node| self.pause(node, COMMON_PAUSE_MS));
+        self.step_for(COMMON_PAUSE_MS + SESSION_MS)?;
+        // A disk may still fail for a fault that was arranged earlier.
+        match self.cluster.elections() == elections || self.crashes > offline {
+            true => Ok(()),
+            false => Err(format!("a healthy broker was fenced: {}", self.state())),
+        }
+    }
+
+    /// Whether all replicas have all that their leaders have, and know that it is committed.
+    fn are_equal(&self) -> bool {
+        self.is_restored()
+            && (0..PARTITIONS).all(|partition| {
+                let mut ends = (0..NODES).map(|node| self.log_ends(node, plain(partition)));
+                let first = ends.next().flatten();
+                first.is_some_and(|(log_end, high_watermark)| log_end == high_watermark) && ends.all(|end| end == first)
+            })
+    }
+
+    /// Waits until the replicas of the plain topic are equally long. Then compares their records with each
+    /// other, and with what was acknowledged or read.
+    pub(super) fn compare_logs(&mut self, within_ms: i64) -> Result<(), String> {
+        self.step_until("all replicas are equal", within_ms, Self::are_equal)?;
+        for key in (0..PARTITIONS).map(plain) {
+            let logs = (0..NODES).map(|node| self.read_log(node, key));
+            let mut logs = logs.collect::<Result<Vec<_>, _>>()?;
+            let known = self.clients.partitions[key.partition as usize].borrow();
+            // Some may have yet to delete what others have deleted.
+            (logs.iter_mut()).for_each(|log| log.retain(|offset, _| *offset >= known.deleted_below));
+            for (node, log) in logs.iter().enumerate() {
+                let mut due = known.values.range(known.deleted_below..);
+                if let Some((offset, value)) = due.find(|(offset, value)| log.get(offset) != Some(value)) {
+                    let found = log.get(offset);
+                    return Err(format!(
+                        "record {offset} of {key} was {value}, and is {found:?} on node {node}"
+                    ));
+                }
+                if *log != logs[0] {
+                    return Err(format!("the replicas of {key} on the nodes 0 and {node} differ"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// All records of a replica.
+    fn read_log(&mut self, node: usize, key: PartitionKey) -> Result<BTreeMap<Offset, u64>, String> {
+        let shard = self.cluster.replica(node, key).ok_or("the node has the replica")?;
+        let read = Rc::new(RefCell::new(None));
+        let result = Rc::clone(&read);
+        shard.context.host.clone().spawn(async move {
+            let (mut all, mut next) = (BTreeMap::new(), Offset(0));
+            let outcome = loop {
+                match shard.context.engine.read(key, next, 100_000, true).await {
+                    Ok(some) if some.bytes.is_empty() => break Ok(all),
+                    Ok(some) => {
+                        all.extend(records(some.bytes.into()));
+                        next = all.last_key_value().map_or(next, |(offset, _)| *offset + 1);
+                    }
+                    // What is before it was deleted.
+                    Err(ReadError::OffsetOutOfRange { log_start, .. }) if next < log_start => next = log_start,
+                    Err(error) => break Err(format!("{key} on node {node}: {error}")),
+                }
+            };
+            result.replace(Some(outcome));
+        });
+        self.step_until("a replica is read", RECOVERY_MS, |_| read.borrow().is_some())?;
+        read.take().expect("the read has ended")
+    }
+}

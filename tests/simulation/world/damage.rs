@@ -1,0 +1,125 @@
+//! What a bad disk does to flushed data. Only one node has such a disk, so every acknowledged record has a
+//! sound copy on another.
+
+use std::{path::Path, time::Duration};
+
+use millrace_engine::{disk::sim::SimHost, format::layout, host::Host};
+
+use super::World;
+use crate::{
+    cluster::{Life, NODES},
+    plan::DATA,
+    startup::Folder,
+};
+
+const BLOCK: usize = layout::BLOCK as usize;
+
+impl World {
+    /// Harms the plan's bad disk, if there is one.
+    pub(super) fn damage_bad_disk(&mut self) {
+        let Some(node) = self.cluster.plan.bad_disk else { return };
+        match self.rng.below(12) {
+            0 | 1 => self.take_snapshot(node),
+            // All nodes die at once, and the bad disk returns as it was, or with damage in its journal.
+            2 => {
+                (0..NODES)
+                    .filter(|other| *other != node)
+                    .for_each(|other| self.crash(other));
+                if !self.restore_snapshot(node) {
+                    self.crash(node);
+                    self.damage_file(node, &layout::journal_dir(Path::new(DATA)));
+                }
+            }
+            3 => self.damage_file(node, Path::new(DATA)),
+            _ => self.damage_file(node, &layout::logs_dir(Path::new(DATA))),
+        }
+    }
+
+    /// Damages any file below `folder`, in a part that was written.
+    fn damage_file(&mut self, node: usize, folder: &Path) {
+        let (machine, rng) = (&mut self.machines[node], &mut self.rng);
+        let written = |path: &Path| machine.host.contents(path).iter().rposition(|byte| *byte != 0);
+        let files = machine.host.files().into_iter().filter(|path| path.starts_with(folder));
+        let files: Vec<_> = files.filter_map(|path| Some((written(&path)?, path))).collect();
+        let Some((last, path)) = files.get(rng.below(files.len() as u64) as usize) else {
+            return;
+        };
+        // The end of a file has its newest records.
+        let at = match rng.below(3) {
+            0 => last - rng.below(*last.min(&BLOCK) as u64) as usize,
+            _ => rng.below(*last as u64 + 1) as usize,
+        };
+        let event = match rng.below(8) {
+            0..=3 => {
+                machine.host.flip_bit(path, at as u64);
+                "bits flipped"
+            }
+            4 | 5 => {
+                machine
+                    .host
+                    .zero_bytes(path, at / BLOCK * BLOCK..(at / BLOCK + 1) * BLOCK);
+                "blocks zeroed"
+            }
+            6 => {
+                machine.host.zero_bytes(path, 0..usize::MAX);
+                "files zeroed"
+            }
+            _ => {
+                machine.host.lose_file(path);
+                "files lost"
+            }
+        };
+        machine.is_damaged = true;
+        tracing::info!(node, at = self.now, file = %path.display(), byte = at, event);
+        self.cluster.count(event);
+    }
+
+    /// Copies the disk of a running broker.
+    pub(super) fn take_snapshot(&mut self, node: usize) {
+        let machine = &mut self.machines[node];
+        machine.snapshot = self.cluster.serving(node).map(|_| machine.host.after_kill());
+    }
+
+    /// Ends a broker, and replaces its disk by the copy. False if this process has no copy: one from an
+    /// earlier process would be refused by a handshake that is not simulated.
+    pub(super) fn restore_snapshot(&mut self, node: usize) -> bool {
+        let Some(snapshot) = self.machines[node].snapshot.take() else {
+            return false;
+        };
+        self.end_process(node, Life::NoProcess, |host, _| with_time_of(host, snapshot));
+        self.crashes += 1;
+        tracing::info!(node, at = self.now, "restored a snapshot");
+        self.cluster.count("snapshots restored");
+        true
+    }
+
+    /// Gives a node that is down an empty data folder.
+    pub(crate) fn replace_folder(&mut self, node: usize) {
+        let machine = &mut self.machines[node];
+        machine.host = with_time_of(&machine.host, SimHost::new());
+        machine.folder.set(Folder::new(u128::from(self.rng.next_u64()) << 64));
+        machine.is_damaged = false;
+        tracing::info!(node, at = self.now, "emptied the data folder");
+        self.cluster.count("folders replaced");
+    }
+
+    /// Adds the repairs of a process that ends to the tally.
+    pub(super) fn count_repairs(&self, node: usize) {
+        let mut tally = self.cluster.plan.tally.borrow_mut();
+        for stats in self
+            .cluster
+            .shards(node)
+            .iter()
+            .map(|shard| shard.context.scrubber_stats.get())
+        {
+            tally.add("segments repaired", stats.repaired_segments as usize);
+            tally.add("indexes rebuilt", stats.rebuilt_indexes as usize);
+        }
+    }
+}
+
+/// Sets the clock of `disk` to that of `machine`.
+fn with_time_of(machine: &SimHost, disk: SimHost) -> SimHost {
+    disk.advance(Duration::from_millis((machine.now_ms() - disk.now_ms()).max(0) as u64));
+    disk
+}

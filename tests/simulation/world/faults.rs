@@ -1,0 +1,188 @@
+//! Faults of processes, machines, disks and the network, and an operator's changes. None of them takes
+//! what a disk has flushed.
+
+use std::{rc::Rc, time::Duration};
+
+use millrace_engine::{PartitionKey, disk::sim::Fault, host::Host};
+
+use super::{TURNS_MAX, World};
+use crate::{
+    admin,
+    clients::plain,
+    cluster::{Life, Member, NODES},
+    node::{PARTITIONS, SESSION_MS, key},
+    startup::{self, Folder},
+};
+
+impl World {
+    /// The process of a broker ends: it is killed, or its machine loses power.
+    pub(crate) fn crash(&mut self, node: usize) {
+        if self.machines[node].process.is_none() {
+            return;
+        }
+        self.machines[node].is_restarting = false;
+        match self.rng.below(if self.cluster.plan.keeps_unflushed { 3 } else { 6 }) {
+            0 | 1 => self.kill(node),
+            2 => self.end_process(node, Life::NoProcess, |host, rng| {
+                host.after_kill_with_late_writes(Duration::from_millis(rng.below(500)))
+            }),
+            _ => self.cut_power(node),
+        }
+        self.crashes += 1;
+        tracing::info!(node, at = self.now, "crashed");
+    }
+
+    pub(crate) fn kill(&mut self, node: usize) {
+        self.machines[node].is_restarting = false;
+        self.end_process(node, Life::NoProcess, |host, _| host.after_kill());
+    }
+
+    pub(super) fn cut_power(&mut self, node: usize) {
+        self.end_process(node, Life::Off, |host, rng| host.after_power_cut(rng));
+        self.machines[node].folder.update(Folder::after_power_cut);
+    }
+
+    /// Tells a broker to stop in order.
+    pub(crate) fn terminate(&mut self, node: usize) {
+        self.machines[node].is_restarting = false;
+        self.cluster.serving(node).iter().for_each(startup::terminate);
+    }
+
+    /// A machine stands still for so long.
+    pub(crate) fn pause(&mut self, node: usize, ms: i64) {
+        self.machines[node].paused_until = self.now + ms;
+    }
+
+    /// Call it once a millisecond while a history has faults.
+    pub(crate) fn inject_fault(&mut self) {
+        let node = self.rng.below(NODES as u64) as usize;
+        match self.rng.below(1_500) {
+            0 => self.crash(node),
+            // Power is lost everywhere.
+            1 if self.rng.below(4) == 0 => (0..NODES).for_each(|node| self.crash(node)),
+            2..=21 if self.machines[node].away_until <= self.now => self.start(node),
+            22 => self.machines[node].paused_until = self.now + self.rng.below(3 * SESSION_MS as u64) as i64,
+            23 | 24 => self.machines[node].turns = 1 + self.rng.below(TURNS_MAX),
+            // The next process finds what was durable before.
+            25 if self.rng.below(2) == 0 => {
+                let operations = self.rng.below(30);
+                let fault = match self.rng.below(2) {
+                    _ if self.cluster.plan.keeps_unflushed => Fault::WriteError(operations),
+                    0 => Fault::WriteError(operations),
+                    _ => Fault::FlushError(operations),
+                };
+                self.machines[node].host.inject(fault);
+            }
+            26..=29 => self.cluster.network.cut(node, self.rng.below(NODES as u64) as usize),
+            // It is cut off from all others, and clients still reach it.
+            30 => {
+                let ms = self.rng.below(3 * SESSION_MS as u64) as i64;
+                (0..NODES).for_each(|other| self.cluster.network.cut_for(node, other, ms));
+            }
+            200..=202 if self.cluster.plan.has_slow_faults => self.inject_slow_fault(node),
+            300..=305 => self.damage_bad_disk(),
+            operation => {
+                if let Some(member) = self.cluster.serving(node) {
+                    self.operate(operation, &member);
+                }
+            }
+        }
+    }
+
+    fn inject_slow_fault(&mut self, node: usize) {
+        let host = self.host(node).clone();
+        let event = match self.rng.below(12) {
+            0..=1 => {
+                host.set_disk_latency(Duration::from_millis(self.rng.below(12)));
+                "slow disks"
+            }
+            2..=3 => {
+                host.hang_disk(Duration::from_millis(self.rng.below(3_000)));
+                "hanging disks"
+            }
+            4..=5 => {
+                self.terminate(node);
+                "orderly stops"
+            }
+            6 => {
+                self.crash(node);
+                self.machines[node].away_until = self.now + 2_000 + self.rng.below(3_000) as i64;
+                "long absences"
+            }
+            _ => {
+                let (key, time) = (self.any_partition(), Duration::from_millis(self.rng.below(600)));
+                let Some(member) = self.cluster.serving(self.rng.below(NODES as u64) as usize) else {
+                    return;
+                };
+                self.admin.remove_replica(&member, key, node, time);
+                "replicas removed"
+            }
+        };
+        tracing::info!(node, at = self.now, event);
+        self.cluster.count(event);
+    }
+
+    /// A partition of the topic that every history has, or of the plain one.
+    fn any_partition(&mut self) -> PartitionKey {
+        let partition = self.rng.below(u64::from(PARTITIONS)) as u32;
+        match self.cluster.plan.plain_interval_ms {
+            0 => key(partition),
+            _ => [key, plain, plain][self.rng.below(3) as usize](partition),
+        }
+    }
+
+    /// Removes followers of a partition, and adds them again at once. With a bad disk two replicas stay, so
+    /// that one is sound.
+    pub(crate) fn replace_followers(&mut self, member: &Member, key: PartitionKey) {
+        let followers = match self.cluster.plan.bad_disk {
+            Some(_) => 1 << self.rng.below(NODES as u64),
+            None => self.rng.below(1 << NODES),
+        };
+        self.admin.replace_followers(member, key, followers);
+    }
+
+    fn operate(&mut self, operation: u64, member: &Member) {
+        match operation {
+            31..=33 => {
+                let key = self.any_partition();
+                self.replace_followers(member, key);
+            }
+            34..=37 => self.admin.recreate_topic(member),
+            38..=41 => self.admin.elect_preferred(member),
+            42..=141 if self.elects_uncleanly => self.admin.elect_unclean(member),
+            142..=145 => self.move_any_replica(member.context.shared.node_id.0 as usize),
+            _ => {}
+        }
+    }
+
+    /// Asks a node to move a replica of any topic to its next core.
+    fn move_any_replica(&mut self, node: usize) {
+        let image = self.cluster.image();
+        let keys: Vec<PartitionKey> = image.partitions().map(|(topic, index, _)| topic.key(index)).collect();
+        let Some(&key) = keys.get(self.rng.below(keys.len() as u64) as usize) else {
+            return;
+        };
+        let wire = Rc::clone(&self.wire);
+        self.wire.host.spawn(async move {
+            let core = || Some(wire.cluster.replica(node, key)?.context.shard);
+            let Some(from) = core() else { return };
+            admin::move_to_core(&wire, node, key, (from + 1) % wire.cluster.plan.shards).await;
+            wire.sleep(300).await;
+            if core().is_some_and(|now| now != from) {
+                wire.cluster.count("core moves");
+            }
+        });
+    }
+
+    /// Ends the faults. Damage stays, and so may a disk error that was arranged.
+    pub(crate) fn heal(&mut self) {
+        self.cluster.network.heal();
+        for node in 0..NODES {
+            let machine = &mut self.machines[node];
+            (machine.paused_until, machine.away_until) = (0, 0);
+            machine.host.set_disk_latency(Duration::ZERO);
+            machine.is_restarting = true;
+            self.start(node);
+        }
+    }
+}
