@@ -25,7 +25,7 @@ pub use crate::format::damage::Damage;
 use crate::{
     error::{StorageError, is_unreadable},
     format::{
-        batch::{self, BATCH_ALIGN, Batch, BatchHeader, HeaderError, RecordKind},
+        batch::{Batch, BatchHeader, HEADER_LEN, RecordKind},
         damage::read_around,
         layout::{self, BLOCK},
     },
@@ -38,7 +38,11 @@ use crate::{
     log::{LogState, Truncation},
     memory_journal,
     recovery::{self, checkpoint},
-    segment::{Part, SegmentName, partition_dir},
+    segment::{
+        Part, SegmentName,
+        cursor::{Fault, SegmentCursor},
+        partition_dir,
+    },
     types::{LeaderEpoch, Offset, PartitionKey, ShardId, align_up},
 };
 
@@ -350,10 +354,10 @@ impl<H: Host> Salvage<H> {
                         && order.wants(&batch.header)
                     {
                         let is_in_file = batch.header.kind == RecordKind::Extent;
-                        scan.position = match is_in_file {
+                        scan.cursor.seek(match is_in_file {
                             true => batch.header.segment_position,
                             false => batch.header.segment_end(),
-                        };
+                        });
                     }
                     order.take(batch, &mut visit)?;
                     continue;
@@ -386,12 +390,11 @@ impl<H: Host> Salvage<H> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(StorageError::io("open", &path)(error)),
         };
+        let size = file.size().await.map_err(StorageError::io("stat", &path))?;
         Ok(Some(Scan {
-            size: file.size().await.map_err(StorageError::io("stat", &path))?,
+            size,
             file,
-            key,
-            base: name.base,
-            position: BLOCK,
+            cursor: SegmentCursor::for_salvage(key, name.base, size),
             window: (0, Bytes::new()),
             path,
         }))
@@ -443,59 +446,45 @@ struct Scan<H: Host> {
     file: H::File,
     path: PathBuf,
     size: u64,
-    key: PartitionKey,
-    base: Offset,
-    /// Where the next batch is looked for.
-    position: u64,
+    cursor: SegmentCursor,
     window: (u64, Bytes),
 }
 
 impl<H: Host> Scan<H> {
     /// The next sound batch. Damage before it is noted once, where it begins.
     async fn next(&mut self, damage: &mut Vec<Damage>) -> Result<Option<Batch>, StorageError> {
-        let mut in_damage = false;
-        while self.position + batch::HEADER_LEN as u64 <= self.size {
-            let at = self.position;
-            let bytes = self.bytes(at, batch::HEADER_LEN as u64).await?;
-            let Some(head) = bytes.first_chunk() else { break };
-            let reason = match BatchHeader::decode(head) {
-                Ok(header)
-                    if header.key == self.key && header.segment_base == self.base && header.segment_position == at =>
-                {
-                    let payload = self
-                        .bytes(at + batch::HEADER_LEN as u64, u64::from(header.payload_len))
-                        .await?;
-                    if payload.len() as u64 == u64::from(header.payload_len)
-                        && crc32c::crc32c(&payload) == header.payload_crc
-                    {
-                        self.position = at + header.stored_len();
-                        return Ok(Some(Batch { header, payload }));
-                    }
-                    "payload checksum differs"
+        let mut is_noted = false;
+        loop {
+            match self.next_or_fault().await? {
+                Ok(batch) => return Ok(batch),
+                Err(_) if is_noted => {}
+                Err(Fault { position, kind }) => {
+                    let (path, reason) = (self.path.clone(), kind.to_string());
+                    damage.push(Damage::Bytes { path, position, reason });
+                    is_noted = true;
                 }
-                // The unused rest of a block is all zeros.
-                Err(HeaderError::Blank) => {
-                    let block_end = align_up(at + 1, BLOCK);
-                    if self.bytes(at, block_end - at).await?.iter().all(|b| *b == 0) {
-                        self.position = block_end;
-                        continue;
-                    }
-                    "zeros where a batch header should stand"
-                }
-                Ok(_) => "a batch of another partition or position stands here",
-                Err(HeaderError::Damaged) => "batch header checksum differs",
-            };
-            if !in_damage {
-                in_damage = true;
-                damage.push(Damage::Bytes {
-                    path: self.path.clone(),
-                    position: at,
-                    reason: reason.into(),
-                });
             }
-            self.position = at + BATCH_ALIGN;
         }
-        Ok(None)
+    }
+
+    /// The next batch, or the next fault before it.
+    async fn next_or_fault(&mut self) -> Result<Result<Option<Batch>, Fault>, StorageError> {
+        loop {
+            let read = match self.cursor.next_read() {
+                Ok(Some(read)) => read,
+                end => return Ok(end.map(|_| None)),
+            };
+            let bytes = self.bytes(read.start, read.end - read.start).await?;
+            let header = match self.cursor.parse(&bytes) {
+                Ok(Some(header)) => header,
+                Ok(None) => continue,
+                Err(fault) => return Ok(Err(fault)),
+            };
+            let payload_at = header.segment_position + HEADER_LEN as u64;
+            let payload = self.bytes(payload_at, u64::from(header.payload_len)).await?;
+            let checked = self.cursor.check_payload(&header, &payload);
+            return Ok(checked.map(|()| Some(Batch { header, payload })));
+        }
     }
 
     /// Bytes of the file; fewer than `len` at its end.

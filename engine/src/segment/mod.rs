@@ -1,7 +1,8 @@
-//! Segment files: their names, the cache of open ones, writes of whole blocks, their [`index`], and
-//! the caches of what was read ([`cache`], [`index_cache`]).
+//! Segment files: their names, the cache of open ones, writes of whole blocks, their parser
+//! ([`cursor`]), their [`index`], and the caches of what was read ([`cache`], [`index_cache`]).
 
 pub mod cache;
+pub(crate) mod cursor;
 mod file_cache;
 pub mod index;
 pub mod index_cache;

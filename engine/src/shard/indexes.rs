@@ -16,6 +16,7 @@ use crate::{
     host::Host,
     segment::{
         Part,
+        cursor::{Expected, SegmentCursor},
         index::{INTERVAL, IndexEntry, SegmentIndex},
         index_path,
     },
@@ -122,10 +123,7 @@ impl<H: Host> Shard<H> {
         entry: IndexEntry,
     ) -> Result<bool, ReadError> {
         let base = segment.meta.base;
-        let is_it = |header: &BatchHeader| {
-            (header.key, header.segment_base) == (partition.key, base)
-                && (header.segment_position, header.base_offset) == (entry.position, entry.offset)
-        };
+        let is_it = |h: &BatchHeader| (h.segment_position, h.base_offset) == (entry.position, entry.offset);
         {
             let recent = partition.recent.borrow();
             let first = recent.of_segment(base).next();
@@ -139,8 +137,8 @@ impl<H: Host> Shard<H> {
         let bytes = self
             .read_bytes(partition, segment, entry.position, batch::HEADER_LEN)
             .await?;
-        let head = bytes.first_chunk().expect("read_bytes gives the length asked for");
-        Ok(BatchHeader::decode(head).is_ok_and(|header| is_it(&header)))
+        let mut cursor = SegmentCursor::new(partition.key, &segment.meta, entry.position, Expected::At(entry.offset));
+        Ok(matches!(cursor.parse(&bytes), Ok(Some(_))))
     }
 
     /// Stores the indexes of closed segments, and of active ones that have grown by much, as of the

@@ -3,7 +3,7 @@
 use std::{cell::Cell, rc::Rc};
 
 use crate::{
-    error::{ReadError, StorageError},
+    error::ReadError,
     format::{
         batch::{self, Batch, BatchHeader, PayloadFormat},
         layout::BLOCK,
@@ -11,7 +11,10 @@ use crate::{
     host::Host,
     kafka_batch::rewrite,
     log::LogState,
-    segment::cache::{CHUNK, ChunkKey},
+    segment::{
+        cache::{CHUNK, ChunkKey},
+        cursor::{Expected, Fault, FaultKind, SegmentCursor},
+    },
     shard::{
         Shard,
         partition::{Cursor, Partition, SegmentSnapshot},
@@ -225,37 +228,38 @@ impl<H: Host> Shard<H> {
     ) -> Result<bool, ReadError> {
         let truncations = partition.truncations();
         let mut next = offset;
-        let mut cursor = self.locate(partition, offset, truncations).await?;
+        let mut reached = self.locate(partition, offset, truncations).await?;
+        let mut cursor = None;
         while next < until {
-            let Some(meta) = partition.segment(cursor.base) else {
+            let Some(meta) = partition.segment(reached.base) else {
                 // Retention removed it meanwhile, or the cleaner merged it.
                 return Err(out_of_range(&partition.state.borrow(), offset));
             };
             let segment = SegmentSnapshot { meta, truncations };
-            let Some((header, position)) = self.next_header(partition, &segment, cursor.position).await? else {
-                match partition.segment_after(meta.base) {
-                    Some(following) => {
-                        cursor = Cursor {
-                            offset: following.base,
-                            base: following.base,
-                            position: BLOCK,
-                        };
-                        continue;
-                    }
-                    None => return Err(self.missing(partition, &segment, cursor.position, next).into()),
-                }
+            let begin = || SegmentCursor::new(partition.key, &meta, reached.position, Expected::UpTo(next));
+            let in_segment = cursor.get_or_insert_with(begin);
+            let Some(header) = self.next_header(partition, &segment, in_segment).await? else {
+                let Some(following) = partition.segment_after(meta.base) else {
+                    let (position, kind) = (reached.position, FaultKind::MissingOffset(next));
+                    return Err(self.corrupt(partition, &segment, Fault { position, kind }).into());
+                };
+                reached = Cursor {
+                    offset: following.base,
+                    base: following.base,
+                    position: BLOCK,
+                };
+                cursor = None;
+                continue;
             };
-            if header.base_offset > next {
-                return Err(self.missing(partition, &segment, position, next).into());
-            }
-            cursor.position = position + header.stored_len();
+            reached.position = header.segment_end();
             if header.last_offset < next {
+                in_segment.skip(&header);
                 continue;
             }
             let here = Cursor {
                 offset: header.base_offset,
-                position,
-                ..cursor
+                position: header.segment_position,
+                ..reached
             };
             if !wanted(&header) {
                 // A reader that took nothing does not need what follows yet.
@@ -266,22 +270,20 @@ impl<H: Host> Shard<H> {
                 }
                 return Ok(false);
             }
-            let payload_at = position + batch::HEADER_LEN as u64;
+            let payload_at = header.segment_position + batch::HEADER_LEN as u64;
             let payload = self
                 .read_bytes(partition, &segment, payload_at, header.payload_len as usize)
                 .await?;
-            if crc32c::crc32c(&payload) != header.payload_crc {
-                let error = self.corrupt(partition, &segment, position, "payload checksum differs");
-                return Err(error.into());
-            }
+            let checked = in_segment.check_payload(&header, &payload);
+            checked.map_err(|fault| self.corrupt(partition, &segment, fault))?;
             next = header.last_offset + 1;
-            cursor.offset = next;
+            reached.offset = next;
             if !visit(&Batch { header, payload }) {
                 self.keep_cursor_and_read_ahead(partition, here, truncations);
                 return Ok(false);
             }
         }
-        self.keep_cursor_and_read_ahead(partition, cursor, truncations);
+        self.keep_cursor_and_read_ahead(partition, reached, truncations);
         Ok(true)
     }
 
@@ -341,15 +343,6 @@ impl<H: Host> Shard<H> {
             base: meta.base,
             position,
         })
-    }
-
-    fn missing(&self, partition: &Partition, segment: &SegmentSnapshot, position: u64, offset: Offset) -> StorageError {
-        let reason = format!("offset {offset} should stand here and does not");
-        // The reader has gone on to the next segment if the end of the last one reads as zeros.
-        match (partition.segment_before(segment.meta.base)).filter(|_| offset < segment.meta.base) {
-            Some(meta) => self.corrupt(partition, &SegmentSnapshot { meta, ..*segment }, meta.end, &reason),
-            None => self.corrupt(partition, segment, position, &reason),
-        }
     }
 }
 

@@ -7,14 +7,12 @@ use bytes::{Bytes, BytesMut};
 
 use crate::{
     error::{ReadError, StorageError},
-    format::{
-        batch::{self, BatchHeader, HeaderError},
-        layout::BLOCK,
-    },
+    format::{batch::BatchHeader, layout::BLOCK},
     host::{self, Host, HostFile},
     segment::{
         Missing, Part, SegmentName,
         cache::{CHUNK, ChunkKey},
+        cursor::{Expected, Fault, FaultKind, SegmentCursor},
     },
     shard::{
         Shard,
@@ -31,40 +29,28 @@ const PIECE: usize = 128 << 10;
 pub(super) const READS_MAX: u64 = 2;
 
 impl<H: Host> Shard<H> {
-    /// The first batch header at or after `position`, with its position; `None` at the segment's
-    /// end. Unused rests of blocks are skipped.
+    /// The header of the cursor's next batch; `None` at the segment's end.
     pub(super) async fn next_header(
         &self,
         partition: &Partition,
         segment: &SegmentSnapshot,
-        mut position: u64,
-    ) -> Result<Option<(BatchHeader, u64)>, ReadError> {
-        while position + batch::HEADER_LEN as u64 <= segment.meta.end {
-            let bytes = self.read_bytes(partition, segment, position, batch::HEADER_LEN).await?;
-            let head = bytes.first_chunk().expect("read_bytes gives the length asked for");
-            let reason = match BatchHeader::decode(head) {
-                Ok(header)
-                    if header.key == partition.key
-                        && header.segment_base == segment.meta.base
-                        && header.segment_position == position =>
-                {
-                    return Ok(Some((header, position)));
-                }
-                Err(HeaderError::Blank) => {
-                    position = align_up(position + 1, BLOCK);
-                    continue;
-                }
-                Ok(_) => "a batch of another partition or position stands here",
-                Err(HeaderError::Damaged) => "batch header checksum differs",
-            };
-            return Err(self.corrupt(partition, segment, position, reason).into());
+        cursor: &mut SegmentCursor,
+    ) -> Result<Option<BatchHeader>, ReadError> {
+        let corrupt = |fault| self.corrupt(partition, segment, fault);
+        while let Some(read) = cursor.next_read().map_err(corrupt)? {
+            let len = (read.end - read.start) as usize;
+            let bytes = self.read_bytes(partition, segment, read.start, len).await?;
+            if let Some(header) = cursor.parse(&bytes).map_err(corrupt)? {
+                return Ok(Some(header));
+            }
         }
         Ok(None)
     }
 
-    /// Shows the headers of a segment's batches from the one at `position`, whose first offset is `next`,
-    /// to the end of the snapshot, or to offset `end`. Fails if offsets are missing: zeroed batches look
-    /// like unused blocks, and a truncation may have cut damaged ones off.
+    /// Visits the headers of a segment's batches from the one at `position`, whose first offset is `next`,
+    /// to the end of the snapshot, or to offset `end`. Batches that may not be in the file yet come from
+    /// memory. Fails if offsets are missing: zeroed batches look like padding, and a truncation may have
+    /// cut damaged ones off.
     pub(super) async fn visit_contiguous(
         &self,
         partition: &Partition,
@@ -73,62 +59,58 @@ impl<H: Host> Shard<H> {
         end: Option<Offset>,
         mut visit: impl FnMut(&BatchHeader),
     ) -> Result<(), ReadError> {
-        let (start, mut is_contiguous) = (position, true);
-        let mut check = |header: &BatchHeader| {
-            is_contiguous = header.base_offset == next;
-            if is_contiguous {
+        let (base, until) = (segment.meta.base, segment.meta.end);
+        let is_complete = |next: Offset| end.is_some_and(|end| next >= end);
+        // During a read, more batches may be written and evicted from memory. The next round reads those.
+        loop {
+            let in_memory = partition
+                .recent
+                .borrow()
+                .of_segment(base)
+                .next()
+                .map(|h| h.segment_position);
+            let written = in_memory.map_or(until, |first| first.min(until));
+            if position >= written {
+                break;
+            }
+            let mut cursor = SegmentCursor::new(
+                partition.key,
+                &segment.meta.until(written),
+                position,
+                Expected::At(next),
+            );
+            while let Some(header) = self.next_header(partition, segment, &mut cursor).await? {
+                visit(&header);
+                cursor.skip(&header);
+                next = header.last_offset + 1;
+                if is_complete(next) {
+                    return Ok(());
+                }
+            }
+            position = written;
+        }
+        let mut is_contiguous = true;
+        for header in partition.recent.borrow().of_segment(base) {
+            if (position..until).contains(&header.segment_position) {
+                is_contiguous = header.base_offset == next;
+                if !is_contiguous {
+                    break;
+                }
                 visit(header);
                 (position, next) = (header.segment_end(), header.last_offset + 1);
+                if is_complete(next) {
+                    break;
+                }
             }
-            is_contiguous && end.is_none_or(|end| next < end)
-        };
-        (self.visit_headers(partition, segment, start, segment.meta.end, &mut check)).await?;
+        }
         if is_contiguous && end.is_none_or(|end| next >= end) {
             return Ok(());
         }
         if partition.truncations() != segment.truncations {
             return Err(StorageError::Truncated.into());
         }
-        let reason = format!("offset {next} should stand here and does not");
-        Err(self.corrupt(partition, segment, position, &reason).into())
-    }
-
-    /// Shows the headers of a segment's batches from `position`, where one stands, to `until`, or
-    /// until `visit` returns false: from the segment, and from memory where they may not be in it
-    /// yet.
-    async fn visit_headers(
-        &self,
-        partition: &Partition,
-        segment: &SegmentSnapshot,
-        mut position: u64,
-        until: u64,
-        visit: &mut impl FnMut(&BatchHeader) -> bool,
-    ) -> Result<(), ReadError> {
-        loop {
-            // While this reads, batches are written and dropped from memory: then they are looked
-            // for in the segment.
-            let written = {
-                let recent = partition.recent.borrow();
-                let first = recent.of_segment(segment.meta.base).next();
-                first.map_or(until, |h| h.segment_position).min(until)
-            };
-            if position >= written {
-                break;
-            }
-            while let Some((header, at)) = self.next_header(partition, &segment.until(written), position).await? {
-                if !visit(&header) {
-                    return Ok(());
-                }
-                position = at + header.stored_len();
-            }
-            position = position.max(written);
-        }
-        for header in partition.recent.borrow().of_segment(segment.meta.base) {
-            if (position..until).contains(&header.segment_position) && !visit(header) {
-                break;
-            }
-        }
-        Ok(())
+        let kind = FaultKind::MissingOffset(next);
+        Err(self.corrupt(partition, segment, Fault { position, kind }).into())
     }
 
     /// Bytes of a segment, `len` of them. A single chunk's are not copied. Fails with
@@ -159,8 +141,8 @@ impl<H: Host> Shard<H> {
             let from = (at - chunk_start) as usize;
             let piece = match self.load_chunk(key, until, None).await {
                 Ok(chunk) if chunk.len() < until => {
-                    let file_end = chunk_start + chunk.len() as u64;
-                    Err(self.corrupt(partition, segment, file_end, "the file ends before the log does"))
+                    let (position, kind) = (chunk_start + chunk.len() as u64, FaultKind::FileTooShort);
+                    Err(self.corrupt(partition, segment, Fault { position, kind }))
                 }
                 Ok(chunk) => Ok(chunk.slice(from..until)),
                 // What was asked for may not be in the block that cannot be read.
@@ -299,24 +281,26 @@ impl<H: Host> Shard<H> {
             .ok_or_else(|| StorageError::Corrupt {
                 path,
                 position: key.index * CHUNK + (first + bytes.len()) as u64,
-                reason: "the file ends before the log does".into(),
+                reason: FaultKind::FileTooShort.to_string(),
             })?;
         Ok(Bytes::copy_from_slice(found))
     }
 
-    pub(super) fn corrupt(
-        &self,
-        partition: &Partition,
-        segment: &SegmentSnapshot,
-        position: u64,
-        reason: &str,
-    ) -> StorageError {
-        let error = StorageError::Corrupt {
-            path: (partition.name_of(segment.meta.base)).path(self.0.files.logs(), &partition.key, Part::Segment),
-            position,
-            reason: reason.into(),
+    /// Marks the segment that has a fault as [damaged](Self::damaged), and returns the error for the reader.
+    pub(super) fn corrupt(&self, partition: &Partition, segment: &SegmentSnapshot, fault: Fault) -> StorageError {
+        // A reader goes on to the next segment if the end of the previous one reads as zeros.
+        let is_earlier = matches!(fault.kind, FaultKind::MissingOffset(offset) if offset < segment.meta.base);
+        let (meta, position) = match partition.segment_before(segment.meta.base) {
+            Some(previous) if is_earlier => (previous, previous.end),
+            _ => (segment.meta, fault.position),
         };
-        self.damaged(partition, segment, &error);
+        let name = partition.name_of(meta.base);
+        let error = StorageError::Corrupt {
+            path: name.path(self.0.files.logs(), &partition.key, Part::Segment),
+            position,
+            reason: fault.kind.to_string(),
+        };
+        self.damaged(partition, &SegmentSnapshot { meta, ..*segment }, &error);
         error
     }
 

@@ -8,14 +8,17 @@ use crate::{
     compaction::plan::Closed,
     error::{StorageError, is_unreadable},
     format::{
-        batch::{self, Batch, BatchHeader, HEADER_LEN, HeaderError},
+        batch::{Batch, BatchHeader, HEADER_LEN},
         damage::read_around,
         layout::{BLOCK, FileHeader, FileKind},
     },
     host::{Host, HostFile, OpenMode},
     late_writes,
     scrub::patch::Hole,
-    segment::{Part, SegmentName},
+    segment::{
+        Part, SegmentName,
+        cursor::{Fault, FaultKind, SegmentCursor},
+    },
     shard::{Shard, partition::Partition},
     types::{Offset, align_up},
 };
@@ -42,8 +45,8 @@ pub(super) struct Walk<'a, H: Host, P> {
     file: Option<H::File>,
     /// The last piece that was read, and its position.
     piece: (Bytes, u64),
-    /// Byte and first offset of the next batch.
-    position: u64,
+    cursor: SegmentCursor,
+    /// First offset of the next batch or hole.
     offset: Offset,
     /// The first check that failed.
     pub damage: Option<StorageError>,
@@ -69,7 +72,7 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
             pace,
             file: None,
             piece: (Bytes::new(), 0),
-            position: BLOCK,
+            cursor: SegmentCursor::whole(partition.key, &segment.meta, segment.until),
             offset: segment.meta.base,
             damage: None,
             has_failed_io: false,
@@ -113,6 +116,14 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
                 position,
                 reason: reason.into(),
             });
+        }
+    }
+
+    fn note_fault(&mut self, Fault { position, kind }: Fault) {
+        match kind {
+            // `read_around` fills an unreadable block with bytes that fail this check.
+            FaultKind::HeaderChecksum => self.note_damage(position, &format!("{kind}, or its block cannot be read")),
+            _ => self.note_damage(position, &kind.to_string()),
         }
     }
 
@@ -165,7 +176,7 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
 
     /// Leaves out the batches before a position. Their offsets come as a hole.
     pub(super) fn skip_to(&mut self, position: u64) {
-        self.position = position;
+        self.cursor.seek(position);
     }
 
     /// The next batch or hole; `None` at the end. Without `keeps_payload` a batch's payload is checked
@@ -174,100 +185,59 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
         if self.offset >= self.segment.until {
             return Ok(None);
         }
-        let found = match self.next_header().await? {
-            Ok(header) => Some(header),
-            Err((position, reason)) => {
-                self.note_damage(position, reason);
-                self.search_header().await?
-            }
-        };
-        let from = self.offset;
+        let (from, found) = (self.offset, self.next_header().await?);
         let Some(header) = found.filter(|header| header.base_offset == from) else {
             self.offset = found.map_or(self.segment.until, |header| header.base_offset);
-            self.position = found.map_or(self.position, |header| header.segment_position);
             let offsets = from..self.offset;
             return Ok(Some(Step::Hole(Hole { offsets, header: None })));
         };
-        (self.position, self.offset) = (header.segment_end(), header.last_offset + 1);
+        self.offset = header.last_offset + 1;
         Ok(Some(match self.payload(&header, keeps_payload).await? {
-            Some(payload) => Step::Batch(Batch { header, payload }),
-            None => {
-                self.note_damage(header.segment_position, "payload checksum differs");
+            Ok(payload) => Step::Batch(Batch { header, payload }),
+            Err(fault) => {
+                self.note_fault(fault);
                 let (offsets, header) = (from..self.offset, Some(header));
                 Step::Hole(Hole { offsets, header })
             }
         }))
     }
 
-    /// The header that a reader would find next, or the byte and the check at which it would fail.
-    async fn next_header(&mut self) -> Result<Result<BatchHeader, (u64, &'static str)>, StorageError> {
-        let mut position = self.position;
-        while position + HEADER_LEN as u64 <= self.segment.meta.end {
-            let bytes = self.bytes(position, HEADER_LEN).await?;
-            let reason = match bytes.first_chunk().map(BatchHeader::decode) {
-                Some(Ok(header)) if self.belongs(&header, position) && header.base_offset == self.offset => {
-                    return Ok(Ok(header));
+    /// The next sound header, also behind damage.
+    async fn next_header(&mut self) -> Result<Option<BatchHeader>, StorageError> {
+        loop {
+            let parsed = match self.cursor.next_read() {
+                Ok(Some(read)) => {
+                    let bytes = self.bytes(read.start, (read.end - read.start) as usize).await?;
+                    self.cursor.parse(&bytes)
                 }
-                Some(Err(HeaderError::Blank)) => {
-                    position = align_up(position + 1, BLOCK);
-                    continue;
-                }
-                Some(Ok(_)) => "a batch of another partition, position or offset stands here",
-                Some(Err(HeaderError::Damaged)) => "batch header checksum differs, or its block cannot be read",
-                None => "the file ends before the log does",
+                Ok(None) => return Ok(None),
+                Err(fault) => Err(fault),
             };
-            return Ok(Err((position, reason)));
+            match parsed {
+                Ok(Some(header)) => return Ok(Some(header)),
+                Ok(None) => {}
+                Err(fault) => self.note_fault(fault),
+            }
         }
-        Ok(Err((self.position, "the segment ends before its last offset")))
     }
 
-    /// The first sound header behind the last batch. A header names its own partition and position.
-    async fn search_header(&mut self) -> Result<Option<BatchHeader>, StorageError> {
-        let mut position = self.position;
-        while position + HEADER_LEN as u64 <= self.segment.meta.end {
-            let bytes = self.bytes(position, HEADER_LEN).await?;
-            if bytes.len() < HEADER_LEN {
+    /// Reads and checks a batch's payload. The result is empty unless it `is_kept`.
+    async fn payload(&mut self, header: &BatchHeader, is_kept: bool) -> Result<Result<Bytes, Fault>, StorageError> {
+        let (start, len) = (header.segment_position + HEADER_LEN as u64, header.payload_len as usize);
+        let (mut read, mut crc, mut kept) = (0, 0, BytesMut::new());
+        while read < len {
+            let mut part = self.bytes(start + read as u64, 1).await?;
+            part.truncate(len - read);
+            if part.is_empty() {
                 break;
             }
-            for head in bytes.windows(HEADER_LEN).step_by(batch::BATCH_ALIGN as usize) {
-                let head = head.first_chunk().filter(|head| BatchHeader::has_magic(head));
-                let header = head.and_then(|head| BatchHeader::decode(head).ok());
-                if let Some(header) = header.filter(|header| self.belongs(header, position)) {
-                    return Ok(Some(header));
-                }
-                position += batch::BATCH_ALIGN;
-            }
-        }
-        Ok(None)
-    }
-
-    /// Whether a header at `position` is that of one of the batches that are still to come.
-    fn belongs(&self, header: &BatchHeader, position: u64) -> bool {
-        let Closed { meta, until } = self.segment;
-        (header.key, header.segment_base, header.segment_position) == (self.partition.key, meta.base, position)
-            && header.base_offset >= self.offset
-            && (header.base_offset..until).contains(&header.last_offset)
-            && header.segment_end() <= meta.end
-    }
-
-    /// `None` if the payload is damaged.
-    async fn payload(&mut self, header: &BatchHeader, is_kept: bool) -> Result<Option<Bytes>, StorageError> {
-        let mut position = header.segment_position + HEADER_LEN as u64;
-        let end = position + u64::from(header.payload_len);
-        let (mut crc, mut kept) = (0, BytesMut::new());
-        while position < end {
-            let mut part = self.bytes(position, 1).await?;
-            part.truncate((end - position) as usize);
-            if part.is_empty() {
-                return Ok(None);
-            }
-            crc = crc32c::crc32c_append(crc, &part);
-            position += part.len() as u64;
             if is_kept {
-                kept.reserve((end - position) as usize + part.len());
+                kept.reserve(len - read);
                 kept.extend_from_slice(&part);
             }
+            crc = crc32c::crc32c_append(crc, &part);
+            read += part.len();
         }
-        Ok((crc == header.payload_crc).then(|| kept.freeze()))
+        Ok(self.cursor.check_payload_crc(header, read, crc).map(|()| kept.freeze()))
     }
 }
