@@ -5,7 +5,7 @@ use millrace_cluster::{
     metadata::{NodeId, RECOVERY_LEVEL},
     replica::follower::{self, Decision},
 };
-use millrace_engine::{LeaderEpoch, Offset, log::LogState};
+use millrace_engine::{LeaderEpoch, Offset};
 
 use super::{Replication, comparing::may_lose, services::Platform, slot::Slot};
 
@@ -19,13 +19,6 @@ use super::{Replication, comparing::may_lose, services::Platform, slot::Slot};
 pub(super) struct Refused {
     from: Offset,
     last: Offset,
-}
-
-/// The offset below which a log is known to be committed. After a restart, settled transactions and
-/// compaction can show more than the high watermark's checkpoint.
-fn known_end(log: &LogState, checkpoint: Offset) -> Offset {
-    let passed = log.transactions.settled_end().max(log.cleaning.replaced_below());
-    log.high_watermark().max(checkpoint).max(passed.min(log.log_end()))
 }
 
 /// Checks what a follower is about to do on the order of `leader`.
@@ -43,7 +36,8 @@ pub(super) fn check<P: Platform>(
     }
     let checkpoint = replication.checkpoints.recall(slot).unwrap_or_default();
     let dropped = slot.partition.with_state(|log| {
-        let offsets = follower::dropped_of(decision, log.log_start()..known_end(log, checkpoint))?;
+        let committed = log.log_start()..log.known_committed_end().max(checkpoint);
+        let offsets = follower::dropped_of(decision, committed)?;
         let last = offsets.end - 1;
         Some((
             offsets.start,

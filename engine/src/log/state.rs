@@ -321,6 +321,14 @@ impl LogState {
         &self.segments
     }
 
+    /// The offset below which the log is known to be committed. After a restart, settled transactions
+    /// and compaction can show more than the high watermark does.
+    #[must_use]
+    pub fn known_committed_end(&self) -> Offset {
+        let passed = self.transactions.settled_end().max(self.cleaning.replaced_below());
+        self.high_watermark.max(passed.min(self.log_end))
+    }
+
     /// The end of the last segment that was cleaned or repaired. No truncation may go below it.
     pub(crate) fn rewritten_end(&self) -> Offset {
         let last = self.cleaning.generations().last();

@@ -158,12 +158,8 @@ impl<H: Host> Shard<H> {
     pub async fn truncate(&self, partition: &Rc<Partition>, to: Offset) -> Result<(), ReadError> {
         partition.check_writable()?;
         let _truncating = partition.begin_truncation();
-        // After a restart only settled transactions, compaction and repairs tell how far the high
-        // watermark had come.
-        let known = |s: &LogState| {
-            let passed = s.transactions.settled_end().max(s.cleaning.replaced_below());
-            s.high_watermark().max(passed.min(s.log_end())).max(s.rewritten_end())
-        };
+        // Only committed segments are cleaned or repaired.
+        let known = |s: &LogState| s.known_committed_end().max(s.rewritten_end());
         let (high_watermark, log_end) = partition.with_state(|s| (known(s), s.log_end()));
         if to < high_watermark {
             let cause = format!("asked to truncate the log at {to}, below its high watermark {high_watermark}");
