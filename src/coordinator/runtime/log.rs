@@ -14,7 +14,7 @@ use super::{Instance, Producer, Record, StateMachine, Unavailable, instance::Pha
 use crate::{
     error::BrokerError,
     replication::{
-        partition_operations::{self, Append, Appended},
+        partition_operations::{Append, AppendRequest, Appended, append::Origin},
         services::Platform,
     },
 };
@@ -232,7 +232,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
                 .then_some(())
                 .ok_or(BrokerError::NotLeader)
         };
-        Ok(self.in_flight(partition_operations::append_own(&self.replication, append, check).await?))
+        let request = AppendRequest::batches(append, Origin::Coordinator).only_if(check);
+        Ok(self.in_flight(request.submit(&self.replication).await?))
     }
 
     /// How many replicas must be in sync for an append, if one may be tried now.

@@ -8,7 +8,7 @@ use millrace_engine::kafka_batch::{Marker, NewRecord};
 use super::{Instance, PATIENCE, Producer, StateMachine, Unavailable};
 use crate::{
     error::BrokerError,
-    replication::{partition_operations, services::Platform},
+    replication::{partition_operations::AppendRequest, services::Platform},
 };
 
 /// Counts something for as long as it lives.
@@ -48,8 +48,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         self.carry_out_and_trim().await;
         let min_insync = self.begin_append()?;
         self.check_active().map_err(|_| BrokerError::NotLeader)?;
-        let appended = partition_operations::append_marker(&self.replication, self.key, self.epoch, marker, min_insync);
-        let in_flight = self.in_flight(appended.await?);
+        let request = AppendRequest::marker(self.key, self.epoch, marker, min_insync);
+        let in_flight = self.in_flight(request.submit(&self.replication).await?);
         drop(turn);
         let applying = self.applying.acquire(1).await;
         let committed = self.committed(&in_flight).await;

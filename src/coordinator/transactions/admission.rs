@@ -31,7 +31,7 @@ use crate::{
         calls::{self, CallKind},
         partition_operations::{
             Append, Appended,
-            append::{Client, Origin, append_as},
+            append::{AppendRequest, Client, Origin},
         },
         services::{LinuxQuic, Platform},
     },
@@ -204,7 +204,8 @@ impl<P: Platform> Transactions<P> {
         let replication = &self.replication;
         let mut infos = append.batches.iter().map(|(info, _)| *info);
         let Some(batch) = infos.find(BatchInfo::is_transactional) else {
-            return append_as(replication, (client, Origin::Client), append, || Ok(())).await;
+            let request = AppendRequest::batches(append, Origin::Client).client(client);
+            return request.submit(replication).await;
         };
         let key = append.key;
         let gate = self.gates.enter((key, batch.producer_id));
@@ -232,7 +233,8 @@ impl<P: Platform> Transactions<P> {
                 None => is_open().then_some(()).ok_or(TransactionError::Overtaken.into()),
             };
             let origin = if enlists { Origin::StrictClient } else { Origin::Client };
-            append_as(replication, (client, origin), append, check).await
+            let request = AppendRequest::batches(append, origin).client(client).only_if(check);
+            request.submit(replication).await
         };
         appended.await.inspect_err(|error| {
             // The producer's next batch must not be taken for its first.

@@ -16,7 +16,7 @@ use crate::{
     error::BrokerError,
     replication::{
         calls::{self, CallError, CallKind},
-        partition_operations,
+        partition_operations::AppendRequest,
         services::Platform,
     },
     shard::topics::OFFSETS_TOPIC,
@@ -63,7 +63,8 @@ impl<P: Platform> Transactions<P> {
         let min_insync = leadership::min_insync(&view.image, topic, partition);
         let epoch = partition.leader_epoch;
         drop(view);
-        let appended = partition_operations::append_marker(replication, key, epoch, marker, min_insync).await?;
+        let request = AppendRequest::marker(key, epoch, marker, min_insync);
+        let appended = request.submit(replication).await?;
         (appended.committed_within(&replication.context.host, COMMIT_PATIENCE)).await
     }
 

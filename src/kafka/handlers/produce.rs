@@ -39,7 +39,7 @@ use crate::{
     },
     replication::partition_operations::{
         Append, Wait,
-        append::{Client, append_each, append_for},
+        append::{AppendRequest, Client, Origin, append_each},
     },
     shard::{topics::is_internal, view::View},
 };
@@ -259,7 +259,9 @@ pub async fn append(service: &Rc<Service<impl NodePlatform>>, prepared: Prepared
             let (replication, client) = (&service.replication, &*progress);
             let appended = || progress.unappended.note_appended(count);
             let Some(id) = &progress.transactional_id else {
-                return append_for(replication, client, list, wait, appended).await;
+                let request = |append| AppendRequest::batches(append, Origin::Client).client(client);
+                let one = |append| request(append).submit(replication);
+                return append_each(replication, list, wait, appended, one).await;
             };
             let one = |append| (service.node.transactions).append(client, (id, version >= 12), append);
             // In a box, so that the task of a plain request stays small.

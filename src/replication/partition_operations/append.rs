@@ -1,4 +1,7 @@
-//! Appends, and what their acknowledgement waits for.
+//! Appends by a leader, and what their acknowledgement waits for.
+//!
+//! Every append is an [`AppendRequest`]. [`append_each`] runs those of one Produce request together, and
+//! waits for their acknowledgements.
 
 use std::{rc::Rc, time::Duration};
 
@@ -11,6 +14,8 @@ use millrace_engine::{
     sync::concurrently,
 };
 
+#[cfg(not(test))]
+pub use super::compat::*;
 use crate::{
     error::BrokerError,
     replication::{Replication, services::Platform, slot::Slot},
@@ -104,7 +109,7 @@ pub trait Client {
 }
 
 /// The broker itself, or a client of which nothing is known.
-struct Nobody;
+pub(crate) struct Nobody;
 
 impl Client for Nobody {
     fn user(&self) -> Option<&str> {
@@ -125,84 +130,105 @@ pub enum Origin {
     Coordinator,
 }
 
-/// Appends to a partition of this shard once there is room in its queue, if `check` allows it then.
-///
-/// # Errors
-/// What `check` says, or why this node cannot append.
-pub async fn append_if<P: Platform>(
-    replication: &Replication<P>,
-    append: Append,
-    check: impl FnOnce() -> Result<(), BrokerError>,
-) -> Result<Appended, BrokerError> {
-    append_as(replication, (&Nobody, Origin::Client), append, check).await
+/// An append to a partition that this shard leads. It begins with [`batches`](Self::batches) or
+/// [`marker`](Self::marker), takes options, and runs with [`submit`](Self::submit).
+#[must_use]
+pub(crate) struct AppendRequest<'a, C = Nobody, F = fn() -> Result<(), BrokerError>> {
+    target: Target,
+    content: Content,
+    client: &'a C,
+    check: F,
 }
 
-/// As [`append_if`], for a coordinator's batches, which may be part of a producer's transaction.
-///
-/// # Errors
-/// What `check` says, or why this node cannot append.
-pub async fn append_own<P: Platform>(
-    replication: &Replication<P>,
-    append: Append,
-    check: impl FnOnce() -> Result<(), BrokerError>,
-) -> Result<Appended, BrokerError> {
-    append_as(replication, (&Nobody, Origin::Coordinator), append, check).await
-}
-
-/// As [`append_if`], for any client and origin.
-///
-/// # Errors
-/// What `check` says, or why this node cannot append.
-pub async fn append_as<P: Platform>(
-    replication: &Replication<P>,
-    (client, origin): (&impl Client, Origin),
-    append: Append,
-    check: impl FnOnce() -> Result<(), BrokerError>,
-) -> Result<Appended, BrokerError> {
-    let Append {
-        key,
-        epoch,
-        batches,
-        min_insync,
-    } = append;
-    let engine = &replication.context.engine;
-    let bytes = batches.iter().map(|(_, b)| b.len()).sum();
-    let permit = engine.admit_to(&key, bytes, || client.hold_back()).await;
-    as_leader(replication, (key, epoch), min_insync, check, |slot, now| {
-        if origin == Origin::Coordinator {
-            return Ok(engine.append_own(key, epoch, batches, permit)?);
-        }
-        slot.check_sequence(now, &batches)?;
-        if origin == Origin::StrictClient {
-            slot.check_first_sequence(&batches)?;
-        }
-        Ok(engine.append_for(client.user(), key, epoch, batches, permit)?)
-    })
-}
-
-/// Appends a transaction's marker to a partition of this shard once there is room in its queue.
-///
-/// # Errors
-/// The marker is out of date, or this node cannot append.
-pub async fn append_marker<P: Platform>(
-    replication: &Replication<P>,
+/// The partition of an append, and the leadership that it requires.
+#[derive(Clone, Copy)]
+struct Target {
     key: PartitionKey,
     epoch: LeaderEpoch,
-    marker: Marker,
     min_insync: usize,
-) -> Result<Appended, BrokerError> {
-    let engine = &replication.context.engine;
-    let permit = engine.admit_to(&key, MARKER_BYTES, || ()).await;
-    let write = |_: &Slot, _| Ok(engine.append_marker(key, epoch, marker, permit)?);
-    as_leader(replication, (key, epoch), min_insync, || Ok(()), write)
+}
+
+enum Content {
+    Batches(Vec<(BatchInfo, Bytes)>, Origin),
+    Marker(Marker),
+}
+
+impl AppendRequest<'static> {
+    /// An append of batches of records.
+    pub(crate) fn batches(append: Append, origin: Origin) -> Self {
+        let content = Content::Batches(append.batches, origin);
+        Self::new(append.key, append.epoch, content, append.min_insync)
+    }
+
+    /// An append of a transaction's marker.
+    pub(crate) fn marker(key: PartitionKey, epoch: LeaderEpoch, marker: Marker, min_insync: usize) -> Self {
+        Self::new(key, epoch, Content::Marker(marker), min_insync)
+    }
+
+    fn new(key: PartitionKey, epoch: LeaderEpoch, content: Content, min_insync: usize) -> Self {
+        Self {
+            target: Target { key, epoch, min_insync },
+            content,
+            client: &Nobody,
+            check: || Ok(()),
+        }
+    }
+}
+
+impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C, F> {
+    /// Names the client that sent the batches. By default it is unknown.
+    pub(crate) fn client<D: Client>(self, client: &D) -> AppendRequest<'_, D, F> {
+        AppendRequest {
+            target: self.target,
+            content: self.content,
+            client,
+            check: self.check,
+        }
+    }
+
+    /// Makes the append depend on `check`, which runs after the wait for room in the queue. No other task
+    /// runs between the check and the append.
+    pub(crate) fn only_if<G: FnOnce() -> Result<(), BrokerError>>(self, check: G) -> AppendRequest<'a, C, G> {
+        AppendRequest {
+            target: self.target,
+            content: self.content,
+            client: self.client,
+            check,
+        }
+    }
+
+    /// Waits for room in the shard's queue, and appends.
+    ///
+    /// # Errors
+    /// This node does not lead the partition, too few replicas are in sync, the check of
+    /// [`only_if`](Self::only_if) fails, or the log refuses the batches or the marker.
+    pub(crate) async fn submit<P: Platform>(self, replication: &Replication<P>) -> Result<Appended, BrokerError> {
+        let (engine, client) = (&replication.context.engine, self.client);
+        let bytes = match &self.content {
+            Content::Batches(batches, _) => batches.iter().map(|(_, batch)| batch.len()).sum(),
+            Content::Marker(_) => MARKER_BYTES,
+        };
+        let permit = engine.admit_to(&self.target.key, bytes, || client.hold_back()).await;
+        let (Target { key, epoch, .. }, content) = (self.target, self.content);
+        as_leader(replication, self.target, self.check, |slot, now| match content {
+            Content::Marker(marker) => Ok(engine.append_marker(key, epoch, marker, permit)?),
+            Content::Batches(batches, Origin::Coordinator) => Ok(engine.append_own(key, epoch, batches, permit)?),
+            Content::Batches(batches, origin) => {
+                slot.check_sequence(now, &batches)?;
+                if origin == Origin::StrictClient {
+                    slot.check_first_sequence(&batches)?;
+                }
+                Ok(engine.append_for(client.user(), key, epoch, batches, permit)?)
+            }
+        })
+    }
 }
 
 /// Calls `write` with the slot and the time, if this node leads with enough replicas in sync and
 /// `check` allows it.
 fn as_leader<P: Platform>(
     replication: &Replication<P>,
-    (key, epoch): (PartitionKey, LeaderEpoch),
-    min_insync: usize,
+    Target { key, epoch, min_insync }: Target,
     check: impl FnOnce() -> Result<(), BrokerError>,
     write: impl FnOnce(&Slot, i64) -> Result<shard::Appended, BrokerError>,
 ) -> Result<Appended, BrokerError> {
@@ -240,30 +266,8 @@ fn as_leader<P: Platform>(
     })
 }
 
-/// Appends to partitions of this shard in order, calls `appended` when all batches are in their logs
-/// or refused, and waits until they are acknowledged as `wait` asks.
-pub async fn append<P: Platform>(
-    replication: &Replication<P>,
-    appends: Vec<Append>,
-    wait: Wait,
-    appended: impl FnOnce(),
-) -> Vec<Result<Acked, BrokerError>> {
-    append_for(replication, &Nobody, appends, wait, appended).await
-}
-
-/// As [`append`], for a client.
-pub async fn append_for<P: Platform>(
-    replication: &Replication<P>,
-    client: &impl Client,
-    appends: Vec<Append>,
-    wait: Wait,
-    appended: impl FnOnce(),
-) -> Vec<Result<Acked, BrokerError>> {
-    let one = |append| append_as(replication, (client, Origin::Client), append, || Ok(()));
-    append_each(replication, appends, wait, appended, one).await
-}
-
-/// As [`append`], where `one` appends to a partition.
+/// Has `one` append to each partition in order, calls `appended` when all batches are in their logs or
+/// refused, and waits until they are acknowledged as `wait` asks.
 pub async fn append_each<P: Platform, F: Future<Output = Result<Appended, BrokerError>>>(
     replication: &Replication<P>,
     appends: Vec<Append>,

@@ -2,13 +2,17 @@
 //! and results move between shards.
 
 pub mod append;
+#[cfg(not(test))]
+mod compat;
 mod lookup;
 mod read;
 mod wait;
 
-pub(crate) use self::read::read_one;
+#[cfg(not(test))]
+pub use self::compat::{append, append_if, append_marker, append_own};
+pub(crate) use self::{append::AppendRequest, read::read_one};
 pub use self::{
-    append::{Acked, Append, Appended, Wait, append, append_if, append_marker, append_own},
+    append::{Acked, Append, Appended, Wait},
     lookup::{Looked, Lookup, lookup, lookup_isolated},
     read::{Given, Isolation, More, Read, read, read_isolated},
     wait::{Together, Waiting, wait_for_bytes, wait_for_news},

@@ -19,7 +19,7 @@ use crate::{
     config::TopicSettings,
     error::BrokerError,
     replication::{
-        partition_operations::{self, Append},
+        partition_operations::{Append, AppendRequest, append::Origin},
         services::Platform,
     },
     shard::topics::is_internal,
@@ -97,8 +97,8 @@ impl<P: Platform> DeadLetters<P> {
             min_insync,
         };
         let committed = async {
-            let appended = partition_operations::append_if(&self.replication, append, || Ok(())).await?;
-            appended.committed().await
+            let request = AppendRequest::batches(append, Origin::Client);
+            request.submit(&self.replication).await?.committed().await
         };
         let late = async {
             context.sleep(APPEND_PATIENCE).await;
