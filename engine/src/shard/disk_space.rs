@@ -6,6 +6,8 @@ use std::{cell::Cell, path::PathBuf};
 
 use crate::{config::ShardConfig, host::Host, log::LogConfig, types::ShardId};
 
+/// The name by which `logging.level` filters the lines of this module.
+const LOG_TARGET: &str = "millrace_engine::shard::disk_space";
 /// The broker's own logs are refused only when less than this part of `free_bytes_min` is free.
 /// What is left then is for metadata, which goes on as long as there is any space.
 const INTERNAL_SHARE: u64 = 4;
@@ -46,7 +48,11 @@ impl DiskSpace {
         let free_bytes = match host.free_space(&self.dir) {
             Ok(free_bytes) => free_bytes.saturating_sub(unwritten),
             Err(error) => {
-                tracing::warn!(shard = %self.shard, %error, "the free space of the data folder is unknown");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    shard = %self.shard, %error,
+                    "the free space of the data folder is unknown"
+                );
                 return;
             }
         };
@@ -54,13 +60,16 @@ impl DiskSpace {
         let is_full = self.is_blocked.get() || self.for_clients() == 0;
         match (self.is_full.replace(is_full), is_full) {
             (false, true) => tracing::error!(
+                target: LOG_TARGET,
                 shard = %self.shard,
                 free_bytes,
                 needed_bytes = self.free_bytes_min,
                 "the disk is full: clients' appends are refused until space is free again, reads go on; free some \
                  space, or delete topics"
             ),
-            (true, false) => tracing::info!(shard = %self.shard, free_bytes, "the disk has free space again"),
+            (true, false) => {
+                tracing::info!(target: LOG_TARGET, shard = %self.shard, free_bytes, "the disk has free space again")
+            }
             _ => {}
         }
     }

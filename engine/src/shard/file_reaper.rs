@@ -22,6 +22,8 @@ use crate::{
     types::ShardId,
 };
 
+/// The name by which `logging.level` filters the lines of this module.
+const LOG_TARGET: &str = "millrace_engine::shard::file_reaper";
 /// Bytes that are cut off a large file at a time.
 const STEP: u64 = 4 << 20;
 /// Pause between two pieces, for other tasks' I/O.
@@ -87,6 +89,7 @@ impl<H: Host> FileReaper<H> {
     pub(crate) fn remove_file(&self, path: &Path) {
         if let Err(error) = self.take(path, None) {
             tracing::warn!(
+                target: LOG_TARGET,
                 path = %path.display(),
                 %error,
                 "a file that is not needed any more could not be renamed, and stays"
@@ -138,7 +141,11 @@ impl<H: Host> FileReaper<H> {
         {
             // There may only have been no file descriptors.
             if !next.has_failed {
-                tracing::warn!(path = %next.path.display(), %error, "a file could not be deleted; it is tried again");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    path = %next.path.display(), %error,
+                    "a file could not be deleted; it is tried again"
+                );
             }
             let again = Removed {
                 has_failed: true,

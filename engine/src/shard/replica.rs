@@ -33,6 +33,8 @@ use crate::{
     types::{LeaderEpoch, Offset, PartitionKey, align_up},
 };
 
+/// The name by which `logging.level` filters the lines of this module.
+const LOG_TARGET: &str = "millrace_engine::shard::replica";
 /// Payloads from segments are copied below this length, bytes.
 const COPIED_MAX: usize = 64 << 10;
 /// How long a truncation must fail to read the batches before it until the partition goes offline.
@@ -163,7 +165,11 @@ impl<H: Host> Shard<H> {
         let (high_watermark, log_end) = partition.with_state(|s| (known(s), s.log_end()));
         if to < high_watermark {
             let cause = format!("asked to truncate the log at {to}, below its high watermark {high_watermark}");
-            tracing::error!(partition = %partition.key, "{cause}: refused, the partition is offline");
+            tracing::error!(
+                target: LOG_TARGET,
+                partition = %partition.key,
+                "{cause}: refused, the partition is offline"
+            );
             partition.take_offline(&cause);
             return Err(StorageError::Offline { cause }.into());
         }
@@ -270,6 +276,7 @@ impl<H: Host> Shard<H> {
                 partition.unreadable_during.set(Some((first, now)));
             } else {
                 tracing::error!(
+                    target: LOG_TARGET,
                     partition = %partition.key, %to, %error,
                     "the batches before a truncation stay unreadable: the partition is offline; check the disk"
                 );

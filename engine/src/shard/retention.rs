@@ -15,6 +15,8 @@ use crate::{
     types::{Offset, PartitionKey},
 };
 
+/// The name by which `logging.level` filters the lines of this module.
+const LOG_TARGET: &str = "millrace_engine::shard::retention";
 /// Partitions that retention looks at before other tasks run.
 const TURN: usize = 512;
 
@@ -68,6 +70,7 @@ impl<H: Host> Shard<H> {
         let has_stepped = now != wall_ms;
         if !self.0.clock_stepped.replace(has_stepped) && has_stepped {
             tracing::warn!(
+                target: LOG_TARGET,
                 shard = %self.0.config.shard,
                 seconds = (wall_ms - now) / 1_000,
                 "the clock was set forward: if it is wrong, set it right within an hour, or records expire by it"
@@ -102,11 +105,15 @@ impl<H: Host> Shard<H> {
                 let Some(log_start) = log_start else { break };
                 match self.delete_records(&partition, log_start).await {
                     Ok(log_start) => {
-                        tracing::info!(partition = %partition.key, %log_start, "retention moved the log start");
+                        tracing::info!(
+                            target: LOG_TARGET,
+                            partition = %partition.key, %log_start,
+                            "retention moved the log start"
+                        );
                     }
                     Err(StorageError::InTransfer | StorageError::Removed) => break,
                     Err(error) => {
-                        tracing::error!(partition = %partition.key, %error, "retention failed");
+                        tracing::error!(target: LOG_TARGET, partition = %partition.key, %error, "retention failed");
                         break;
                     }
                 }
@@ -121,6 +128,7 @@ impl<H: Host> Shard<H> {
         let is_new = partition.note_future_records(newest.is_some());
         if let Some(newest) = newest.filter(|_| is_new) {
             tracing::warn!(
+                target: LOG_TARGET,
                 partition = %partition.key, newest_timestamp_ms = newest,
                 "a segment holds a record with a timestamp in the future: retention.ms deletes neither it nor what \
                  follows before that time has passed; DeleteRecords does, and message.timestamp.after.max.ms refuses \

@@ -22,6 +22,8 @@ use crate::{
     types::{Offset, PartitionKey, align_up},
 };
 
+/// The name by which `logging.level` filters the lines of this module.
+const LOG_TARGET: &str = "millrace_engine::shard::segment_reads";
 /// Bytes of one read while the journal is in use: its next write stands behind all reads in the
 /// disk's queue (kernel-notes.md#reads-beside-the-journal). Divides [`CHUNK`].
 const PIECE: usize = 128 << 10;
@@ -322,6 +324,7 @@ impl<H: Host> Shard<H> {
         }
         if partition.check_healthy().is_ok() {
             tracing::error!(
+                target: LOG_TARGET,
                 partition = %partition.key,
                 %error,
                 "stored records are damaged: the partition is offline for appends, sound records can still be read; \

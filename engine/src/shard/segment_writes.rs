@@ -19,6 +19,8 @@ use crate::{
     types::{Offset, align_up},
 };
 
+/// The name by which `logging.level` filters the lines of this module.
+const LOG_TARGET: &str = "millrace_engine::shard::segment_writes";
 /// At most one part in so many of the free disk is allocated ahead of the writes to one segment.
 const AHEAD_SHARE: u64 = 64;
 /// Pause before a segment is opened again for which there was no file descriptor.
@@ -44,6 +46,7 @@ impl<H: Host> Shard<H> {
                 Ok(()) => self.written_directly(partition, &group),
                 Err(error) if error.is_not_opened() => {
                     tracing::warn!(
+                        target: LOG_TARGET,
                         partition = %partition.key,
                         %error,
                         "a segment cannot be opened for lack of file descriptors or memory; it is tried again"
@@ -214,7 +217,11 @@ impl<H: Host> Shard<H> {
     /// it need be, no more.
     pub(super) async fn give_back_room(&self, file: &SegmentFile<H::File>, path: &Path, end: u64) {
         if let Err(error) = file.shorten(align_up(end, BLOCK)).await {
-            tracing::warn!(file = %path.display(), %error, "a segment stays longer than its batches");
+            tracing::warn!(
+                target: LOG_TARGET,
+                file = %path.display(), %error,
+                "a segment stays longer than its batches"
+            );
         }
     }
 
@@ -239,6 +246,7 @@ pub(super) fn segment_failed(partition: &Partition, error: &StorageError) {
         return;
     }
     tracing::error!(
+        target: LOG_TARGET,
         partition = %partition.key,
         %error,
         "the partition is offline: its segment cannot be written; what is acknowledged stays in the journal"

@@ -37,6 +37,8 @@ use crate::{
     sync::{Budget, WaitList},
 };
 
+/// The name by which `logging.level` filters the lines of this module.
+const LOG_TARGET: &str = "millrace_engine::shard::staging";
 /// Staged batches gather for this long, and at most twice as long, before the journal writes them.
 /// Submitting a write takes the shard tens of µs in a virtual machine, and this keeps that below 1 %
 /// of its time.
@@ -214,7 +216,7 @@ impl<H: Host> Shard<H> {
             drop(turn);
             let Err(error) = prepared else {
                 if staging.journal.file().is_some() && std::mem::take(&mut is_logged) {
-                    tracing::info!(%shard, "the memory journal works now");
+                    tracing::info!(target: LOG_TARGET, %shard, "the memory journal works now");
                 }
                 let wanted = staging.wanted.wait(|| staging.is_wanted.get().then_some(()));
                 future::or(wanted, self.0.host.sleep(CHECK)).await;
@@ -222,6 +224,7 @@ impl<H: Host> Shard<H> {
             };
             if !std::mem::replace(&mut is_logged, true) {
                 tracing::warn!(
+                    target: LOG_TARGET,
                     %shard, %error, bytes = BLOCK + config.bytes,
                     "there is no usable memory journal, so topics with durability=memory wait for their writes; \
                      memory.journal.dir must be a writable tmpfs with room for one file per shard"
@@ -245,7 +248,11 @@ impl<H: Host> Shard<H> {
             staging.journal.end();
             staging.is_wanted.set(true);
             inner.host.remove_memory_file(&path);
-            tracing::warn!(file = %path.display(), "the memory journal was removed or damaged; making a new one");
+            tracing::warn!(
+                target: LOG_TARGET,
+                file = %path.display(),
+                "the memory journal was removed or damaged; making a new one"
+            );
         }
         if !staging.is_wanted.take() {
             return Ok(());
