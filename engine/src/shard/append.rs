@@ -19,7 +19,7 @@ use crate::{
     journal::{Entry, Priority},
     kafka_batch::BatchInfo,
     log::{LogConfig, SequenceCheck, User},
-    shard::{Shard, commit::Completion, partition::Partition},
+    shard::{Shard, partition::Partition, state::Completion},
     sync::Permit,
     types::{LeaderEpoch, Offset, PartitionKey},
 };

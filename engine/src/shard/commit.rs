@@ -3,15 +3,7 @@
 //! Invariant: a failed write or flush of the journal is never retried. It takes the whole shard
 //! offline.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::VecDeque,
-    future::Future,
-    ops::ControlFlow,
-    pin::Pin,
-    rc::Rc,
-    time::Duration,
-};
+use std::{collections::VecDeque, future::Future, ops::ControlFlow, pin::Pin, rc::Rc, time::Duration};
 
 use futures_lite::future;
 
@@ -19,66 +11,8 @@ use crate::{
     error::StorageError,
     host::Host,
     journal::{Group, WRITES_MAX, WriteMode, Written},
-    log::{SegmentMeta, Truncation},
-    memory_journal::Mark,
-    shard::{Shard, partition::Partition},
-    types::Offset,
+    shard::{Shard, partition::Partition, state::Completion},
 };
-
-/// What happens once an entry of the journal is durable.
-pub(super) enum Completion {
-    /// The durable end moves to `end_offset`, or to the first large batch that its segment lacks.
-    Batch {
-        partition: Rc<Partition>,
-        end_offset: Offset,
-        /// The place after the batch in the memory journal, if it is there.
-        staged: Option<Mark>,
-    },
-    /// So does a large batch for which its segment had no room.
-    Redirected {
-        partition: Rc<Partition>,
-        end_offset: Offset,
-    },
-    /// The log start moves.
-    LogStart { partition: Rc<Partition>, to: Offset },
-    /// The log is truncated.
-    Truncation {
-        partition: Rc<Partition>,
-        truncation: Truncation,
-        /// Then the segments that hold nothing any more.
-        removed: Rc<RefCell<Option<Vec<SegmentMeta>>>>,
-    },
-    /// All earlier entries of the partition are completed.
-    Barrier {
-        partition: Rc<Partition>,
-        is_through: Rc<Cell<bool>>,
-    },
-    /// All earlier entries of an offline partition are completed: its batches go to the journal
-    /// again.
-    CarryForward(Rc<Partition>),
-    /// A batch of an offline partition is in the journal again.
-    Carried,
-    /// Replay ignores older records of a removed replica. The memory journal's entries before the mark
-    /// are released, since some may be batches of that replica that the journal gave up.
-    Purged(Rc<Cell<usize>>, Mark),
-}
-
-impl Completion {
-    /// Whether it means nothing any more once `failed` is offline: whoever waits for it is told that.
-    pub(super) fn is_void_offline(&self, failed: &Rc<Partition>) -> bool {
-        match self {
-            // A staged batch may be acknowledged already, and the memory journal holds it until it is written.
-            Self::Batch {
-                partition, end_offset, ..
-            } => Rc::ptr_eq(partition, failed) && *end_offset > partition.status().durable_end,
-            Self::Redirected { partition, .. }
-            | Self::LogStart { partition, .. }
-            | Self::Truncation { partition, .. }
-            | Self::Barrier { partition, .. } => Rc::ptr_eq(partition, failed),
-            Self::CarryForward(_) | Self::Carried | Self::Purged(..) => false,
-        }
-    }
-}
 
 type Outcome = (Group<Completion>, Result<Written, StorageError>);
 

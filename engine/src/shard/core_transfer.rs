@@ -26,7 +26,11 @@ use crate::{
     format::batch::{BatchHeader, RecordKind},
     host::Host,
     log::{LogConfig, LogState, ProducerStates},
-    shard::{PAUSE, Shard, commit::Completion, partition::Partition},
+    shard::{
+        Shard,
+        partition::Partition,
+        state::{Completion, PAUSE},
+    },
     types::PartitionKey,
 };
 

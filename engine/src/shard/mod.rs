@@ -1,187 +1,62 @@
 //! One shard: its partitions, its journal, its caches, and the tasks that keep them going.
 //!
-//! Where to find what happens to records:
-//!
-//! - Append: [`Shard::admit`] (room in the queue) → [`append`] (offsets and segment positions) → the
-//!   journal's next group, and [`segment_writes`] beside it for large batches → [`commit`] (flushed:
-//!   acknowledged, waiting tasks wake) → [`write_back`] (from memory to segments; the journal's
-//!   files are free again). [`small_segments`] and [`producer_shares`] keep one client's appends
-//!   from disturbing those of others.
-//!   With [`staging`] a batch is acknowledged before the journal has it.
-//! - Read: [`read`] (recent batches in memory) → [`indexes`] (where to begin) → [`segment_reads`]
-//!   (through the read cache, within [`read_memory`]); by timestamp [`time_lookup`].
-//! - Transactions: [`transactions`] (markers, and reads up to the last stable offset).
-//! - Follower: [`replica`] (appends at a leader's offsets, truncations).
-//! - Compaction: [`cleaner`].
-//! - Damage: [`verify`] (with a [`segment_walk`]) → [`damage_marks`] → the [`cleaner`]'s repair.
-//! - Removal: [`retention`], [`replica_removal`] (the partition leaves the node), [`core_transfer`]
-//!   (it goes to another shard), [`file_reaper`].
-//!
 //! Runs on one thread; every borrow of a cell ends before the next await.
 
 mod append;
 mod cleaner;
-mod cleaner_turn;
 mod commit;
 mod core_transfer;
-mod damage_marks;
-mod disk_space;
-mod file_reaper;
-mod flush_timer;
 mod indexes;
 mod partition;
-mod producer_shares;
 mod read;
-mod read_memory;
-mod recent_memory;
 mod replica;
 mod replica_removal;
 mod retention;
 mod segment_reads;
 mod segment_walk;
 mod segment_writes;
-mod small_segments;
 mod staging;
+mod state;
 mod time_lookup;
 mod transactions;
 mod verify;
 mod write_back;
-mod write_back_schedule;
 
 use std::{
     cell::{Cell, RefCell},
     collections::hash_map::Entry,
     rc::Rc,
-    sync::atomic::Ordering,
     time::Duration,
 };
 
+use self::state::{
+    CleanerTurn, DamageMarks, DiskSpace, FileReaper, FlushTimer, Inner, ProducerShares, ReadMemory, RecentMemory,
+    ReplicaRemoval, SmallSegments, Staging, WriteBack,
+};
 pub use self::{
     append::Appended,
     partition::{BytesBehind, Partition, PartitionStatus, Traffic, Waits},
     read::Records,
+    state::{Counters, Shard},
     time_lookup::{FoundTime, RecordTimes},
-};
-use self::{
-    cleaner_turn::CleanerTurn, damage_marks::DamageMarks, disk_space::DiskSpace, file_reaper::FileReaper,
-    flush_timer::FlushTimer, producer_shares::ProducerShares, read_memory::ReadMemory, recent_memory::RecentMemory,
-    replica_removal::ReplicaRemoval, small_segments::SmallSegments, staging::Staging, write_back_schedule::WriteBack,
 };
 pub use crate::config::ShardConfig;
 use crate::{
     collections::arena::{self, Arena},
-    delays::Delays,
     error::StorageError,
     format::layout,
     host::Host,
     journal::{Grown, Journal, JournalConfig, Position},
-    latencies::Latencies,
     log::{LogConfig, LogState, retention::ExpiryClock},
     segment::{FileCache, Pace, cache::ReadCache, index_cache::IndexCache},
     sync::{Budget, Permit, Usage, WaitList},
-    types::{PartitionKey, PartitionMap},
+    types::PartitionKey,
 };
 
 /// Pause before the journal tries again to get the rest of its files.
 const GROW_RETRY: Duration = Duration::from_secs(1);
-/// How long background work that never waits leaves the thread to others, now and then.
-const PAUSE: Duration = Duration::from_millis(1);
 /// One part in so many of the read cache's bytes is for indexes.
 const INDEX_SHARE: usize = 8;
-
-/// Counters of a shard since it was opened.
-#[derive(Default, Debug)]
-pub struct Counters {
-    /// Groups written to the journal.
-    pub groups: Cell<u64>,
-    /// Batches appended.
-    pub batches: Cell<u64>,
-    /// Bytes of payload appended.
-    pub bytes_in: Cell<u64>,
-    /// Bytes of batches that producers have appended.
-    pub produced_bytes: Cell<u64>,
-    /// Records that producers have appended.
-    pub produced_records: Cell<u64>,
-    /// Bytes of batches that were read for consumers.
-    pub read_bytes: Cell<u64>,
-    /// Batches that went straight to segments.
-    pub direct_batches: Cell<u64>,
-    /// Batches that were copied to the memory journal.
-    pub staged_batches: Cell<u64>,
-    /// Passes of write-back.
-    pub writebacks: Cell<u64>,
-    /// Reads served from memory.
-    pub memory_reads: Cell<u64>,
-    /// Reads served from segments.
-    pub segment_reads: Cell<u64>,
-    /// Time that the journal takes to write a group, and to flush it if it must.
-    pub journal_writes: Latencies,
-    /// The last of these that took long.
-    pub journal_delays: Delays,
-}
-
-struct Inner<H: Host> {
-    host: H,
-    config: ShardConfig,
-    partitions: RefCell<PartitionMap<Rc<Partition>>>,
-    /// Appends that wait for the disk, in bytes.
-    queue: Rc<Budget>,
-    arena: Arena,
-    journal: Journal<H, commit::Completion>,
-    staging: Staging,
-    recent: RecentMemory,
-    write_back: WriteBack,
-    small_segments: SmallSegments,
-    /// Of write-back's writes.
-    pace: Pace,
-    disk_space: DiskSpace,
-    expiry_clock: Cell<ExpiryClock>,
-    /// The wall clock was set forward, and does not count yet.
-    clock_stepped: Cell<bool>,
-    files: FileCache<H>,
-    reaper: FileReaper<H>,
-    cleaner: CleanerTurn,
-    damage: DamageMarks,
-    replica_removal: ReplicaRemoval,
-    read_cache: ReadCache,
-    read_memory: ReadMemory,
-    index_cache: IndexCache,
-    /// Until then large batches go straight to their segments ([`Host::uptime`]).
-    direct_until: Cell<Duration>,
-    /// Reads in flight while the journal is in use.
-    reads: Rc<Budget>,
-    /// The front of some active segment's index is being made.
-    is_completing_index: Cell<bool>,
-    producers: RefCell<ProducerShares>,
-    flush_timer: FlushTimer,
-    /// The journal has failed, and with it the shard.
-    offline_cause: RefCell<Option<String>>,
-    went_offline: WaitList,
-    is_closing: Cell<bool>,
-    /// Number of the next truncation ([`number`](crate::log::Truncation::number)).
-    truncations: Cell<i64>,
-    counters: Counters,
-}
-
-impl<H: Host> Inner<H> {
-    fn check_disk_space(&self) {
-        let (own, of_all) = (self.journal.needed_bytes(), &self.config.unwritten);
-        if let Some(of_this) = of_all.get(self.config.shard.index()) {
-            of_this.store(own, Ordering::Relaxed);
-        }
-        let all = of_all.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
-        self.disk_space.check(&self.host, own.max(all));
-    }
-}
-
-/// A handle to a shard; clones are the same shard.
-pub struct Shard<H: Host>(Rc<Inner<H>>);
-
-impl<H: Host> Clone for Shard<H> {
-    fn clone(&self) -> Self {
-        Self(Rc::clone(&self.0))
-    }
-}
 
 impl<H: Host> Shard<H> {
     /// Opens a shard without partitions ([`add_partition`](Self::add_partition)), and starts its

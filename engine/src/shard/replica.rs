@@ -25,9 +25,9 @@ use crate::{
     shard::{
         Shard,
         append::Source,
-        commit::Completion,
         partition::{Partition, SegmentSnapshot},
         segment_walk::{Step, Walk},
+        state::Completion,
     },
     sync::Permit,
     types::{LeaderEpoch, Offset, PartitionKey, align_up},

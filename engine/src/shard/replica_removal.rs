@@ -20,15 +20,9 @@
 //! invalid and its files are gone. It must return to the same shard, whose journal holds those
 //! records. The cluster crate's `Homes` ensures that.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::{BTreeSet, VecDeque},
-    rc::Rc,
-    time::Duration,
-};
+use std::{cell::Cell, collections::BTreeSet, rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use rustc_hash::FxHashSet;
 
 use crate::{
     error::StorageError,
@@ -37,9 +31,11 @@ use crate::{
     journal::Entry,
     log::Truncation,
     segment::{partition_dir, topic_dir},
-    shard::{PAUSE, Shard, commit::Completion},
-    sync::WaitList,
-    types::{Offset, PartitionKey, PartitionMap},
+    shard::{
+        Shard,
+        state::{Completion, PAUSE, ReplicaRemoval},
+    },
+    types::{Offset, PartitionKey},
 };
 
 /// The name by which `logging.level` filters the lines of this module.
@@ -50,43 +46,6 @@ const REMOVED_AT_ONCE: usize = 16;
 const RETRY: Duration = Duration::from_secs(1);
 /// How long a clean stop waits for purges. The next start completes them if need be.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Replicas that are on their way out.
-#[derive(Default)]
-pub(super) struct ReplicaRemoval {
-    /// Partitions of deleted topics whose folders are still to be removed.
-    deleted: RefCell<VecDeque<PartitionKey>>,
-    /// Partitions being purged, in this order.
-    purging: RefCell<VecDeque<PartitionKey>>,
-    purging_changed: WaitList,
-    /// A purge has failed since `purging` was last empty.
-    has_failed: Cell<bool>,
-    /// Partitions purged since the start, or being purged.
-    purged: RefCell<FxHashSet<PartitionKey>>,
-}
-
-impl ReplicaRemoval {
-    /// Purged partitions of which no new replica is here: checkpoints say that they are empty.
-    pub(super) fn purged_without<T>(&self, replicas: &PartitionMap<T>) -> Vec<PartitionKey> {
-        let purged = self.purged.borrow();
-        purged
-            .iter()
-            .filter(|key| !replicas.contains_key(key))
-            .copied()
-            .collect()
-    }
-
-    /// Another shard has the partition now, and its checkpoint says what is in it.
-    pub(super) fn released(&self, key: &PartitionKey) {
-        self.purged.borrow_mut().remove(key);
-    }
-
-    /// Has all tasks that wait here look again: a record is in the journal, or the shard is
-    /// offline.
-    pub(super) fn wake(&self) {
-        self.purging_changed.wake_all();
-    }
-}
 
 impl<H: Host> Shard<H> {
     /// Forgets a partition and removes its files, in the background. If `may_come_back`, it is

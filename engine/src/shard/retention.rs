@@ -11,7 +11,7 @@ use crate::{
         retention::{self, SEGMENTS_AT_ONCE},
     },
     segment::{Part, SegmentName},
-    shard::{Shard, commit::Completion, partition::Partition},
+    shard::{Shard, partition::Partition, state::Completion},
     types::{Offset, PartitionKey},
 };
 

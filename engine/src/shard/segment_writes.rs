@@ -15,7 +15,7 @@ use crate::{
     host::{Host, HostFile},
     journal::Entry,
     segment::{self, Missing, Pace, SegmentFile, segment_path},
-    shard::{Shard, commit::Completion, partition::Partition},
+    shard::{Shard, partition::Partition, state::Completion},
     types::{Offset, align_up},
 };
 

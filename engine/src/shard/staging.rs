@@ -8,13 +8,7 @@
 //! Invariant: a batch is staged only after a durable note names its topic and the memory journal's
 //! file, and after the journal has the feature bit.
 
-use std::{
-    cell::{Cell, OnceCell, RefCell},
-    io,
-    path::Path,
-    rc::Rc,
-    time::Duration,
-};
+use std::{io, path::Path, rc::Rc, time::Duration};
 
 use futures_lite::future;
 use rustc_hash::FxHashSet;
@@ -29,12 +23,11 @@ use crate::{
     host::Host,
     journal::{Entry, Priority},
     memory_journal::{
-        Lost, Mark, MemoryJournal, MemoryJournalConfig, Open,
+        Lost, Mark, MemoryJournalConfig, Open,
         format::Identity,
         note::{self, Note},
     },
-    shard::{Shard, commit::Completion, partition::Partition},
-    sync::{Budget, WaitList},
+    shard::{Shard, partition::Partition, state::Completion},
 };
 
 /// The name by which `logging.level` filters the lines of this module.
@@ -51,53 +44,6 @@ const GATHER_BYTES: u64 = 256 << 10;
 const CHECK: Duration = Duration::from_secs(1);
 /// Pause after the file could not be made.
 const RETRY: Duration = Duration::from_secs(10);
-
-pub(super) struct Staging {
-    config: OnceCell<MemoryJournalConfig>,
-    /// Path of the file, once a note names it.
-    path: OnceCell<String>,
-    journal: MemoryJournal,
-    /// Topics that a durable note names together with the open file. Only their batches are staged.
-    topics: RefCell<FxHashSet<Uuid>>,
-    /// A partition's topic may be missing there.
-    is_wanted: Cell<bool>,
-    wanted: WaitList,
-    /// Woken for each staged batch.
-    staged: WaitList,
-    is_running: Cell<bool>,
-    is_stopped: Cell<bool>,
-    /// Held while the file or the note changes.
-    turn: Rc<Budget>,
-}
-
-impl Default for Staging {
-    fn default() -> Self {
-        Self {
-            config: OnceCell::new(),
-            path: OnceCell::new(),
-            journal: MemoryJournal::default(),
-            topics: RefCell::default(),
-            is_wanted: Cell::new(false),
-            wanted: WaitList::default(),
-            staged: WaitList::default(),
-            is_running: Cell::new(false),
-            is_stopped: Cell::new(false),
-            turn: Budget::new(1),
-        }
-    }
-}
-
-impl Staging {
-    /// The place after the last staged batch.
-    pub(super) fn head(&self) -> Mark {
-        self.journal.head()
-    }
-
-    /// Whether the journal has written all staged batches.
-    pub(super) fn is_empty(&self) -> bool {
-        self.journal.is_empty()
-    }
-}
 
 impl<H: Host> Shard<H> {
     /// Says where the memory journal is made, once a partition needs it. Only the first call counts.

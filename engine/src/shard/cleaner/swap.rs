@@ -25,7 +25,7 @@ use crate::{
     late_writes,
     log::cleaning::{Progress, Swap},
     segment::{self, Part, SegmentName},
-    shard::{PAUSE, cleaner::Run},
+    shard::{cleaner::Run, state::PAUSE},
     types::Offset,
 };
 

@@ -16,7 +16,7 @@ use crate::{
     host::Host,
     journal::{Entry, Position, Priority},
     log::Truncation,
-    shard::{Shard, commit::Completion, partition::Partition},
+    shard::{Shard, partition::Partition, state::Completion},
     types::Offset,
 };
 

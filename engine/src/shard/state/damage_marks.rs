@@ -21,12 +21,12 @@ use crate::{
 
 /// The partitions of a shard that may have marks.
 #[derive(Default)]
-pub(super) struct DamageMarks {
+pub(in crate::shard) struct DamageMarks {
     partitions: RefCell<BTreeSet<PartitionKey>>,
     /// Segments that were marked so far.
     count: Cell<u64>,
     marked: WaitList,
-    pub(super) are_repaired: Cell<bool>,
+    pub(in crate::shard) are_repaired: Cell<bool>,
 }
 
 impl Partition {
@@ -79,7 +79,7 @@ impl Partition {
     }
 
     /// Runs a read that does not count for [`read_failed_at`](Self::read_failed_at).
-    pub(super) async fn read_aside<T>(&self, read: impl Future<Output = T>) -> T {
+    pub(in crate::shard) async fn read_aside<T>(&self, read: impl Future<Output = T>) -> T {
         let failed_at = self.read_failed_at.get();
         let read = read.await;
         self.read_failed_at.set(failed_at);
@@ -96,14 +96,14 @@ impl Partition {
     }
 
     /// The first offset of its first damaged segment.
-    pub(super) fn damaged_from(&self) -> Option<Offset> {
+    pub(in crate::shard) fn damaged_from(&self) -> Option<Offset> {
         self.forget_replaced_marks();
         self.marks.borrow().keys().next().map(|name| name.base)
     }
 
     /// A truncation has removed segments, whose names new ones may take, and shortened the one that
     /// begins at `last`.
-    pub(super) fn truncate_marks(&self, removed: &[SegmentMeta], last: Option<Offset>) {
+    pub(in crate::shard) fn truncate_marks(&self, removed: &[SegmentMeta], last: Option<Offset>) {
         self.marks.borrow_mut().retain(|name, mark| {
             if Some(name.base) == last {
                 (mark.offsets, mark.lacking, mark.awaited) = (None, None, None);
@@ -119,7 +119,7 @@ impl Partition {
 
     /// Takes back a segment's mark, unless readers have failed on it: its index may be to blame, or a
     /// block that can be read only sometimes.
-    pub(super) fn note_sound(&self, name: SegmentName) {
+    pub(in crate::shard) fn note_sound(&self, name: SegmentName) {
         let mut marks = self.marks.borrow_mut();
         match marks.get_mut(&name) {
             Some(mark) if mark.has_failed_reads => {
@@ -174,7 +174,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Marks a segment, or adds to its mark.
-    pub(super) fn mark_damaged(
+    pub(in crate::shard) fn mark_damaged(
         &self,
         partition: &Partition,
         name: SegmentName,

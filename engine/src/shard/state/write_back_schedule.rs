@@ -16,7 +16,7 @@ use crate::{
 /// pass stores their indexes, and a checkpoint that proves them written.
 const LARGE_BYTES: u64 = 1 << 30;
 
-pub(super) struct WriteBack {
+pub(in crate::shard) struct WriteBack {
     /// Partitions with something that no checkpoint says yet.
     unpersisted: RefCell<Vec<Rc<Partition>>>,
     is_wanted: Cell<bool>,
@@ -30,7 +30,7 @@ pub(super) struct WriteBack {
     /// Where replay would begin, by the last checkpoint.
     replay_from: Cell<Position>,
     /// What is in the journal again since then.
-    pub(super) carried: Carried,
+    pub(in crate::shard) carried: Carried,
 }
 
 impl Default for WriteBack {
@@ -50,19 +50,19 @@ impl Default for WriteBack {
 
 impl WriteBack {
     /// Notes that a partition has something that no checkpoint says yet.
-    pub(super) fn add(&self, partition: &Rc<Partition>) {
+    pub(in crate::shard) fn add(&self, partition: &Rc<Partition>) {
         if partition.unpersisted.borrow_mut().list() {
             self.unpersisted.borrow_mut().push(Rc::clone(partition));
         }
     }
 
     /// Partitions with something to write.
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::shard) fn len(&self) -> usize {
         self.unpersisted.borrow().len()
     }
 
     /// Counts bytes of large batches that went straight to their segments.
-    pub(super) fn add_large(&self, bytes: u64) {
+    pub(in crate::shard) fn add_large(&self, bytes: u64) {
         self.large_bytes.set(self.large_bytes.get() + bytes);
         if self.large_bytes.get() >= LARGE_BYTES {
             self.want();
@@ -72,7 +72,7 @@ impl WriteBack {
     /// Asks for a pass if there were large batches, and none since the last call. No later record may
     /// say that the last ones were written, and after a crash damage of them would look like an
     /// unfinished write.
-    pub(super) fn want_for_large(&self) {
+    pub(in crate::shard) fn want_for_large(&self) {
         let bytes = self.large_bytes.get();
         if bytes > 0 && self.large_bytes_before.replace(bytes) == bytes {
             self.want();
@@ -80,50 +80,50 @@ impl WriteBack {
     }
 
     /// Takes the partitions for a pass.
-    pub(super) fn take(&self) -> Vec<Rc<Partition>> {
+    pub(in crate::shard) fn take(&self) -> Vec<Rc<Partition>> {
         self.large_bytes.set(0);
         self.unpersisted.take()
     }
 
     /// Asks for a pass; it runs in the background.
-    pub(super) fn want(&self) {
+    pub(in crate::shard) fn want(&self) {
         if !self.is_wanted.replace(true) {
             self.wanted.wake_all();
         }
     }
 
-    pub(super) fn set_wanted(&self, is_wanted: bool) {
+    pub(in crate::shard) fn set_wanted(&self, is_wanted: bool) {
         self.is_wanted.set(is_wanted);
     }
 
     /// Waits until a pass is wanted, or `is_over`; [`wake`](Self::wake) has that looked at again.
-    pub(super) async fn wait_wanted(&self, is_over: impl Fn() -> bool) {
+    pub(in crate::shard) async fn wait_wanted(&self, is_over: impl Fn() -> bool) {
         (self.wanted.wait(|| (self.is_wanted.get() || is_over()).then_some(()))).await;
     }
 
     /// Has all tasks that wait here look again whether the shard closes or is offline.
-    pub(super) fn wake(&self) {
+    pub(in crate::shard) fn wake(&self) {
         self.wanted.wake_all();
         self.carried.changed.wake_all();
     }
 
     /// Does work that must not run beside a pass.
-    pub(super) async fn alone<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(in crate::shard) async fn alone<T>(&self, work: impl Future<Output = T>) -> T {
         let _turn = self.turn.acquire(1).await;
         work.await
     }
 
     /// Waits until a pass that may be running has ended.
-    pub(super) async fn wait_pass(&self) {
+    pub(in crate::shard) async fn wait_pass(&self) {
         self.turn.acquire(1).await;
     }
 
     /// Where replay would begin, by the last checkpoint.
-    pub(super) fn replay_from(&self) -> Position {
+    pub(in crate::shard) fn replay_from(&self) -> Position {
         self.replay_from.get()
     }
 
-    pub(super) fn set_replay_from(&self, position: Position) {
+    pub(in crate::shard) fn set_replay_from(&self, position: Position) {
         let before = self.replay_from.replace(position);
         assert!(
             before <= position,
@@ -134,19 +134,19 @@ impl WriteBack {
 
 /// What was carried forward since the last pass that succeeded.
 #[derive(Default)]
-pub(super) struct Carried {
+pub(in crate::shard) struct Carried {
     /// Where the first pass began that did so: all of it is in the journal behind that.
-    pub(super) from: Cell<Option<Position>>,
+    pub(in crate::shard) from: Cell<Option<Position>>,
     /// Entries that are still to be completed.
-    pub(super) left: Cell<usize>,
+    pub(in crate::shard) left: Cell<usize>,
     /// What the batches take in the journal.
-    pub(super) bytes: Cell<u64>,
-    pub(super) changed: WaitList,
+    pub(in crate::shard) bytes: Cell<u64>,
+    pub(in crate::shard) changed: WaitList,
 }
 
 impl Carried {
     /// Notes that the journal holds one of the entries.
-    pub(super) fn complete_one(&self) {
+    pub(in crate::shard) fn complete_one(&self) {
         self.left.set(self.left.get() - 1);
         self.changed.wake_all();
     }

@@ -23,7 +23,7 @@ const UNWRITTEN_MAX: usize = 64;
 
 /// The small segments of a shard.
 #[derive(Default)]
-pub(super) struct SmallSegments {
+pub(in crate::shard) struct SmallSegments {
     /// Those that no pass has written yet.
     unwritten: Cell<usize>,
     /// Passes that have ended well.
@@ -42,7 +42,7 @@ impl SmallSegments {
     }
 
     /// Counts a segment that was closed with so many bytes.
-    pub(super) fn note_closed(&self, partition: &Partition, bytes: u64) {
+    pub(in crate::shard) fn note_closed(&self, partition: &Partition, bytes: u64) {
         if bytes < SMALL_BYTES {
             let before = self.closed_by(partition);
             partition.rolls.closed.set((self.passes.get(), before + 1));
@@ -50,12 +50,12 @@ impl SmallSegments {
         }
     }
 
-    pub(super) fn wants_pass(&self) -> bool {
+    pub(in crate::shard) fn wants_pass(&self) -> bool {
         self.unwritten.get() >= UNWRITTEN_MAX / 2
     }
 
     /// Runs a pass of write-back, and then lets the appends go on that wait for it.
-    pub(super) async fn after<T, E>(&self, pass: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+    pub(in crate::shard) async fn after<T, E>(&self, pass: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         let taken = self.unwritten.get();
         let result = pass.await;
         if result.is_ok() {
@@ -67,12 +67,12 @@ impl SmallSegments {
     }
 
     /// Has appends that are held back check again whether they would be refused.
-    pub(super) fn wake(&self) {
+    pub(in crate::shard) fn wake(&self) {
         self.pass_ended.wake_all();
     }
 
     /// The settings by which a follower begins its next segment.
-    pub(super) fn for_follower(&self, partition: &Partition, config: LogConfig) -> LogConfig {
+    pub(in crate::shard) fn for_follower(&self, partition: &Partition, config: LogConfig) -> LogConfig {
         if !self.has_too_many(partition) {
             return config;
         }

@@ -18,7 +18,7 @@ use crate::{
 };
 
 #[derive(Default)]
-pub(super) struct RecentMemory {
+pub(in crate::shard) struct RecentMemory {
     /// Partition and base offset of each batch, in the order of the appends. Some are gone already:
     /// truncated, cleaned, or with their partition.
     order: RefCell<PagedDeque<(Rc<Partition>, Offset)>>,
@@ -29,24 +29,24 @@ pub(super) struct RecentMemory {
 
 impl RecentMemory {
     /// Bytes held.
-    pub(super) fn bytes(&self) -> usize {
+    pub(in crate::shard) fn bytes(&self) -> usize {
         self.bytes.get()
     }
 
-    pub(super) fn add(&self, partition: &Rc<Partition>, batch: Batch) {
+    pub(in crate::shard) fn add(&self, partition: &Rc<Partition>, batch: Batch) {
         self.bytes.set(self.bytes.get() + RecentBatches::size_of(&batch));
         (self.order.borrow_mut()).push_back((Rc::clone(partition), batch.header.base_offset));
         partition.recent.borrow_mut().push(batch);
     }
 
     /// Counts memory that was given back.
-    pub(super) fn freed(&self, bytes: usize) {
+    pub(in crate::shard) fn freed(&self, bytes: usize) {
         self.bytes.set(self.bytes.get().saturating_sub(bytes));
     }
 
     /// Notes that so many recent batches were cleaned, or removed with their partition. Their entries
     /// are dropped once they are more than half of all.
-    pub(super) fn removed(&self, batches: usize) {
+    pub(in crate::shard) fn removed(&self, batches: usize) {
         let mut order = self.order.borrow_mut();
         self.removed.set(self.removed.get() + batches);
         if self.removed.get() <= order.len() / 2 {
@@ -66,7 +66,7 @@ impl RecentMemory {
 impl<H: Host> Shard<H> {
     /// Drops a partition's batches below `until`, which are in segments, until they are `enough` bytes.
     /// Returns the bytes freed.
-    pub(super) fn evict_recent(&self, partition: &Partition, until: Offset, enough: usize) -> usize {
+    pub(in crate::shard) fn evict_recent(&self, partition: &Partition, until: Offset, enough: usize) -> usize {
         let before = partition.recent.borrow().len();
         let freed = partition.recent.borrow_mut().evict_below(until, enough);
         self.0.recent.freed(freed);
@@ -77,7 +77,7 @@ impl<H: Host> Shard<H> {
 
     /// Drops the oldest batches while memory is over its limit; asks for write-back where the
     /// oldest is not in its segment yet.
-    pub(super) fn trim_recent(&self) {
+    pub(in crate::shard) fn trim_recent(&self) {
         let memory = &self.0.recent;
         let mut order = memory.order.borrow_mut();
         while memory.bytes() > self.0.config.recent_bytes {

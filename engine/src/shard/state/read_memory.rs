@@ -16,7 +16,7 @@ const SHARE: u64 = 8;
 /// read ahead.
 const LOADS_MIN: u64 = 4;
 
-pub(super) struct ReadMemory {
+pub(in crate::shard) struct ReadMemory {
     /// Chunks and index files that are being read, by count.
     loads: Rc<Budget>,
     /// Batches that are being put together from several chunks, bytes.
@@ -24,7 +24,7 @@ pub(super) struct ReadMemory {
 }
 
 impl ReadMemory {
-    pub(super) fn new(read_cache_bytes: usize) -> Self {
+    pub(in crate::shard) fn new(read_cache_bytes: usize) -> Self {
         let loads = (read_cache_bytes as u64 / SHARE / CHUNK).max(LOADS_MIN);
         Self {
             loads: Budget::new(loads),
@@ -33,13 +33,13 @@ impl ReadMemory {
     }
 
     /// Waits for the memory of a chunk or an index file.
-    pub(super) async fn for_load(&self) -> Permit {
+    pub(in crate::shard) async fn for_load(&self) -> Permit {
         self.loads.acquire(1).await
     }
 
     /// The memory for a chunk that is read ahead, unless readers may need it. The last is always left
     /// to them: reading ahead may wait for a reader that loads the same chunk.
-    pub(super) fn for_read_ahead(&self) -> Option<Permit> {
+    pub(in crate::shard) fn for_read_ahead(&self) -> Option<Permit> {
         (self.loads.free() > 1 && !self.loads.is_waited_for()).then(|| {
             let mut permit = self.loads.nothing();
             permit.resize(1);
@@ -48,7 +48,7 @@ impl ReadMemory {
     }
 
     /// Waits for the memory of a batch. One that is larger than the limit gets all of it.
-    pub(super) async fn for_batch(&self, bytes: usize) -> Permit {
+    pub(in crate::shard) async fn for_batch(&self, bytes: usize) -> Permit {
         self.batches.acquire(bytes as u64).await
     }
 }

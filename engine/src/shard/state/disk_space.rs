@@ -16,7 +16,7 @@ const CLEANER_SHARE: u64 = 2;
 
 /// Free space as the shard knows it: asked for once a second and after each pass of write-back, and
 /// counted down by appends.
-pub(super) struct DiskSpace {
+pub(in crate::shard) struct DiskSpace {
     dir: PathBuf,
     shard: ShardId,
     free_bytes_min: u64,
@@ -29,7 +29,7 @@ pub(super) struct DiskSpace {
 }
 
 impl DiskSpace {
-    pub(super) fn new(config: &ShardConfig, host: &impl Host) -> Self {
+    pub(in crate::shard) fn new(config: &ShardConfig, host: &impl Host) -> Self {
         let space = Self {
             dir: config.dir.clone(),
             shard: config.shard,
@@ -44,7 +44,7 @@ impl DiskSpace {
 
     /// Asks the disk how much is free, less what is `unwritten`: bytes in the journal that have yet to
     /// go to segments.
-    pub(super) fn check(&self, host: &impl Host, unwritten: u64) {
+    pub(in crate::shard) fn check(&self, host: &impl Host, unwritten: u64) {
         let free_bytes = match host.free_space(&self.dir) {
             Ok(free_bytes) => free_bytes.saturating_sub(unwritten),
             Err(error) => {
@@ -75,22 +75,22 @@ impl DiskSpace {
     }
 
     /// Bytes that are free, those that are kept free of clients' appends included.
-    pub(super) fn free(&self) -> u64 {
+    pub(in crate::shard) fn free(&self) -> u64 {
         self.free_bytes.get()
     }
 
     /// Bytes that clients may still append.
-    pub(super) fn for_clients(&self) -> u64 {
+    pub(in crate::shard) fn for_clients(&self) -> u64 {
         self.free_bytes.get().saturating_sub(self.free_bytes_min)
     }
 
     /// Bytes that the cleaner may still write.
-    pub(super) fn for_cleaner(&self) -> u64 {
+    pub(in crate::shard) fn for_cleaner(&self) -> u64 {
         (self.free_bytes.get()).saturating_sub(self.free_bytes_min / CLEANER_SHARE)
     }
 
     /// Whether clients' appends are refused.
-    pub(super) fn is_full(&self) -> bool {
+    pub(in crate::shard) fn is_full(&self) -> bool {
         self.is_full.get()
     }
 
@@ -102,7 +102,7 @@ impl DiskSpace {
     }
 
     /// Whether appends to a log are refused, however short.
-    pub(super) fn refuses(&self, log: &LogConfig) -> bool {
+    pub(in crate::shard) fn refuses(&self, log: &LogConfig) -> bool {
         let is_full = match log.is_internal {
             true => self.free_bytes.get() < self.kept_free_of(log),
             false => self.is_full.get(),
@@ -114,7 +114,7 @@ impl DiskSpace {
     ///
     /// # Errors
     /// What is missing.
-    pub(super) fn check_append(&self, bytes: u64, log: &LogConfig) -> Result<(), String> {
+    pub(in crate::shard) fn check_append(&self, bytes: u64, log: &LogConfig) -> Result<(), String> {
         let kept = self.kept_free_of(log);
         let left = self.free_bytes.get().checked_sub(bytes);
         if left.is_none_or(|left| left < kept) || self.refuses(log) {
@@ -128,18 +128,18 @@ impl DiskSpace {
     }
 
     /// Counts what was appended.
-    pub(super) fn take(&self, bytes: u64) {
+    pub(in crate::shard) fn take(&self, bytes: u64) {
         self.free_bytes.set(self.free_bytes.get().saturating_sub(bytes));
     }
 
     /// A segment could not grow: clients' appends are refused until the next
     /// [`check`](Self::check).
-    pub(super) fn refuse_clients(&self) {
+    pub(in crate::shard) fn refuse_clients(&self) {
         self.is_full.set(true);
     }
 
     /// Whether write-back finds no space: if not, everybody's appends are refused.
-    pub(super) fn set_blocked(&self, is_blocked: bool) {
+    pub(in crate::shard) fn set_blocked(&self, is_blocked: bool) {
         self.is_blocked.set(is_blocked);
         self.is_full.set(self.is_full.get() || is_blocked);
     }

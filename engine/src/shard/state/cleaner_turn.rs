@@ -8,11 +8,11 @@ use std::{
 use crate::{pacer::SharedRate, sync::Budget};
 
 /// What the passes of a shard share.
-pub(super) struct CleanerTurn {
+pub(in crate::shard) struct CleanerTurn {
     /// Held by a pass, so that there is one key map at a time.
-    pub(super) turn: Rc<Budget>,
-    pub(super) rate: RefCell<SharedRate>,
-    pub(super) is_stopped: Cell<bool>,
+    pub(in crate::shard) turn: Rc<Budget>,
+    pub(in crate::shard) rate: RefCell<SharedRate>,
+    pub(in crate::shard) is_stopped: Cell<bool>,
 }
 
 impl Default for CleanerTurn {
@@ -27,7 +27,7 @@ impl Default for CleanerTurn {
 
 impl CleanerTurn {
     /// Ends the pass that is running at its next step, and all later ones at once.
-    pub(super) fn stop(&self) {
+    pub(in crate::shard) fn stop(&self) {
         self.is_stopped.set(true);
     }
 }

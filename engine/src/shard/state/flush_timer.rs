@@ -23,7 +23,7 @@ struct Next {
 
 /// One timer for all partitions of a shard.
 #[derive(Default)]
-pub(super) struct FlushTimer {
+pub(in crate::shard) struct FlushTimer {
     next: Cell<Option<Next>>,
     changed: WaitList,
     is_running: Cell<bool>,
@@ -31,7 +31,7 @@ pub(super) struct FlushTimer {
 
 impl<H: Host> Shard<H> {
     /// Has an append that asked for no flush flushed after `flush_ms`, with all others.
-    pub(super) fn arm_flush_timer(&self, flush_ms: i64) {
+    pub(in crate::shard) fn arm_flush_timer(&self, flush_ms: i64) {
         // Kafka's default for "never" is the largest number.
         let Some(ms) = u64::try_from(flush_ms).ok().filter(|ms| *ms <= FLUSH_MS_MAX) else {
             return;

@@ -38,7 +38,7 @@ impl Owner {
 }
 
 /// How many producers a shard remembers, as of each partition's last new one.
-pub(super) struct ProducerShares {
+pub(in crate::shard) struct ProducerShares {
     all: usize,
     all_max: Allowance,
     /// Those with an open transaction.
@@ -50,7 +50,7 @@ pub(super) struct ProducerShares {
 
 impl ProducerShares {
     /// A shard without producers, which may remember `max` and borrows nothing.
-    pub(super) fn new(max: usize) -> Self {
+    pub(in crate::shard) fn new(max: usize) -> Self {
         Self {
             all: 0,
             all_max: Allowance::fixed(max as u64),
@@ -62,7 +62,7 @@ impl ProducerShares {
     }
 
     /// Open transactions that the shard may have now.
-    pub(super) fn held_max(&self) -> usize {
+    pub(in crate::shard) fn held_max(&self) -> usize {
         self.held_max.limit() as usize
     }
 
@@ -72,7 +72,7 @@ impl ProducerShares {
     }
 
     /// Open transactions of all partitions.
-    pub(super) fn held(&self) -> usize {
+    pub(in crate::shard) fn held(&self) -> usize {
         self.held
     }
 
@@ -102,7 +102,7 @@ impl ProducerShares {
     }
 
     /// Counts `producers` in place of those that the partition had before.
-    pub(super) fn count(&mut self, partition: &Partition, producers: &ProducerStates) {
+    pub(in crate::shard) fn count(&mut self, partition: &Partition, producers: &ProducerStates) {
         self.held = self.held + producers.held() - partition.counted_held.replace(producers.held());
         let mut counted = partition.counted_producers.borrow_mut();
         for (user, _) in producers.users() {
@@ -130,7 +130,7 @@ impl<H: Host> Shard<H> {
 
     /// Counts the producers of a partition that may have got a new one, of `writer`. Beyond the
     /// shard's limit, the partition then forgets one of the owner who has most on the shard.
-    pub(super) fn limit_producers(&self, partition: &Partition, writer: Option<User>) {
+    pub(in crate::shard) fn limit_producers(&self, partition: &Partition, writer: Option<User>) {
         let producers = &mut partition.state.borrow_mut().producers;
         let mut shares = self.0.producers.borrow_mut();
         let before = shares.all;
@@ -152,7 +152,7 @@ impl<H: Host> Shard<H> {
     /// Forgets the producers of a partition that have expired at `now_ms`; returns whether there
     /// were any. An append forgets only producers of its own partition, so beyond the limit those of
     /// the largest owners expire as soon as no retry is to be expected.
-    pub(super) fn expire_producers(&self, partition: &Partition, now_ms: i64) -> bool {
+    pub(in crate::shard) fn expire_producers(&self, partition: &Partition, now_ms: i64) -> bool {
         let producers = &mut partition.state.borrow_mut().producers;
         let (mut shares, config) = (self.0.producers.borrow_mut(), &self.0.config);
         let known = producers.len();

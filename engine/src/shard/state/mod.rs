@@ -1,0 +1,140 @@
+//! The state of a shard, which reading, writing and upkeep share. Each part is in a file of its own, with
+//! the methods that concern only that part.
+
+mod cleaner_turn;
+mod completion;
+mod damage_marks;
+mod disk_space;
+mod file_reaper;
+mod flush_timer;
+mod producer_shares;
+mod read_memory;
+mod recent_memory;
+mod replica_removal;
+mod small_segments;
+mod staging;
+mod write_back_schedule;
+
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    sync::atomic::Ordering,
+    time::Duration,
+};
+
+pub(super) use self::{
+    cleaner_turn::CleanerTurn, completion::Completion, damage_marks::DamageMarks, disk_space::DiskSpace,
+    file_reaper::FileReaper, flush_timer::FlushTimer, producer_shares::ProducerShares, read_memory::ReadMemory,
+    recent_memory::RecentMemory, replica_removal::ReplicaRemoval, small_segments::SmallSegments, staging::Staging,
+    write_back_schedule::WriteBack,
+};
+use crate::{
+    collections::arena::Arena,
+    config::ShardConfig,
+    delays::Delays,
+    host::Host,
+    journal::Journal,
+    latencies::Latencies,
+    log::retention::ExpiryClock,
+    segment::{FileCache, Pace, cache::ReadCache, index_cache::IndexCache},
+    shard::partition::Partition,
+    sync::{Budget, WaitList},
+    types::PartitionMap,
+};
+
+/// How long background work that never waits leaves the thread to others, now and then.
+pub(super) const PAUSE: Duration = Duration::from_millis(1);
+
+/// Counters of a shard since it was opened.
+#[derive(Default, Debug)]
+pub struct Counters {
+    /// Groups written to the journal.
+    pub groups: Cell<u64>,
+    /// Batches appended.
+    pub batches: Cell<u64>,
+    /// Bytes of payload appended.
+    pub bytes_in: Cell<u64>,
+    /// Bytes of batches that producers have appended.
+    pub produced_bytes: Cell<u64>,
+    /// Records that producers have appended.
+    pub produced_records: Cell<u64>,
+    /// Bytes of batches that were read for consumers.
+    pub read_bytes: Cell<u64>,
+    /// Batches that went straight to segments.
+    pub direct_batches: Cell<u64>,
+    /// Batches that were copied to the memory journal.
+    pub staged_batches: Cell<u64>,
+    /// Passes of write-back.
+    pub writebacks: Cell<u64>,
+    /// Reads served from memory.
+    pub memory_reads: Cell<u64>,
+    /// Reads served from segments.
+    pub segment_reads: Cell<u64>,
+    /// Time that the journal takes to write a group, and to flush it if it must.
+    pub journal_writes: Latencies,
+    /// The last of these that took long.
+    pub journal_delays: Delays,
+}
+
+pub(super) struct Inner<H: Host> {
+    pub host: H,
+    pub config: ShardConfig,
+    pub partitions: RefCell<PartitionMap<Rc<Partition>>>,
+    /// Appends that wait for the disk, in bytes.
+    pub queue: Rc<Budget>,
+    pub arena: Arena,
+    pub journal: Journal<H, Completion>,
+    pub staging: Staging,
+    pub recent: RecentMemory,
+    pub write_back: WriteBack,
+    pub small_segments: SmallSegments,
+    /// Of write-back's writes.
+    pub pace: Pace,
+    pub disk_space: DiskSpace,
+    pub expiry_clock: Cell<ExpiryClock>,
+    /// The wall clock was set forward, and does not count yet.
+    pub clock_stepped: Cell<bool>,
+    pub files: FileCache<H>,
+    pub reaper: FileReaper<H>,
+    pub cleaner: CleanerTurn,
+    pub damage: DamageMarks,
+    pub replica_removal: ReplicaRemoval,
+    pub read_cache: ReadCache,
+    pub read_memory: ReadMemory,
+    pub index_cache: IndexCache,
+    /// Until then large batches go straight to their segments ([`Host::uptime`]).
+    pub direct_until: Cell<Duration>,
+    /// Reads in flight while the journal is in use.
+    pub reads: Rc<Budget>,
+    /// The front of some active segment's index is being made.
+    pub is_completing_index: Cell<bool>,
+    pub producers: RefCell<ProducerShares>,
+    pub flush_timer: FlushTimer,
+    /// The journal has failed, and with it the shard.
+    pub offline_cause: RefCell<Option<String>>,
+    pub went_offline: WaitList,
+    pub is_closing: Cell<bool>,
+    /// Number of the next truncation ([`number`](crate::log::Truncation::number)).
+    pub truncations: Cell<i64>,
+    pub counters: Counters,
+}
+
+impl<H: Host> Inner<H> {
+    pub(super) fn check_disk_space(&self) {
+        let (own, of_all) = (self.journal.needed_bytes(), &self.config.unwritten);
+        if let Some(of_this) = of_all.get(self.config.shard.index()) {
+            of_this.store(own, Ordering::Relaxed);
+        }
+        let all = of_all.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
+        self.disk_space.check(&self.host, own.max(all));
+    }
+}
+
+/// A handle to a shard; clones are the same shard.
+pub struct Shard<H: Host>(pub(super) Rc<Inner<H>>);
+
+impl<H: Host> Clone for Shard<H> {
+    fn clone(&self) -> Self {
+        Self(Rc::clone(&self.0))
+    }
+}
