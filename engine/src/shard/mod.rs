@@ -1,26 +1,21 @@
 //! One shard: its partitions, its journal, its caches, and the tasks that keep them going.
 //!
+//! | module | contents |
+//! |---|---|
+//! | [`writing`] | appends, the group commit, write-back, truncations |
+//! | [`reading`] | reads from memory and from segments, lookups by time |
+//! | [`upkeep`] | retention, compaction, verification and repair, removal, core transfers |
+//! | [`state`], [`partition`] | the state of the shard and of each partition, which all three share |
+//!
+//! This file opens and closes the shard, and starts its background tasks.
+//!
 //! Runs on one thread; every borrow of a cell ends before the next await.
 
-mod append;
-mod cleaner;
-mod commit;
-mod core_transfer;
-mod indexes;
 mod partition;
-mod read;
-mod replica;
-mod replica_removal;
-mod retention;
-mod segment_reads;
-mod segment_walk;
-mod segment_writes;
-mod staging;
+mod reading;
 mod state;
-mod time_lookup;
-mod transactions;
-mod verify;
-mod write_back;
+mod upkeep;
+mod writing;
 
 use std::{
     cell::{Cell, RefCell},
@@ -34,11 +29,13 @@ use self::state::{
     ReplicaRemoval, SmallSegments, Staging, WriteBack,
 };
 pub use self::{
-    append::Appended,
     partition::{BytesBehind, Partition, PartitionStatus, Traffic, Waits},
-    read::Records,
+    reading::{
+        read::Records,
+        time_lookup::{FoundTime, RecordTimes},
+    },
     state::{Counters, Shard},
-    time_lookup::{FoundTime, RecordTimes},
+    writing::append::Appended,
 };
 pub use crate::config::ShardConfig;
 use crate::{
@@ -103,7 +100,7 @@ impl<H: Host> Shard<H> {
             read_memory: ReadMemory::new(config.read_cache_bytes),
             index_cache: IndexCache::new(index_bytes),
             direct_until: Cell::default(),
-            reads: Budget::new(segment_reads::READS_MAX),
+            reads: Budget::new(reading::segment_reads::READS_MAX),
             is_completing_index: Cell::new(false),
             producers: RefCell::new(ProducerShares::new(config.producers_max)),
             flush_timer: FlushTimer::default(),

@@ -27,13 +27,13 @@ use crate::{
 const PIECE: usize = 64 << 10;
 
 /// The next offsets of a segment.
-pub(super) enum Step {
+pub(in crate::shard) enum Step {
     Batch(Batch),
     Hole(Hole),
 }
 
 /// A walk over a segment's offsets below [`Closed::until`], which must all be in its file.
-pub(super) struct Walk<'a, H: Host, P> {
+pub(in crate::shard) struct Walk<'a, H: Host, P> {
     shard: &'a Shard<H>,
     partition: &'a Partition,
     segment: Closed,
@@ -57,7 +57,7 @@ pub(super) struct Walk<'a, H: Host, P> {
 impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
     /// All methods fail with [`StorageError::Truncated`] once the segment may have changed, and
     /// otherwise only for lack of memory or file descriptors. Any other failure is damage.
-    pub(super) async fn begin(
+    pub(in crate::shard) async fn begin(
         shard: &'a Shard<H>,
         partition: &'a Partition,
         segment: Closed,
@@ -82,12 +82,12 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
         Ok(walk)
     }
 
-    pub(super) fn path(&self, part: Part) -> std::path::PathBuf {
+    pub(in crate::shard) fn path(&self, part: Part) -> std::path::PathBuf {
         self.name.path(self.shard.0.files.logs(), &self.partition.key, part)
     }
 
     /// Fails if the file may have been shortened, replaced or removed since the walk began.
-    pub(super) fn check(&self) -> Result<(), StorageError> {
+    pub(in crate::shard) fn check(&self) -> Result<(), StorageError> {
         let partition = self.partition;
         let is_same = !partition.is_removed()
             && partition.truncations() == self.truncations
@@ -159,7 +159,7 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
     }
 
     /// Checks the file's first block, which no reader needs.
-    pub(super) async fn check_file_header(&mut self) -> Result<(), StorageError> {
+    pub(in crate::shard) async fn check_file_header(&mut self) -> Result<(), StorageError> {
         let key = self.partition.key;
         let expected = FileHeader {
             kind: FileKind::Segment,
@@ -175,13 +175,13 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
     }
 
     /// Leaves out the batches before a position. Their offsets come as a hole.
-    pub(super) fn skip_to(&mut self, position: u64) {
+    pub(in crate::shard) fn skip_to(&mut self, position: u64) {
         self.cursor.seek(position);
     }
 
     /// The next batch or hole; `None` at the end. Without `keeps_payload` a batch's payload is checked
     /// and left out, so that the walk holds one piece however large the batch is.
-    pub(super) async fn next(&mut self, keeps_payload: bool) -> Result<Option<Step>, StorageError> {
+    pub(in crate::shard) async fn next(&mut self, keeps_payload: bool) -> Result<Option<Step>, StorageError> {
         if self.offset >= self.segment.until {
             return Ok(None);
         }

@@ -144,7 +144,7 @@ impl<H: Host> Shard<H> {
 
     /// As [`visit`](Self::visit), below the offset that `limit` gives when the call begins, and up
     /// to the first batch that is not `wanted`. It shows gaps, too.
-    pub(super) async fn visit_below(
+    pub(in crate::shard) async fn visit_below(
         &self,
         key: PartitionKey,
         offset: Offset,

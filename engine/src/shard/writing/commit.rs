@@ -40,7 +40,7 @@ impl Write {
 }
 
 impl<H: Host> Shard<H> {
-    pub(super) async fn commit_loop(&self) {
+    pub(in crate::shard) async fn commit_loop(&self) {
         let journal = &self.0.journal;
         let mut writes: VecDeque<Write> = VecDeque::with_capacity(WRITES_MAX);
         loop {

@@ -28,7 +28,7 @@ const LOG_TARGET: &str = "millrace_engine::shard::segment_reads";
 /// disk's queue (kernel-notes.md#reads-beside-the-journal). Divides [`CHUNK`].
 const PIECE: usize = 128 << 10;
 /// Most such reads in flight.
-pub(super) const READS_MAX: u64 = 2;
+pub(in crate::shard) const READS_MAX: u64 = 2;
 
 impl<H: Host> Shard<H> {
     /// The header of the cursor's next batch; `None` at the segment's end.
@@ -53,7 +53,7 @@ impl<H: Host> Shard<H> {
     /// to the end of the snapshot, or to offset `end`. Batches that may not be in the file yet come from
     /// memory. Fails if offsets are missing: zeroed batches look like padding, and a truncation may have
     /// cut damaged ones off.
-    pub(super) async fn visit_contiguous(
+    pub(in crate::shard) async fn visit_contiguous(
         &self,
         partition: &Partition,
         segment: &SegmentSnapshot,
@@ -229,7 +229,7 @@ impl<H: Host> Shard<H> {
 
     /// Fills `out` with a segment's bytes from `start` on until it has `len`, or the file ends. It may
     /// have the first blocks already.
-    pub(super) async fn read_paced(
+    pub(in crate::shard) async fn read_paced(
         &self,
         key: PartitionKey,
         name: SegmentName,
@@ -289,7 +289,12 @@ impl<H: Host> Shard<H> {
     }
 
     /// Marks the segment that has a fault as [damaged](Self::damaged), and returns the error for the reader.
-    pub(super) fn corrupt(&self, partition: &Partition, segment: &SegmentSnapshot, fault: Fault) -> StorageError {
+    pub(in crate::shard) fn corrupt(
+        &self,
+        partition: &Partition,
+        segment: &SegmentSnapshot,
+        fault: Fault,
+    ) -> StorageError {
         // A reader goes on to the next segment if the end of the previous one reads as zeros.
         let is_earlier = matches!(fault.kind, FaultKind::MissingOffset(offset) if offset < segment.meta.base);
         let (meta, position) = match partition.segment_before(segment.meta.base) {
@@ -308,7 +313,7 @@ impl<H: Host> Shard<H> {
 
     /// Marks a segment that cannot be read, or is not what was written. Unless a repair will follow, the
     /// partition goes offline: other replicas may be sound, and can lead.
-    pub(super) fn damaged(&self, partition: &Partition, segment: &SegmentSnapshot, error: &StorageError) {
+    pub(in crate::shard) fn damaged(&self, partition: &Partition, segment: &SegmentSnapshot, error: &StorageError) {
         // The file of a segment that was removed or truncated changes while it is still being read.
         if partition.is_removed()
             || partition.truncations() != segment.truncations

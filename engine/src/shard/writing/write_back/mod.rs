@@ -19,7 +19,7 @@ use crate::{
     log::LogState,
     recovery::checkpoint::{self, Captured, Name},
     segment::segment_path,
-    shard::{Shard, partition::Partition, segment_writes::segment_failed},
+    shard::{Shard, partition::Partition, writing::segment_writes::segment_failed},
     sync::concurrently,
     types::Offset,
 };
@@ -53,7 +53,7 @@ struct Written {
 
 impl<H: Host> Shard<H> {
     /// Runs passes as they are wanted, until the shard closes or is offline.
-    pub(super) async fn write_back_loop(&self) {
+    pub(in crate::shard) async fn write_back_loop(&self) {
         let inner = &self.0;
         loop {
             inner.write_back.wait_wanted(|| inner.is_closing.get()).await;
@@ -106,13 +106,13 @@ impl<H: Host> Shard<H> {
 
     /// Runs a pass, alone. Returns whether it, or passes before it that failed, carried something
     /// forward.
-    pub(super) async fn run_pass(&self, is_hurried: bool) -> Result<bool, StorageError> {
+    pub(in crate::shard) async fn run_pass(&self, is_hurried: bool) -> Result<bool, StorageError> {
         let pass = self.0.small_segments.after(self.pass(is_hurried));
         self.0.write_back.alone(pass).await
     }
 
     /// Stores the last pass's checkpoint again, with the partitions that are here now.
-    pub(super) async fn checkpoint_again(&self) -> Result<(), StorageError> {
+    pub(in crate::shard) async fn checkpoint_again(&self) -> Result<(), StorageError> {
         let write_back = &self.0.write_back;
         let store = async { self.store_checkpoint(write_back.replay_from()).await };
         write_back.alone(store).await
@@ -251,7 +251,7 @@ impl<H: Host> Shard<H> {
         unpersisted.persisted(written.captured, written.end, written.markers);
     }
 
-    pub(super) async fn store_checkpoint(&self, replay_from: Position) -> Result<(), StorageError> {
+    pub(in crate::shard) async fn store_checkpoint(&self, replay_from: Position) -> Result<(), StorageError> {
         let inner = &self.0;
         // After a failure of the journal passes did not write what this checkpoint would give up.
         self.check_healthy()?;
@@ -278,7 +278,7 @@ impl<H: Host> Shard<H> {
 
     /// Called at a clean stop: takes off what segments were lengthened ahead of writes that never
     /// came. Appends may go on; a segment that large batches are being written to stays longer.
-    pub(super) async fn shorten_active_segments(&self) {
+    pub(in crate::shard) async fn shorten_active_segments(&self) {
         // Nothing may be written behind the end of a segment while its file is cut off there.
         let shortened = async {
             for partition in self.partitions() {

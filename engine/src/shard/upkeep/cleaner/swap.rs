@@ -25,7 +25,7 @@ use crate::{
     late_writes,
     log::cleaning::{Progress, Swap},
     segment::{self, Part, SegmentName},
-    shard::{cleaner::Run, state::PAUSE},
+    shard::{state::PAUSE, upkeep::cleaner::Run},
     types::Offset,
 };
 

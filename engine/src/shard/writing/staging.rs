@@ -295,7 +295,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Nothing is staged from now on, and the journal writes what has gathered.
-    pub(super) fn stop_staging(&self) {
+    pub(in crate::shard) fn stop_staging(&self) {
         let staging = &self.0.staging;
         staging.is_stopped.set(true);
         staging.topics.take();
@@ -304,14 +304,14 @@ impl<H: Host> Shard<H> {
     }
 
     /// The journal has failed: the next start replays the file, and counts its topics as lost.
-    pub(super) fn abandon_staging(&self) {
+    pub(in crate::shard) fn abandon_staging(&self) {
         self.stop_staging();
         (self.0.staging.journal).note_journal_failure(|path| self.0.host.remove_memory_file(path));
     }
 
     /// Removes the note and the file, after [`stop_staging`](Self::stop_staging). All staged batches
     /// must be flushed.
-    pub(super) async fn remove_memory_journal(&self) -> Result<(), StorageError> {
+    pub(in crate::shard) async fn remove_memory_journal(&self) -> Result<(), StorageError> {
         let (inner, staging) = (&self.0, &self.0.staging);
         if !staging.is_running.get() {
             return Ok(());

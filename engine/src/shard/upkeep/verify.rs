@@ -16,7 +16,7 @@ use crate::{
     shard::{
         Shard,
         partition::Partition,
-        segment_walk::{Step, Walk},
+        reading::segment_walk::{Step, Walk},
     },
     types::Offset,
 };

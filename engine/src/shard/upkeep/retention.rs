@@ -63,7 +63,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// The time that records and producers expire by ([`ExpiryClock`](retention::ExpiryClock)).
-    pub(super) fn expiry_now(&self) -> i64 {
+    pub(in crate::shard) fn expiry_now(&self) -> i64 {
         let (wall_ms, mut clock) = (self.0.host.now_ms(), self.0.expiry_clock.get());
         let now = clock.now_ms(wall_ms, self.0.host.uptime());
         self.0.expiry_clock.set(clock);
@@ -138,7 +138,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Has the files of segments removed that the log has given up.
-    pub(super) fn remove_segments(&self, partition: &Partition, removed: Vec<SegmentMeta>) {
+    pub(in crate::shard) fn remove_segments(&self, partition: &Partition, removed: Vec<SegmentMeta>) {
         let inner = &self.0;
         let unwritten = partition.recent.borrow_mut().segments_removed(&removed);
         partition.unpersisted.borrow_mut().add_extents(unwritten);
@@ -152,7 +152,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Closes a segment's file, and has it and its index removed.
-    pub(super) fn remove_segment_files(&self, key: PartitionKey, name: SegmentName) {
+    pub(in crate::shard) fn remove_segment_files(&self, key: PartitionKey, name: SegmentName) {
         let inner = &self.0;
         inner.files.forget(key, Some(name.base));
         for part in [Part::Segment, Part::Index] {

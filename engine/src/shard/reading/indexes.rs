@@ -39,7 +39,7 @@ const STORED_AT_ONCE: usize = 64;
 
 impl<H: Host> Shard<H> {
     /// Asks the index of a segment; loads or makes it if it is not in memory.
-    pub(super) async fn with_index<T>(
+    pub(in crate::shard) async fn with_index<T>(
         &self,
         partition: &Rc<Partition>,
         segment: &SegmentSnapshot,
@@ -145,7 +145,7 @@ impl<H: Host> Shard<H> {
 
     /// Stores the indexes of closed segments, and of active ones that have grown by much, as of the
     /// checkpoint that was just stored. One that cannot be stored is made anew when it is needed.
-    pub(super) async fn store_indexes(&self, partitions: &[Rc<Partition>]) {
+    pub(in crate::shard) async fn store_indexes(&self, partitions: &[Rc<Partition>]) {
         let mut active_left = STORED_AT_ONCE;
         for partition in partitions {
             let Some((active_base, end)) = partition.unpersisted.borrow().in_segments().active_end() else {
@@ -225,7 +225,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Called at a clean stop: stores the indexes of active segments for the next start.
-    pub(super) async fn store_active_indexes(&self) {
+    pub(in crate::shard) async fn store_active_indexes(&self) {
         for partition in self.partitions() {
             let active = partition.indexes.borrow().active().cloned();
             let checkpointed = partition.unpersisted.borrow().in_segments().active_end();

@@ -10,7 +10,7 @@ use crate::{
     },
     host::{self, Host},
     segment::cursor::{Fault, FaultKind, SegmentCursor},
-    shard::{cleaner::Run, partition::SegmentSnapshot},
+    shard::{partition::SegmentSnapshot, upkeep::cleaner::Run},
     types::align_up,
 };
 

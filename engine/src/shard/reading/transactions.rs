@@ -1,112 +1,23 @@
-//! Transactions on a shard: markers, the coordinators' own batches, the limit of open transactions,
-//! and `read_committed` reads with their aborted transactions.
+//! `read_committed` reads with their aborted transactions, and what a partition knows of open ones.
 //!
 //! Invariant: a segment without an index is scanned for abort markers. A missing index never means
 //! that no transaction was aborted.
 
 use std::rc::Rc;
 
-use bytes::Bytes;
-
 use crate::{
-    error::{AppendError, BatchError, ReadError},
-    format::batch::{Batch, BatchHeader},
+    error::ReadError,
     host::Host,
-    kafka_batch::{BatchInfo, Marker},
-    log::{Aborted, LogState, OPEN_TRANSACTIONS_MAX, OpenTransaction},
+    log::{Aborted, LogState, OpenTransaction},
     segment::index::SegmentIndex,
     shard::{
-        Appended, Partition, Records, Shard,
-        append::{Source, kafka_batches},
-        read::out_of_range,
+        Partition, Shard,
+        reading::read::{Records, out_of_range},
     },
-    sync::{Permit, Usage},
-    types::{LeaderEpoch, Offset, PartitionKey, ProducerEpoch, ProducerId},
+    types::{Offset, PartitionKey, ProducerEpoch, ProducerId},
 };
 
 impl<H: Host> Shard<H> {
-    /// Appends a transaction's marker, also if the transaction has no records here. It is always
-    /// flushed, and may use the disk space that is kept free of clients' records. It counts once the
-    /// high watermark has passed it.
-    ///
-    /// # Errors
-    /// [`AppendError::ProducerFenced`] and [`AppendError::CoordinatorFenced`] for a marker that is out
-    /// of date, and as [`append`](Self::append).
-    pub fn append_marker(
-        &self,
-        key: PartitionKey,
-        epoch: LeaderEpoch,
-        marker: Marker,
-        permit: Permit,
-    ) -> Result<Appended, AppendError> {
-        if marker.producer_id < 0 || marker.producer_epoch < 0 {
-            let reason = "a marker needs a producer id and epoch";
-            return Err(BatchError::Invalid { reason }.into());
-        }
-        let partition = self.partition(&key).ok_or(AppendError::UnknownPartition(key))?;
-        let batches = vec![Batch::of_marker(key, epoch, &marker, self.0.host.now_ms())];
-        self.check_appendable(&partition, &batches)?;
-        partition.with_state(|s| s.transactions.check_marker(&marker, &s.producers))?;
-        Ok(self.take_in(&partition, batches, permit, Source::Producer(None)))
-    }
-
-    /// As [`append`](Self::append), for a coordinator's batches. Those that it writes in a producer's
-    /// transaction have no sequence numbers, so only their epochs are checked.
-    ///
-    /// # Errors
-    /// [`AppendError`]; nothing is appended then.
-    pub fn append_own(
-        &self,
-        key: PartitionKey,
-        epoch: LeaderEpoch,
-        batches: Vec<(BatchInfo, Bytes)>,
-        permit: Permit,
-    ) -> Result<Appended, AppendError> {
-        let partition = self.partition(&key).ok_or(AppendError::UnknownPartition(key))?;
-        let batches = kafka_batches(key, epoch, batches)?;
-        self.check_appendable(&partition, &batches)?;
-        partition.with_state(|s| batches.iter().try_for_each(|b| s.producers.check_epoch(&b.header)))?;
-        self.append_checked(&partition, None, batches, permit)
-    }
-
-    /// The open transactions of the shard and those of the partition that has most, with their limits.
-    #[must_use]
-    pub fn open_transactions(&self) -> [Usage; 2] {
-        let producers = self.0.producers.borrow();
-        let of_partition = |partition: &Rc<Partition>| partition.with_state(|s| s.transactions.open().len());
-        let most = (producers.held() > 0).then(|| self.partitions().iter().map(of_partition).max());
-        let limits = [
-            (producers.held(), producers.held_max()),
-            (most.flatten().unwrap_or(0), OPEN_TRANSACTIONS_MAX),
-        ];
-        limits.map(|(used, limit)| Usage {
-            used: used as u64,
-            limit: limit as u64,
-        })
-    }
-
-    /// Fails if a batch does not belong to its producer's open transaction, or opens one too many.
-    pub(super) fn check_transactions(&self, state: &LogState, batches: &[Batch]) -> Result<(), AppendError> {
-        let mut opened = 0;
-        for batch in batches {
-            opened += usize::from(state.transactions.check_batch(&batch.header)?);
-        }
-        if opened == 0 {
-            return Ok(());
-        }
-        // Their producers are never forgotten, so they must fit into the shard's limit of producers.
-        let producers = self.0.producers.borrow();
-        for (open, max, scope) in [
-            (state.transactions.open().len(), OPEN_TRANSACTIONS_MAX, "partition"),
-            (producers.held(), producers.held_max(), "core"),
-        ] {
-            if open + opened > max {
-                return Err(AppendError::TooManyTransactions { max, scope });
-            }
-        }
-        Ok(())
-    }
-
     /// As [`read`](Self::read), up to the last stable offset. Also returns the aborted transactions
     /// that overlap the records.
     ///
@@ -215,16 +126,6 @@ impl<H: Host> Shard<H> {
                 Err(error) => failure = Some(error),
             }
         }
-    }
-}
-
-impl Batch {
-    /// A marker's batch, without offsets yet.
-    fn of_marker(key: PartitionKey, epoch: LeaderEpoch, marker: &Marker, now_ms: i64) -> Self {
-        let payload = marker.to_batch(now_ms);
-        let mut header = BatchHeader::for_marker(key, marker, &payload);
-        header.leader_epoch = epoch;
-        Self { header, payload }
     }
 }
 

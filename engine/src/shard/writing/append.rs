@@ -314,7 +314,7 @@ impl<H: Host> Shard<H> {
 
     /// Waits until the large batches that the partition has now are in their segments. They are in the
     /// journal's queue then.
-    pub(super) async fn wait_written_directly(&self, partition: &Partition) {
+    pub(in crate::shard) async fn wait_written_directly(&self, partition: &Partition) {
         let end = partition.state.borrow().log_end();
         let is_writing = || partition.direct_writes.borrow().is_writing_below(end) && partition.check_lasting().is_ok();
         (partition.waits.events).wait(|| (!is_writing()).then_some(())).await;
@@ -325,7 +325,7 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// [`StorageError::Offline`] if the disk failed before that, [`StorageError::Removed`].
-    pub(super) async fn append_journal_record<T>(
+    pub(in crate::shard) async fn append_journal_record<T>(
         &self,
         partition: &Rc<Partition>,
         header: BatchHeader,
@@ -355,7 +355,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Queues an entry in the journal.
-    pub(super) fn push_to_journal(&self, entry: Entry<Completion>) {
+    pub(in crate::shard) fn push_to_journal(&self, entry: Entry<Completion>) {
         let header = &entry.batch.header;
         let is_batch = matches!(header.kind, RecordKind::Batch | RecordKind::PendingExtent);
         let priority = match is_batch && header.format == PayloadFormat::Metadata {

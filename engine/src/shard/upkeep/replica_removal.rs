@@ -185,7 +185,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Waits for purges at a clean stop, for 5 s at most.
-    pub(super) async fn wait_all_purged(&self) {
+    pub(in crate::shard) async fn wait_all_purged(&self) {
         let done = async {
             // After a failure of the journal there is nothing to wait for.
             let _ = self
@@ -197,7 +197,7 @@ impl<H: Host> Shard<H> {
 
     /// Removes the files of deleted topics' partitions, some at a time: thousands may be deleted at
     /// once.
-    pub(super) async fn remove_deleted(&self) {
+    pub(in crate::shard) async fn remove_deleted(&self) {
         let deleted = &self.0.replica_removal.deleted;
         loop {
             for _ in 0..REMOVED_AT_ONCE {

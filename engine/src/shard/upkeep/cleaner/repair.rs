@@ -22,9 +22,9 @@ use crate::{
     segment::{Part, SegmentName, index::SegmentIndex},
     shard::{
         Shard,
-        cleaner::{Run, swap::NewSegment},
         partition::Partition,
-        segment_walk::{Step, Walk},
+        reading::segment_walk::{Step, Walk},
+        upkeep::cleaner::{Run, swap::NewSegment},
     },
     types::Offset,
 };

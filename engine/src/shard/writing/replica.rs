@@ -24,10 +24,10 @@ use crate::{
     segment::{Missing, SegmentName, index_path, segment_path},
     shard::{
         Shard,
-        append::Source,
         partition::{Partition, SegmentSnapshot},
-        segment_walk::{Step, Walk},
+        reading::segment_walk::{Step, Walk},
         state::Completion,
+        writing::append::Source,
     },
     sync::Permit,
     types::{LeaderEpoch, Offset, PartitionKey, align_up},
@@ -308,7 +308,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// A number for the next truncation ([`Truncation::number`]).
-    pub(super) fn number_truncation(&self) -> i64 {
+    pub(in crate::shard) fn number_truncation(&self) -> i64 {
         let number = self.0.truncations.get();
         self.0.truncations.set(number + 1);
         number
