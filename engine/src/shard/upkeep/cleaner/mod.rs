@@ -3,28 +3,22 @@
 //! 1. It waits until replay would begin behind the journal's records of the segments that it takes.
 //!    Replay writes batches to their old positions.
 //! 2. It reads the dirty segments into the key map ([`scan`]).
-//! 3. For each group of segments, oldest first, it writes one new segment, and [`swap`]s it in. A
-//!    segment in which nothing changes is not written. One that does not fit on the disk is skipped,
-//!    because cleaning the later ones may free the room for it.
+//! 3. For each group of segments, oldest first, it writes one new segment, and
+//!    [swaps](super::swap) it in. A segment in which nothing changes is not written. One that does not
+//!    fit on the disk is skipped, because cleaning the later ones may free the room for it.
 //!
 //! Parsing, hashing and compression run on helper threads, a window at a time. After each await the
 //! pass checks that the log is still the one that it began with ([`Run::check`]). If retention deletes
 //! the segment that the pass is working on, the pass continues with the next one.
-//!
-//! The [`repair`] of a damaged segment takes step 1 and the same swap.
 
-mod repair;
 mod scan;
-mod swap;
 
 use std::{
-    cell::Cell,
     rc::Rc,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
-use self::{scan::Scan, swap::NewSegment};
+use self::scan::Scan;
 use crate::{
     compaction::{
         CleanError, CompactionConfig, Need, Pass, PassReport,
@@ -36,13 +30,14 @@ use crate::{
     format::{batch::Batch, layout::BLOCK},
     host::Host,
     log::cleaning::{Progress, Swap},
-    pacer::{Pacer, SharedRate},
-    shard::{Shard, partition::Partition},
+    pacer::SharedRate,
+    shard::{
+        Shard,
+        partition::Partition,
+        upkeep::{rewrite::Run, swap::NewSegment},
+    },
     types::Offset,
 };
-
-/// The longest sleep of a throttled pass before it checks whether it must end.
-const THROTTLE_STEP: Duration = Duration::from_millis(100);
 
 impl Partition {
     /// The offset below which compaction has removed every replaced record, durably; at least the log
@@ -107,20 +102,6 @@ impl<H: Host> Shard<H> {
     }
 }
 
-/// A pass or a repair that is running.
-struct Run<'a, H: Host> {
-    shard: &'a Shard<H>,
-    partition: &'a Rc<Partition>,
-    bytes_per_second: u64,
-    is_wanted: &'a dyn Fn() -> bool,
-    /// [`Partition::truncations`] after its last swap.
-    truncations: Cell<u64>,
-    /// Base offset of the first segment that its current step needs.
-    front: Cell<Option<Offset>>,
-    report: Cell<PassReport>,
-    pacer: Pacer,
-}
-
 /// State that a pass lends to helper threads. The lock is never contended.
 type Lent<T> = Arc<Mutex<T>>;
 
@@ -128,47 +109,7 @@ fn with<T, R>(lent: &Lent<T>, work: impl FnOnce(&mut T) -> R) -> R {
     work(&mut lent.lock().expect("a panic ends the process"))
 }
 
-impl<'a, H: Host> Run<'a, H> {
-    fn new(
-        shard: &'a Shard<H>,
-        partition: &'a Rc<Partition>,
-        bytes_per_second: u64,
-        is_wanted: &'a dyn Fn() -> bool,
-    ) -> Self {
-        Self {
-            shard,
-            partition,
-            bytes_per_second,
-            is_wanted,
-            truncations: Cell::new(partition.truncations()),
-            front: Cell::new(None),
-            report: Cell::default(),
-            pacer: Pacer::new(&shard.0.cleaner.rate.borrow(), &shard.0.host, THROTTLE_STEP),
-        }
-    }
-
-    fn host(&self) -> &H {
-        &self.shard.0.host
-    }
-
-    /// Fails unless the pass may go on.
-    fn check(&self) -> Result<(), CleanError> {
-        let partition = self.partition;
-        partition.check_writable()?;
-        let goes_on = partition.may_be_cleaned()
-            && partition.truncations() == self.truncations.get()
-            && self.front.get().is_none_or(|base| partition.segment(base).is_some())
-            && !self.shard.0.cleaner.is_stopped.get()
-            && (self.is_wanted)();
-        goes_on.then_some(()).ok_or(CleanError::Interrupted)
-    }
-
-    /// The result of a step. Files may be gone if the pass must end, which is no failure.
-    fn checked<T>(&self, result: Result<T, impl Into<CleanError>>) -> Result<T, CleanError> {
-        self.check()?;
-        result.map_err(Into::into)
-    }
-
+impl<H: Host> Run<'_, H> {
     /// Runs a step that begins with `segment`. Returns `None` if retention has deleted the segment.
     /// Starting the pass over instead would never end on a log that is at its retention limit.
     async fn unless_deleted<T>(
@@ -187,29 +128,6 @@ impl<'a, H: Host> Run<'a, H> {
                 self.check().map(|()| None)
             }
             result => result.map(Some),
-        }
-    }
-
-    fn note(&self, change: impl FnOnce(&mut PassReport)) {
-        let mut report = self.report.get();
-        change(&mut report);
-        self.report.set(report);
-    }
-
-    /// Waits until the limit allows bytes that were just read or written.
-    async fn throttle(&self, bytes: u64) -> Result<(), CleanError> {
-        let rate = self.bytes_per_second;
-        if rate == u64::MAX {
-            // A repair has no limit, and must not lift that of other shards' passes.
-            return self.check();
-        }
-        self.pacer.charge(self.host().uptime(), bytes, rate);
-        loop {
-            self.check()?;
-            match self.pacer.wait(self.host().uptime(), rate) {
-                None => return Ok(()),
-                Some(left) => self.host().sleep(left.min(THROTTLE_STEP)).await,
-            }
         }
     }
 
@@ -244,21 +162,6 @@ impl<'a, H: Host> Run<'a, H> {
             segments.retain(|segment| segment.until <= until);
         }
         Err(CleanError::DiskFull)
-    }
-
-    /// Has all of the log written to its segments, with a checkpoint that says that it is cleaned and has
-    /// replay begin behind its journal records.
-    async fn leave_journal(&self) -> Result<(), CleanError> {
-        let inner = &self.shard.0;
-        self.partition.state.borrow_mut().cleaning.begin();
-        inner.write_back.add(self.partition);
-        let end = inner.journal.written();
-        loop {
-            self.checked(self.shard.run_pass(false).await)?;
-            if inner.write_back.replay_from() >= end {
-                return Ok(());
-            }
-        }
     }
 
     async fn new_filter(&self, pass: &Pass<'_>, segments: &[Closed], now_ms: i64) -> Lent<Filter> {

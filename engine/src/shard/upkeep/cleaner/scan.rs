@@ -10,7 +10,7 @@ use crate::{
     },
     host::{self, Host},
     segment::cursor::{Fault, FaultKind, SegmentCursor},
-    shard::{partition::SegmentSnapshot, upkeep::cleaner::Run},
+    shard::{partition::SegmentSnapshot, upkeep::rewrite::Run},
     types::align_up,
 };
 

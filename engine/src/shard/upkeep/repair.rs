@@ -24,7 +24,7 @@ use crate::{
         Shard,
         partition::Partition,
         reading::segment_walk::{Step, Walk},
-        upkeep::cleaner::{Run, swap::NewSegment},
+        upkeep::{rewrite::Run, swap::NewSegment},
     },
     types::Offset,
 };

@@ -25,7 +25,7 @@ use crate::{
     late_writes,
     log::cleaning::{Progress, Swap},
     segment::{self, Part, SegmentName},
-    shard::{state::PAUSE, upkeep::cleaner::Run},
+    shard::{state::PAUSE, upkeep::rewrite::Run},
     types::Offset,
 };
 
