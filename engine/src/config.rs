@@ -47,8 +47,9 @@ pub struct ShardConfig {
     pub retention_check: Duration,
     /// An idempotent producer that has not written for so long is forgotten.
     pub producer_expiration_ms: i64,
-    /// Idempotent producers remembered, of all partitions together. Above it a partition that
-    /// remembers another one forgets the idlest of a user, or a topic, with many on the shard.
+    /// Most idempotent producers that the shard remembers, over all partitions. Above this limit, a
+    /// partition that adds a producer evicts the idlest one of a user or topic that has many on the
+    /// shard.
     pub producers_max: usize,
     /// For each shard the bytes in its journal that have yet to go to segments: all of them need disk
     /// space. Empty if there is no other shard.

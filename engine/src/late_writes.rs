@@ -11,12 +11,13 @@ use thiserror::Error;
 
 use crate::host::{Host, HostFile, OpenMode};
 
-/// Longest wait for the writes to one file: twice the time after which Linux repeats a command that
-/// a SCSI or NVMe disk has not answered.
+/// Longest wait for the writes to one file: twice the time after which Linux retries a command that
+/// a SCSI or NVMe disk has not completed.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Pause between two checks.
 pub const PAUSE: Duration = Duration::from_millis(5);
-/// A wait is logged when it has taken so long. Most end sooner, with the io_uring of the process.
+/// A wait is logged once it has lasted this long. Most end sooner, when the kernel closes the
+/// killed process's io_uring.
 const LOGGED_AFTER: Duration = Duration::from_millis(500);
 
 /// The writes of another process to a file have not ended in time.

@@ -30,9 +30,10 @@ pub struct Pacer {
     shared: SharedRate,
     /// The start of the shard's uptime, on a clock that all shards share.
     started: Duration,
-    /// Unused time is saved up for so long at most.
+    /// Longest unused time that is saved up for a burst.
     burst: Duration,
-    /// [`Account::charged`] after this shard's last charge: its place in the line.
+    /// [`Account::charged`] after this shard's last charge, which is its position in the queue of
+    /// shards.
     place: Cell<f64>,
 }
 

@@ -23,7 +23,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// An unused pool for so many shards.
+    /// An unused pool for this number of shards.
     #[must_use]
     pub fn new(shards: usize) -> Self {
         Self {
@@ -134,7 +134,8 @@ impl Allowance {
     /// this at the same time do not borrow the same amount.
     pub fn use_up_to(&self, wanted: u64) -> u64 {
         let wanted = wanted.min(self.total);
-        // Each shard reports its wish before it reads the pool, so at least one of two sees the other.
+        // Each shard reports what it wants before it reads the pool, so of two shards at least one
+        // sees the other's claim.
         self.set_used(wanted);
         let granted = wanted.min(self.limit());
         self.set_used(granted);

@@ -298,8 +298,8 @@ impl Budget {
         Self::of(Allowance::fixed(capacity))
     }
 
-    /// A budget whose capacity may be shared with other shards. What those return wakes no request
-    /// here, but a request only waits while this shard has permits to return.
+    /// A budget whose capacity may be shared with other shards. Permits that those shards return
+    /// wake no request here. But a request waits only while this shard has permits to return.
     #[must_use]
     pub fn of(capacity: Allowance) -> Rc<Self> {
         Rc::new(Self {

@@ -81,7 +81,7 @@ pub(crate) fn deferred_ring() -> io::Result<IoUring> {
         .build(ENTRIES)
 }
 
-/// The ring of an executor.
+/// Creates the io_uring of an executor.
 pub(crate) fn ring(reactor: Reactor) -> io::Result<IoUring> {
     match reactor {
         Reactor::Ring => deferred_ring(),

@@ -289,8 +289,8 @@ impl Executor {
         }
     }
 
-    /// Looks for work for so long, and says whether there is some. Completions, tasks from other
-    /// threads and watches all show in memory, so looking takes no system call.
+    /// Busy-polls for work for up to `time`, and returns whether there is some. Completions, tasks
+    /// from other threads and watches are all visible in memory, so polling takes no system call.
     fn spin(&self, time: Duration, spinner: &mut Spinner) -> bool {
         self.driver.turn();
         let (began, timer) = (Instant::now(), self.timers.next());

@@ -22,13 +22,13 @@ use crate::{buffer::AlignedBuffer, driver::Memory, executor};
 /// `RWF_DSYNC` of pwritev2(2): the write is durable when it has completed.
 const RWF_DSYNC: i32 = 2;
 
-/// Attempts at an operation that is interrupted again and again.
+/// Most attempts at an operation that keeps being interrupted.
 const ATTEMPTS_MAX: usize = 100;
 /// A direct write begins at a multiple of this.
 const BLOCK: usize = 4096;
 
-/// Carries out an operation, again if the kernel has done nothing of it for a passing reason. Neither
-/// reason says that a write has failed, so this holds for flushes, too.
+/// Runs an operation, and retries it after EINTR or EAGAIN. Neither error means that a write has
+/// failed, so flushes may be retried, too.
 async fn run(mut entry: squeue::Entry, mut memory: Memory, file: Option<&File>) -> io::Result<(usize, Memory)> {
     let mut attempts = 0;
     loop {
@@ -37,9 +37,9 @@ async fn run(mut entry: squeue::Entry, mut memory: Memory, file: Option<&File>) 
         (done, memory) = executor::with_current(|executor| executor.driver.begin(entry.clone(), memory, file)).await;
         attempts += 1;
         match done {
-            // EINTR: a signal has reached the thread, or the ring has work for it. EAGAIN: XFS says so
-            // where a part of a transfer would have to wait for a lock, and the kernel notices it too
-            // late to wait itself. One of its worker threads can wait.
+            // EINTR: a signal has reached the thread, or the io_uring has work for it. EAGAIN: XFS
+            // returns it if part of a transfer would have to wait for a lock, and the kernel
+            // notices that too late to wait itself. One of the kernel's worker threads can wait.
             Err(error) if matches!(error.kind(), Interrupted | WouldBlock) && attempts < ATTEMPTS_MAX => {
                 entry = entry.flags(squeue::Flags::ASYNC);
             }
@@ -102,7 +102,7 @@ impl File {
                 buffer.recycle();
                 return Ok(from + written);
             }
-            // A short write does not say why. The next one succeeds, or has the error.
+            // A short write reports no cause. The next write succeeds, or returns the error.
             from += written / BLOCK * BLOCK;
         }
     }

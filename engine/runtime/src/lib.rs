@@ -2,7 +2,7 @@
 //!
 //! A turn of the loop runs tasks, hands their operations to the kernel, takes what has completed,
 //! and fires timers. The thread sleeps in the call that submits: a request that arrives, is written
-//! durably and is answered needs two of them.
+//! durably and is acknowledged needs two of them.
 
 mod blocking;
 mod buffer;

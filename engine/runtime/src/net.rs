@@ -32,7 +32,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(256);
 #[derive(Default)]
 pub struct Readiness {
     polling: Option<Completion>,
-    /// Comes before the next poll.
+    /// The pause before the next poll.
     pause: Option<Sleep>,
     /// Length of the last pause of this wait.
     paused: Duration,

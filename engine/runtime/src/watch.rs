@@ -19,7 +19,7 @@ const QUIET_MAX: Duration = Duration::from_millis(100);
 struct Watched {
     condition: Rc<dyn Fn() -> bool>,
     until: Instant,
-    /// None once it was woken.
+    /// `None` once the task was woken.
     waker: Option<Waker>,
 }
 
@@ -59,7 +59,7 @@ impl Watches {
         !self.spin.get().is_zero()
     }
 
-    /// Drops all wakers, and with them the tasks that nobody else knows.
+    /// Drops all wakers, and so the tasks that only a watch refers to.
     pub(crate) fn clear(&self) {
         let wakers: Vec<_> = (self.all.borrow_mut().iter_mut())
             .map(|(_, w)| w.waker.take())

@@ -32,7 +32,8 @@ const F_SETSIG: c_int = 10;
 /// statfs(2): ext4, XFS, Btrfs, F2FS, ZFS. Those on a network also refuse it for reasons of their own.
 const WITH_LOCAL_LEASES: [u32; 5] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1];
 
-/// Sets or tests a lock that belongs to the open file description; returns the kernel's answer.
+/// Sets or tests a lock that belongs to the open file description. Returns the lock as the kernel
+/// reports it.
 fn lock(file: BorrowedFd<'_>, command: c_int, kind: c_int, bytes: Range<off_t>) -> io::Result<libc::flock> {
     // SAFETY: the structure consists of numbers.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };

@@ -81,7 +81,7 @@ impl AbortedSet {
     }
 }
 
-/// What the filter has met so far.
+/// Counts of the records and batches that the filter has seen.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Tally {
     unopened_from: Option<Offset>,
@@ -101,7 +101,7 @@ pub(crate) struct Filter {
     producers: HashMap<ProducerId, (ProducerEpoch, Option<Offset>)>,
     /// The first record for the map.
     map_from: Offset,
-    /// All dirty records below are in the map, and in no skipped segment.
+    /// All dirty records below this offset are in the map, and none is in a skipped segment.
     mapped_to: Offset,
     has_skipped: bool,
     until: Offset,
@@ -130,8 +130,8 @@ impl Filter {
         }
     }
 
-    /// Notes a producer that the log remembers. Its batches above the high watermark may yet be
-    /// truncated, so its last one below stays.
+    /// Notes a producer that the log remembers. Its batches above the high watermark may still be
+    /// truncated, so its last batch below the high watermark is kept.
     pub(crate) fn note_producer(&mut self, id: ProducerId, entry: &ProducerEntry) {
         let mut offsets = entry.window.iter().map(|batch| batch.last_offset);
         let last = offsets.rfind(|offset| *offset < self.rules.high_watermark);
@@ -154,12 +154,12 @@ impl Filter {
         self.has_skipped
     }
 
-    /// Where the map begins.
+    /// The first offset that the key map covers.
     pub(crate) fn map_from(&self) -> Offset {
         self.map_from
     }
 
-    /// Where the pass ends.
+    /// The offset at which the pass ends.
     pub(crate) fn until(&self) -> Offset {
         self.until
     }
@@ -200,7 +200,7 @@ impl Filter {
         self.keys.len() as u64
     }
 
-    /// What takes a batch's place: a gap, or a rewritten batch. `None` if it stays as it is.
+    /// The gap or rewritten batch that replaces a batch. `None` if the batch is unchanged.
     pub(crate) fn apply(&mut self, batch: &Batch, aborted: &AbortedSet) -> Option<Batch> {
         let header = &batch.header;
         let changed = match header.format {
@@ -249,8 +249,8 @@ impl Filter {
                 waiting,
             };
         }
-        // The keys of a batch that opens now were never mapped, and nor were its old values removed:
-        // the log is dirty again from there.
+        // If a batch that was unreadable can now be opened, its keys were never mapped and its old
+        // values never removed. The log is then dirty again from that batch.
         let opened = (before.unopened_from).filter(|from| tally.unopened_from.is_none_or(|now| now > *from));
         Progress {
             cleaned_to: opened.map_or(cleaned_to, |from| from.min(cleaned_to)),
@@ -274,7 +274,7 @@ impl Filter {
         if Aborted::by(header).is_none() {
             return Ok(stamped);
         }
-        // The transaction's batches are gone by now, so the index need not list it.
+        // The transaction's batches are gone by now, so the index need not list the transaction.
         let mut marker = stamped.unwrap_or_else(|| batch.clone());
         marker.header.format = PayloadFormat::Marker {
             outcome: Outcome::Abort,
@@ -328,8 +328,8 @@ impl Filter {
         has_records(header).then(|| in_place_of(header, &info, &[])).transpose()
     }
 
-    /// Whether it is the last batch of the pass or of its producer. A producer without batches in its
-    /// epoch has the epoch from a marker.
+    /// Whether a batch is the last of the pass or of its producer. A producer without batches in
+    /// its epoch got that epoch from a marker.
     fn must_stay(&self, header: &BatchHeader) -> bool {
         let is_last = |(epoch, last): &(ProducerEpoch, Option<Offset>)| match last {
             Some(last) => *last == header.last_offset,
@@ -420,7 +420,7 @@ fn gap(removed: &BatchHeader) -> Batch {
     }
 }
 
-/// A committed batch as a plain one. Its records need not be opened for that.
+/// Clears the transactional attribute of a committed batch, without decompressing its records.
 fn without_transaction(batch: &Batch) -> Option<Batch> {
     let info = kafka_batch::header(&batch.payload).ok();
     let info = rewrite::without_transaction(info.filter(|info| info.is_transactional() && !info.is_control())?);

@@ -12,17 +12,18 @@ type Hash = [u32; 4];
 
 /// Bytes of a table's slot: hash, offset and a control byte.
 const SLOT_BYTES: usize = size_of::<(Hash, u32)>() + 1;
-/// A table's slots are a power of two. So many tables or up to twice as many use 8/9 of any budget.
+/// A table's number of slots is a power of two. With between this many tables and twice as many,
+/// they can fill 8/9 of any budget.
 const TABLES_MIN: usize = 8;
 /// Slots of the smallest table.
 const SLOTS_MIN: usize = 8;
 
 pub(super) struct KeyMap {
     hasher: SipHasher13,
-    /// Offsets are stored less this one, the first that was inserted.
+    /// The first offset that was inserted. Offsets are stored relative to it.
     base: Option<Offset>,
-    /// They grow with the keys: a log has far fewer keys than records, and a dense table stays in the
-    /// CPU's cache.
+    /// The tables grow with the number of keys. A log has far fewer keys than records, and a dense
+    /// table stays in the CPU's cache.
     tables: Vec<FxHashMap<Hash, u32>>,
     /// Keys at which a table is full.
     table_keys_max: usize,

@@ -69,7 +69,8 @@ impl Default for CompactionConfig {
 pub struct Pass<'a> {
     /// The topic's settings.
     pub config: CompactionConfig,
-    /// Tombstones and markers go only below this offset: the least to which all replicas have cleaned.
+    /// Tombstones and markers are removed only below this offset, to which all replicas have
+    /// cleaned.
     pub removable_below: Offset,
     /// Most bytes of the key map, at 24 for each key. With a full map the pass cleans less of the log.
     pub map_bytes: usize,
@@ -77,28 +78,28 @@ pub struct Pass<'a> {
     pub bytes_per_second: u64,
     /// For compressed batches.
     pub codecs: Arc<dyn Codecs>,
-    /// Asked after each read and write, and before each swap. False ends the pass.
+    /// Called after each read and write, and before each swap. Returning false ends the pass.
     pub is_wanted: &'a dyn Fn() -> bool,
 }
 
 /// What a pass did.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct PassReport {
-    /// [`Partition::cleaned_to`](crate::shard::Partition::cleaned_to) after it.
+    /// [`Partition::cleaned_to`](crate::shard::Partition::cleaned_to) after the pass.
     pub cleaned_to: Offset,
     /// Bytes read, in both phases.
     pub read_bytes: u64,
     /// Bytes written to new segments.
     pub written_bytes: u64,
-    /// Size of the segments that it took.
+    /// Size of the segments that the pass cleaned.
     pub bytes_before: u64,
-    /// Their size after it.
+    /// Size of those segments after the pass.
     pub bytes_after: u64,
     /// Records removed, markers included.
     pub removed_records: u64,
-    /// Records without a key that it met. They stay.
+    /// Records without a key that the pass found. They are kept.
     pub keyless_records: u64,
-    /// Batches that it could not open or compress again. They stay.
+    /// Batches that the pass could not decompress or compress again. They are kept.
     pub unopened_batches: u64,
     /// Distinct keys in the map.
     pub keys: u64,

@@ -7,7 +7,7 @@ use crate::{
     types::Offset,
 };
 
-/// How much a log needs a pass.
+/// How urgently a log needs compaction.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Need {
     /// Bytes of segments that are cleaned.
@@ -19,7 +19,8 @@ pub struct Need {
     pub uncleanable_bytes: u64,
     /// How far the oldest dirty segment is beyond the maximum lag; 0 if it is not.
     pub overdue_ms: i64,
-    /// By the dirty ratio, the maximum lag, or a tombstone or marker that can go now.
+    /// A pass is due, because of the dirty ratio, the maximum lag, or a tombstone or marker that
+    /// can now be removed.
     pub is_due: bool,
     /// A tombstone or marker has expired, and stays because another replica has not cleaned so far.
     pub is_held_back: bool,
@@ -37,7 +38,7 @@ impl Need {
 
 /// A closed segment, and the base offset of the next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Closed {
+pub(crate) struct ClosedSegment {
     pub meta: SegmentMeta,
     pub until: Offset,
 }
@@ -49,19 +50,19 @@ pub(crate) fn cleaned_to(state: &LogState) -> Offset {
 
 /// The segments that a pass may take: closed, below the last stable offset and older than the minimum
 /// lag. None unless they include all that was cleaned before, as a pass must see every tombstone.
-pub(crate) fn cleanable(state: &LogState, config: &CompactionConfig, now_ms: i64) -> Vec<Closed> {
+pub(crate) fn cleanable(state: &LogState, config: &CompactionConfig, now_ms: i64) -> Vec<ClosedSegment> {
     let (cleaned_to, stable) = (cleaned_to(state), state.last_stable_offset());
     let is_old = |index: usize| {
         let newest = retention::newest(state, index);
         config.min_lag_ms <= 0 || newest.is_some_and(|newest| now_ms.saturating_sub(newest) >= config.min_lag_ms)
     };
-    let closed = state.segments().windows(2).map(|pair| Closed {
+    let closed = state.segments().windows(2).map(|pair| ClosedSegment {
         meta: pair[0],
         until: pair[1].base,
     });
     let cleanable =
         (closed.enumerate()).take_while(|(i, s)| s.until <= stable && (s.until <= cleaned_to || is_old(*i)));
-    let mut segments: Vec<Closed> = cleanable.map(|(_, segment)| segment).collect();
+    let mut segments: Vec<ClosedSegment> = cleanable.map(|(_, segment)| segment).collect();
     if segments.last().is_some_and(|last| last.until < cleaned_to) {
         segments.clear();
     }
@@ -101,9 +102,9 @@ pub(crate) fn need(state: &LogState, config: &CompactionConfig, removable_below:
 
 /// How many of these segments, from the first on, become one. Together they fit a segment, and
 /// `room_bytes`.
-pub(crate) fn group_len(segments: &[Closed], log: &LogConfig, room_bytes: u64) -> usize {
+pub(crate) fn group_len(segments: &[ClosedSegment], log: &LogConfig, room_bytes: u64) -> usize {
     let mut bytes = BLOCK;
-    let fits = |segment: &&Closed| {
+    let fits = |segment: &&ClosedSegment| {
         bytes += segment.meta.end - BLOCK;
         // A segment expires with its newest record, so merging it again and again would keep it for ever.
         let apart_ms = segment.meta.created_ms.saturating_sub(segments[0].meta.created_ms);

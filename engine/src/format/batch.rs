@@ -276,8 +276,8 @@ impl BatchHeader {
         has_holes && matches!(self.format, PayloadFormat::KafkaV2 | PayloadFormat::Gap)
     }
 
-    /// If it is thinned: the records that replace its removed ones are all below this offset. A
-    /// follower learns from it how far its log must not be truncated.
+    /// For a thinned batch or gap, the offset below which all records lie that replace its removed
+    /// ones. A follower must not truncate its log below this offset.
     #[must_use]
     pub fn replaced_below(&self) -> Option<Offset> {
         self.is_thinned().then_some(Offset(self.base_timestamp))

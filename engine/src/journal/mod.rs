@@ -127,7 +127,8 @@ pub struct Journal<H: Host, C> {
     /// Entries by [`Priority`].
     queues: RefCell<[VecDeque<Entry<C>>; 3]>,
     queue_bytes: Cell<u64>,
-    /// The last entries of [`Priority::Append`] that ask for no write yet, and their bytes.
+    /// Number and bytes of the last entries of [`Priority::Append`], which do not trigger a write
+    /// yet.
     gathered: Cell<(usize, u64)>,
     /// What offline partitions take in it.
     carried_bytes: Cell<u64>,
@@ -333,20 +334,20 @@ impl<H: Host, C> Journal<H, C> {
         }
     }
 
-    /// Queues an entry of [`Priority::Append`] that asks for no write. It goes with the next group, or
-    /// after [`end_gathering`](Self::end_gathering).
+    /// Queues an entry of [`Priority::Append`] without triggering a write. The entry is written
+    /// with the next group, or after [`end_gathering`](Self::end_gathering).
     pub(crate) fn gather(&self, entry: Entry<C>) {
         let (count, bytes) = self.gathered.get();
         self.gathered.set((count + 1, bytes + entry.batch.header.journal_len()));
         self.enqueue(entry, Priority::Append);
     }
 
-    /// Bytes of the entries that ask for no write yet.
+    /// Bytes of the queued entries that do not trigger a write yet.
     pub(crate) fn gathered_bytes(&self) -> u64 {
         self.gathered.get().1
     }
 
-    /// Has all queued entries written.
+    /// Triggers a write of all queued entries.
     pub(crate) fn end_gathering(&self) {
         self.gathered.take();
         self.queued.wake_all();

@@ -52,7 +52,7 @@ impl<H: Host, C> Journal<H, C> {
         }
         self.queue_bytes.set(self.queue_bytes.get() - body);
         if queues[Priority::Append as usize].len() < self.gathered.get().0 {
-            // The group has taken some of them, and the rest follows at once.
+            // The group has taken some of the gathered entries, and the rest follow at once.
             self.gathered.take();
         }
         Group {

@@ -31,12 +31,13 @@ impl Waiting {
     }
 }
 
-/// How far passes have come.
+/// How far compaction has progressed.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Progress {
-    /// No record below has an earlier one with the same key, except in batches that cannot be opened.
+    /// Below this offset each key has at most one record, except in batches that cannot be opened.
     pub cleaned_to: Offset,
-    /// The first batch that could not be opened. It may hold old values, so no later tombstone goes.
+    /// The first batch that could not be opened. It may hold old values, so no later tombstone is
+    /// removed.
     pub unopened_from: Option<Offset>,
     pub waiting: Waiting,
 }
@@ -46,11 +47,11 @@ pub(crate) struct Progress {
 pub(crate) struct Swap {
     pub segment: SegmentMeta,
     pub generation: u32,
-    /// Base offset of the first segment behind it.
+    /// Base offset of the next segment.
     pub until: Offset,
-    /// The records that replace those that it lacks are all below this offset.
+    /// The records that replace the segment's removed records are all below this offset.
     pub replaced_below: Offset,
-    /// A pass of the cleaner wrote it, and not a repair.
+    /// The cleaner wrote the segment, and not a repair.
     pub is_cleaned: bool,
 }
 
@@ -107,7 +108,7 @@ impl Cleaning {
         self.last_generation
     }
 
-    /// Notes that the log lacks records in favour of others below an offset.
+    /// Notes that compaction removed records in favour of later ones, which are all below `below`.
     pub(crate) fn note_replaced(&mut self, below: Offset) {
         self.is_used = true;
         self.replaced_below = self.replaced_below.max(below);
@@ -148,7 +149,8 @@ impl Cleaning {
         };
     }
 
-    /// Whether it fits a log that ends at `log_end`: a checksum does not show that.
+    /// Whether this state is consistent with a log that ends at `log_end`. A checksum does not show
+    /// that.
     pub(crate) fn is_sound(&self, log_end: Offset) -> bool {
         let is_within = |offset: Offset| (Offset(0)..=log_end).contains(&offset);
         is_within(self.progress.cleaned_to)

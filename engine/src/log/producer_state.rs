@@ -1,5 +1,5 @@
-//! Idempotent producers (KIP-98): the last batches of each are remembered, so that a retry is
-//! answered with the offset of the first attempt instead of being appended again, and a gap is
+//! Idempotent producers (KIP-98): the last batches of each are remembered, so that a retry
+//! gets the offset of the first attempt instead of being appended again, and a gap is
 //! refused. A producer with an open transaction is *held*: it is never forgotten.
 //!
 //! The cleaner keeps a producer's last batch only while its own replica remembers the producer. So a
@@ -28,8 +28,8 @@ pub const IN_FLIGHT: usize = 5;
 /// before them, whose retries may still come.
 pub const WINDOW: usize = 2 * IN_FLIGHT;
 
-/// Producers remembered per partition; above it an idle one of the user with most is forgotten, as if
-/// it had expired.
+/// Most producers that a partition remembers. Above this limit, an idle producer of the user with
+/// the most producers is forgotten, as if it had expired.
 pub const PRODUCERS_MAX: usize = 100_000;
 /// Producers examined for the one that has been idle longest.
 const LOOKS: usize = 32;
@@ -113,7 +113,7 @@ impl User {
     }
 }
 
-/// Where a producer is.
+/// A producer's positions in the lists of [`ProducerStates`].
 #[derive(Clone, Copy, Debug)]
 struct Place {
     index: usize,
@@ -121,7 +121,8 @@ struct Place {
     /// Index of its last marker.
     marker: Option<usize>,
     is_held: bool,
-    /// False once it has come up in its user's queue while it was held.
+    /// False once the producer has reached the front of its user's queue during an open
+    /// transaction.
     is_queued: bool,
 }
 
@@ -129,8 +130,8 @@ struct Place {
 #[derive(Clone, Default, Debug)]
 struct Share {
     len: usize,
-    /// Each producer by its last offset when it was put here. The first one is idle longest unless
-    /// it has written since. Some may have been forgotten or claimed since.
+    /// Producers by their last offset at the time they were queued. The first has been idle
+    /// longest, unless it has written since. Some may have been forgotten or claimed since.
     queue: BinaryHeap<Reverse<(Offset, ProducerId)>>,
 }
 
@@ -141,7 +142,7 @@ pub struct ProducerStates {
     entries: Slab<(ProducerId, ProducerEntry)>,
     markers: Slab<(ProducerId, LastMarker)>,
     held: usize,
-    /// None is empty. Producers that are not [claimed](Self::claim) are under `None`.
+    /// No share is empty. Producers that are not [claimed](Self::claim) are under `None`.
     shares: BTreeMap<Option<User>, Share>,
     /// Below this offset, compaction may have removed batches that were never noted here.
     unseen_below: Offset,
@@ -346,8 +347,8 @@ impl ProducerStates {
         gone.into_iter().for_each(|id| self.remove(id));
     }
 
-    /// Gives a producer that has no user yet to the one who has just written with it, and returns
-    /// that user. Costs no look-up while all producers have one.
+    /// Assigns a producer that has no user yet to the user who has just written with it, and
+    /// returns that user. Needs no lookup while all producers have a user.
     pub fn claim(&mut self, id: ProducerId, user: impl FnOnce() -> User) -> Option<User> {
         if id < 0 || self.len_of(None) == 0 {
             return None;
@@ -431,14 +432,15 @@ impl ProducerStates {
         share.queue.push(Reverse((last_offset, id)));
     }
 
-    /// Notes that a user has a producer less. Its queue is cleaned when half of it is out of date.
+    /// Notes that a user has one producer fewer. The user's queue is cleaned when half of it is out
+    /// of date.
     fn leave(&mut self, user: Option<User>) {
         let share = self.shares.get_mut(&user).expect("each producer is in a share");
         share.len -= 1;
         if share.len == 0 {
             self.shares.remove(&user);
         } else if share.queue.len() > 2 * share.len {
-            // One that was forgotten and has come back is there twice.
+            // A producer that was forgotten and has returned is queued twice.
             let mut seen = HashSet::new();
             let is_its = |id: &ProducerId| self.places.get(id).is_some_and(|place| place.user == user);
             share.queue.retain(|Reverse((_, id))| is_its(id) && seen.insert(*id));
@@ -535,7 +537,7 @@ impl ProducerStates {
         if !std::mem::replace(&mut place.is_queued, true)
             && let Some(share) = self.shares.get_mut(&place.user)
         {
-            // It gets its real position when it comes up.
+            // The producer gets its real position when it reaches the front of the queue.
             share.queue.push(Reverse((Offset(-1), id)));
         }
     }

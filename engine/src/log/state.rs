@@ -85,7 +85,7 @@ impl SegmentMeta {
         }
     }
 
-    /// Takes in the segment's next batch.
+    /// Extends the segment by its next batch.
     pub(crate) fn note(&mut self, header: &BatchHeader) {
         self.end = header.segment_end();
         if header.max_timestamp > self.max_timestamp {
@@ -321,8 +321,8 @@ impl LogState {
         &self.segments
     }
 
-    /// The offset below which the log is known to be committed. After a restart, settled transactions
-    /// and compaction can show more than the high watermark does.
+    /// The offset below which the log is known to be committed. After a restart, settled
+    /// transactions and compaction can show more than the high watermark does.
     #[must_use]
     pub fn known_committed_end(&self) -> Offset {
         let passed = self.transactions.settled_end().max(self.cleaning.replaced_below());
@@ -349,7 +349,8 @@ impl LogState {
         header.last_offset += self.log_end - header.base_offset;
         header.base_offset = self.log_end;
         if let PayloadFormat::Marker { first_offset, .. } = &mut header.format {
-            // A leader and its follower may each have earlier batches of it than the other.
+            // Either the leader or this replica may have the earlier first batch of the
+            // transaction.
             let open = self.transactions.open_of(header.producer_id);
             *first_offset = open.map_or(self.log_end, |t| t.first_offset).min(*first_offset);
         }

@@ -298,7 +298,8 @@ impl Transactions {
     }
 }
 
-/// Where the abort markers are. Segment indexes list them; this says which indexes to ask.
+/// The locations of abort markers. Segment indexes list the markers, and these methods say which
+/// indexes to read.
 impl Transactions {
     fn note_abort(&mut self, aborted: Aborted, segment_base: Offset) {
         match self.aborts.back_mut().filter(|a| a.first_marker >= segment_base) {
@@ -316,7 +317,8 @@ impl Transactions {
         }
     }
 
-    /// Whether the last segment, which begins at `base`, has [`ABORTS_PER_SEGMENT`].
+    /// Whether the last segment, which begins at `base`, has reached [`ABORTS_PER_SEGMENT`] abort
+    /// markers.
     pub(crate) fn fills_segment(&self, base: Offset) -> bool {
         (self.aborts.back()).is_some_and(|a| a.first_marker >= base && a.count >= ABORTS_PER_SEGMENT)
     }

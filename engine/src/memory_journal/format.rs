@@ -31,7 +31,7 @@ pub(super) const FORMAT: Format = Format {
     features: Features::MEMORY_JOURNAL,
 };
 
-/// Whose memory journal a file is.
+/// Identifies the shard and incarnation that own a memory journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// A random id, which only the file has.
@@ -58,12 +58,13 @@ impl Identity {
 pub struct State {
     /// The journal has written all entries with lower numbers.
     pub released: u64,
-    /// The journal has failed since, and may have lost some of them.
+    /// The journal has failed, and may have lost released entries.
     pub has_journal_failed: bool,
 }
 
 impl State {
-    /// Its place in the file. It lies within one page, so a kill does not tear a write of it.
+    /// Byte of the file at which the state is stored. The state lies within one page, so a kill
+    /// cannot tear a write of it.
     pub const POSITION: u64 = 64;
 
     pub(super) fn encode(self) -> [u8; 16] {

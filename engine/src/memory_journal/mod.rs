@@ -36,9 +36,9 @@ pub struct MemoryJournalConfig {
     pub bytes: u64,
 }
 
-/// A place between two entries. Both fields only grow.
+/// A position between two entries. Both fields only grow.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Mark {
+pub(crate) struct EntryPosition {
     /// Number of the next entry.
     number: u64,
     /// Bytes since the ring's first use.
@@ -58,8 +58,8 @@ pub(crate) struct Open {
 #[derive(Default)]
 pub(crate) struct MemoryJournal {
     open: RefCell<Option<Open>>,
-    head: Cell<Mark>,
-    tail: Cell<Mark>,
+    head: Cell<EntryPosition>,
+    tail: Cell<EntryPosition>,
     /// A write has failed, or the file was removed: it takes no more entries.
     is_broken: Cell<bool>,
 }
@@ -98,8 +98,8 @@ impl MemoryJournal {
         is_broken
     }
 
-    /// The place after the last entry.
-    pub(crate) fn head(&self) -> Mark {
+    /// The position after the last entry.
+    pub(crate) fn head(&self) -> EntryPosition {
         self.head.get()
     }
 
@@ -108,9 +108,9 @@ impl MemoryJournal {
         self.head.get().number == self.tail.get().number
     }
 
-    /// Copies a batch into the ring, and returns the place after it. `None` if there is no room or no
-    /// usable file. `truncations` is the number of the shard's next truncation.
-    pub(crate) fn put(&self, batch: &Batch, truncations: i64) -> Option<Mark> {
+    /// Copies a batch into the memory journal, and returns the position after it. `None` if there
+    /// is no room or no usable file. `truncations` is the number of the shard's next truncation.
+    pub(crate) fn put(&self, batch: &Batch, truncations: i64) -> Option<EntryPosition> {
         let open = self.open.borrow();
         let open = open.as_ref().filter(|_| !self.is_broken.get())?;
         let (head, len) = (self.head.get(), Staged::len_of(&batch.header));
@@ -121,7 +121,7 @@ impl MemoryJournal {
             false => head.position,
         };
         if self.is_empty() {
-            self.tail.set(Mark {
+            self.tail.set(EntryPosition {
                 position: start,
                 ..head
             });
@@ -138,18 +138,19 @@ impl MemoryJournal {
             self.is_broken.set(true);
             return None;
         }
-        self.head.set(Mark {
+        self.head.set(EntryPosition {
             number: head.number + 1,
             position: start + len,
         });
         Some(self.head.get())
     }
 
-    /// Frees the entries before `mark`, which the next start then ignores. If the file cannot be told,
-    /// `remove` is called with its path: a later replay of these entries could undo a truncation.
-    pub(crate) fn release(&self, mark: Mark, remove: impl FnOnce(&Path)) {
-        if mark.number > self.tail.get().number {
-            self.tail.set(mark);
+    /// Frees the entries before `position`, which the next start then ignores. If that cannot be
+    /// written to the file, `remove` is called with its path, because a later replay of these
+    /// entries could undo a truncation.
+    pub(crate) fn release(&self, position: EntryPosition, remove: impl FnOnce(&Path)) {
+        if position.number > self.tail.get().number {
+            self.tail.set(position);
             self.store_state(false, remove);
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! A topic is in a durable note before its first batch is staged. A clean stop removes the note, and
 //! so does a recovery that has replayed the whole memory journal. So a note of an earlier start means
-//! that acknowledged records may be [`Lost`]. Such a note stays until the node has registered, which
-//! takes the node out of the ISRs and ELRs of those topics.
+//! that acknowledged records may be [`Lost`]. Such a note stays until the node has registered,
+//! which takes the node out of the ISRs and ELRs of those topics.
 
 use std::{
     collections::BTreeSet,
@@ -47,8 +47,8 @@ pub struct Lost {
     pub is_incomplete: bool,
 }
 
-/// What a note says of a file's id. The broker's group can read notes, and whoever knows the id can
-/// forge entries in a payload.
+/// The digest that a note stores in place of a file's id. The broker's group can read notes, and
+/// whoever knows the id can forge entries in a payload.
 pub(crate) fn digest(id: Uuid) -> Uuid {
     Uuid::from_bytes(
         SipHasher24::new_with_key(id.as_bytes())

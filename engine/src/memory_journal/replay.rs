@@ -25,8 +25,8 @@ use crate::{
 /// What a shard has left in its memory journal.
 #[derive(Debug)]
 pub(crate) struct Replay {
-    /// Batches that follow the journal's records. Some are among those, too. One that does not
-    /// begin at its log's end was never acknowledged, or follows a loss.
+    /// Batches that follow the journal's records. The journal may have some of them, too. A batch
+    /// that does not begin at its log's end was never acknowledged, or follows a loss.
     pub(crate) batches: Vec<Batch>,
     /// Path of its note.
     pub(crate) note: PathBuf,

@@ -72,7 +72,7 @@ impl Captured {
         }
     }
 
-    /// Takes in what a pass of the cleaner has done since.
+    /// Applies a swap and the cleaner's progress to the captured log.
     pub(crate) fn cleaned(&mut self, swap: Option<&Swap>, progress: Progress) {
         if let Some(swap) = swap {
             self.cleaning.swap(&mut self.segments, swap);

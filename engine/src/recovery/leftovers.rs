@@ -10,9 +10,9 @@ use crate::{
     segment::{Part, SegmentName, partition_dir},
 };
 
-/// Hands the file reaper all segment files in a log's folder that the log does not name. To be called
-/// once a checkpoint of it is durable: the one that recovery found may not be, and the one before it may
-/// name them.
+/// Hands the file reaper all segment files in a log's folder that the log does not name. Call it
+/// once a checkpoint of the log is durable. The checkpoint that recovery found may not be durable,
+/// and the previous one may name those files.
 pub(super) async fn remove<H: Host>(host: &H, config: &ShardConfig, log: &LogState) -> Result<(), StorageError> {
     let (dir, removed) = (
         partition_dir(&config.logs_dir(), &log.key),

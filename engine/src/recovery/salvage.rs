@@ -60,7 +60,7 @@ struct Log {
     end: Offset,
     /// Base offsets of its segments. The last one may have no file yet.
     segments: BTreeSet<Offset>,
-    /// The generations of those that were cleaned.
+    /// The generations of the segments that were cleaned.
     generations: BTreeMap<Offset, u32>,
     /// A checkpoint names the log.
     is_restored: bool,
@@ -274,7 +274,7 @@ impl<H: Host> Salvage<H> {
                     .collect();
                 let log = Log {
                     segments: files.iter().map(|name| name.base).collect(),
-                    // The last of each base stays.
+                    // For each base offset, the latest generation is kept.
                     generations: files.iter().map(|name| (name.base, name.generation)).collect(),
                     ..Log::default()
                 };

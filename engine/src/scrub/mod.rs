@@ -30,11 +30,12 @@ pub struct DamagedSegment {
     /// The offsets that cannot be read; `None` until the segment is verified. Empty if the damage is
     /// outside its batches.
     pub offsets: Option<Vec<Range<Offset>>>,
-    /// It is only [suspected](crate::shard::Shard::suspect_damage): no read has confirmed it yet.
+    /// The damage is only [suspected](crate::shard::Shard::suspect_damage): no read has confirmed
+    /// it yet.
     pub is_suspected: bool,
-    /// A reader has failed on it.
+    /// A read of the segment has failed.
     pub has_failed_reads: bool,
-    /// What the next repair asks for before it writes anything.
+    /// The hole that the next repair requests from other replicas before it writes anything.
     pub(crate) lacking: Option<Hole>,
     /// The first offset of an earlier segment that must be repaired first, and the marker that needs it.
     pub(crate) awaited: Option<(Offset, Offset)>,
@@ -47,7 +48,7 @@ pub struct Verified {
     pub until: Offset,
     /// The segment is damaged, and has a mark now.
     pub is_damaged: bool,
-    /// Its index file, if that was damaged and has been rewritten.
+    /// The segment's index file, if that was damaged and has been rewritten.
     pub rebuilt_index: Option<PathBuf>,
 }
 
@@ -62,14 +63,15 @@ pub struct SoundBatches {
 
 /// The other replicas of a partition.
 pub trait Replicas {
-    /// Their number.
+    /// The number of other replicas.
     fn count(&self) -> usize;
 
-    /// Whether one is in the ISR. Another may have been compacted by records that this log never had.
+    /// Whether a replica is in the ISR. One outside it may have been compacted by records that this
+    /// log never had.
     fn is_in_sync(&self, replica: usize) -> bool;
 
-    /// What [`Shard::sound_batches`](crate::shard::Shard::sound_batches) gives on one of them; nothing if
-    /// it does not respond. The repair checks every batch.
+    /// The result of [`Shard::sound_batches`](crate::shard::Shard::sound_batches) on a replica,
+    /// which is empty if the replica does not respond. The repair checks every batch.
     fn read(&self, replica: usize, offsets: Range<Offset>) -> impl Future<Output = SoundBatches>;
 }
 
@@ -79,7 +81,8 @@ pub enum ScrubError {
     /// Not a failure: the log has changed meanwhile, or the work is not wanted any more.
     #[error("the log has changed meanwhile, or the broker is stopping")]
     Interrupted,
-    /// A replica has the batch, but it does not fit this log: it may once both are compacted.
+    /// A replica has the batch, but it does not fit this log. It may fit once both logs are
+    /// compacted.
     #[error("the other replicas' copies of offset {offset} are compacted differently, or of another leader epoch")]
     NoFittingCopy {
         /// The first offset that is lacking.

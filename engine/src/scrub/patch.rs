@@ -36,19 +36,20 @@ pub(crate) struct Hole {
 
 /// What one repair knows, and what it has taken so far.
 pub(crate) struct Patch {
-    /// All below is committed, and in this log's segments before the repair counts.
+    /// All records below this offset are committed, and are in this log's segments before the
+    /// repair takes effect.
     committed: Offset,
     /// The aborted transactions that the segment's index file lists.
     aborted: Vec<Aborted>,
-    /// That file was written with the segment, so it lists all of them.
+    /// The index file was written with the segment, so it lists all aborted transactions.
     lists_all: bool,
-    /// It has seen the headers up to the next hole.
+    /// The starts of transactions, from the headers up to the next hole.
     pub starts: Starts,
     /// An abort marker that was refused because its start is in doubt.
     pub in_doubt: Option<Offset>,
     /// The first offset of records that may have been cleaned away here.
     pub dirty_from: Offset,
-    /// The records that replace those that the taken batches lack are all below this offset.
+    /// The records that replace those removed from the copied batches are all below this offset.
     pub replaced_below: Offset,
 }
 
@@ -92,7 +93,8 @@ impl Patch {
         taken
     }
 
-    /// The header under which a sound batch is stored here, if it may be.
+    /// The header under which a sound batch of another replica is stored here. `None` if the batch
+    /// does not fit.
     fn fit(
         &mut self,
         log: &LogState,
@@ -149,7 +151,8 @@ impl Patch {
     }
 }
 
-/// Whether another replica's cleaner may have changed a batch in a way that this log does not bear out.
+/// Whether another replica's cleaner may have changed a batch in a way that this log does not
+/// confirm.
 fn may_be_cleaned(log: &LogState, header: &BatchHeader) -> bool {
     let offset = header.base_offset;
     // The cleaner makes a committed batch a plain one.

@@ -14,14 +14,14 @@ use crate::{
     types::{Offset, ProducerId},
 };
 
-/// What a log's headers say, taken in their order.
+/// The first offsets of open transactions, from a log's headers in order.
 #[derive(Clone, Default)]
 pub(crate) struct Starts {
     /// The first batch of each open transaction.
     open: BTreeMap<ProducerId, Offset>,
-    /// From the first to the last header that was not seen.
+    /// The offsets from the first to the last header that was not seen.
     unseen: Option<Range<Offset>>,
-    /// Producers with a marker after those, [`OPEN_TRANSACTIONS_MAX`] at most.
+    /// Producers with a marker after the unseen headers, [`OPEN_TRANSACTIONS_MAX`] at most.
     ended: BTreeSet<ProducerId>,
 }
 

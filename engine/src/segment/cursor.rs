@@ -1,7 +1,7 @@
 //! The parser of segment files, and the definition of their damage. Does no I/O.
 //!
-//! After its file header, a segment holds batches with contiguous offsets. The rest of a block behind
-//! a batch may be *padding*, which is zeros. A batch is sound if:
+//! After its file header, a segment holds batches with contiguous offsets. The rest of a block
+//! behind a batch may be *padding*, which is zeros. A batch is sound if:
 //!
 //! - its header has the right checksum, and names this partition, segment and position;
 //! - it ends within the segment;
@@ -29,11 +29,11 @@ use crate::{
 pub(crate) enum Expected {
     /// The batch begins at this offset.
     At(Offset),
-    /// The batch begins at or before this offset. An index leads only to a batch near the wanted one,
-    /// and offsets that are missing before the wanted one do not concern the reader.
+    /// The batch begins at or before this offset. An index leads only to a batch near the wanted
+    /// one, and offsets that are missing before the wanted one do not concern the reader.
     UpTo(Offset),
-    /// The log's state is unknown, so offsets cannot reveal damage. Padding is then checked byte by byte,
-    /// and the length of a batch is trusted only if its payload is sound.
+    /// The log's state is unknown, so offsets cannot reveal damage. Padding is then checked byte by
+    /// byte, and the length of a batch is trusted only if its payload is sound.
     Any,
 }
 
@@ -65,9 +65,9 @@ pub(crate) enum FaultKind {
 
 /// A position in a segment, and what must follow there.
 ///
-/// Call order: [`next_read`](Self::next_read) names bytes of the file, and [`parse`](Self::parse) takes
-/// them. After a header, call [`check_payload`](Self::check_payload) or [`skip`](Self::skip) to move
-/// past its batch. Otherwise the same header comes again.
+/// Call order: [`next_read`](Self::next_read) names bytes of the file, and [`parse`](Self::parse)
+/// takes them. After a header, call [`check_payload`](Self::check_payload) or [`skip`](Self::skip)
+/// to move past its batch. Otherwise the same header comes again.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SegmentCursor {
     key: PartitionKey,
@@ -156,8 +156,9 @@ impl SegmentCursor {
         }
     }
 
-    /// Takes the bytes that [`next_read`](Self::next_read) named: fewer only if the file ends, and any
-    /// number more. Returns the next batch's header, or `None` if the cursor has moved on without one.
+    /// Takes the bytes that [`next_read`](Self::next_read) named: fewer only if the file ends, and
+    /// any number more. Returns the next batch's header, or `None` if the cursor has moved on
+    /// without one.
     ///
     /// # Errors
     /// The bytes are neither padding nor the header of the expected batch.
@@ -184,7 +185,8 @@ impl SegmentCursor {
         Err(self.fail(kind))
     }
 
-    /// Moves past the batch whose header [`parse`](Self::parse) returned, without checking its payload.
+    /// Moves past the batch whose header [`parse`](Self::parse) returned, without checking its
+    /// payload.
     pub(crate) fn skip(&mut self, header: &BatchHeader) {
         self.seek(header.segment_end());
         self.expected = match self.expected {
@@ -202,7 +204,8 @@ impl SegmentCursor {
         self.check_payload_crc(header, payload.len(), crc32c::crc32c(payload))
     }
 
-    /// As [`check_payload`](Self::check_payload), for a payload of `len` bytes that was read in pieces.
+    /// As [`check_payload`](Self::check_payload), for a payload of `len` bytes that was read in
+    /// pieces.
     ///
     /// # Errors
     /// The length or the checksum differs from the header's.
@@ -244,7 +247,8 @@ impl SegmentCursor {
         }
     }
 
-    /// Begins a search at the end of the last batch, because what looked like padding may hold batches.
+    /// Begins a search at the end of the last batch, because what looked like padding may hold
+    /// batches.
     fn fail(&mut self, kind: FaultKind) -> Fault {
         let position = match kind {
             FaultKind::MissingOffset(_) => self.batch_end,
@@ -419,7 +423,8 @@ mod tests {
             prop_assert_eq!(sound(&salvaged), &intact[..]);
             prop_assert!(intact == segment.headers || scrubbed.iter().any(Result::is_err));
 
-            // A fetch stops at the first fault. Until then it gets every batch from the wanted one on.
+            // A fetch stops at the first fault. Until then it gets every batch from the wanted one
+            // on.
             let wanted = BASE + wanted % (segment.end_offset - BASE);
             let fetched = read_all(SegmentCursor::new(KEY, &segment.meta, BLOCK, Expected::UpTo(wanted)), &file, extra);
             let is_wanted = |header: &BatchHeader| header.last_offset >= wanted;

@@ -166,7 +166,7 @@ impl SegmentIndex {
     }
 
     /// Writes a segment's index file, without a flush: if a crash damages the file, the index is
-    /// made anew from the segment.
+    /// rebuilt from the segment.
     ///
     /// # Errors
     /// Any failure of the disk.

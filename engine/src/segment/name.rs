@@ -13,7 +13,7 @@ use crate::{
     types::{Offset, PartitionKey},
 };
 
-/// Which of a partition's segment files.
+/// Identifies one of a partition's segment files.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub(crate) struct SegmentName {
     pub base: Offset,
@@ -53,7 +53,7 @@ impl SegmentName {
         })
     }
 
-    /// What a file's name says; `None` if it is not one of a segment's.
+    /// Parses a file's name. `None` if the file does not belong to a segment.
     pub(crate) fn parse(file: &str) -> Option<(Self, Part)> {
         let (stem, extension) = file.split_once('.')?;
         let mut parts = [Part::Segment, Part::Index, Part::Unfinished].into_iter();

@@ -1,10 +1,10 @@
 //! A partition as its shard holds it. Each part of its state is in a file of its own, and changes
 //! through that file's methods only.
 
-mod cursors;
 mod direct_writes;
 mod indexes;
 mod lifecycle;
+mod read_positions;
 mod recent;
 mod shares;
 mod unpersisted;
@@ -19,13 +19,13 @@ use std::{
 
 use self::shares::{Counted, Rolls};
 pub use self::waits::Waits;
-pub(super) use self::{
-    cursors::Cursor,
-    recent::{Eviction, RecentBatches},
-};
 use self::{
-    cursors::Cursors, direct_writes::DirectWrites, indexes::UnstoredIndexes, lifecycle::Lifecycle,
+    direct_writes::DirectWrites, indexes::UnstoredIndexes, lifecycle::Lifecycle, read_positions::ReadPositions,
     unpersisted::Unpersisted,
+};
+pub(super) use self::{
+    read_positions::ReadPosition,
+    recent::{Eviction, RecentBatches},
 };
 use crate::{
     error::StorageError,
@@ -50,12 +50,12 @@ pub struct Partition {
     pub(super) direct_writes: RefCell<DirectWrites>,
     pub(super) unpersisted: RefCell<Unpersisted>,
     pub(super) indexes: RefCell<UnstoredIndexes>,
-    /// Damaged segments, and some that are gone by now.
+    /// Marks of damaged segments, including some that have since been removed or replaced.
     pub(super) marks: RefCell<BTreeMap<SegmentName, DamagedSegment>>,
     pub(super) read_failed_at: Cell<Option<Duration>>,
     /// When truncations began to fail because the disk cannot read their segment, and when the last did.
     pub(super) unreadable_during: Cell<Option<(Duration, Duration)>>,
-    cursors: RefCell<Cursors>,
+    read_positions: RefCell<ReadPositions>,
     lifecycle: RefCell<Lifecycle>,
     config: Cell<LogConfig>,
     is_replicated: Cell<bool>,
@@ -69,7 +69,7 @@ pub struct Partition {
     traffic: Cell<Traffic>,
     /// Producers that the shard counts as remembered here.
     pub(super) counted_producers: Counted,
-    /// How many of them it counts as having an open transaction.
+    /// How many of the counted producers have an open transaction.
     pub(super) counted_held: Cell<usize>,
     pub(super) rolls: Rolls,
     /// The log has a line that says that records of the future hold up retention.
@@ -152,7 +152,7 @@ impl SegmentSnapshot {
 
 impl Partition {
     pub(super) fn new(mut state: LogState, config: LogConfig) -> Self {
-        // A replica that has yet to learn its high watermark comes with it set back.
+        // A replica that has yet to learn its high watermark starts with it at the log start.
         state.settle_transactions();
         Self {
             key: state.key,
@@ -165,7 +165,7 @@ impl Partition {
             marks: RefCell::default(),
             read_failed_at: Cell::new(None),
             unreadable_during: Cell::new(None),
-            cursors: RefCell::default(),
+            read_positions: RefCell::default(),
             lifecycle: RefCell::new(Lifecycle::Serving),
             config: Cell::new(config),
             is_replicated: Cell::new(false),
@@ -273,7 +273,7 @@ impl Partition {
     /// Fails if the log is offline.
     ///
     /// # Errors
-    /// [`StorageError::Offline`].
+    /// [`StorageError::Offline`] after a failure of the disk, or damage that no repair will fix.
     pub fn check_healthy(&self) -> Result<(), StorageError> {
         match &*self.lifecycle.borrow() {
             Lifecycle::Offline { cause, .. } => Err(StorageError::Offline { cause: cause.clone() }),
@@ -482,7 +482,7 @@ impl Partition {
         }
         let recent = self.recent.borrow();
         // What lies in segments is not counted batch by batch; it is there, and that is enough to
-        // answer.
+        // respond.
         let mut appended = if self.is_in_memory(offset) { 0 } else { 1 << 20 };
         let mut readable = if offset < limit { appended } else { 0 };
         for batch in recent.batches_from(offset) {
@@ -567,23 +567,24 @@ impl Partition {
     }
 
     /// Where a sequential reader left off that wants `offset` now.
-    pub(super) fn take_cursor(&self, offset: Offset) -> Option<Cursor> {
-        self.cursors.borrow_mut().take(offset)
+    pub(super) fn take_read_position(&self, offset: Offset) -> Option<ReadPosition> {
+        self.read_positions.borrow_mut().take(offset)
     }
 
     /// Remembers where a reader is, unless the log was truncated since that reader began; returns
     /// whether it did.
-    pub(super) fn keep_cursor(&self, cursor: Cursor, truncations: u64) -> bool {
+    pub(super) fn keep_read_position(&self, position: ReadPosition, truncations: u64) -> bool {
         let is_valid = self.truncations() == truncations;
         if is_valid {
-            self.cursors.borrow_mut().keep(cursor);
+            self.read_positions.borrow_mut().keep(position);
         }
         is_valid
     }
 
-    /// The log was truncated or cleaned: what readers know of places may not hold any more.
+    /// Notes that the log was truncated or cleaned, which invalidates the positions that readers
+    /// know.
     pub(super) fn note_truncation(&self) {
         self.truncations.set(self.truncations() + 1);
-        self.cursors.borrow_mut().clear();
+        self.read_positions.borrow_mut().clear();
     }
 }

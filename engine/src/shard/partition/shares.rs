@@ -14,7 +14,7 @@ pub(in crate::shard) type Counted = RefCell<BTreeMap<Option<User>, usize>>;
 /// The small segments of a partition.
 #[derive(Default)]
 pub(in crate::shard) struct Rolls {
-    /// A number of passes, and how many small segments were closed after so many.
+    /// A write-back pass, and the small segments closed since.
     pub(in crate::shard) closed: Cell<(u64, usize)>,
     /// Held by the first append that is held back, so that none overtakes another.
     pub(in crate::shard) turn: OnceCell<Rc<Budget>>,

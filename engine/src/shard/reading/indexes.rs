@@ -29,8 +29,8 @@ use crate::{
 
 /// The name by which `logging.level` filters the lines of this module.
 const LOG_TARGET: &str = "millrace_engine::shard::indexes";
-/// Entries from which on the index of an active segment is stored; a shorter one is quickly made
-/// anew.
+/// Entries from which on the index of an active segment is stored; a shorter one is quickly
+/// rebuilt.
 const ACTIVE_INDEX_MIN: usize = 8;
 /// How often the index of a segment is stored, about, while the segment fills.
 const STORED_PER_SEGMENT: u64 = 16;
@@ -43,7 +43,7 @@ impl<H: Host> Shard<H> {
         &self,
         partition: &Rc<Partition>,
         segment: &SegmentSnapshot,
-        ask: impl Fn(&SegmentIndex) -> T,
+        query: impl Fn(&SegmentIndex) -> T,
     ) -> Result<T, ReadError> {
         // An index begun after a restart lacks the front of its segment. Only that is read from the
         // segment: the batches after it may not be there yet.
@@ -60,14 +60,14 @@ impl<H: Host> Shard<H> {
                 if let Some(front) = front.filter(|_| index.complete_from == from) {
                     index.prepend(front);
                 }
-                return Ok(ask(index));
+                return Ok(query(index));
             }
         }
-        // One that was made before the segment's last appends may lack aborted transactions.
+        // An index that was built before the segment's last appends may lack aborted transactions.
         if let Some(index) = self.0.index_cache.get(partition.key, segment.meta.base)
             && index.made_until >= segment.meta.end
         {
-            return Ok(ask(&index));
+            return Ok(query(&index));
         }
         let mut index = self.index_below(partition, segment, segment.meta.end, end).await?;
         index.made_until = segment.meta.end;
@@ -76,7 +76,7 @@ impl<H: Host> Shard<H> {
         if partition.truncations() == segment.truncations && !partition.is_removed() {
             (self.0.index_cache).insert(partition.key, segment.meta.base, Rc::clone(&index));
         }
-        Ok(ask(&index))
+        Ok(query(&index))
     }
 
     /// The index of a segment's batches below position `until`: from its file, from the segment
@@ -101,12 +101,12 @@ impl<H: Host> Shard<H> {
             stored.forget_from(until);
             if let Some(last) = stored.last().copied() {
                 let is_closed = partition.closed_end(segment.meta.base) == Some(until);
-                // The batches from the last entry's on add no entry, but may be abort markers.
+                // The batches from the last entry on add no index entry, but may be abort markers.
                 let next_abort = partition.with_state(|s| s.transactions.next_abort(last.offset, Offset::MAX));
                 if is_closed && until <= last.position + INTERVAL && next_abort.is_none() {
                     return Ok(stored);
                 }
-                if self.stands(partition, segment, last).await? {
+                if self.has_batch_at(partition, segment, last).await? {
                     (index, start) = (stored, (last.position, last.offset));
                 }
             }
@@ -118,7 +118,7 @@ impl<H: Host> Shard<H> {
 
     /// Whether a batch stands where an entry says. A power cut may have brought back an index from
     /// before a truncation.
-    async fn stands(
+    async fn has_batch_at(
         &self,
         partition: &Rc<Partition>,
         segment: &SegmentSnapshot,
@@ -144,7 +144,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Stores the indexes of closed segments, and of active ones that have grown by much, as of the
-    /// checkpoint that was just stored. One that cannot be stored is made anew when it is needed.
+    /// checkpoint that was just stored. One that cannot be stored is rebuilt when it is needed.
     pub(in crate::shard) async fn store_indexes(&self, partitions: &[Rc<Partition>]) {
         let mut active_left = STORED_AT_ONCE;
         for partition in partitions {
@@ -196,7 +196,7 @@ impl<H: Host> Shard<H> {
         }
         let (shard, partition) = (self.clone(), Rc::clone(partition));
         self.0.host.spawn_background(async move {
-            // A failure is met again, and answered, by a read.
+            // A read meets the same failure, and reports it.
             let _ = shard.with_index(&partition, &segment, |_| ()).await;
             shard.0.is_completing_index.set(false);
         });

@@ -17,7 +17,7 @@ use crate::{
     },
     shard::{
         Shard,
-        partition::{Cursor, Partition, SegmentSnapshot},
+        partition::{Partition, ReadPosition, SegmentSnapshot},
     },
     types::{Offset, PartitionKey},
 };
@@ -28,7 +28,7 @@ const READ_AHEAD: u64 = 2;
 /// Bytes of batches in memory that are shown before other tasks have their turn.
 const TURN_BYTES: usize = 512 << 10;
 
-/// Records of one partition, as a Fetch is answered.
+/// Records of one partition, as a Fetch response has them.
 #[derive(Debug, Default)]
 pub struct Records {
     /// Whole batches, one after the other. The first may begin below the offset asked for.
@@ -90,7 +90,7 @@ impl<H: Host> Shard<H> {
                 return true;
             }
             if out.bytes.is_empty() {
-                // Growing step by step would copy a large answer several times.
+                // Growing step by step would copy a large response several times.
                 out.bytes.reserve(expected.min(max_bytes));
             }
             batch.write_served(&mut out.bytes);
@@ -99,8 +99,8 @@ impl<H: Host> Shard<H> {
             out.bytes.len() < max_bytes
         };
         match self.visit_below(key, offset, limit, &fits, &mut take).await {
-            // Damage further on is answered to the read that begins there: what stands before it is
-            // sound.
+            // Damage further on is reported to the read that begins there. The batches before it
+            // are sound.
             Err(ReadError::Storage(_)) if next > offset => {}
             other => other?,
         }
@@ -114,7 +114,8 @@ impl<H: Host> Shard<H> {
             filler.write_served(&mut out.bytes);
             next = filler.header.last_offset + 1;
         }
-        // What is in segments was guessed, and a response is counted by its length.
+        // The size of the batches in segments was estimated, and a response's memory is counted by
+        // its length.
         if out.bytes.len() < out.bytes.capacity() / 2 {
             out.bytes.shrink_to_fit();
         }
@@ -160,7 +161,7 @@ impl<H: Host> Shard<H> {
             }
             limit(&state)
         };
-        // Behind the last batch shown: no batch is shown twice if this has to begin anew.
+        // Behind the last batch shown: no batch is shown twice if this has to start over.
         let next = Cell::new(offset);
         let mut visit = |batch: &Batch| {
             next.set(batch.header.last_offset + 1);
@@ -243,7 +244,7 @@ impl<H: Host> Shard<H> {
                     let (position, kind) = (reached.position, FaultKind::MissingOffset(next));
                     return Err(self.corrupt(partition, &segment, Fault { position, kind }).into());
                 };
-                reached = Cursor {
+                reached = ReadPosition {
                     offset: following.base,
                     base: following.base,
                     position: BLOCK,
@@ -256,7 +257,7 @@ impl<H: Host> Shard<H> {
                 in_segment.skip(&header);
                 continue;
             }
-            let here = Cursor {
+            let here = ReadPosition {
                 offset: header.base_offset,
                 position: header.segment_position,
                 ..reached
@@ -264,9 +265,9 @@ impl<H: Host> Shard<H> {
             if !wanted(&header) {
                 // A reader that took nothing does not need what follows yet.
                 if next == offset {
-                    partition.keep_cursor(here, truncations);
+                    partition.keep_read_position(here, truncations);
                 } else {
-                    self.keep_cursor_and_read_ahead(partition, here, truncations);
+                    self.keep_position_and_read_ahead(partition, here, truncations);
                 }
                 return Ok(false);
             }
@@ -279,28 +280,28 @@ impl<H: Host> Shard<H> {
             next = header.last_offset + 1;
             reached.offset = next;
             if !visit(&Batch { header, payload }) {
-                self.keep_cursor_and_read_ahead(partition, here, truncations);
+                self.keep_position_and_read_ahead(partition, here, truncations);
                 return Ok(false);
             }
         }
-        self.keep_cursor_and_read_ahead(partition, reached, truncations);
+        self.keep_position_and_read_ahead(partition, reached, truncations);
         Ok(true)
     }
 
     /// Remembers where a reader is and reads the next chunks: a sequential reader will be back for
     /// them.
-    fn keep_cursor_and_read_ahead(&self, partition: &Partition, cursor: Cursor, truncations: u64) {
-        if !partition.keep_cursor(cursor, truncations) {
+    fn keep_position_and_read_ahead(&self, partition: &Partition, reached: ReadPosition, truncations: u64) {
+        if !partition.keep_read_position(reached, truncations) {
             return;
         }
-        let Some(segment) = partition.segment(cursor.base) else {
+        let Some(segment) = partition.segment(reached.base) else {
             return;
         };
-        let first = cursor.position / CHUNK;
+        let first = reached.position / CHUNK;
         for index in first..=first + READ_AHEAD {
             let chunk = ChunkKey {
                 key: partition.key,
-                base: cursor.base,
+                base: reached.base,
                 index,
             };
             let cache = &self.0.read_cache;
@@ -312,18 +313,23 @@ impl<H: Host> Shard<H> {
             };
             let shard = self.clone();
             self.0.host.spawn_background(async move {
-                // A failure is met again, and answered, by the read itself.
+                // The read itself meets the same failure, and reports it.
                 let _ = shard.load_chunk(chunk, 1, Some(memory)).await;
             });
         }
     }
 
     /// Where the batch that holds `offset` stands, or a batch not far before it.
-    async fn locate(&self, partition: &Rc<Partition>, offset: Offset, truncations: u64) -> Result<Cursor, ReadError> {
-        if let Some(cursor) = partition.take_cursor(offset)
-            && partition.segment(cursor.base).is_some()
+    async fn locate(
+        &self,
+        partition: &Rc<Partition>,
+        offset: Offset,
+        truncations: u64,
+    ) -> Result<ReadPosition, ReadError> {
+        if let Some(reached) = partition.take_read_position(offset)
+            && partition.segment(reached.base).is_some()
         {
-            return Ok(cursor);
+            return Ok(reached);
         }
         let meta = {
             let state = partition.state.borrow();
@@ -338,7 +344,7 @@ impl<H: Host> Shard<H> {
                     .await?
             }
         };
-        Ok(Cursor {
+        Ok(ReadPosition {
             offset,
             base: meta.base,
             position,

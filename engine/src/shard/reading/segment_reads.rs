@@ -49,10 +49,10 @@ impl<H: Host> Shard<H> {
         Ok(None)
     }
 
-    /// Visits the headers of a segment's batches from the one at `position`, whose first offset is `next`,
-    /// to the end of the snapshot, or to offset `end`. Batches that may not be in the file yet come from
-    /// memory. Fails if offsets are missing: zeroed batches look like padding, and a truncation may have
-    /// cut damaged ones off.
+    /// Visits the headers of a segment's batches from the one at `position`, whose first offset is
+    /// `next`, to the end of the snapshot, or to offset `end`. Batches that may not be in the file
+    /// yet come from memory. Fails if offsets are missing: zeroed batches look like padding, and a
+    /// truncation may have cut damaged ones off.
     pub(in crate::shard) async fn visit_contiguous(
         &self,
         partition: &Partition,
@@ -63,7 +63,8 @@ impl<H: Host> Shard<H> {
     ) -> Result<(), ReadError> {
         let (base, until) = (segment.meta.base, segment.meta.end);
         let is_complete = |next: Offset| end.is_some_and(|end| next >= end);
-        // During a read, more batches may be written and evicted from memory. The next round reads those.
+        // During a read, more batches may be written and evicted from memory. The next round reads
+        // those.
         loop {
             let in_memory = partition
                 .recent
@@ -221,7 +222,8 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    /// The file that a chunk is of now. A swap of segments drops all chunks, also those being read.
+    /// The file that a chunk belongs to now. A swap of segments drops all chunks, also those being
+    /// read.
     fn name_of(&self, chunk: ChunkKey) -> SegmentName {
         let partition = self.partition(&chunk.key);
         partition.map_or(SegmentName::first(chunk.base), |p| p.name_of(chunk.base))
@@ -288,7 +290,8 @@ impl<H: Host> Shard<H> {
         Ok(Bytes::copy_from_slice(found))
     }
 
-    /// Marks the segment that has a fault as [damaged](Self::damaged), and returns the error for the reader.
+    /// Marks the segment that has a fault as [damaged](Self::damaged), and returns the error for
+    /// the reader.
     pub(in crate::shard) fn corrupt(
         &self,
         partition: &Partition,

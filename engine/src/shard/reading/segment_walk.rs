@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use bytes::{Bytes, BytesMut};
 
 use crate::{
-    compaction::plan::Closed,
+    compaction::plan::ClosedSegment,
     error::{StorageError, is_unreadable},
     format::{
         batch::{Batch, BatchHeader, HEADER_LEN},
@@ -23,23 +23,24 @@ use crate::{
     types::{Offset, align_up},
 };
 
-/// Bytes of one read. The journal's next write waits behind it, and other tasks for its checksums.
+/// Bytes of one read. The journal's next write waits behind the read, and other tasks wait for its
+/// checksums.
 const PIECE: usize = 64 << 10;
 
-/// The next offsets of a segment.
-pub(in crate::shard) enum Step {
+/// What a walk finds at the next offsets of a segment.
+pub(in crate::shard) enum WalkItem {
     Batch(Batch),
     Hole(Hole),
 }
 
-/// A walk over a segment's offsets below [`Closed::until`], which must all be in its file.
+/// A walk over a segment's offsets below [`ClosedSegment::until`], which must all be in its file.
 pub(in crate::shard) struct Walk<'a, H: Host, P> {
     shard: &'a Shard<H>,
     partition: &'a Partition,
-    segment: Closed,
+    segment: ClosedSegment,
     pub name: SegmentName,
     truncations: u64,
-    /// Told the bytes of each read. False ends the walk.
+    /// Called with the bytes of each read. Returning false ends the walk.
     pace: P,
     /// A handle of its own, so that no file in use is closed for it, and a deleted file is noticed.
     file: Option<H::File>,
@@ -60,7 +61,7 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
     pub(in crate::shard) async fn begin(
         shard: &'a Shard<H>,
         partition: &'a Partition,
-        segment: Closed,
+        segment: ClosedSegment,
         pace: P,
     ) -> Result<Self, StorageError> {
         let mut walk = Self {
@@ -181,7 +182,7 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
 
     /// The next batch or hole; `None` at the end. Without `keeps_payload` a batch's payload is checked
     /// and left out, so that the walk holds one piece however large the batch is.
-    pub(in crate::shard) async fn next(&mut self, keeps_payload: bool) -> Result<Option<Step>, StorageError> {
+    pub(in crate::shard) async fn next(&mut self, keeps_payload: bool) -> Result<Option<WalkItem>, StorageError> {
         if self.offset >= self.segment.until {
             return Ok(None);
         }
@@ -189,15 +190,15 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
         let Some(header) = found.filter(|header| header.base_offset == from) else {
             self.offset = found.map_or(self.segment.until, |header| header.base_offset);
             let offsets = from..self.offset;
-            return Ok(Some(Step::Hole(Hole { offsets, header: None })));
+            return Ok(Some(WalkItem::Hole(Hole { offsets, header: None })));
         };
         self.offset = header.last_offset + 1;
         Ok(Some(match self.payload(&header, keeps_payload).await? {
-            Ok(payload) => Step::Batch(Batch { header, payload }),
+            Ok(payload) => WalkItem::Batch(Batch { header, payload }),
             Err(fault) => {
                 self.note_fault(fault);
                 let (offsets, header) = (from..self.offset, Some(header));
-                Step::Hole(Hole { offsets, header })
+                WalkItem::Hole(Hole { offsets, header })
             }
         }))
     }

@@ -51,10 +51,10 @@ impl<H: Host> Shard<H> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
         if is_committed {
             let read = self.read_stable(&partition, offset, max_bytes, true);
-            return partition.read_aside(read).await;
+            return partition.read_untracked(read).await;
         }
         let read = self.read_below(&partition, offset, LogState::high_watermark, max_bytes, true);
-        Ok((partition.read_aside(read).await?, Vec::new()))
+        Ok((partition.read_untracked(read).await?, Vec::new()))
     }
 
     async fn read_stable(
@@ -112,11 +112,11 @@ impl<H: Host> Shard<H> {
                 let end = state.segments().get(at + 1).map_or(Offset::MAX, |s| s.base);
                 (partition.snapshot(state.segments()[at]), end)
             };
-            let ask = |index: &SegmentIndex| {
+            let query = |index: &SegmentIndex| {
                 let overlapping = index.aborted_from(next).iter().filter(|a| a.first_offset < until);
                 overlapping.copied().collect::<Vec<_>>()
             };
-            match self.with_index(partition, &segment, ask).await {
+            match self.with_index(partition, &segment, query).await {
                 _ if partition.truncations() != segment.truncations => {}
                 Ok(aborted) => {
                     found.extend(aborted);

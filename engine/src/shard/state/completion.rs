@@ -7,7 +7,7 @@ use std::{
 
 use crate::{
     log::{SegmentMeta, Truncation},
-    memory_journal::Mark,
+    memory_journal::EntryPosition,
     shard::partition::Partition,
     types::Offset,
 };
@@ -18,8 +18,8 @@ pub(in crate::shard) enum Completion {
     Batch {
         partition: Rc<Partition>,
         end_offset: Offset,
-        /// The place after the batch in the memory journal, if it is there.
-        staged: Option<Mark>,
+        /// The position after the batch in the memory journal, if the batch is staged.
+        staged: Option<EntryPosition>,
     },
     /// So does a large batch for which its segment had no room.
     Redirected {
@@ -45,9 +45,9 @@ pub(in crate::shard) enum Completion {
     CarryForward(Rc<Partition>),
     /// A batch of an offline partition is in the journal again.
     Carried,
-    /// Replay ignores older records of a removed replica. The memory journal's entries before the mark
-    /// are released, since some may be batches of that replica that the journal gave up.
-    Purged(Rc<Cell<usize>>, Mark),
+    /// Replay ignores older records of a removed replica. The memory journal's entries before the
+    /// position are released, since some may be batches of that replica that the journal gave up.
+    Purged(Rc<Cell<usize>>, EntryPosition),
 }
 
 impl Completion {

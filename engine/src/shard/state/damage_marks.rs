@@ -79,14 +79,15 @@ impl Partition {
     }
 
     /// Runs a read that does not count for [`read_failed_at`](Self::read_failed_at).
-    pub(in crate::shard) async fn read_aside<T>(&self, read: impl Future<Output = T>) -> T {
+    pub(in crate::shard) async fn read_untracked<T>(&self, read: impl Future<Output = T>) -> T {
         let failed_at = self.read_failed_at.get();
         let read = read.await;
         self.read_failed_at.set(failed_at);
         read
     }
 
-    /// Takes back the marks whose damaged offsets are all below the log start, where no repair will.
+    /// Removes the marks whose damaged offsets are all below the log start, because no repair will
+    /// clear them.
     pub fn forget_deleted_damage(&self) {
         let log_start = self.status().log_start;
         self.marks.borrow_mut().retain(|_, mark| {
@@ -117,8 +118,8 @@ impl Partition {
         self.marks.borrow_mut().retain(|name, _| counts(*name));
     }
 
-    /// Takes back a segment's mark, unless readers have failed on it: its index may be to blame, or a
-    /// block that can be read only sometimes.
+    /// Removes a segment's mark, unless reads of the segment have failed. The cause may then be its
+    /// index, or a block that is only sometimes readable.
     pub(in crate::shard) fn note_sound(&self, name: SegmentName) {
         let mut marks = self.marks.borrow_mut();
         match marks.get_mut(&name) {
@@ -189,7 +190,7 @@ impl<H: Host> Shard<H> {
         });
     }
 
-    /// Changes a segment's mark. A new one is a suspicion.
+    /// Changes a segment's mark. A new mark starts as suspected.
     fn mark(&self, partition: &Partition, name: SegmentName, change: impl FnOnce(&mut DamagedSegment)) {
         let damage = &self.0.damage;
         change(partition.marks.borrow_mut().entry(name).or_insert_with(|| {

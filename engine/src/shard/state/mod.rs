@@ -1,5 +1,5 @@
-//! The state of a shard, which reading, writing and upkeep share. Each part is in a file of its own, with
-//! the methods that concern only that part.
+//! The state of a shard, which reading, writing and upkeep share. Each part is in a file of its
+//! own, with the methods that concern only that part.
 
 mod cleaner_turn;
 mod completion;

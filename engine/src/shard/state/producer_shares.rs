@@ -20,11 +20,11 @@ use crate::{
 /// forgotten, its retry is written twice. So that happens only while the shard remembers more than
 /// twice as many producers as it should.
 const RETRIED_MS: i64 = 600_000;
-/// Beyond so many times its limit, a shard also forgets producers of owners with few. Many such owners
-/// together could otherwise take any amount of memory.
+/// Beyond this multiple of its limit, a shard also forgets producers of owners that have few. Many
+/// such owners together could otherwise take any amount of memory.
 const SPARED_UP_TO: u64 = 3;
 
-/// For whom a producer counts.
+/// The user or topic against whose share a producer counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     User(User),
@@ -41,7 +41,7 @@ impl Owner {
 pub(in crate::shard) struct ProducerShares {
     all: usize,
     all_max: Allowance,
-    /// Those with an open transaction.
+    /// Producers with an open transaction.
     held: usize,
     held_max: Allowance,
     by_owner: BTreeMap<Owner, usize>,
@@ -66,7 +66,7 @@ impl ProducerShares {
         self.held_max.limit() as usize
     }
 
-    /// Whether the shard remembers more producers than so many `times` its limit.
+    /// Whether the shard remembers more producers than `times` its limit.
     fn exceeds(&self, times: u64) -> bool {
         self.all as u64 > self.all_max.scaled_limit(|limit| limit.saturating_mul(times))
     }
@@ -128,8 +128,8 @@ impl<H: Host> Shard<H> {
         (shares.all_max, shares.held_max) = (of_node(producers), of_node(open_transactions));
     }
 
-    /// Counts the producers of a partition that may have got a new one, of `writer`. Beyond the
-    /// shard's limit, the partition then forgets one of the owner who has most on the shard.
+    /// Counts the producers of a partition after `writer` may have added one. Beyond the shard's
+    /// limit, the partition then forgets a producer of the owner that has most on the shard.
     pub(in crate::shard) fn limit_producers(&self, partition: &Partition, writer: Option<User>) {
         let producers = &mut partition.state.borrow_mut().producers;
         let mut shares = self.0.producers.borrow_mut();

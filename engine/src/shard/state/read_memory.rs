@@ -10,7 +10,7 @@ use crate::{
     sync::{Budget, Permit},
 };
 
-/// Loads and batches may each take one part in so many of what the read cache does.
+/// Loads and batches may each take the size of the read cache divided by this.
 const SHARE: u64 = 8;
 /// Chunks that may be loaded at once however small the cache is: one sequential reader has three
 /// read ahead.
@@ -37,8 +37,8 @@ impl ReadMemory {
         self.loads.acquire(1).await
     }
 
-    /// The memory for a chunk that is read ahead, unless readers may need it. The last is always left
-    /// to them: reading ahead may wait for a reader that loads the same chunk.
+    /// The memory for a chunk that is read ahead, unless readers may need it. The last permit is
+    /// always left to readers, because read-ahead may wait for a reader that loads the same chunk.
     pub(in crate::shard) fn for_read_ahead(&self) -> Option<Permit> {
         (self.loads.free() > 1 && !self.loads.is_waited_for()).then(|| {
             let mut permit = self.loads.nothing();

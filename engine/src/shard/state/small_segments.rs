@@ -24,9 +24,9 @@ const UNWRITTEN_MAX: usize = 64;
 /// The small segments of a shard.
 #[derive(Default)]
 pub(in crate::shard) struct SmallSegments {
-    /// Those that no pass has written yet.
+    /// Small segments that write-back has not written yet.
     unwritten: Cell<usize>,
-    /// Passes that have ended well.
+    /// Write-back passes that have succeeded.
     passes: Cell<u64>,
     pass_ended: WaitList,
 }
@@ -41,7 +41,7 @@ impl SmallSegments {
         self.unwritten.get() >= UNWRITTEN_MAX && self.closed_by(partition) > 1
     }
 
-    /// Counts a segment that was closed with so many bytes.
+    /// Counts a segment that was closed at a size of `bytes`.
     pub(in crate::shard) fn note_closed(&self, partition: &Partition, bytes: u64) {
         if bytes < SMALL_BYTES {
             let before = self.closed_by(partition);
@@ -66,7 +66,8 @@ impl SmallSegments {
         result
     }
 
-    /// Has appends that are held back check again whether they would be refused.
+    /// Wakes the appends that are held back, so that they check again whether they would be
+    /// refused.
     pub(in crate::shard) fn wake(&self) {
         self.pass_ended.wake_all();
     }

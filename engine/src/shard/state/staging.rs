@@ -9,7 +9,7 @@ use rustc_hash::FxHashSet;
 use uuid::Uuid;
 
 use crate::{
-    memory_journal::{Mark, MemoryJournal, MemoryJournalConfig},
+    memory_journal::{EntryPosition, MemoryJournal, MemoryJournalConfig},
     sync::{Budget, WaitList},
 };
 
@@ -20,7 +20,7 @@ pub(in crate::shard) struct Staging {
     pub(in crate::shard) journal: MemoryJournal,
     /// Topics that a durable note names together with the open file. Only their batches are staged.
     pub(in crate::shard) topics: RefCell<FxHashSet<Uuid>>,
-    /// A partition's topic may be missing there.
+    /// Some staging partition's topic may be missing from `topics`.
     pub(in crate::shard) is_wanted: Cell<bool>,
     pub(in crate::shard) wanted: WaitList,
     /// Woken for each staged batch.
@@ -49,8 +49,8 @@ impl Default for Staging {
 }
 
 impl Staging {
-    /// The place after the last staged batch.
-    pub(in crate::shard) fn head(&self) -> Mark {
+    /// The position after the last staged batch.
+    pub(in crate::shard) fn head(&self) -> EntryPosition {
         self.journal.head()
     }
 

@@ -10,7 +10,7 @@
 use std::rc::Rc;
 
 use crate::{
-    compaction::{output::Output, plan::Closed},
+    compaction::{output::Output, plan::ClosedSegment},
     format::batch::Batch,
     host::Host,
     log::cleaning::Swap,
@@ -23,8 +23,8 @@ use crate::{
     shard::{
         Shard,
         partition::Partition,
-        reading::segment_walk::{Step, Walk},
-        upkeep::{rewrite::Run, swap::NewSegment},
+        reading::segment_walk::{Walk, WalkItem},
+        upkeep::{rewrite::RewriteJob, swap::NewSegment},
     },
     types::Offset,
 };
@@ -38,7 +38,8 @@ impl<H: Host> Shard<H> {
     /// `is_wanted` ends it.
     ///
     /// # Errors
-    /// [`ScrubError`]. The mark stays, and the repair may be tried again.
+    /// No replica has a fitting copy of a hole, the segment is not committed, the log has changed,
+    /// or the disk is full or fails. The mark stays, and the repair may be tried again.
     pub async fn repair(
         &self,
         partition: &Rc<Partition>,
@@ -46,17 +47,17 @@ impl<H: Host> Shard<H> {
         replicas: &impl Replicas,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<(), ScrubError> {
-        let run = Run::new(self, partition, u64::MAX, is_wanted);
-        run.front.set(Some(base));
-        run.check()?;
+        let job = RewriteJob::new(self, partition, u64::MAX, is_wanted);
+        job.front.set(Some(base));
+        job.check()?;
         let name = partition.name_of(base);
-        let index = SegmentIndex::load(&self.0.host, &run.path(name, Part::Index)).await;
-        run.check()?;
+        let index = SegmentIndex::load(&self.0.host, &job.path(name, Part::Index)).await;
+        job.check()?;
         let lists_all = index.is_some() && name.generation > 0;
         let aborted = index.map_or_else(Vec::new, |index| index.aborted_from(base).to_vec());
         let committed = partition.status().high_watermark;
         let mut repair = Repair {
-            run: &run,
+            job: &job,
             replicas,
             name,
             patch: Patch::new(committed, aborted, lists_all),
@@ -67,29 +68,30 @@ impl<H: Host> Shard<H> {
         if segment.meta.end > self.0.disk_space.for_clients() {
             return Err(ScrubError::DiskFull);
         }
-        run.leave_journal().await?;
+        job.leave_journal().await?;
         let swap = repair.rewrite(segment).await?;
-        // At once, because the swap stays in memory if its checkpoint fails.
+        // The progress is set at once, because the swap stays in memory if its checkpoint fails.
         let progress = {
             let progress = &mut partition.state.borrow_mut().cleaning.progress;
             progress.cleaned_to = progress.cleaned_to.min(repair.patch.dirty_from);
             *progress
         };
-        Ok(run.commit(Some(swap), progress).await?)
+        Ok(job.commit(Some(swap), progress).await?)
     }
 }
 
 struct Repair<'a, H: Host, R> {
-    run: &'a Run<'a, H>,
+    job: &'a RewriteJob<'a, H>,
     replicas: &'a R,
     name: SegmentName,
     patch: Patch,
 }
 
 impl<H: Host, R: Replicas> Repair<'_, H, R> {
-    /// Asks for what the last attempt lacked, so that no segment is written again and again in vain.
+    /// Requests the hole that the last attempt could not fill, so that a segment is not rewritten
+    /// again and again in vain.
     async fn probe(&mut self) -> Result<(), ScrubError> {
-        let partition = self.run.partition;
+        let partition = self.job.partition;
         let mark = partition.marks.borrow().get(&self.name).cloned();
         let (lacking, awaited) = mark.map_or((None, None), |mark| (mark.lacking, mark.awaited));
         if let Some((_, marker)) = awaited.filter(|(base, _)| partition.damaged_segment(*base).is_some()) {
@@ -106,14 +108,14 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
     }
 
     /// Closes the segment, which must end at or below `committed`.
-    fn close(&self, committed: Offset) -> Result<Closed, ScrubError> {
-        let (partition, base) = (self.run.partition, self.name.base);
-        self.run.check()?;
+    fn close(&self, committed: Offset) -> Result<ClosedSegment, ScrubError> {
+        let (partition, base) = (self.job.partition, self.name.base);
+        self.job.check()?;
         if partition.segment_after(base).is_none() {
-            partition.state.borrow_mut().roll(self.run.host().now_ms());
+            partition.state.borrow_mut().roll(self.job.host().now_ms());
         }
         match partition.segment(base).zip(partition.segment_after(base)) {
-            Some((meta, next)) if next.base <= committed => Ok(Closed { meta, until: next.base }),
+            Some((meta, next)) if next.base <= committed => Ok(ClosedSegment { meta, until: next.base }),
             Some(_) => Err(ScrubError::Uncommitted),
             None => {
                 // A truncation has left it empty.
@@ -124,8 +126,8 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
     }
 
     /// Writes the new segment. Earlier ones are read only if an abort marker turns out to need them.
-    async fn rewrite(&mut self, segment: Closed) -> Result<Swap, ScrubError> {
-        let (partition, base) = (self.run.partition, self.name.base);
+    async fn rewrite(&mut self, segment: ClosedSegment) -> Result<Swap, ScrubError> {
+        let (partition, base) = (self.job.partition, self.name.base);
         let earliest = partition.with_state(|log| log.transactions.earliest_aborted(base, segment.until));
         let from = earliest.unwrap_or(base).max(partition.status().log_start);
         let mut unread = Starts::default();
@@ -145,19 +147,19 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
     }
 
     /// `starts` has what is known of the headers before the segment.
-    async fn rewrite_after(&mut self, starts: Starts, segment: Closed) -> Result<Swap, ScrubError> {
+    async fn rewrite_after(&mut self, starts: Starts, segment: ClosedSegment) -> Result<Swap, ScrubError> {
         self.patch.starts = starts;
-        let run = self.run;
+        let job = self.job;
         let copy = async |new: &mut NewSegment<'_, H>| self.copy(segment, new).await;
-        run.rewrite(segment.meta.base..segment.until, copy).await
+        job.rewrite(segment.meta.base..segment.until, copy).await
     }
 
     /// Reads the headers from offset `from` up to the segment, and marks the damage that it meets. Also
     /// returns the first offset of the last segment that has lost any of them.
     async fn read_starts(&self, from: Offset) -> Result<(Starts, Option<Offset>), ScrubError> {
-        let (run, partition) = (self.run, self.run.partition);
-        let earlier: Vec<Closed> = partition.with_state(|log| {
-            let all = log.segments().windows(2).map(|pair| Closed {
+        let (job, partition) = (self.job, self.job.partition);
+        let earlier: Vec<ClosedSegment> = partition.with_state(|log| {
+            let all = log.segments().windows(2).map(|pair| ClosedSegment {
                 meta: pair[0],
                 until: pair[1].base,
             });
@@ -165,47 +167,51 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
         });
         let (mut starts, mut damaged) = (Starts::default(), None);
         for segment in earlier {
-            run.check()?;
-            let mut walk = Walk::begin(run.shard, partition, segment, async |_| run.check().is_ok()).await?;
-            while let Some(step) = walk.next(false).await? {
-                match step {
-                    Step::Batch(Batch { header, .. })
-                    | Step::Hole(Hole {
+            job.check()?;
+            let mut walk = Walk::begin(job.shard, partition, segment, async |_| job.check().is_ok()).await?;
+            while let Some(item) = walk.next(false).await? {
+                match item {
+                    WalkItem::Batch(Batch { header, .. })
+                    | WalkItem::Hole(Hole {
                         header: Some(header), ..
                     }) => {
                         starts.note(&header);
                     }
-                    Step::Hole(hole) => {
+                    WalkItem::Hole(hole) => {
                         starts.skip(hole.offsets);
                         damaged = Some(segment.meta.base);
                     }
                 }
             }
             if let Some(error) = &walk.damage {
-                run.shard.mark_damaged(partition, walk.name, error, |_| ());
+                job.shard.mark_damaged(partition, walk.name, error, |_| ());
             }
         }
         Ok((starts, damaged))
     }
 
     /// Writes all of the segment's batches into `new`.
-    async fn copy(&mut self, segment: Closed, new: &mut NewSegment<'_, H>) -> Result<(Output, Offset), ScrubError> {
-        let run = self.run;
-        let mut output = Output::new(run.partition.key, &segment.meta);
+    async fn copy(
+        &mut self,
+        segment: ClosedSegment,
+        new: &mut NewSegment<'_, H>,
+    ) -> Result<(Output, Offset), ScrubError> {
+        let job = self.job;
+        let mut output = Output::new(job.partition.key, &segment.meta);
         let mut written = 0;
-        let mut walk = Walk::begin(run.shard, run.partition, segment, async |_| run.check().is_ok()).await?;
+        let mut walk = Walk::begin(job.shard, job.partition, segment, async |_| job.check().is_ok()).await?;
         let mut rest: Option<Hole> = None;
         loop {
-            let step = match rest.take() {
-                Some(hole) => Some(Step::Hole(hole)),
+            let item = match rest.take() {
+                Some(hole) => Some(WalkItem::Hole(hole)),
                 None => walk.next(true).await?,
             };
-            match step {
-                Some(Step::Batch(batch)) => {
+            match item {
+                Some(WalkItem::Batch(batch)) => {
                     self.patch.starts.note(&batch.header);
                     output.push(&batch);
                 }
-                Some(Step::Hole(mut hole)) => {
+                Some(WalkItem::Hole(mut hole)) => {
                     for batch in self.fetch(&hole).await? {
                         output.push(&batch);
                         hole.offsets.start = batch.header.last_offset + 1;
@@ -226,7 +232,7 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
 
     /// The first batches of a hole, at least one, from the first replica that has any.
     async fn fetch(&mut self, hole: &Hole) -> Result<Vec<Batch>, ScrubError> {
-        let partition = self.run.partition;
+        let partition = self.job.partition;
         let offset = hole.offsets.start.max(partition.status().log_start);
         if offset >= hole.offsets.end {
             return Ok(vec![patch::deleted(partition.key, hole.offsets.clone())]);
@@ -235,7 +241,7 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
         self.patch.in_doubt = None;
         for replica in 0..self.replicas.count() {
             let copy = self.replicas.read(replica, offset..hole.offsets.end).await;
-            self.run.check()?;
+            self.job.check()?;
             if !copy.batches.is_empty() {
                 error = ScrubError::NoFittingCopy { offset };
             }

@@ -151,7 +151,7 @@ impl<H: Host> Shard<H> {
         inner.read_cache.forget(partition.key);
     }
 
-    /// Closes a segment's file, and has it and its index removed.
+    /// Closes a segment's file, and hands the file and its index to the file reaper.
     pub(in crate::shard) fn remove_segment_files(&self, key: PartitionKey, name: SegmentName) {
         let inner = &self.0;
         inner.files.forget(key, Some(name.base));

@@ -1,5 +1,6 @@
-//! What a pass of the cleaner and a repair share while they rewrite a partition's segments: the check
-//! that the log is unchanged, the rate limit, and the wait until replay no longer touches the segments.
+//! What a pass of the cleaner and a repair share while they rewrite a partition's segments: the
+//! check that the log is unchanged, the rate limit, and the wait until replay no longer touches the
+//! segments.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -15,20 +16,20 @@ use crate::{
 const THROTTLE_STEP: Duration = Duration::from_millis(100);
 
 /// A pass or a repair that is running.
-pub(super) struct Run<'a, H: Host> {
+pub(super) struct RewriteJob<'a, H: Host> {
     pub shard: &'a Shard<H>,
     pub partition: &'a Rc<Partition>,
     bytes_per_second: u64,
     is_wanted: &'a dyn Fn() -> bool,
-    /// [`Partition::truncations`] after its last swap.
+    /// [`Partition::truncations`] after the job's last swap.
     pub truncations: Cell<u64>,
-    /// Base offset of the first segment that its current step needs.
+    /// Base offset of the first segment that the job's current step needs.
     pub front: Cell<Option<Offset>>,
     pub report: Cell<PassReport>,
     pacer: Pacer,
 }
 
-impl<'a, H: Host> Run<'a, H> {
+impl<'a, H: Host> RewriteJob<'a, H> {
     pub(super) fn new(
         shard: &'a Shard<H>,
         partition: &'a Rc<Partition>,
@@ -51,7 +52,7 @@ impl<'a, H: Host> Run<'a, H> {
         &self.shard.0.host
     }
 
-    /// Fails unless the pass may go on.
+    /// Fails unless the job may continue.
     pub(super) fn check(&self) -> Result<(), CleanError> {
         let partition = self.partition;
         partition.check_writable()?;
@@ -63,7 +64,7 @@ impl<'a, H: Host> Run<'a, H> {
         goes_on.then_some(()).ok_or(CleanError::Interrupted)
     }
 
-    /// The result of a step. Files may be gone if the pass must end, which is no failure.
+    /// The result of a step. Files may be gone if the job must end, which is no failure.
     pub(super) fn checked<T>(&self, result: Result<T, impl Into<CleanError>>) -> Result<T, CleanError> {
         self.check()?;
         result.map_err(Into::into)
@@ -92,8 +93,8 @@ impl<'a, H: Host> Run<'a, H> {
         }
     }
 
-    /// Has all of the log written to its segments, with a checkpoint that says that it is cleaned and has
-    /// replay begin behind its journal records.
+    /// Writes the whole log to its segments, and stores a checkpoint that marks the log as cleaned.
+    /// Replay then begins after the log's journal records.
     pub(super) async fn leave_journal(&self) -> Result<(), CleanError> {
         let inner = &self.shard.0;
         self.partition.state.borrow_mut().cleaning.begin();

@@ -25,7 +25,7 @@ use crate::{
     late_writes,
     log::cleaning::{Progress, Swap},
     segment::{self, Part, SegmentName},
-    shard::{state::PAUSE, upkeep::rewrite::Run},
+    shard::{state::PAUSE, upkeep::rewrite::RewriteJob},
     types::Offset,
 };
 
@@ -34,7 +34,7 @@ const FREED_AT_ONCE: usize = 1 << 20;
 
 /// The file of a segment that is being written.
 pub(super) struct NewSegment<'a, H: Host> {
-    run: &'a Run<'a, H>,
+    job: &'a RewriteJob<'a, H>,
     file: H::File,
     path: PathBuf,
     len: u64,
@@ -43,9 +43,9 @@ pub(super) struct NewSegment<'a, H: Host> {
 impl<H: Host> NewSegment<'_, H> {
     /// Appends whole blocks.
     pub(super) async fn append(&mut self, blocks: &[u8]) -> Result<(), CleanError> {
-        let (run, len) = (self.run, blocks.len() as u64);
-        let inner = &run.shard.0;
-        run.check()?;
+        let (job, len) = (self.job, blocks.len() as u64);
+        let inner = &job.shard.0;
+        job.check()?;
         if len > inner.disk_space.for_cleaner() {
             inner.check_disk_space();
         }
@@ -54,14 +54,14 @@ impl<H: Host> NewSegment<'_, H> {
         }
         inner.disk_space.take(len);
         let written = segment::write_blocks(&inner.host, &self.file, self.len, blocks, &inner.pace).await;
-        run.checked(written.map_err(StorageError::io("write", &self.path)))?;
+        job.checked(written.map_err(StorageError::io("write", &self.path)))?;
         self.len += len;
-        run.note(|report| report.written_bytes += len);
-        run.throttle(len).await
+        job.note(|report| report.written_bytes += len);
+        job.throttle(len).await
     }
 }
 
-impl<H: Host> Run<'_, H> {
+impl<H: Host> RewriteJob<'_, H> {
     pub(super) fn path(&self, name: SegmentName, part: Part) -> PathBuf {
         name.path(self.shard.0.files.logs(), &self.partition.key, part)
     }
@@ -91,7 +91,7 @@ impl<H: Host> Run<'_, H> {
         let (host, key, path) = (self.host(), self.partition.key, self.path(name, Part::Unfinished));
         let file = late_writes::open(host, &path, OpenMode::Create).await;
         let mut new = NewSegment {
-            run: self,
+            job: self,
             file: self.checked(file.map_err(StorageError::io("create", &path)))?,
             path,
             len: 0,
@@ -120,7 +120,7 @@ impl<H: Host> Run<'_, H> {
         }
     }
 
-    /// Makes a new segment, if there is one, and the progress of the pass count.
+    /// Durably installs the new segment, if there is one, and the progress of compaction.
     pub(super) async fn commit(&self, swap: Option<Swap>, progress: Progress) -> Result<(), CleanError> {
         if let Some(swap) = &swap {
             self.evict_below(swap.until).await;
@@ -164,7 +164,7 @@ impl<H: Host> Run<'_, H> {
         Ok(())
     }
 
-    /// Has readers use the new segment. Returns those that it replaces.
+    /// Switches readers to the new segment. Returns the segments that it replaces.
     fn swap_in_memory(&self, swap: &Swap) -> Vec<SegmentName> {
         let (inner, partition) = (&self.shard.0, self.partition);
         let range = swap.segment.base..swap.until;

@@ -3,7 +3,7 @@
 use std::{ops::Range, path::PathBuf, rc::Rc};
 
 use crate::{
-    compaction::plan::Closed,
+    compaction::plan::ClosedSegment,
     error::{ReadError, StorageError},
     format::{
         archive,
@@ -16,22 +16,22 @@ use crate::{
     shard::{
         Shard,
         partition::Partition,
-        reading::segment_walk::{Step, Walk},
+        reading::segment_walk::{Walk, WalkItem},
     },
     types::Offset,
 };
 
 impl Partition {
-    /// The segment that holds `offset`, or the log's first, as far as a checkpoint says that it is in its
-    /// file. `None` if nothing from `offset` on is.
-    fn written_segment(&self, offset: Offset) -> Option<Closed> {
+    /// The segment that holds `offset`, or the log's first, up to the end that the last checkpoint
+    /// records. `None` if no file holds records from `offset` on.
+    fn written_segment(&self, offset: Offset) -> Option<ClosedSegment> {
         let written_end = self.unpersisted.borrow().checkpointed_end()?;
         let state = self.state.borrow();
         let at = state.segments().partition_point(|s| s.base <= offset).saturating_sub(1);
         let meta = *state.segments().get(at)?;
         let until = (state.segments().get(at + 1)).map_or(state.log_end(), |next| next.base);
         let until = until.min(written_end);
-        (until > offset.max(meta.base)).then_some(Closed { meta, until })
+        (until > offset.max(meta.base)).then_some(ClosedSegment { meta, until })
     }
 }
 
@@ -61,10 +61,10 @@ impl<H: Host> Shard<H> {
         walk.check_file_header().await?;
         let (mut index, mut first_hole) = (SegmentIndex::new(BLOCK), None);
         let mut offsets: Vec<Range<Offset>> = Vec::new();
-        while let Some(step) = walk.next(false).await? {
-            match step {
-                Step::Batch(batch) => index.note(&batch.header),
-                Step::Hole(hole) => {
+        while let Some(item) = walk.next(false).await? {
+            match item {
+                WalkItem::Batch(batch) => index.note(&batch.header),
+                WalkItem::Hole(hole) => {
                     let is_full = offsets.len() == RANGES_MAX;
                     match offsets.last_mut() {
                         Some(last) if is_full || last.end == hole.offsets.start => last.end = hole.offsets.end,
@@ -107,7 +107,7 @@ impl<H: Host> Shard<H> {
             walk.check().map(|()| loaded.is_err_and(|error| !error.is_shortage()))
         };
         let rebuild = async {
-            // Write-back may have been writing it at the first look.
+            // Write-back may have been writing the index during the first check.
             if !is_damaged().await? {
                 return Ok(None);
             }
@@ -132,7 +132,7 @@ impl<H: Host> Shard<H> {
         max_bytes: u64,
     ) -> SoundBatches {
         let read = self.batches_from(partition.key, offsets.start, max_bytes as usize);
-        let mut batches = match partition.read_aside(read).await {
+        let mut batches = match partition.read_untracked(read).await {
             Ok(batches) => batches,
             // A reader fails on a damaged header shortly before its own batch, too.
             Err(ReadError::Storage(_)) => {
@@ -162,11 +162,11 @@ impl<H: Host> Shard<H> {
         let (mut batches, mut bytes) = (Vec::new(), 0);
         while bytes < max_bytes {
             match walk.next(true).await.ok()? {
-                Some(Step::Batch(batch)) if batch.header.last_offset >= offset => {
+                Some(WalkItem::Batch(batch)) if batch.header.last_offset >= offset => {
                     bytes += batch.header.stored_len();
                     batches.push(batch);
                 }
-                Some(Step::Hole(hole)) if hole.offsets.end > offset => break,
+                Some(WalkItem::Hole(hole)) if hole.offsets.end > offset => break,
                 Some(_) => {}
                 None => break,
             }

@@ -145,7 +145,7 @@ impl<H: Host> Shard<H> {
     ) -> Result<Appended, AppendError> {
         self.check_transactions(&partition.state.borrow(), &batches)?;
         let bytes = batches.iter().map(|b| b.payload.len()).sum();
-        let appended = self.take_in(partition, batches, permit, Source::Producer(user));
+        let appended = self.append_to_log(partition, batches, permit, Source::Producer(user));
         let records = appended.end_offset.0 - appended.base_offset.0;
         partition.note_produced(bytes, records.unsigned_abs());
         let counters = self.counters();
@@ -174,7 +174,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Appends batches under the epochs that their headers say.
-    pub(super) fn take_in(
+    pub(super) fn append_to_log(
         &self,
         partition: &Rc<Partition>,
         batches: Vec<Batch>,

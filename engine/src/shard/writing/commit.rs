@@ -184,15 +184,15 @@ impl<H: Host> Shard<H> {
                     self.0.write_back.carried.complete_one();
                 }
                 Completion::Carried => self.0.write_back.carried.complete_one(),
-                Completion::Purged(count, mark) => {
-                    released = Some(mark);
+                Completion::Purged(count, position) => {
+                    released = Some(position);
                     count.set(count.get() + 1);
                     self.0.replica_removal.wake();
                 }
             }
         }
-        if let Some(mark) = released {
-            self.release_staged(mark);
+        if let Some(position) = released {
+            self.release_staged(position);
         }
         for partition in appended {
             partition.announce_durable_end();

@@ -13,7 +13,7 @@ use std::{cell::RefCell, rc::Rc, time::Duration};
 use bytes::Bytes;
 
 use crate::{
-    compaction::plan::Closed,
+    compaction::plan::ClosedSegment,
     error::{AppendError, BatchError, ReadError, StorageError},
     format::{
         batch::{Batch, BatchHeader, HEADER_LEN},
@@ -25,7 +25,7 @@ use crate::{
     shard::{
         Shard,
         partition::{Partition, SegmentSnapshot},
-        reading::segment_walk::{Step, Walk},
+        reading::segment_walk::{Walk, WalkItem},
         state::Completion,
         writing::append::Source,
     },
@@ -37,7 +37,7 @@ use crate::{
 const LOG_TARGET: &str = "millrace_engine::shard::replica";
 /// Payloads from segments are copied below this length, bytes.
 const COPIED_MAX: usize = 64 << 10;
-/// How long a truncation must fail to read the batches before it until the partition goes offline.
+/// How long a truncation may fail to read the batches before it until the partition goes offline.
 const UNREADABLE_PATIENCE: Duration = Duration::from_secs(60);
 
 impl<H: Host> Shard<H> {
@@ -100,7 +100,7 @@ impl<H: Host> Shard<H> {
             })
             .await;
         match visited {
-            // Damage further on is answered to the call that begins there.
+            // Damage further on is reported to the call that begins there.
             Err(ReadError::Storage(_)) if !batches.is_empty() => {}
             other => other?,
         }
@@ -146,7 +146,9 @@ impl<H: Host> Shard<H> {
             }
             (next, epoch) = (header.last_offset + 1, header.leader_epoch);
         }
-        Ok(self.take_in(&partition, batches, permit, Source::Leader).end_offset)
+        Ok(self
+            .append_to_log(&partition, batches, permit, Source::Leader)
+            .end_offset)
     }
 
     /// Removes all batches from offset `to` on, where one begins. Nothing may be appended
@@ -254,12 +256,12 @@ impl<H: Host> Shard<H> {
         self.flush_all().await?;
         partition.check_writable()?;
         let began = self.0.host.uptime();
-        let mut walk = Walk::begin(self, partition, Closed { meta, until: to }, async |_| true).await?;
+        let mut walk = Walk::begin(self, partition, ClosedSegment { meta, until: to }, async |_| true).await?;
         let (mut kept, mut lacks_header, mut lacks_end) = (meta.emptied(), false, false);
-        while let Some(step) = walk.next(false).await? {
-            let header = match step {
-                Step::Batch(batch) => Some(batch.header),
-                Step::Hole(hole) => hole.header,
+        while let Some(item) = walk.next(false).await? {
+            let header = match item {
+                WalkItem::Batch(batch) => Some(batch.header),
+                WalkItem::Hole(hole) => hole.header,
             };
             if let Some(header) = header {
                 kept.note(&header);
@@ -363,7 +365,7 @@ impl<H: Host> Shard<H> {
         partition.unpersisted.borrow_mut().truncate(truncation);
         partition.direct_writes.borrow_mut().truncated(truncation.log_end());
         partition.truncate_staged(truncation.log_end());
-        // Indexes, cursors and cached chunks may name batches that are gone.
+        // Indexes, read positions and cached chunks may name batches that are gone.
         let last = match truncation {
             Truncation::Truncate { last, .. } => last.map(|l| l.base),
             Truncation::Restart { .. } => None,

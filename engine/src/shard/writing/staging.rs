@@ -23,7 +23,7 @@ use crate::{
     host::Host,
     journal::{Entry, Priority},
     memory_journal::{
-        Lost, Mark, MemoryJournalConfig, Open,
+        EntryPosition, Lost, MemoryJournalConfig, Open,
         format::Identity,
         note::{self, Note},
     },
@@ -90,16 +90,16 @@ impl<H: Host> Shard<H> {
     }
 
     /// Copies a batch that was just appended to the memory journal, if it may be staged and fits.
-    pub(super) fn stage(&self, partition: &Partition, batch: &Batch) -> Option<Mark> {
+    pub(super) fn stage(&self, partition: &Partition, batch: &Batch) -> Option<EntryPosition> {
         let staging = &self.0.staging;
         if !partition.is_staging() || !staging.topics.borrow().contains(&partition.key.topic) {
             return None;
         }
-        let mark = staging.journal.put(batch, self.0.truncations.get())?;
+        let position = staging.journal.put(batch, self.0.truncations.get())?;
         partition.note_staged(batch.header.base_offset, batch.header.last_offset + 1);
         let counter = &self.0.counters.staged_batches;
         counter.set(counter.get() + 1);
-        Some(mark)
+        Some(position)
     }
 
     /// Queues a staged batch in the journal, without starting a write unless enough has gathered.
@@ -118,7 +118,8 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    /// Has the journal write what has gathered, shortly after an append if one comes in time.
+    /// Triggers the journal's write of the gathered batches, shortly after an append if one comes
+    /// in time.
     async fn end_gatherings(&self) {
         let (host, journal, staging) = (&self.0.host, &self.0.journal, &self.0.staging);
         loop {
@@ -144,12 +145,13 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    /// The journal has written the staged batches before `mark`, or they are void.
-    pub(super) fn release_staged(&self, mark: Mark) {
-        (self.0.staging.journal).release(mark, |path| self.0.host.remove_memory_file(path));
+    /// The journal has written the staged batches before `position`, or they are void.
+    pub(super) fn release_staged(&self, position: EntryPosition) {
+        (self.0.staging.journal).release(position, |path| self.0.host.remove_memory_file(path));
     }
 
-    /// Makes the file and its note, again if the file is removed, until the shard closes or fails.
+    /// Creates the file and its note, and again whenever the file is removed, until the shard
+    /// closes or fails.
     async fn keep_memory_journal(&self, config: &MemoryJournalConfig) {
         let (shard, staging) = (self.0.config.shard, &self.0.staging);
         let mut is_logged = false;
@@ -207,7 +209,8 @@ impl<H: Host> Shard<H> {
         noted.inspect_err(|_| staging.is_wanted.set(true))
     }
 
-    /// Has the note name the topics of all partitions that stage their batches, or have done so.
+    /// Updates the note to name the topics of all partitions that stage their batches, or have done
+    /// so.
     async fn note_topics(&self, config: &MemoryJournalConfig) -> Result<(), StorageError> {
         let (inner, staging) = (&self.0, &self.0.staging);
         let is_named = |p: &Rc<Partition>| p.is_staging() || p.has_staged();
@@ -224,10 +227,11 @@ impl<H: Host> Shard<H> {
         let path = match staging.path.get() {
             Some(path) => path,
             None => {
-                // Other users may see the name, so it is not the id.
+                // Other users may see the file's name, so the name must not reveal the file's id.
                 let name = format!("millrace-{}-{}", inner.host.random_id().simple(), inner.config.shard);
                 let path = config.dir.join(name).to_string_lossy().into_owned();
-                // Before the file, so that the next start removes it whenever this one ends.
+                // The note comes before the file, so that the next start can always remove the
+                // file.
                 self.store_note(config, &path, Uuid::nil(), &FxHashSet::default())
                     .await?;
                 staging.path.get_or_init(|| path)

@@ -42,7 +42,7 @@ impl<H: Host> Shard<H> {
         let batches = vec![Batch::of_marker(key, epoch, &marker, self.0.host.now_ms())];
         self.check_appendable(&partition, &batches)?;
         partition.with_state(|s| s.transactions.check_marker(&marker, &s.producers))?;
-        Ok(self.take_in(&partition, batches, permit, Source::Producer(None)))
+        Ok(self.append_to_log(&partition, batches, permit, Source::Producer(None)))
     }
 
     /// As [`append`](Self::append), for a coordinator's batches. Those that it writes in a producer's

@@ -4,12 +4,12 @@
 //!    Replay writes batches to their old positions.
 //! 2. It reads the dirty segments into the key map ([`scan`]).
 //! 3. For each group of segments, oldest first, it writes one new segment, and
-//!    [swaps](super::swap) it in. A segment in which nothing changes is not written. One that does not
-//!    fit on the disk is skipped, because cleaning the later ones may free the room for it.
+//!    [swaps](super::swap) it in. A segment in which nothing changes is not written. One that does
+//!    not fit on the disk is skipped, because cleaning the later ones may free the room for it.
 //!
 //! Parsing, hashing and compression run on helper threads, a window at a time. After each await the
-//! pass checks that the log is still the one that it began with ([`Run::check`]). If retention deletes
-//! the segment that the pass is working on, the pass continues with the next one.
+//! pass checks that the log is still the one that it began with ([`RewriteJob::check`]). If
+//! retention deletes the segment that the pass is working on, the pass continues with the next one.
 
 mod scan;
 
@@ -24,7 +24,7 @@ use crate::{
         CleanError, CompactionConfig, Need, Pass, PassReport,
         filter::{AbortedSet, Filter, Rules},
         output::Output,
-        plan::{self, Closed},
+        plan::{self, ClosedSegment},
     },
     error::ReadError,
     format::{batch::Batch, layout::BLOCK},
@@ -34,7 +34,7 @@ use crate::{
     shard::{
         Shard,
         partition::Partition,
-        upkeep::{rewrite::Run, swap::NewSegment},
+        upkeep::{rewrite::RewriteJob, swap::NewSegment},
     },
     types::Offset,
 };
@@ -85,19 +85,20 @@ impl<H: Host> Shard<H> {
     /// [`Pass::is_wanted`] ends it.
     ///
     /// # Errors
-    /// [`CleanError`]. Segments that were swapped by then stay cleaned.
+    /// The log has changed or the pass is no longer wanted, a segment is damaged, or the disk is
+    /// full or fails. Segments that were swapped by then stay cleaned.
     pub async fn clean(&self, partition: &Rc<Partition>, pass: Pass<'_>) -> Result<PassReport, CleanError> {
         let _turn = self.0.cleaner.turn.acquire(1).await;
-        let run = Run::new(self, partition, pass.bytes_per_second, pass.is_wanted);
-        run.check()?;
+        let job = RewriteJob::new(self, partition, pass.bytes_per_second, pass.is_wanted);
+        job.check()?;
         let now_ms = self.expiry_now();
         let segments = partition.with_state(|state| plan::cleanable(state, &pass.config, now_ms));
         if !segments.is_empty() {
-            run.clean(&pass, segments, now_ms).await?;
+            job.clean(&pass, segments, now_ms).await?;
         }
         Ok(PassReport {
             cleaned_to: partition.cleaned_to(),
-            ..run.report.get()
+            ..job.report.get()
         })
     }
 }
@@ -109,12 +110,12 @@ fn with<T, R>(lent: &Lent<T>, work: impl FnOnce(&mut T) -> R) -> R {
     work(&mut lent.lock().expect("a panic ends the process"))
 }
 
-impl<H: Host> Run<'_, H> {
+impl<H: Host> RewriteJob<'_, H> {
     /// Runs a step that begins with `segment`. Returns `None` if retention has deleted the segment.
     /// Starting the pass over instead would never end on a log that is at its retention limit.
     async fn unless_deleted<T>(
         &self,
-        segment: &Closed,
+        segment: &ClosedSegment,
         step: impl Future<Output = Result<T, CleanError>>,
     ) -> Result<Option<T>, CleanError> {
         self.front.set(Some(segment.meta.base));
@@ -140,7 +141,7 @@ impl<H: Host> Run<'_, H> {
         self.host().spawn_blocking(move || with(&filter, work)).await
     }
 
-    async fn clean(&self, pass: &Pass<'_>, mut segments: Vec<Closed>, now_ms: i64) -> Result<(), CleanError> {
+    async fn clean(&self, pass: &Pass<'_>, mut segments: Vec<ClosedSegment>, now_ms: i64) -> Result<(), CleanError> {
         self.leave_journal().await?;
         let mut resume_at = None;
         while let Some(until) = segments.last().map(|last| last.until) {
@@ -164,7 +165,7 @@ impl<H: Host> Run<'_, H> {
         Err(CleanError::DiskFull)
     }
 
-    async fn new_filter(&self, pass: &Pass<'_>, segments: &[Closed], now_ms: i64) -> Lent<Filter> {
+    async fn new_filter(&self, pass: &Pass<'_>, segments: &[ClosedSegment], now_ms: i64) -> Lent<Filter> {
         let (rules, producers) = self.partition.with_state(|state| {
             let rules = Rules {
                 log_start: state.log_start(),
@@ -192,7 +193,11 @@ impl<H: Host> Run<'_, H> {
     }
 
     /// Returns the offset of the first record for which the map had no room.
-    async fn map_and_filter(&self, filter: &Lent<Filter>, segments: &[Closed]) -> Result<Option<Offset>, CleanError> {
+    async fn map_and_filter(
+        &self,
+        filter: &Lent<Filter>,
+        segments: &[ClosedSegment],
+    ) -> Result<Option<Offset>, CleanError> {
         let (mut left, full_at) = self.build_map(filter, segments).await?;
         while let Some(first) = left.first() {
             let before = with(filter, |filter| filter.tally);
@@ -206,7 +211,7 @@ impl<H: Host> Run<'_, H> {
     }
 
     /// Cleans the first group of the segments that are left. Returns its number of segments.
-    async fn filter_group(&self, filter: &Lent<Filter>, left: &[Closed]) -> Result<usize, CleanError> {
+    async fn filter_group(&self, filter: &Lent<Filter>, left: &[ClosedSegment]) -> Result<usize, CleanError> {
         let room_bytes = self.shard.0.disk_space.for_cleaner();
         let (group, rest) = left.split_at(plan::group_len(left, &self.partition.config(), room_bytes));
         let (first, until) = (&group[0], group[group.len() - 1].until);
@@ -236,7 +241,7 @@ impl<H: Host> Run<'_, H> {
     }
 
     /// Writes the segment that replaces a group. Returns `None` if nothing changes.
-    async fn rewrite_group(&self, filter: &Lent<Filter>, group: &[Closed]) -> Result<Option<Swap>, CleanError> {
+    async fn rewrite_group(&self, filter: &Lent<Filter>, group: &[ClosedSegment]) -> Result<Option<Swap>, CleanError> {
         if group.len() == 1 && !self.would_change(filter, &group[0]).await? {
             return Ok(None);
         }
@@ -254,8 +259,8 @@ impl<H: Host> Run<'_, H> {
     async fn build_map<'s>(
         &self,
         filter: &Lent<Filter>,
-        segments: &'s [Closed],
-    ) -> Result<(&'s [Closed], Option<Offset>), CleanError> {
+        segments: &'s [ClosedSegment],
+    ) -> Result<(&'s [ClosedSegment], Option<Offset>), CleanError> {
         let map_from = with(filter, |filter| filter.map_from());
         let (mut taken, mut full_at) = (segments, None);
         for (at, segment) in segments.iter().enumerate().filter(|(_, s)| s.until > map_from) {
@@ -273,7 +278,7 @@ impl<H: Host> Run<'_, H> {
     }
 
     /// Returns the offset of the first record for which the map has no room.
-    async fn map_segment(&self, filter: &Lent<Filter>, segment: &Closed) -> Result<Option<Offset>, CleanError> {
+    async fn map_segment(&self, filter: &Lent<Filter>, segment: &ClosedSegment) -> Result<Option<Offset>, CleanError> {
         let (mut scan, mut full_at) = (Scan::new(self, segment), None);
         while full_at.is_none()
             && let Some((batches, aborted)) = self.next_batches(&mut scan).await?
@@ -309,7 +314,7 @@ impl<H: Host> Run<'_, H> {
     ///
     /// A segment that is larger than the free space is filtered further, and fails with
     /// [`CleanError::DiskFull`] if what stays is too. Filling the disk in vain would stop all appends.
-    async fn would_change(&self, filter: &Lent<Filter>, segment: &Closed) -> Result<bool, CleanError> {
+    async fn would_change(&self, filter: &Lent<Filter>, segment: &ClosedSegment) -> Result<bool, CleanError> {
         let inner = &self.shard.0;
         if segment.meta.end > inner.disk_space.for_cleaner() {
             inner.check_disk_space();
@@ -336,7 +341,7 @@ impl<H: Host> Run<'_, H> {
     async fn copy(
         &self,
         filter: &Lent<Filter>,
-        group: &[Closed],
+        group: &[ClosedSegment],
         new: &mut NewSegment<'_, H>,
     ) -> Result<(Output, Offset), CleanError> {
         let mut output = Output::new(self.partition.key, &group[0].meta);

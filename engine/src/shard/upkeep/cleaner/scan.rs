@@ -3,14 +3,14 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::{
-    compaction::{CleanError, plan::Closed},
+    compaction::{CleanError, plan::ClosedSegment},
     format::{
         batch::{Batch, HEADER_LEN},
         layout::BLOCK,
     },
     host::{self, Host},
     segment::cursor::{Fault, FaultKind, SegmentCursor},
-    shard::{partition::SegmentSnapshot, upkeep::rewrite::Run},
+    shard::{partition::SegmentSnapshot, upkeep::rewrite::RewriteJob},
     types::align_up,
 };
 
@@ -18,7 +18,7 @@ use crate::{
 const WINDOW: u64 = 1 << 20;
 
 pub(super) struct Scan<'a, H: Host> {
-    run: &'a Run<'a, H>,
+    job: &'a RewriteJob<'a, H>,
     segment: SegmentSnapshot,
     cursor: SegmentCursor,
     /// The next window must reach this byte, so that it has the whole next batch.
@@ -28,11 +28,11 @@ pub(super) struct Scan<'a, H: Host> {
 }
 
 impl<'a, H: Host> Scan<'a, H> {
-    pub(super) fn new(run: &'a Run<'a, H>, segment: &Closed) -> Self {
+    pub(super) fn new(job: &'a RewriteJob<'a, H>, segment: &ClosedSegment) -> Self {
         Self {
-            run,
-            segment: run.partition.snapshot(segment.meta),
-            cursor: SegmentCursor::whole(run.partition.key, &segment.meta, segment.until),
+            job,
+            segment: job.partition.snapshot(segment.meta),
+            cursor: SegmentCursor::whole(job.partition.key, &segment.meta, segment.until),
             needs_until: BLOCK,
             rest: Bytes::new(),
         }
@@ -41,7 +41,7 @@ impl<'a, H: Host> Scan<'a, H> {
     /// The next batches, with their checksums checked; `None` at the segment's end. Damage is handled
     /// as when a consumer finds it.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Batch>>, CleanError> {
-        let (run, mut cursor) = (self.run, self.cursor);
+        let (job, mut cursor) = (self.job, self.cursor);
         if cursor.is_complete() {
             return Ok(None);
         }
@@ -53,18 +53,18 @@ impl<'a, H: Host> Scan<'a, H> {
         );
         let window = self.read(start, end.max(read_from)).await?.freeze();
         let read_bytes = (window.len() - self.rest.len()) as u64;
-        run.note(|report| report.read_bytes += read_bytes);
-        run.throttle(read_bytes).await?;
+        job.note(|report| report.read_bytes += read_bytes);
+        job.throttle(read_bytes).await?;
         let whole = window.clone();
         let parse = move || (parse_window(&mut cursor, &whole, start), cursor);
-        let (parsed, cursor) = run.host().spawn_blocking(parse).await;
-        run.check()?;
+        let (parsed, cursor) = job.host().spawn_blocking(parse).await;
+        job.check()?;
         let (position, kind) = (cursor.position(), FaultKind::FileTooShort);
         let parsed = parsed.and_then(|parsed| match start + (window.len() as u64) < end {
             true => Err(Fault { position, kind }),
             false => Ok(parsed),
         });
-        let (batches, needs_until) = parsed.map_err(|fault| run.shard.corrupt(run.partition, &self.segment, fault))?;
+        let (batches, needs_until) = parsed.map_err(|fault| job.shard.corrupt(job.partition, &self.segment, fault))?;
         self.rest = window.slice((position / BLOCK * BLOCK - start) as usize..);
         (self.cursor, self.needs_until) = (cursor, needs_until);
         Ok(Some(batches))
@@ -72,22 +72,22 @@ impl<'a, H: Host> Scan<'a, H> {
 
     /// The file's bytes from `start` to `end`, of which [`rest`](Self::rest) has the first.
     async fn read(&self, start: u64, end: u64) -> Result<BytesMut, CleanError> {
-        let (run, len) = (self.run, (end - start) as usize);
+        let (job, len) = (self.job, (end - start) as usize);
         let mut memory = host::aligned(len);
         memory.extend_from_slice(&self.rest);
-        let name = run.partition.name_of(self.segment.meta.base);
-        let read = run.shard.read_paced(run.partition.key, name, memory, start, len).await;
-        run.check()?;
+        let name = job.partition.name_of(self.segment.meta.base);
+        let read = job.shard.read_paced(job.partition.key, name, memory, start, len).await;
+        job.check()?;
         Ok(read.inspect_err(|error| {
             if !error.is_shortage() {
-                run.shard.damaged(run.partition, &self.segment, error);
+                job.shard.damaged(job.partition, &self.segment, error);
             }
         })?)
     }
 }
 
-/// The whole batches of a window that begins at byte `start` of the file, and the byte that the next
-/// window must reach.
+/// The whole batches of a window that begins at byte `start` of the file, and the byte that the
+/// next window must reach.
 fn parse_window(cursor: &mut SegmentCursor, window: &Bytes, start: u64) -> Result<(Vec<Batch>, u64), Fault> {
     let (mut batches, end) = (Vec::new(), start + window.len() as u64);
     while let Some(read) = cursor.next_read()?.filter(|read| read.end <= end) {

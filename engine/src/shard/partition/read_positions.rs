@@ -9,7 +9,7 @@ const READERS_MAX: usize = 16;
 
 /// A batch that a reader will ask for next.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cursor {
+pub(crate) struct ReadPosition {
     pub offset: Offset,
     /// Base offset of its segment.
     pub base: Offset,
@@ -18,20 +18,20 @@ pub(crate) struct Cursor {
 }
 
 #[derive(Default)]
-pub(crate) struct Cursors(VecDeque<Cursor>);
+pub(crate) struct ReadPositions(VecDeque<ReadPosition>);
 
-impl Cursors {
-    pub(crate) fn take(&mut self, offset: Offset) -> Option<Cursor> {
+impl ReadPositions {
+    pub(crate) fn take(&mut self, offset: Offset) -> Option<ReadPosition> {
         let at = self.0.iter().position(|c| c.offset == offset)?;
         self.0.remove(at)
     }
 
     /// The oldest goes if there are too many.
-    pub(crate) fn keep(&mut self, cursor: Cursor) {
+    pub(crate) fn keep(&mut self, position: ReadPosition) {
         if self.0.len() == READERS_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(cursor);
+        self.0.push_back(position);
     }
 
     pub(crate) fn clear(&mut self) {
