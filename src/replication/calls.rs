@@ -35,13 +35,14 @@ pub const TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes of the calls of one kind that a shard handles at once, or sends on one stream. Each kind
 /// has its own, because handlers of one kind wait for calls of another.
 pub(super) const KIND_BYTES: u64 = 16 << 20;
-/// What a call counts at least, for its task and its frames: [`KIND_BYTES`] hold 16,384.
+/// Least bytes charged for a call, for its task and its frames. [`KIND_BYTES`] then allows 16,384
+/// calls.
 const CALL_BYTES_MIN: u64 = 1 << 10;
 /// Shards of a node that one call tries: the one known, the one that it names, and one more for a
 /// core transfer in between.
 const SHARDS_TRIED: usize = 3;
 
-/// Why a call has no response. Only [`TooLarge`](Self::TooLarge) stays so at another attempt.
+/// Why a call has no response. Only [`TooLarge`](Self::TooLarge) is certain to recur on a retry.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum CallError {
     /// The partition is not in this shard's metadata: it is deleted, or the metadata lags.
@@ -55,7 +56,7 @@ pub enum CallError {
     Unreachable {
         /// The leader.
         node: NodeId,
-        /// What became of the connection.
+        /// Why the connection failed or ended.
         reason: String,
     },
     /// The leader has no handler: it is starting or stopping.
@@ -87,13 +88,13 @@ pub struct Request {
 
 /// The other shards of this node.
 pub trait Shards {
-    /// Has another shard [`handle`] a call, to its end.
+    /// Runs [`handle`] for a call on another shard, to completion.
     fn deliver(&self, shard: ShardId, request: Request) -> BoxedLocal<Result<Bytes, Refusal>>;
 }
 
 pub(super) struct Handler {
     pub(super) run: Box<dyn Fn(PartitionKey, Bytes) -> BoxedLocal<Bytes>>,
-    /// For calls from their arrival until their response is sent.
+    /// Memory for calls from their arrival until their response is sent.
     pub(super) room: Rc<Budget>,
 }
 
@@ -161,7 +162,7 @@ pub fn start<P: Platform>(replication: &Rc<Replication<P>>, shards: impl Shards 
     (replication.context.host).spawn(outgoing_calls::open_streams(Rc::downgrade(replication), streams));
 }
 
-/// What a call with this payload takes of [`KIND_BYTES`].
+/// Bytes of [`KIND_BYTES`] that a call with this payload is charged.
 pub(super) fn charge(payload: &Bytes) -> u64 {
     CALL_BYTES_MIN.max(payload.len() as u64)
 }
@@ -170,7 +171,8 @@ pub(super) fn charge(payload: &Bytes) -> u64 {
 /// the stream, so call only at the feature level that introduces it.
 ///
 /// # Errors
-/// [`CallError`]. It may come without any wait: [`pause`] before the next attempt.
+/// The leader is unknown, unreachable or busy, or has not responded in time, or a payload is too
+/// large. An error may come without any wait: [`pause`] before the next attempt.
 pub async fn call<P: Platform>(
     replication: &Rc<Replication<P>>,
     kind: CallKind,

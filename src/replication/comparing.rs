@@ -40,7 +40,7 @@ pub(super) fn may_lose(context: &Context<impl Host>, topic: &TopicImage) -> bool
         || Level::of(&topic.name, &context.topic_settings(topic)) != Level::Flushed
 }
 
-/// The verdicts of one look at a shard's leaderships.
+/// The verdicts of one check of a shard's leaderships.
 #[derive(Default)]
 pub(super) struct Verdicts {
     yields: Vec<Yield>,

@@ -1,4 +1,4 @@
-//! Carries out what leaders send to the followers on this shard. Each request is answered; an
+//! Carries out what leaders send to the followers on this shard. Each request gets a response; an
 //! append once it is durable.
 
 use std::{cell::RefCell, collections::VecDeque, rc::Rc, time::Duration};
@@ -39,34 +39,34 @@ const TRANSFER: Duration = Duration::from_millis(50);
 /// How long a failed follower waits to be emptied before it logs why.
 const SILENT_WAIT: Duration = Duration::from_secs(3);
 
-/// Answers on their way to a leader.
+/// Responses on their way to a leader.
 #[derive(Default)]
 struct Outbox {
     /// The stream's version has [`FollowerStatus::LogStart`].
-    answers_log_start: bool,
-    answers: RefCell<VecDeque<Bytes>>,
+    reports_log_start: bool,
+    responses: RefCell<VecDeque<Bytes>>,
     wake: WaitList,
 }
 
 impl Outbox {
     fn push(&self, request: &Request, status: FollowerStatus) {
-        let answer = Answer {
+        let response = Answer {
             key: request.key,
             epoch: request.epoch,
             round: request.round,
             status,
         };
-        self.answers.borrow_mut().push_back(record::encode(&answer).into());
+        self.responses.borrow_mut().push_back(record::encode(&response).into());
         self.wake.wake_all();
     }
 
     async fn send(&self, mut tx: impl SendFrames) -> LinkError {
         loop {
             self.wake
-                .wait(|| (!self.answers.borrow().is_empty()).then_some(()))
+                .wait(|| (!self.responses.borrow().is_empty()).then_some(()))
                 .await;
-            let answers: Vec<Vec<Bytes>> = self.answers.borrow_mut().drain(..).map(|a| vec![a]).collect();
-            if let Err(error) = tx.send(answers).await {
+            let responses: Vec<Vec<Bytes>> = self.responses.borrow_mut().drain(..).map(|a| vec![a]).collect();
+            if let Err(error) = tx.send(responses).await {
                 return error;
             }
         }
@@ -85,7 +85,7 @@ pub async fn serve<P: Platform>(
     mut rx: P::Receiver,
 ) -> Result<(), LinkError> {
     let outbox = Rc::new(Outbox {
-        answers_log_start: version >= LOG_START_VERSION,
+        reports_log_start: version >= LOG_START_VERSION,
         ..Outbox::default()
     });
     let handling = async {
@@ -191,7 +191,7 @@ fn stays_out(context: &Context<impl Host>, slot: &Slot, request: &Request) -> bo
     })
 }
 
-/// Returns the answer, or `None` if that is sent later.
+/// Returns the response, or `None` if that is sent later.
 async fn carry_out<P: Platform>(
     replication: &Rc<Replication<P>>,
     outbox: &Rc<Outbox>,
@@ -209,7 +209,7 @@ async fn carry_out<P: Platform>(
     match decision {
         Decision::Answer(status) => Ok(Some(status)),
         Decision::Note => {
-            follow_log_start(replication, slot, request, outbox.answers_log_start.then_some(outbox));
+            follow_log_start(replication, slot, request, outbox.reports_log_start.then_some(outbox));
             Ok(None)
         }
         Decision::Truncate { to } => {
@@ -311,7 +311,8 @@ fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leade
     });
 }
 
-/// Whether `leader` and the controller confirm that this replica is not needed. Logs why not, once.
+/// Whether `leader` and the controller confirm that this replica is not needed. If not, logs the
+/// reason once.
 async fn may_be_emptied<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, leader: NodeId) -> bool {
     let asked = replication.context.host.uptime();
     let request = record::encode(&RepairRequest::Damage {
@@ -353,7 +354,7 @@ async fn may_be_emptied<P: Platform>(replication: &Rc<Replication<P>>, slot: &Sl
 }
 
 /// Deletes the records that the leader has deleted, once the high watermark is there. `outbox`: the
-/// leader is answered where the log starts then, durably.
+/// leader is told where the log starts then, durably.
 fn follow_log_start<P: Platform>(
     replication: &Rc<Replication<P>>,
     slot: &Rc<Slot>,
@@ -411,7 +412,7 @@ async fn append<P: Platform>(
     Ok(None)
 }
 
-/// Answers a request once everything below `end` is durable.
+/// Responds to a request once everything below `end` is durable.
 fn answer_when_durable<P: Platform>(
     replication: &Rc<Replication<P>>,
     outbox: &Rc<Outbox>,
@@ -429,7 +430,7 @@ fn answer_when_durable<P: Platform>(
     host.spawn(async move {
         let status = match slot.partition.wait_durable(end).await {
             Ok(()) => FollowerStatus::Durable(end),
-            // The leader that ordered it was answered.
+            // The leader that ordered it has its response.
             Err(StorageError::Truncated) => return,
             Err(_) => FollowerStatus::Failed,
         };

@@ -82,7 +82,8 @@ async fn check_leads<P: Platform>(replication: &Replication<P>, request: &Reques
 /// Handles a call of this node. The future must be run to its end.
 ///
 /// # Errors
-/// [`Refusal`].
+/// This shard does not lead the partition, has no handler or no room for the call, or the response
+/// is too large.
 pub async fn handle<P: Platform>(replication: &Replication<P>, request: Request) -> Result<Bytes, Refusal> {
     let (response, _) = accept(replication, request)?.run(replication).await?;
     Ok(response)

@@ -1,5 +1,5 @@
 //! Runs leaderships: begins them, tells the state machine what happens to the log and what
-//! followers answer, and proposes ISRs. [`link`] sends to the followers.
+//! followers respond, and proposes ISRs. [`link`] sends to the followers.
 
 use std::{rc::Rc, time::Duration};
 
@@ -18,7 +18,7 @@ use crate::shard::{context::Context, view::registered_anew};
 /// watermarks that no batch has carried to them.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Pause after the controller did not answer a request for other leaders.
+/// Pause after the controller did not respond to a request for other leaders.
 const GIVE_UP_AGAIN: Duration = Duration::from_secs(1);
 
 /// Begins the leadership under `epoch` once nothing else changes the log and all of it is durable,
@@ -142,7 +142,7 @@ pub(super) fn notify_links<P: Platform>(replication: &Rc<Replication<P>>, slot: 
     }
 }
 
-/// Has followers probed again whose broker has registered anew: its log may hold less than the one
+/// Has followers probed again whose broker has registered again: its log may hold less than the one
 /// before, even nothing. The streams do not tell in time: one to the process that died can stay
 /// open for seconds while another one reaches its successor.
 pub(super) fn probe_restarted<P: Platform>(replication: &Rc<Replication<P>>, before: &Image, after: &Image) {
@@ -168,8 +168,8 @@ pub(super) fn probe_restarted<P: Platform>(replication: &Rc<Replication<P>>, bef
     }
 }
 
-/// A follower has answered a request of `round`.
-pub(super) fn answered<P: Platform>(
+/// A follower has responded to a request of `round`.
+pub(super) fn handle_response<P: Platform>(
     replication: &Rc<Replication<P>>,
     slot: &Rc<Slot>,
     from: NodeId,
@@ -221,8 +221,9 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
     }
 }
 
-/// Has another replica lead a partition, if this one does and another can. This one leaves the ISR,
-/// keeps its log, and joins again as a follower. Returns whether the controller has agreed.
+/// Hands a partition that this replica leads to another replica, if one can lead. This replica
+/// leaves the ISR, keeps its log, and rejoins as a follower. Returns whether the controller has
+/// agreed.
 pub async fn step_down<P: Platform>(replication: &Replication<P>, key: PartitionKey) -> bool {
     let can = |slot: &Rc<Slot>| slot.has_followers() && others_can_lead(&replication.context, slot);
     let Some(slot) = replication.slot(&key).filter(can) else {
@@ -237,7 +238,8 @@ pub async fn step_down<P: Platform>(replication: &Replication<P>, key: Partition
     true
 }
 
-/// Waits for a change that may end these leaderships. Others may learn of it first.
+/// Waits for a metadata change that may end these leaderships. Other nodes may learn of the change
+/// first.
 async fn hand_over<P: Platform, E>(
     replication: &Replication<P>,
     slots: &[Rc<Slot>],
@@ -246,7 +248,7 @@ async fn hand_over<P: Platform, E>(
     slots.iter().for_each(|slot| slot.is_handing_over.set(true));
     let result = change.await;
     if result.is_err() && !slots.is_empty() {
-        // It may be committed all the same. The next renewal tells.
+        // The change may be committed all the same. The next renewal of the lease will show that.
         replication.context.set_lease(Lease::Until(Duration::ZERO));
     }
     slots.iter().for_each(|slot| slot.is_handing_over.set(false));
@@ -343,7 +345,7 @@ async fn propose<P: Platform>(replication: &Rc<Replication<P>>, proposals: Propo
     }
     for slot in slots {
         slot.update_leader(replication, |leader| match result {
-            // If it was committed, the metadata has come before the answer.
+            // If it was committed, the metadata has come before the response.
             Ok(()) => leader.proposal_settled(),
             Err(_) => leader.proposal_unanswered(),
         });

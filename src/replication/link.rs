@@ -237,8 +237,8 @@ impl<P: Platform> Link<P> {
         }
     }
 
-    /// Has the followers probed again whose requests or answers may have been lost with the stream,
-    /// also those that have changed lanes since.
+    /// Has the followers probed again whose requests or responses may have been lost with the
+    /// stream, also those that have changed lanes since.
     fn probe_again(&self, replication: &Rc<Replication<P>>) {
         let follower = self.to.0;
         for key in self.sent.take() {
@@ -389,21 +389,21 @@ impl<P: Platform> Link<P> {
                 Ok(None) => return lost("the follower has closed it"),
                 Err(error) => return Ended::Failed(error),
             };
-            let Ok(answer) = record::decode::<Answer>(&frame) else {
+            let Ok(response) = record::decode::<Answer>(&frame) else {
                 return Ended::Failed(LinkError::Garbage("the answer of a follower does not decode".into()));
             };
-            let key = PartitionKey::from(answer.key);
+            let key = PartitionKey::from(response.key);
             let Some(slot) = replication.slot(&key) else {
                 continue;
             };
-            if !leading::is_leader_in(&slot, answer.epoch) {
+            if !leading::is_leader_in(&slot, response.epoch) {
                 continue;
             }
-            if let FollowerStatus::Elsewhere { shard } = answer.status {
+            if let FollowerStatus::Elsewhere { shard } = response.status {
                 slot.shards.borrow_mut().insert(follower, shard);
             }
-            leading::answered(replication, &slot, follower, answer.round, answer.status);
-            match answer.status {
+            leading::handle_response(replication, &slot, follower, response.round, response.status);
+            match response.status {
                 FollowerStatus::Log(_)
                 | FollowerStatus::Durable(_)
                 | FollowerStatus::LogStart(_)

@@ -19,22 +19,22 @@ use super::{
 /// Why a call to a node has no response. Each text continues a sentence that begins with "node N".
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum NodeCallError {
-    /// It is fenced, or not registered.
+    /// The node is fenced, or not registered.
     #[error("is down")]
     Down,
-    /// Its build has no calls to nodes.
+    /// The node's version does not support calls to nodes.
     #[error("runs an older version")]
     OlderVersion,
-    /// There is no connection to it.
+    /// There is no connection to the node.
     #[error("cannot be reached: {reason}")]
     Unreachable {
-        /// What became of the connection.
+        /// Why the connection failed or ended.
         reason: String,
     },
-    /// It has no handler.
+    /// The node has no handler for this kind of call.
     #[error("is starting or stopping")]
     NotServed,
-    /// It is handling as many calls of this kind as it may.
+    /// The node is handling as many calls of this kind as it may.
     #[error("has too many requests in progress")]
     Busy,
     /// The request or the response is larger than [`PAYLOAD_MAX`].
@@ -64,7 +64,8 @@ impl From<CallError> for NodeCallError {
 /// feature level of the cluster, because the node's own registration says whether it knows the kind.
 ///
 /// # Errors
-/// [`NodeCallError`]. A call to another node ends as soon as that node is fenced.
+/// The node is down, unreachable, busy or too old, or has not responded in time, or a payload is
+/// too large. A call to another node ends as soon as that node is fenced.
 ///
 /// # Panics
 /// `kind` is for partitions.

@@ -36,7 +36,7 @@ type Destination = (NodeId, ShardId);
 #[derive(Default)]
 pub(super) struct Streams {
     all: RefCell<BTreeMap<Destination, Rc<CallStream>>>,
-    /// Those that [`open_streams`] has not taken yet.
+    /// The streams that [`open_streams`] has not taken yet.
     new: RefCell<Vec<(Destination, Rc<CallStream>)>>,
     added: WaitList,
 }
@@ -44,18 +44,18 @@ pub(super) struct Streams {
 #[derive(Default)]
 struct CallStream {
     next_id: Cell<u64>,
-    /// For the calls that wait for a reply. Further ones wait for their turn.
+    /// Memory for the calls that wait for a reply. Further calls wait for their turn.
     room: RefCell<BTreeMap<CallKind, Rc<Budget>>>,
     /// Frames by the ids of their calls.
     unsent: RefCell<BTreeMap<u64, Vec<Bytes>>>,
     waiting: RefCell<BTreeMap<u64, Rc<Awaited>>>,
-    /// Why it has ended.
+    /// Why the stream has ended.
     end: RefCell<Option<String>>,
     /// Woken when there is something to send, and at the end.
     wake: WaitList,
 }
 
-/// The place for one call's reply.
+/// The slot that receives one call's reply.
 #[derive(Default)]
 struct Awaited {
     reply: Cell<Option<Result<Bytes, Refusal>>>,

@@ -39,13 +39,13 @@ pub struct Slot {
     pub(super) transfer: RefCell<Option<Permit>>,
     /// The last request of the leader could not be carried out, which was logged.
     pub(super) failed: Cell<bool>,
-    /// Its log has failed and is kept for the repair of its leader's, which was logged.
+    /// The log has failed and is kept for the repair of the leader's log. This has been logged.
     pub(super) is_kept_for_repair: Cell<bool>,
-    /// Since when its failed log is kept for another reason ([`Host::uptime`]).
+    /// Since when the failed log has been kept for another reason ([`Host::uptime`]).
     pub(super) waits_since: Cell<Option<Duration>>,
     /// That reason was logged.
     pub(super) is_wait_logged: Cell<bool>,
-    /// Node → the shard that has the follower there, as far as followers have answered it; the
+    /// Node → the shard that has the follower there, as far as followers have reported it; the
     /// first shard otherwise.
     pub(super) shards: RefCell<HashMap<NodeId, ShardId>>,
     /// It is in [`Replication::unsettled`].
@@ -167,7 +167,7 @@ impl Slot {
         self.replica().leader().is_some_and(Leader::has_others_in_sync)
     }
 
-    /// Whether no other replica in sync can still take itself for the leader.
+    /// Whether no other in-sync replica can still believe that it is the leader.
     #[must_use]
     pub fn is_followed(&self) -> bool {
         self.replica().leader().is_none_or(Leader::is_followed)

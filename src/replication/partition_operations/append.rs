@@ -1,7 +1,7 @@
 //! Appends by a leader, and what their acknowledgement waits for.
 //!
-//! Every append is an [`AppendRequest`]. [`append_each`] runs those of one Produce request together, and
-//! waits for their acknowledgements.
+//! Every append is an [`AppendRequest`]. [`append_each`] runs those of one Produce request
+//! together, and waits for their acknowledgements.
 
 use std::{rc::Rc, time::Duration};
 
@@ -102,7 +102,7 @@ impl Appended {
 
 /// The client whose batches are appended.
 pub trait Client {
-    /// Its user, for whom its idempotent producers count.
+    /// The client's user, against whose share its idempotent producers count.
     fn user(&self) -> Option<&str>;
     /// Notes that one of its appends is held back, until the result is dropped.
     fn hold_back(&self) -> impl Sized;
@@ -119,7 +119,7 @@ impl Client for Nobody {
     fn hold_back(&self) -> impl Sized {}
 }
 
-/// Who has numbered the batches of an append.
+/// The source of an append's batches, which decides how their sequence numbers are checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
     /// A client. A producer that the log does not know may begin with any sequence number.
@@ -186,8 +186,8 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
         }
     }
 
-    /// Makes the append depend on `check`, which runs after the wait for room in the queue. No other task
-    /// runs between the check and the append.
+    /// Makes the append depend on `check`, which runs after the wait for room in the queue. No
+    /// other task runs between the check and the append.
     pub(crate) fn only_if<G: FnOnce() -> Result<(), BrokerError>>(self, check: G) -> AppendRequest<'a, C, G> {
         AppendRequest {
             target: self.target,
@@ -266,8 +266,8 @@ fn as_leader<P: Platform>(
     })
 }
 
-/// Has `one` append to each partition in order, calls `appended` when all batches are in their logs or
-/// refused, and waits until they are acknowledged as `wait` asks.
+/// Has `one` append to each partition in order, calls `appended` when all batches are in their logs
+/// or refused, and waits until they are acknowledged as `wait` asks.
 pub async fn append_each<P: Platform, F: Future<Output = Result<Appended, BrokerError>>>(
     replication: &Replication<P>,
     appends: Vec<Append>,

@@ -1,5 +1,5 @@
-//! Shorthands for an [`AppendRequest`], which programs outside this crate rely on. The unit tests are
-//! built without this module, so code of the library that uses it fails to compile there.
+//! Shorthands for an [`AppendRequest`], which programs outside this crate rely on. The unit tests
+//! are built without this module, so code of the library that uses it fails to compile there.
 
 use millrace_engine::{LeaderEpoch, PartitionKey, kafka_batch::Marker};
 

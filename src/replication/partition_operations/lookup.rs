@@ -36,7 +36,8 @@ pub struct Looked {
 /// timestamps in compressed batches.
 ///
 /// # Errors
-/// [`BrokerError`].
+/// This node does not lead the partition in the given epoch, does not know the high watermark yet,
+/// or cannot read the log.
 pub async fn lookup<P: Platform>(
     replication: &Replication<P>,
     key: PartitionKey,
@@ -51,7 +52,8 @@ pub async fn lookup<P: Platform>(
 /// see yet counts as not found, also the one with the largest timestamp.
 ///
 /// # Errors
-/// [`BrokerError`].
+/// This node does not lead the partition in the given epoch, does not know the high watermark yet,
+/// or cannot read the log.
 pub async fn lookup_isolated<P: Platform>(
     replication: &Replication<P>,
     key: PartitionKey,
