@@ -9,12 +9,12 @@ use millrace_cluster::metadata::{NodeId, PartitionImage};
 use millrace_engine::{LeaderEpoch, Offset};
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// How far one replica has come.
+/// One replica's progress of compaction.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Standing {
-    /// Its log is durably cleaned below this offset.
+    /// The replica's log is durably cleaned below this offset.
     pub cleaned_to: Offset,
-    /// It has an expired tombstone or marker that waits for the horizon.
+    /// The replica has an expired tombstone or marker that waits for the horizon.
     pub is_held_back: bool,
 }
 
@@ -23,27 +23,27 @@ pub struct Standing {
 pub struct Report {
     /// The follower.
     pub node: NodeId,
-    /// The start of that node, as in its registration.
+    /// The follower's incarnation, as in its registration.
     pub incarnation: [u8; 16],
     /// Leader epoch in the follower's metadata.
     pub leader_epoch: LeaderEpoch,
     /// Partition epoch in the follower's metadata.
     pub partition_epoch: i32,
-    /// What it reports.
+    /// The follower's progress.
     pub standing: Standing,
 }
 
 /// What one replica needs to know of the others.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Horizon {
-    /// Expired tombstones and markers below this offset may go. It can go down.
+    /// Expired tombstones and markers below this offset may be removed. The offset can decrease.
     pub removable_below: Offset,
     /// Another replica waits for this one to clean its log.
     pub is_awaited: bool,
 }
 
-/// What one replica has heard, under one leader epoch and one set of replicas. A log is emptied
-/// only in a new epoch, and a new replica has cleaned nothing.
+/// The reports and responses that one replica has received, under one leader epoch and one set of
+/// replicas. A log is emptied only in a new epoch, and a new replica has cleaned nothing.
 #[derive(Default, Debug)]
 pub(super) struct Exchange {
     leader_epoch: LeaderEpoch,
@@ -55,7 +55,8 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    /// Forgets what was heard under other metadata. Call it before each use.
+    /// Forgets the reports and responses that were received under other metadata. Call it before
+    /// each use.
     pub(super) fn follow(&mut self, image: &PartitionImage) {
         if self.leader_epoch != image.leader_epoch || self.replicas != image.replicas {
             *self = Self {
@@ -112,8 +113,8 @@ impl Exchange {
         let least = all().map(|s| s.cleaned_to).min().unwrap_or_default();
         Horizon {
             removable_below: least,
-            // Only the last one is urged. While a replica is down, the others would otherwise
-            // overtake and urge each other without end.
+            // Only the replica that is furthest behind is awaited. While a replica is down, the
+            // others would otherwise keep overtaking and awaiting each other.
             is_awaited: standing(node).cleaned_to == least && all().any(|s| s.is_held_back && s.cleaned_to > least),
         }
     }

@@ -60,7 +60,8 @@ async fn report<P: Platform>(replicas: Rc<Replicas<P>>, views: Rc<WaitList>) {
     }
 }
 
-/// Sleeps, at most until the broker's settings change: they say for how long.
+/// Sleeps, but no longer than until the broker's settings change, because they set the length of
+/// the pause.
 async fn pause<H: Host>(context: &Context<H>, views: &WaitList, time: Duration) {
     let settings = context.settings();
     after(context, time, views, || !Rc::ptr_eq(&settings, &context.settings())).await;

@@ -19,7 +19,8 @@ use crate::{config::TopicSettings, replication::services::Platform, shard::clean
 const LOOKED_AT_ONCE: usize = 128;
 /// Time after a storage error before the partition is tried again.
 const RETRY_MS: i64 = 60_000;
-/// Futile passes in a row from which a replica counts as stalled. One or two are normal at a failover.
+/// Consecutive passes without progress after which a replica counts as stalled. One or two are
+/// normal at a failover.
 const STALLED_PASSES: u32 = 3;
 
 /// Gives each partition that needs it one pass. Returns whether any has made progress.

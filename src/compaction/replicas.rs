@@ -15,11 +15,11 @@ use crate::{
 /// lookup reads its topic's settings again.
 const FILTERED_AT_ONCE: usize = 64;
 
-/// What is remembered of one replica.
+/// The cleaner's state for one replica.
 #[derive(Default)]
 pub(super) struct Notes {
     pub(super) exchange: Exchange,
-    /// As at the cleaner's last look.
+    /// Whether a tombstone or marker waited for the horizon when the cleaner last checked.
     pub(super) is_held_back: bool,
     /// If the last pass has failed: when to try again, by the monotonic clock.
     pub(super) retry_at_ms: Option<i64>,
@@ -36,7 +36,7 @@ pub(super) struct Replicas<P: Platform> {
     notes: RefCell<PartitionMap<Notes>>,
 }
 
-/// The registered start of a node.
+/// The incarnation with which a node is registered.
 pub(super) fn incarnation(image: &Image, node: NodeId) -> Option<[u8; 16]> {
     image.broker(node).map(|broker| broker.registration.incarnation)
 }

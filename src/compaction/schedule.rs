@@ -41,8 +41,8 @@ impl Limits {
         })
     }
 
-    /// The bytes of the key map for a pass over at most `dirty_records`. The other shards go without
-    /// them until the allowance is dropped.
+    /// Reserves the memory of the key map for a pass over at most `dirty_records`. The other shards
+    /// cannot use that memory until the allowance is dropped.
     pub(super) fn take_map(&self, pool: &Pool, dirty_records: u64) -> (usize, Allowance) {
         let allowance = pool.allowance(self.map_bytes);
         let bytes = allowance.use_up_to(dirty_records.saturating_mul(KEY_BYTES_MAX));
@@ -77,7 +77,7 @@ pub(super) fn is_due(need: &Need, horizon: Horizon) -> bool {
     need.is_due || horizon.is_awaited && need.dirty_bytes > 0
 }
 
-/// One look at all compacted partitions of a shard.
+/// One scan of all compacted partitions of a shard.
 #[derive(Default)]
 pub(super) struct Round {
     due: Vec<(f64, PartitionKey)>,
@@ -85,7 +85,7 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Adds a partition. `has_failed`: its last pass has.
+    /// Adds a partition. `has_failed` says that its last pass failed.
     pub(super) fn add(&mut self, key: PartitionKey, need: &Need, horizon: Horizon, has_failed: bool) {
         let backlog = &mut self.backlog;
         backlog.dirty_bytes += need.dirty_bytes;
