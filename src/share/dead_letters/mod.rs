@@ -35,7 +35,8 @@ use crate::{
     },
 };
 
-/// Time after which a topic that takes no records, or a copy that cannot be read, is given up on.
+/// Time after which a topic that accepts no records, or a source record that cannot be read, is
+/// given up on.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Pause before a record that could not be read is tried again.
 const SOURCE_PAUSE: Duration = Duration::from_millis(100);
@@ -66,12 +67,12 @@ struct Sender<'a> {
 /// Where letters go.
 struct Destination {
     key: PartitionKey,
-    /// Of a batch.
+    /// Most bytes of a batch.
     bytes_max: usize,
     needs_keys: bool,
 }
 
-/// What became of the letters of some records.
+/// The outcome of sending the dead letters of some records.
 #[derive(Clone, Copy, Debug)]
 pub struct Sent {
     /// Letters that are committed.

@@ -58,7 +58,7 @@ impl Offsets {
     }
 }
 
-/// What one batch takes of the letters that are due.
+/// The due letters that one batch includes.
 pub(super) struct Taken<'a> {
     pub(super) letters: Offsets,
     /// Letters that are left out because they have no key and the topic is compacted.

@@ -28,7 +28,7 @@ use crate::{
 /// Longest wait for room in the queue and for the followers. It is below the timeout of a call.
 const APPEND_PATIENCE: Duration = Duration::from_secs(4);
 
-/// What Produce does to a client's batch.
+/// The checks and changes that Produce applies to a client's batch.
 pub trait Validator {
     /// Checks a batch and adapts it to a topic's settings. The error says why it is refused.
     fn validate(
@@ -38,7 +38,7 @@ pub trait Validator {
     ) -> BoxedLocal<Result<(BatchInfo, Bytes), String>>;
 }
 
-/// Answers a call.
+/// Handles a call that carries a batch of dead letters.
 pub(super) async fn serve<P: Platform>(this: Option<Rc<DeadLetters<P>>>, key: PartitionKey, batch: Bytes) -> Bytes {
     let appended = match this {
         Some(this) => this.append(key, batch).await,

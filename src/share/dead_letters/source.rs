@@ -31,17 +31,17 @@ pub(super) struct Copied {
     pub(super) type_headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// That, or why the record cannot be read.
+/// The copied parts of a record, or why the record cannot be read.
 type Content = Result<Copied, String>;
 
-/// The headers of a record among which those of its type are looked for.
+/// Most headers of a record that are searched for its type headers.
 const HEADERS_MAX: usize = 1024;
 
 /// Why the content of a record is not known yet.
 pub(super) enum Outage {
     /// This shard does not serve the partition.
     NotLeader,
-    /// It passes, and says nothing about the dead-letter topic.
+    /// A transient failure, which says nothing about the dead-letter topic.
     Passing,
 }
 
@@ -119,7 +119,8 @@ impl<'a, P: Platform> Source<'a, P> {
             Ok(given) if given.bytes.is_empty() => {
                 let slot = self.replication.slot(&self.key).ok_or(Outage::NotLeader)?;
                 if Offset(offset) < slot.partition.status().log_end {
-                    // The high watermark of a new leader is behind until enough followers have answered.
+                    // The high watermark of a new leader is behind until enough followers have
+                    // responded.
                     return Err(Outage::Passing);
                 }
                 Err("the log has lost it".to_owned())

@@ -36,7 +36,7 @@ impl Default for Sizes {
 }
 
 impl Sizes {
-    /// Bytes to read for so many records, and for the rest of the batch that they end in.
+    /// Bytes to read for this number of records, and for the rest of the batch that they end in.
     pub(super) fn bytes_for(self, records: usize) -> usize {
         let bytes = self.offset_bytes.saturating_mul(records);
         (bytes.saturating_add(bytes / 8).saturating_add(self.batch_bytes)).max(READ_BYTES_MIN)
@@ -51,8 +51,8 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// Sorts out a read from `offset`. Share consumers get no list of aborted transactions, so those
-    /// records are holes here.
+    /// Splits the result of a read from `offset` into batches. Share consumers get no list of
+    /// aborted transactions, so aborted records become holes.
     pub(super) fn of(offset: Offset, given: Given) -> Result<Self, BatchError> {
         let mut batches = Self {
             bytes: given.bytes,
@@ -92,8 +92,9 @@ impl Batches {
         })
     }
 
-    /// The batches with acquired records. An uncompressed one loses its other records if they are
-    /// most of it: each worker of a large batch would otherwise receive and check all of it.
+    /// The batches that have acquired records. An uncompressed batch is trimmed to those records if
+    /// most of its records are not acquired. Otherwise each worker of a large batch would receive
+    /// and check all of it.
     pub(super) fn with(&self, acquired: &[Acquired]) -> Bytes {
         let mut pieces: Vec<Bytes> = Vec::new();
         // Whole batches that follow each other, and are not in `pieces` yet.

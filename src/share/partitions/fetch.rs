@@ -1,5 +1,5 @@
-//! A share fetch on one shard: it stands in the lines of its partitions, and reads and acquires where
-//! it is the first.
+//! A share fetch on one shard. The fetch joins the queue of each of its partitions, and reads and
+//! acquires records where it is first.
 
 use std::{
     future::poll_fn,
@@ -30,14 +30,14 @@ use crate::{
 /// Rounds of reads that find only holes, after which a fetch returns empty and lets others read.
 const ROUNDS_MAX: u32 = 32;
 
-/// What a worker wants of the partitions of one shard.
+/// A worker's request for the partitions of one shard.
 #[derive(Clone, Debug)]
 pub struct Fetch {
     /// The group.
     pub group: Arc<str>,
-    /// Who gets the locks.
+    /// The holder of the acquired records' locks.
     pub holder: Holder,
-    /// Without repeats. The first ones are served first.
+    /// The partitions, without duplicates, in the order in which they are served.
     pub partitions: Vec<PartitionKey>,
     /// Most records of all partitions. The last batch is completed unless `is_record_limit`.
     pub max_records: usize,
@@ -57,7 +57,7 @@ pub struct Fetch {
 pub struct Delivery {
     /// Kafka batches. They may have further records, which the worker ignores.
     pub records: Bytes,
-    /// Ascending.
+    /// The acquired offsets, in ascending order.
     pub acquired: Vec<Acquired>,
 }
 
@@ -69,8 +69,8 @@ impl Delivery {
         each.sum::<i64>() as usize
     }
 
-    /// What is left of a response's limit of records after this delivery. Nothing may join suspect
-    /// records, or it would use up its deliveries with them.
+    /// What is left of a response's record limit after this delivery. No record may be delivered
+    /// together with suspect records, or their failures would use up its delivery count, too.
     #[must_use]
     pub fn leaves_of(&self, max_records: usize) -> usize {
         match self.acquired.iter().any(|run| run.is_suspect) {
@@ -109,7 +109,7 @@ impl Ticket {
     }
 }
 
-/// A fetch in progress. It leaves the lines when it is dropped.
+/// A fetch in progress. It leaves the partitions' queues when it is dropped.
 struct Fetching<'a, P: Platform> {
     shares: &'a SharePartitions<P>,
     fetch: &'a Fetch,
@@ -125,7 +125,7 @@ struct Fetching<'a, P: Platform> {
 
 impl<P: Platform> Drop for Fetching<'_, P> {
     fn drop(&mut self) {
-        self.instances.iter().for_each(|one| one.leave_line(self.number));
+        self.instances.iter().for_each(|one| one.leave_queue(self.number));
     }
 }
 
@@ -134,7 +134,7 @@ impl<P: Platform> SharePartitions<P> {
     /// records or an error.
     pub async fn fetch(self: &Rc<Self>, fetch: &Fetch, ticket: &Ticket) -> Deliveries {
         let context = &self.replication.context;
-        let bell = Rc::new(WaitList::default());
+        let wait_list = Rc::new(WaitList::default());
         let mut fetching = Fetching {
             shares: self,
             fetch,
@@ -149,7 +149,7 @@ impl<P: Platform> SharePartitions<P> {
         for key in &fetch.partitions {
             match self.open(&fetch.group, *key) {
                 Ok(instance) => {
-                    instance.join_line(fetching.number, &bell);
+                    instance.join_queue(fetching.number, &wait_list);
                     fetching.instances.push(instance);
                 }
                 Err(error) => fetching.deliveries.push((*key, Err(error))),
@@ -158,7 +158,7 @@ impl<P: Platform> SharePartitions<P> {
         let mut is_late = fetch.wait.is_zero() || !fetching.deliveries.is_empty();
         let mut timer = pin!(context.sleep(fetch.wait));
         for round in 0..ROUNDS_MAX {
-            let has_turn = fetching.wait_for_turn(&bell, |cx| {
+            let has_turn = fetching.wait_for_turn(&wait_list, |cx| {
                 is_late = is_late || timer.as_mut().poll(cx).is_ready();
                 is_late
             });
@@ -177,14 +177,15 @@ impl<P: Platform> SharePartitions<P> {
 }
 
 impl<P: Platform> Fetching<'_, P> {
-    /// Waits until a partition has records or an error for this fetch; false if none will. A late
-    /// fetch waits only for those before it in a line with records.
+    /// Waits until a partition has records or an error for this fetch. Returns false if none will.
+    /// After its deadline, a fetch waits only for earlier fetches in the queue of a partition that
+    /// has records.
     async fn wait_for_turn(
         &self,
-        bell: &WaitList,
+        wait_list: &WaitList,
         mut is_late: impl FnMut(&mut std::task::Context<'_>) -> bool,
     ) -> bool {
-        let ring = bell.registration();
+        let registration = wait_list.registration();
         let mut hurried = Vec::new();
         poll_fn(|cx| {
             self.ticket.waker.register(cx.waker());
@@ -208,15 +209,15 @@ impl<P: Platform> Fetching<'_, P> {
                 }
                 hurried.iter().for_each(|registration| registration.register(cx));
             }
-            ring.register(cx);
+            registration.register(cx);
             self.instances.iter().for_each(|one| one.watch_log());
             Poll::Pending
         })
         .await
     }
 
-    /// Reads and acquires wherever this fetch is the first. Returns whether another round is useful:
-    /// it has only got past holes.
+    /// Reads and acquires wherever this fetch is first in the queue. Returns whether another round
+    /// is useful, because this round has only skipped holes.
     async fn serve(&mut self, round: u32) -> bool {
         let mut has_advanced = false;
         for place in 0..self.instances.len() {

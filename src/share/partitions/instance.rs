@@ -1,7 +1,9 @@
-//! One share partition in one leader epoch: its state, and the line of fetches that want its records.
+//! One share partition in one leader epoch: its state, and the queue of fetches that want its
+//! records.
 //!
-//! Only the first fetch in the line reads, and only it is woken. When it leaves, it wakes the next if
-//! records are left. So an append wakes as many workers as it has records for, longest waiting first.
+//! Only the first fetch in the queue reads, and only that fetch is woken. When it leaves, it wakes
+//! the next if records are left. So an append wakes as many workers as it has records for, longest
+//! waiting first.
 
 use std::{
     cell::{Cell, RefCell},
@@ -30,10 +32,11 @@ pub(super) const INSTANCE_BYTES: u64 = 4 << 10;
 /// [`Limits::runs_max`] while the shard's memory for share partitions is used up.
 const RUNS_WHEN_FULL: usize = 100;
 
-/// Why an instance serves no more.
+/// Why an instance has stopped serving.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum End {
-    /// The leader epoch is over, the state was reset, or it was idle. Whoever leads loads it again.
+    /// The leader epoch is over, the state was reset, or the instance was idle. The current leader
+    /// loads the state again.
     Superseded,
     /// There is no stored state.
     NotInitialized,
@@ -44,22 +47,22 @@ pub(super) struct Instance<P: Platform> {
     pub(super) group: Arc<str>,
     pub(super) slot: Rc<Slot>,
     pub(super) epoch: LeaderEpoch,
-    /// `None` until it is loaded, and after the end.
+    /// `None` until the state is loaded, and after the instance has ended.
     state: RefCell<Option<SharePartition>>,
     ended: Cell<Option<End>>,
     pub(super) isolation: Cell<Isolation>,
-    /// What wakes each fetch, by its number.
-    line: RefCell<BTreeMap<u64, Rc<WaitList>>>,
-    /// Fetches whose time is over, and that stay in the line only while there are records.
+    /// The wait list of each queued fetch, by the fetch's number.
+    queue: RefCell<BTreeMap<u64, Rc<WaitList>>>,
+    /// Fetches that are past their deadline, and stay in the queue only while there are records.
     pub(super) hurried: WaitList,
     /// Wakes the instance's task.
     pub(super) upkeep: WaitList,
     /// The task is woken by every move of the high watermark.
     pub(super) is_watching_log: Cell<bool>,
-    /// The state's committed version. It stays known after the end.
+    /// The state's committed version. It stays known after the instance has ended.
     pub(super) committed: Cell<Version>,
     pub(super) commits: ThresholdList<Version>,
-    /// When a fetch last left the line.
+    /// When a fetch last left the queue.
     pub(super) used_ms: Cell<i64>,
     pub(super) sizes: Cell<Sizes>,
     all_memory: Rc<Budget>,
@@ -98,7 +101,7 @@ impl<P: Platform> Instance<P> {
             state: RefCell::default(),
             ended: Cell::new(None),
             isolation: Cell::new(Isolation::Committed),
-            line: RefCell::default(),
+            queue: RefCell::default(),
             hurried: WaitList::default(),
             upkeep: WaitList::default(),
             is_watching_log: Cell::new(false),
@@ -111,7 +114,7 @@ impl<P: Platform> Instance<P> {
         }
     }
 
-    /// Fails once it has ended, and ends it if its leader epoch is over.
+    /// Fails once the instance has ended. Ends the instance if its leader epoch is over.
     pub(super) fn check_alive(&self) -> Result<(), End> {
         if self.slot.partition.is_removed() || self.slot.check_leads(self.epoch).is_err() {
             self.end(End::Superseded);
@@ -126,12 +129,12 @@ impl<P: Platform> Instance<P> {
         }
         self.ended.set(Some(end));
         self.state.take();
-        self.line.borrow().values().for_each(|bell| bell.wake_all());
+        self.queue.borrow().values().for_each(|wait_list| wait_list.wake_all());
         self.commits.wake_all();
         self.upkeep.wake_all();
     }
 
-    /// Takes up the group's present settings.
+    /// Applies the group's current settings.
     pub(super) fn refresh_limits(&self) -> Limits {
         let settings = self.replication.context.group_settings(&self.group);
         let share = &settings.share;
@@ -153,7 +156,7 @@ impl<P: Platform> Instance<P> {
         }
     }
 
-    /// Begins to serve with this state, unless it has ended meanwhile.
+    /// Begins to serve with this state, unless the instance has ended meanwhile.
     pub(super) fn activate(&self, state: SharePartition) {
         if self.check_alive().is_ok() {
             self.state.replace(Some(state));
@@ -162,12 +165,12 @@ impl<P: Platform> Instance<P> {
     }
 
     /// Reads the state; `None` without one.
-    pub(super) fn look<T>(&self, look: impl FnOnce(&SharePartition) -> T) -> Option<T> {
-        self.state.borrow().as_ref().map(look)
+    pub(super) fn with_state<T>(&self, read: impl FnOnce(&SharePartition) -> T) -> Option<T> {
+        self.state.borrow().as_ref().map(read)
     }
 
-    /// Changes the state under the present settings and log start, and wakes whom that concerns.
-    /// `None` without a state.
+    /// Changes the state under the current settings and log start, and wakes the affected tasks.
+    /// `None` if no state is loaded.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
         let mut borrowed = self.state.borrow_mut();
         let state = borrowed.as_mut()?;
@@ -187,7 +190,7 @@ impl<P: Platform> Instance<P> {
         if needs_upkeep || has_advanced {
             self.upkeep.wake_all();
         }
-        self.call_next();
+        self.wake_next();
         Some(result)
     }
 
@@ -200,31 +203,32 @@ impl<P: Platform> Instance<P> {
     /// see.
     pub(super) fn acquirable(&self) -> Option<(Offset, usize)> {
         let limit = self.slot.partition.with_state(|log| self.isolation.get().limit(log));
-        self.look(SharePartition::acquirable)?.filter(|(next, _)| *next < limit)
+        self.with_state(SharePartition::acquirable)?
+            .filter(|(next, _)| *next < limit)
     }
 
     /// Whether its state is loaded, and can be stored.
     pub(super) fn is_ready(&self) -> bool {
-        self.look(SharePartition::is_stalled) == Some(false)
+        self.with_state(SharePartition::is_stalled) == Some(false)
     }
 
-    pub(super) fn line_len(&self) -> usize {
-        self.line.borrow().len()
+    pub(super) fn queue_len(&self) -> usize {
+        self.queue.borrow().len()
     }
 
     pub(super) fn is_first(&self, number: u64) -> bool {
-        (self.line.borrow().first_key_value()).is_some_and(|(first, _)| *first == number)
+        (self.queue.borrow().first_key_value()).is_some_and(|(first, _)| *first == number)
     }
 
-    pub(super) fn join_line(&self, number: u64, bell: &Rc<WaitList>) {
-        self.line.borrow_mut().insert(number, Rc::clone(bell));
+    pub(super) fn join_queue(&self, number: u64, wait_list: &Rc<WaitList>) {
+        self.queue.borrow_mut().insert(number, Rc::clone(wait_list));
         self.refresh();
     }
 
-    pub(super) fn leave_line(&self, number: u64) {
-        self.line.borrow_mut().remove(&number);
+    pub(super) fn leave_queue(&self, number: u64) {
+        self.queue.borrow_mut().remove(&number);
         self.used_ms.set(self.replication.context.monotonic_ms());
-        self.call_next();
+        self.wake_next();
     }
 
     /// A fetch is about to wait: the task must now follow the high watermark, if it does not yet.
@@ -234,9 +238,10 @@ impl<P: Platform> Instance<P> {
         }
     }
 
-    /// Wakes the first in the line if there are records, and else those that do not wait for more.
-    pub(super) fn call_next(&self) {
-        let Some(first) = self.line.borrow().values().next().cloned() else {
+    /// Wakes the first fetch in the queue if there are records, and otherwise the fetches that are
+    /// past their deadline.
+    pub(super) fn wake_next(&self) {
+        let Some(first) = self.queue.borrow().values().next().cloned() else {
             return;
         };
         match self.acquirable() {

@@ -2,9 +2,10 @@
 //! decides, and this module carries out.
 //!
 //! A share partition is loaded by its first fetch, and lives for one leader epoch or until it is idle.
-//! `instance.rs` has its state and its line of waiting fetches, `upkeep.rs` the task that loads and
-//! writes it, `start.rs` the offset at which a new group begins, `truncation.rs` the check of a stored
-//! state against the log, `fetch.rs` what a fetch does here, and `batches.rs` the records that it sends.
+//! `instance.rs` has its state and its queue of waiting fetches, `upkeep.rs` the task that loads
+//! and writes it, `start.rs` the offset at which a new group begins, `truncation.rs` the check of a
+//! stored state against the log, `fetch.rs` what a fetch does here, and `batches.rs` the records
+//! that it sends.
 
 mod batches;
 mod fetch;
@@ -41,7 +42,7 @@ use crate::{
 /// Share partitions may take this part of a node's memory.
 const MEMORY_DIVISOR: u64 = 16;
 
-/// Why a share partition does not do what it was asked for.
+/// Why a request to a share partition failed.
 #[derive(Debug, Error)]
 pub enum ShareError {
     /// The partition is not led here, or cannot be read.
@@ -80,7 +81,7 @@ pub struct Totals {
     pub memory_bytes: u64,
     /// Memory that may be in use.
     pub memory_limit_bytes: u64,
-    /// What has become of records.
+    /// Counts of records, by outcome.
     pub records: Counts,
     /// Records whose dead letters were written.
     pub dead_letters: u64,
@@ -88,7 +89,7 @@ pub struct Totals {
     pub dead_letters_dropped: u64,
     /// Writes to the share coordinator.
     pub writes: u64,
-    /// Those that failed, and were repeated.
+    /// Writes that failed, and were retried.
     pub failed_writes: u64,
 }
 
@@ -102,9 +103,9 @@ pub struct SharePartitions<P: Platform = LinuxQuic> {
     dead_letters: Rc<DeadLetters<P>>,
     by_group: RefCell<BTreeMap<Arc<str>, Instances<P>>>,
     memory: Rc<Budget>,
-    /// Held by whoever looks for a start offset by time, which may decompress a whole batch.
+    /// Held during a lookup of a start offset by time, which may decompress a whole batch.
     time_lookup: Rc<Budget>,
-    /// Fetches so far: their order in every line.
+    /// Number of fetches so far. It orders the fetches in every queue.
     fetches: Cell<u64>,
     counts: Rc<RefCell<Counts>>,
     /// The counters of writes and dead letters.
@@ -243,8 +244,8 @@ impl<P: Platform> SharePartitions<P> {
         };
         for instance in self.by_group.borrow().values().flat_map(BTreeMap::values) {
             totals.partitions += 1;
-            totals.locked += instance.look(SharePartition::locked).unwrap_or(0) as u64;
-            totals.waiting += instance.line_len() as u64;
+            totals.locked += instance.with_state(SharePartition::locked).unwrap_or(0) as u64;
+            totals.waiting += instance.queue_len() as u64;
         }
         totals
     }

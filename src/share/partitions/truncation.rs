@@ -10,7 +10,8 @@ use millrace_engine::LeaderEpoch;
 use super::{SharePartitions, instance::Instance};
 use crate::replication::services::Platform;
 
-/// Reads the stored state and fences earlier leaders. What it says of lost records is removed first.
+/// Reads the stored state and fences earlier leaders. The part of the state that describes lost
+/// records is removed first.
 pub(super) async fn read_checked<P: Platform>(
     shares: &SharePartitions<P>,
     of: &Instance<P>,

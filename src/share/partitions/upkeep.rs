@@ -19,7 +19,7 @@ use crate::replication::services::Platform;
 
 /// Pause after a failed read or write. The store has already retried unless it was refused.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// First pause until the followers have answered a new leader.
+/// First pause while a new leader waits for its followers to respond.
 const FOLLOWERS_PAUSE: Duration = Duration::from_millis(1);
 /// A share partition without fetches and locks is dropped after this time.
 const IDLE_MS: i64 = 60_000;
@@ -42,7 +42,7 @@ pub(super) async fn run<P: Platform>(shares: Rc<SharePartitions<P>>, instance: R
     shares.remove(&instance);
 }
 
-/// Calls the first fetch when the log has news, and returns when the instance ends.
+/// Wakes the first waiting fetch when the high watermark moves. Returns when the instance ends.
 async fn watch_log<P: Platform>(instance: &Instance<P>) -> End {
     let partition = &instance.slot.partition;
     let (upkeep, log) = (
@@ -55,14 +55,15 @@ async fn watch_log<P: Platform>(instance: &Instance<P>) -> End {
             return Poll::Ready(end);
         }
         upkeep.register(cx);
-        instance.is_watching_log.set(instance.line_len() > 0);
-        // Each move of the high watermark reaches 0. A new role or log start wakes any threshold.
+        instance.is_watching_log.set(instance.queue_len() > 0);
+        // A threshold of 0 fires at every move of the high watermark. A new role or log start fires
+        // any threshold.
         log.register(if instance.is_watching_log.get() { 0 } else { u64::MAX }, cx);
         let before = std::mem::replace(&mut log_start, partition.status().log_start);
         if before != log_start {
             instance.refresh();
         }
-        instance.call_next();
+        instance.wake_next();
         Poll::Pending
     })
     .await
@@ -115,9 +116,10 @@ async fn load<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) 
             tracing::warn!(?group, partition = %key, before, "cannot load a share partition yet: {failure}");
         }
         context.sleep(RETRY_PAUSE).await;
-        // A worker pauses after a fetch has failed, and the end that it found must outlast that.
+        // A worker pauses after a failed fetch, and the log end that the fetch found must be kept
+        // through that pause.
         let is_idle = first_end.is_none() || instance.used_ms.get() + IDLE_MS <= context.monotonic_ms();
-        if instance.line_len() == 0 && is_idle {
+        if instance.queue_len() == 0 && is_idle {
             return Err(End::Superseded);
         }
     }
@@ -145,14 +147,15 @@ fn end_after(error: &StateError) -> Option<End> {
     }
 }
 
-/// Runs after the tasks that were ready with the first change, so that one write has all of theirs.
+/// Writes the state's changes. Runs after the tasks that were ready at the first change, so that
+/// one write has all their changes.
 async fn write_changes<P: Platform>(
     shares: &Rc<SharePartitions<P>>,
     instance: &Rc<Instance<P>>,
     state_epoch: i32,
 ) -> End {
     loop {
-        let is_due = || instance.look(SharePartition::has_write)?.then_some(());
+        let is_due = || instance.with_state(SharePartition::has_write)?.then_some(());
         instance.upkeep.wait(is_due).await;
         if let Some(next) = instance.change(SharePartition::take_write).flatten() {
             let writing = write(Rc::clone(shares), Rc::clone(instance), state_epoch, next);
@@ -194,12 +197,13 @@ async fn write<P: Platform>(shares: Rc<SharePartitions<P>>, instance: Rc<Instanc
     instance.change(|state| state.write_failed(version));
 }
 
-/// Archives records also if their dead letters could not be written, so that none stays for ever.
+/// Sends dead letters, and archives their records even if the letters could not be written.
+/// Otherwise a record could stay for ever.
 async fn send_dead_letters<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) -> End {
     loop {
         let due = |state: &SharePartition| (state.dead_letters(DEAD_LETTERS_MAX), state.version());
         let (due, version) = (instance.upkeep)
-            .wait(|| instance.look(due).filter(|(due, _)| !due.is_empty()))
+            .wait(|| instance.with_state(due).filter(|(due, _)| !due.is_empty()))
             .await;
         // Until then the next leader would deliver the records again.
         let is_committed = || (instance.committed.get() >= version).then_some(());
@@ -222,7 +226,7 @@ async fn send_dead_letters<P: Platform>(shares: &SharePartitions<P>, instance: &
 /// Expires locks with one timer, and returns when the instance is idle.
 async fn keep_time<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) -> End {
     let context = &shares.replication.context;
-    let next_expiry_ms = || instance.look(SharePartition::next_expiry_ms).flatten();
+    let next_expiry_ms = || instance.with_state(SharePartition::next_expiry_ms).flatten();
     loop {
         let now_ms = context.monotonic_ms();
         if next_expiry_ms().is_some_and(|due_ms| due_ms <= now_ms) {
@@ -230,7 +234,7 @@ async fn keep_time<P: Platform>(shares: &SharePartitions<P>, instance: &Instance
         }
         let mut idle_ms = instance.used_ms.get() + IDLE_MS;
         if idle_ms <= now_ms {
-            if instance.line_len() == 0 && instance.look(SharePartition::is_at_rest) == Some(true) {
+            if instance.queue_len() == 0 && instance.with_state(SharePartition::is_at_rest) == Some(true) {
                 return End::Superseded;
             }
             idle_ms = now_ms + IDLE_MS;

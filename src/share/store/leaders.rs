@@ -24,7 +24,7 @@ use crate::{
 /// Time that a partition's new leader gets to learn its high watermark.
 const END_PATIENCE: Duration = Duration::from_millis(500);
 
-/// Answers a call on the shard that leads the partition.
+/// Handles a call on the shard that leads the partition.
 pub(super) async fn serve<P: Platform>(store: Option<Rc<Store<P>>>, key: PartitionKey, call: Bytes) -> Bytes {
     let failed = |error: &dyn std::error::Error| LeaderResponse::Failed(error.to_string());
     let response = match (store, decode(&call)) {
@@ -72,7 +72,8 @@ impl<P: Platform> Store<P> {
         }
     }
 
-    /// Has a partition's leader drop a group's cached state. The leader of `read_in` has read it.
+    /// Tells a partition's leader to drop a group's cached state. The leader of epoch `read_in` has
+    /// read that state.
     pub(super) async fn tell_leader(
         &self,
         group: &str,
@@ -89,8 +90,8 @@ impl<P: Platform> Store<P> {
         .await
     }
 
-    /// The high watermark of each partition, from its leader on any node; `None` if that does not
-    /// answer.
+    /// The high watermark of each partition, from its leader on any node. `None` if the leader does
+    /// not respond.
     pub async fn end_offsets(&self, partitions: &[PartitionKey]) -> Vec<Option<i64>> {
         let end_offset = async |key: PartitionKey| {
             let has_leader = |_: &StateError| self.leadership(key).is_some_and(|(has_leader, _)| has_leader);

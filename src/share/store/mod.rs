@@ -59,14 +59,14 @@ pub trait TopicCreator {
 
 /// What the store needs of the controller.
 pub trait Metadata: TopicCreator {
-    /// Waits until every shard has all metadata that was committed before the call. False if the
-    /// quorum does not answer in time.
+    /// Waits until every shard has all metadata that was committed before the call. Returns false
+    /// if the quorum does not respond in time.
     fn catch_up(&self) -> BoxedLocal<bool>;
 }
 
 type Forget = Box<dyn Fn(&str, PartitionKey)>;
 
-/// A shard's way to the state of all share partitions.
+/// A shard's client for the stored state of all share partitions.
 pub struct Store<P: Platform = LinuxQuic> {
     replication: Rc<Replication<P>>,
     metadata: Box<dyn Metadata>,
@@ -77,7 +77,7 @@ pub struct Store<P: Platform = LinuxQuic> {
 /// Fails below the feature level of share groups.
 ///
 /// # Errors
-/// [`StateError::NotEnabled`].
+/// [`StateError::NotEnabled`] until the cluster is upgraded to that level.
 pub fn check_enabled(image: &Image) -> Result<(), StateError> {
     (image.feature_level >= SHARE_GROUPS_LEVEL)
         .then_some(())
@@ -137,7 +137,7 @@ impl<P: Platform> Store<P> {
     /// Waits until this shard has all metadata that was committed before the call.
     ///
     /// # Errors
-    /// [`MetadataError::NoQuorum`].
+    /// [`MetadataError::NoQuorum`] if the quorum does not respond in time.
     pub async fn catch_up(&self) -> Result<(), MetadataError> {
         let has_all = self.metadata.catch_up().await;
         has_all.then_some(()).ok_or(MetadataError::NoQuorum)
@@ -146,7 +146,8 @@ impl<P: Platform> Store<P> {
     /// Reads a state for the partition's leader, and fences earlier leaders.
     ///
     /// # Errors
-    /// [`StateError`].
+    /// The state does not exist, a later leader or a reset has fenced the caller, or no coordinator
+    /// has confirmed the operation in time.
     pub async fn read(&self, group: &str, key: PartitionKey, leader_epoch: LeaderEpoch) -> Result<Stored, StateError> {
         let leader_epoch = leader_epoch.0;
         match self.run_one(group, key, Operation::Read { leader_epoch }).await? {
@@ -158,7 +159,8 @@ impl<P: Platform> Store<P> {
     /// Merges changes into a state. Writes may overlap, and may be repeated.
     ///
     /// # Errors
-    /// [`StateError`].
+    /// The state does not exist, a later leader or a reset has fenced the caller, or no coordinator
+    /// has confirmed the operation in time.
     pub async fn write(&self, group: &str, key: PartitionKey, update: Update) -> Result<(), StateError> {
         self.run_one(group, key, Operation::Write(update)).await.map(drop)
     }
@@ -170,7 +172,7 @@ impl<P: Platform> Store<P> {
         partitions: &[PartitionKey],
     ) -> Vec<Result<Option<Summary>, StateError>> {
         let operations = partitions.iter().map(|key| (*key, Operation::Summarize));
-        let summary = |answer| match answer {
+        let summary = |outcome| match outcome {
             Ok(Answer::Summary(summary)) => Ok(summary),
             Ok(_) => Err(unexpected()),
             Err(StateError::NotInitialized) => Ok(None),
@@ -189,8 +191,8 @@ impl<P: Platform> Store<P> {
             return vec![Err(error); partitions.len()];
         }
         let operations = (partitions.iter()).map(|&(key, start_offset)| (key, Operation::Initialize { start_offset }));
-        let answers = self.run(group, operations).await;
-        answers.into_iter().map(|answer| answer.map(drop)).collect()
+        let outcomes = self.run(group, operations).await;
+        outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
     }
 
     /// Replaces or creates states, which then have only a start offset.
@@ -267,8 +269,8 @@ impl<P: Platform> Store<P> {
             }
             let operations = (found.iter())
                 .map(|&(index, summary)| (partitions[index], operation(index, summary.map(|s| s.state_epoch))));
-            for (&(index, summary), answer) in found.iter().zip(self.run(group, operations).await) {
-                results[index] = answer.map(|_| summary.map_or(LeaderEpoch::NONE, |s| LeaderEpoch(s.leader_epoch)));
+            for (&(index, summary), outcome) in found.iter().zip(self.run(group, operations).await) {
+                results[index] = outcome.map(|_| summary.map_or(LeaderEpoch::NONE, |s| LeaderEpoch(s.leader_epoch)));
             }
         }
         let tell = async |(key, result): (&PartitionKey, Result<_, _>)| self.tell_leader(group, *key, result?).await;
@@ -287,7 +289,7 @@ impl<P: Platform> Store<P> {
         Ok(())
     }
 
-    /// The partition of `__share_group_state` that has a state.
+    /// The partition of `__share_group_state` that stores a share partition's state.
     fn coordinating(&self, group: &str, key: PartitionKey) -> Result<PartitionKey, StateError> {
         let view = self.replication.context.view();
         check_enabled(&view.image)?;
@@ -299,23 +301,23 @@ impl<P: Platform> Store<P> {
         if (self.replication.context.view().image.find(&key.topic, key.partition)).is_none() {
             return Err(StateError::UnknownPartition);
         }
-        let mut answers = self
+        let mut outcomes = self
             .call(self.coordinating(group, key)?, group, vec![(key, operation)])
             .await?;
-        answers.pop().ok_or_else(unexpected)?
+        outcomes.pop().ok_or_else(unexpected)?
     }
 
-    /// Runs operations with short answers in as few calls as possible.
+    /// Runs operations with short results in as few calls as possible.
     async fn run(
         &self,
         group: &str,
         operations: impl Iterator<Item = (PartitionKey, Operation)>,
     ) -> Vec<Result<Answer, StateError>> {
-        let (mut answers, mut placed) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let (mut outcomes, mut placed) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for (index, (key, operation)) in operations.enumerate() {
             let to = self.coordinating(group, key);
             let to = to.map(|to| placed.entry(to).or_default().push((index, (key, operation))));
-            answers.push(to.map(|()| Answer::Done));
+            outcomes.push(to.map(|()| Answer::Done));
             if index % 1024 == 1023 {
                 self.replication.context.host.yield_now().await;
             }
@@ -332,9 +334,9 @@ impl<P: Platform> Store<P> {
             let each = response.unwrap_or_else(|error| vec![Err(error); some.len()]);
             some.iter()
                 .zip(each)
-                .for_each(|((index, _), answer)| answers[*index] = answer);
+                .for_each(|((index, _), outcome)| outcomes[*index] = outcome);
         }
-        answers
+        outcomes
     }
 
     /// Calls one coordinator. On success there is a result for each operation.
@@ -353,14 +355,14 @@ impl<P: Platform> Store<P> {
                 CallError::TooLarge { .. } => StateError::invalid(error),
                 _ => StateError::unavailable(error),
             })?;
-            let answers = decode::<Response>(&response).map_err(StateError::invalid)??;
-            match answers
+            let outcomes = decode::<Response>(&response).map_err(StateError::invalid)??;
+            match outcomes
                 .iter()
-                .find(|answer| matches!(answer, Err(StateError::Unavailable { .. })))
+                .find(|outcome| matches!(outcome, Err(StateError::Unavailable { .. })))
             {
                 Some(Err(error)) => Err(error.clone()),
-                _ if answers.len() != count => Err(unexpected()),
-                _ => Ok(answers),
+                _ if outcomes.len() != count => Err(unexpected()),
+                _ => Ok(outcomes),
             }
         })
         .await
