@@ -1,4 +1,5 @@
-//! Dead letters (KIP-1191): records that tell another topic what a share group has given up on.
+//! Dead letters (KIP-1191): records in another topic that report what a share group has given up
+//! on.
 
 #![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
 
@@ -31,9 +32,9 @@ pub struct Undelivered {
     pub first_offset: i64,
     /// Last offset, inclusive.
     pub last_offset: i64,
-    /// How often each was delivered.
+    /// The delivery count of each record.
     pub delivery_count: i16,
-    /// Why they are not delivered again.
+    /// Why the records are not delivered again.
     pub cause: Cause,
 }
 
@@ -66,8 +67,8 @@ pub enum DeadLetterError {
     /// the letters.
     #[error("the partition has a new leader")]
     NotLeader,
-    /// The topic takes no records for now, for example because its disk is full, or the records to copy
-    /// cannot be read yet.
+    /// The topic takes no records for now, for example because its disk is full, or the records to
+    /// copy cannot be read yet.
     #[error("dead letters cannot be written now: {reason}")]
     Unavailable { reason: String },
 }
@@ -78,8 +79,8 @@ pub type Appended = Result<(), DeadLetterError>;
 /// Checks the name of the topic that gets the dead letters of the topic `source`.
 ///
 /// # Errors
-/// It is internal, lacks the broker's `prefix`, or is the source: each letter there would be
-/// delivered to the group, and could cause the next.
+/// The topic is internal, lacks the broker's `prefix`, or is the source. Each dead letter in the
+/// source would be delivered to the group, and could cause another.
 pub fn check_name(topic: &str, prefix: &str, source: &str) -> Result<(), DeadLetterError> {
     if topic.starts_with("__") || !topic.starts_with(prefix) {
         let (topic, prefix) = (topic.to_owned(), prefix.to_owned());
@@ -91,7 +92,7 @@ pub fn check_name(topic: &str, prefix: &str, source: &str) -> Result<(), DeadLet
     }
 }
 
-/// Key and value of the record that a letter is about.
+/// Key and value of the source record of a dead letter.
 pub type Content<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
 /// A batch of dead letters from one share partition.
@@ -99,7 +100,7 @@ pub struct Letters {
     batch: BatchWriter,
     /// The values of the headers that all letters share: topic, partition and group.
     origin: [Bytes; 3],
-    /// Headers that go with the next content.
+    /// Type headers of the next source record.
     type_headers: Vec<(Bytes, Option<Bytes>)>,
     now_ms: i64,
     bytes_max: usize,
@@ -131,14 +132,15 @@ impl Letters {
         }
     }
 
-    /// Sets the headers that state the type of the next letter's value. They are copied with that value,
-    /// since a typed consumer would refuse it without them.
+    /// Sets the headers that state the type of the next letter's value. They are copied with that
+    /// value, since a typed consumer would refuse it without them.
     pub fn set_type_headers(&mut self, headers: Vec<(Bytes, Option<Bytes>)>) {
         self.type_headers = headers;
     }
 
-    /// Adds the letter for an offset of a run; false if it has to go into the next batch. Content
-    /// that no batch has room for is left out, since the headers still say where the record is.
+    /// Adds the dead letter for one offset of a run. Returns false if it must go into the next
+    /// batch. A key and value that no batch can hold are left out; the headers still locate the
+    /// record.
     #[must_use]
     pub fn push(&mut self, offset: i64, run: &Undelivered, content: Content<'_>) -> bool {
         let mut headers = self.headers(offset, run).to_vec();
@@ -203,7 +205,7 @@ impl Letters {
         self.without_copy
     }
 
-    /// The batch, as a producer would send it. It must have a letter.
+    /// The batch, as a producer would send it. At least one dead letter must have been added.
     #[must_use]
     pub fn finish(self) -> Bytes {
         self.batch.finish((-1, -1, -1))

@@ -1,4 +1,5 @@
-//! Share partitions: which records of a partition a share group has locked, acknowledged or archived.
+//! Share partitions: which records of a partition a share group has locked, acknowledged or
+//! archived.
 
 pub mod dead_letters;
 pub mod partition;

@@ -1,4 +1,4 @@
-//! How locks end: by an acknowledgement, with their session, or by time.
+//! Ends locks: by an acknowledgement, at the end of their session, or when they expire.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::share::dead_letters::Cause;
 
-/// What a worker says of a record.
+/// The type of an acknowledgement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// There is no record at this offset.
@@ -40,11 +40,11 @@ impl Verdict {
 pub struct Acknowledgement {
     /// The offsets.
     pub offsets: Range<Offset>,
-    /// What becomes of them.
+    /// The acknowledgement type of all these offsets.
     pub verdict: Verdict,
 }
 
-/// Why acknowledgements are refused. None of them has any effect then.
+/// Why a request's acknowledgements are refused. None of them is applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum AcknowledgeError {
     /// The ranges are empty, descend or overlap.
@@ -78,7 +78,8 @@ impl SharePartition {
     /// after this call is committed. As in Kafka, offsets below the start offset are ignored.
     ///
     /// # Errors
-    /// [`AcknowledgeError`].
+    /// The ranges do not ascend, name a record that `holder` has not locked, or renew a lock
+    /// although the group forbids that.
     pub fn acknowledge(
         &mut self,
         now_ms: i64,
@@ -141,8 +142,8 @@ impl SharePartition {
         }
     }
 
-    /// Releases all records of a session that has ended. Their delivery counts, since one of them may
-    /// have crashed the worker.
+    /// Releases all records of a session that has ended. The delivery still counts, because one of
+    /// the records may have crashed the worker.
     pub fn release(&mut self, holder: Holder) {
         let (limits, counts) = (&self.limits, &mut *self.counts.borrow_mut());
         let release = |run: &mut Run| {
@@ -152,7 +153,7 @@ impl SharePartition {
         self.runs.change_where(|run| is_held_by(run, holder), release);
     }
 
-    /// When to call [`expire`](Self::expire). No lock may be due then.
+    /// When to call [`expire`](Self::expire). This may be earlier than the first lock expires.
     #[must_use]
     pub fn next_expiry_ms(&self) -> Option<i64> {
         self.next_expiry_ms
@@ -181,7 +182,8 @@ impl SharePartition {
         self.next_expiry_ms = self.runs.iter().filter_map(deadline).min();
     }
 
-    /// Gives up available records without a delivery left, as there are after the limit was lowered.
+    /// Gives up available records that have reached the delivery limit, for example after the limit
+    /// was lowered.
     pub(super) fn give_up_exhausted(&mut self) {
         let (limits, counts) = (&self.limits, &mut *self.counts.borrow_mut());
         let is_exhausted = |run: &Run| run.state == State::Available && run.delivery_count >= limits.deliveries_max;

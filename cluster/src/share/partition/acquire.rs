@@ -1,4 +1,4 @@
-//! Which of the records that were read a worker gets.
+//! Chooses and locks the records of a read that a worker gets.
 
 use std::ops::Range;
 
@@ -9,10 +9,10 @@ use super::{
     runs::{Run, State},
 };
 
-/// What a worker asks for.
+/// The limits of one share fetch.
 #[derive(Clone, Copy, Debug)]
 pub struct Demand {
-    /// Who gets the locks.
+    /// The session that gets the locks.
     pub holder: Holder,
     /// Most records. The last batch is completed beyond that, unless `is_record_limit`.
     pub max_records: usize,
@@ -22,13 +22,13 @@ pub struct Demand {
     pub has_other_records: bool,
 }
 
-/// What a read of the log has found.
+/// The offsets and batches that a read of the log has returned.
 #[derive(Clone, Debug)]
 pub struct Supply {
     /// The offsets that were read, from one that [`SharePartition::acquirable`] has returned.
     pub offsets: Range<Offset>,
-    /// The batches with records to deliver, ascending; the first may begin earlier. All other offsets
-    /// are holes: markers, aborted transactions, or batches that compaction has removed.
+    /// The batches with records to deliver, ascending; the first may begin earlier. All other
+    /// offsets are holes: markers, aborted transactions, or batches that compaction has removed.
     pub batches: Vec<Range<Offset>>,
 }
 
@@ -37,21 +37,21 @@ pub struct Supply {
 pub struct Acquired {
     /// Their offsets. Compaction may have removed some from their batch; the worker reports those.
     pub offsets: Range<Offset>,
-    /// Which delivery this is, from 1.
+    /// The delivery count, including this delivery.
     pub delivery_count: i16,
-    /// They are near the delivery limit, so the response must get no further records.
+    /// The records are near the delivery limit, so the response must get no further records.
     pub is_suspect: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum Action {
     Lock,
     Skip,
 }
 
-/// An acquisition while it is worked out.
+/// The offsets that an acquisition will lock or skip, and its remaining limits.
 struct Plan {
-    steps: Vec<(Range<Offset>, Step)>,
+    actions: Vec<(Range<Offset>, Action)>,
     max_records: usize,
     is_record_limit: bool,
     has_other_records: bool,
@@ -60,17 +60,17 @@ struct Plan {
     batch_end: Offset,
     /// The delivery count of the records taken, if they are suspect.
     suspect_count: Option<i16>,
-    /// What [`Limits::locks_max`](super::Limits::locks_max) leaves.
+    /// Locks left under [`Limits::locks_max`](super::Limits::locks_max).
     free_locks: usize,
-    /// What [`Limits::runs_max`](super::Limits::runs_max) leaves.
+    /// Runs left under [`Limits::runs_max`](super::Limits::runs_max).
     free_runs: usize,
 }
 
 impl Plan {
-    fn add(&mut self, offsets: Range<Offset>, step: Step) {
-        match self.steps.last_mut() {
-            Some((last, kind)) if *kind == step && last.end == offsets.start => last.end = offsets.end,
-            _ => self.steps.push((offsets, step)),
+    fn add(&mut self, offsets: Range<Offset>, action: Action) {
+        match self.actions.last_mut() {
+            Some((last, kind)) if *kind == action && last.end == offsets.start => last.end = offsets.end,
+            _ => self.actions.push((offsets, action)),
         }
     }
 }
@@ -85,8 +85,8 @@ impl SharePartition {
         (count > 0).then(|| (self.runs.available_from(self.runs.start()).first, count))
     }
 
-    /// How many more records may be unfinished, and how many more runs there may be. Each unfinished
-    /// record counts as a run, since acknowledgements can make it one.
+    /// How many more records may be unfinished, and how many more runs there may be. Each
+    /// unfinished record counts as a run, since acknowledgements can make it one.
     fn room(&self) -> (usize, usize) {
         if self.writes.is_stalled() {
             return (0, 0);
@@ -94,7 +94,9 @@ impl SharePartition {
         let tally = self.runs.tally();
         (
             self.limits.locks_max.saturating_sub(tally.unfinished()),
-            (self.limits.runs_max).saturating_sub(tally.unfinished() + tally.finished_runs),
+            self.limits
+                .runs_max
+                .saturating_sub(tally.unfinished() + tally.finished_runs),
         )
     }
 
@@ -105,8 +107,8 @@ impl SharePartition {
         let (end_before, deliveries_max) = (self.runs.end(), self.limits.deliveries_max.max(1));
         let mut counts = self.counts.borrow_mut();
         let mut acquired: Vec<Acquired> = Vec::new();
-        self.runs.change(&plan.steps, |run, step| {
-            if *step == Step::Skip {
+        self.runs.change(&plan.actions, |run, action| {
+            if *action == Action::Skip {
                 return run.set(State::Archived);
             }
             assert!(
@@ -143,7 +145,7 @@ impl SharePartition {
     fn plan(&self, demand: Demand, supply: &Supply) -> Plan {
         let (free_locks, free_runs) = self.room();
         let mut plan = Plan {
-            steps: Vec::new(),
+            actions: Vec::new(),
             max_records: demand.max_records,
             is_record_limit: demand.is_record_limit,
             has_other_records: demand.has_other_records,
@@ -168,7 +170,7 @@ impl SharePartition {
                     run.end = run.end.min(batch.end);
                     let count = self.take(&mut plan, &run, batch.end, is_new);
                     if count > 0 {
-                        plan.add(run.first..run.first + count as i64, Step::Lock);
+                        plan.add(run.first..run.first + count as i64, Action::Lock);
                     }
                     if count < run.len() {
                         return plan;
@@ -178,7 +180,7 @@ impl SharePartition {
                 next => {
                     run.end = next.map_or(run.end, |batch| batch.start.min(run.end));
                     plan.free_runs -= usize::from(is_new);
-                    plan.add(run.first..run.end, Step::Skip);
+                    plan.add(run.first..run.end, Action::Skip);
                 }
             }
             at = run.end;
@@ -216,9 +218,10 @@ impl SharePartition {
         count
     }
 
-    /// Records that have used half their deliveries are *suspect*: one of them may crash workers. They
-    /// are delivered apart from others, half as many each time, and alone at the last attempt, so that
-    /// only that one is given up. Returns how many go together.
+    /// Records that have used half their deliveries are *suspect*: one of them may crash workers.
+    /// They are delivered apart from others, half as many each time, and alone at the last attempt,
+    /// so that only that one is given up. Returns how many are delivered together, or `None` if the
+    /// run is not suspect.
     fn suspect_size(&self, run: &Run) -> Option<usize> {
         let deliveries_max = self.limits.deliveries_max;
         if run.delivery_count < deliveries_max - deliveries_max / 2 {

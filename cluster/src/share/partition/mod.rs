@@ -1,9 +1,9 @@
 //! One partition as one share group sees it (KIP-932): which records are available, locked by a
 //! worker, or finished.
 //!
-//! `runs.rs` stores that, `acquire.rs` locks records, `acknowledge.rs` unlocks them, and `writes.rs`
-//! tracks what the share coordinator has committed. The broker's `share` module drives it on the
-//! shard that leads the partition.
+//! `runs.rs` stores that, `acquire.rs` locks records, `acknowledge.rs` unlocks them, and
+//! `writes.rs` tracks what the share coordinator has committed. The broker's `share` module drives
+//! it on the shard that leads the partition.
 //!
 //! # Invariants
 //!
@@ -42,7 +42,7 @@ use super::{
 /// The highest [`Limits::runs_max`]. A moving log start may add one more run.
 pub const RUNS_MAX: usize = BATCHES_MAX - 1;
 
-/// Who holds locks: one share session.
+/// The share session that holds a lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Holder(pub u64);
 
@@ -76,9 +76,9 @@ pub struct Counts {
     pub released: u64,
     /// Rejected.
     pub rejected: u64,
-    /// Whose lock was renewed.
+    /// Records whose lock was renewed.
     pub renewed: u64,
-    /// Whose lock has expired.
+    /// Records whose lock has expired.
     pub expired: u64,
     /// Given up at the delivery limit.
     pub exhausted: u64,
@@ -108,7 +108,8 @@ impl SharePartition {
         partition
     }
 
-    /// A partition with the stored state. What happens to its records is added to `counts`.
+    /// A partition with the stored state. Its deliveries and acknowledgements are counted in
+    /// `counts`.
     #[must_use]
     pub fn load(start: Offset, batches: &[StateBatch], limits: Limits, counts: Rc<RefCell<Counts>>) -> Self {
         let runs = batches.iter().map(|batch| {
@@ -162,7 +163,7 @@ impl SharePartition {
         self.runs.memory_bytes()
     }
 
-    /// Whether loading it again would give the same state.
+    /// Whether loading the stored state would give the same partition.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         let tally = self.runs.tally();

@@ -32,7 +32,7 @@ pub(super) struct Run {
     pub(super) delivery_count: i16,
     /// How many records their last delivery had; 0 once they will not be delivered again.
     pub(super) delivery_size: u16,
-    /// No write has this state yet.
+    /// This state has not been included in a write yet.
     pub(super) is_unwritten: bool,
 }
 
@@ -49,7 +49,7 @@ impl Run {
         }
     }
 
-    /// Available records are taken to have been delivered together.
+    /// A run that was loaded. Available records are assumed to have been delivered together.
     pub(super) fn stored(offsets: Range<Offset>, state: State, delivery_count: i16) -> Self {
         let len = u16::try_from(offsets.end.0.saturating_sub(offsets.start.0)).unwrap_or(u16::MAX);
         Self {
@@ -108,7 +108,7 @@ impl Tally {
         self.available + self.locked + self.archiving
     }
 
-    /// The sum that a run belongs to, and its part in it.
+    /// The sum that a run counts in, and the amount that the run adds.
     fn entry(&mut self, run: &Run) -> (&mut usize, usize) {
         match run.state {
             State::Available => (&mut self.available, run.len()),
@@ -165,7 +165,7 @@ impl Runs {
         self.start
     }
 
-    /// Nothing from here on was ever delivered or archived.
+    /// The offset from which no record was ever delivered or archived.
     pub(super) fn end(&self) -> Offset {
         self.all.last().map_or(self.start, |run| run.end)
     }
@@ -260,10 +260,10 @@ impl Runs {
         }
     }
 
-    /// Calls `change` for the runs that `is_meant` selects.
-    pub(super) fn change_where(&mut self, is_meant: impl Fn(&Run) -> bool, mut change: impl FnMut(&mut Run)) {
-        let meant = self.all.iter().filter(|run| is_meant(run));
-        let ranges: Vec<_> = meant.map(|run| (run.first..run.end, ())).collect();
+    /// Calls `change` for the runs that `is_selected` selects.
+    pub(super) fn change_where(&mut self, is_selected: impl Fn(&Run) -> bool, mut change: impl FnMut(&mut Run)) {
+        let selected = self.all.iter().filter(|run| is_selected(run));
+        let ranges: Vec<_> = selected.map(|run| (run.first..run.end, ())).collect();
         self.change(&ranges, |run, ()| change(run));
     }
 
@@ -276,7 +276,7 @@ impl Runs {
         self.all.iter_mut().for_each(|run| run.is_unwritten = true);
     }
 
-    /// The runs that no write has yet. They count as written afterwards.
+    /// The runs that changed since the last write. They count as written afterwards.
     pub(super) fn take_unwritten(&mut self) -> Vec<Run> {
         self.has_unwritten = false;
         let take = |run: &mut Run| std::mem::take(&mut run.is_unwritten).then_some(*run);

@@ -1,5 +1,5 @@
-//! Writes of the state to the share coordinator. It merges them so that no record goes back to an
-//! earlier state, so they may arrive late, twice or out of order.
+//! Writes of the state to the share coordinator. The coordinator merges writes so that no record
+//! goes back to an earlier state, so a write may arrive late, twice or out of order.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ use crate::share::state::{DeliveryState, StateBatch};
 /// Writes in flight, as many as the journal has groups in flight. Changes gather behind them.
 const IN_FLIGHT_MAX: usize = 2;
 
-/// Names a write, and the state that it completes. Later ones are greater.
+/// Identifies a write, and the state after that write. Later versions are greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Version(u64);
 
@@ -46,7 +46,7 @@ impl Writes {
 }
 
 impl SharePartition {
-    /// Whether failing writes keep it from offering new records.
+    /// Whether no new records are acquired until a write succeeds.
     #[must_use]
     pub fn is_stalled(&self) -> bool {
         self.writes.is_stalled()

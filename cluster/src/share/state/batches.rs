@@ -1,19 +1,19 @@
 //! Runs of offsets with one delivery state, and how two lists of them merge.
 //!
-//! For each offset the state that is further on wins. So the order of writes does not matter, and a
-//! late or repeated one cannot bring back a record that was acknowledged.
+//! For each offset the more advanced state wins. So the order of writes does not matter, and a late
+//! or repeated write cannot bring back an acknowledged record.
 
 #![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// Most batches of one state or write. They fit a call, and hold the 10,000 unfinished records that a
-/// share partition may have with finished ones between all of them.
+/// Most batches of one state or write. They fit a call, and hold the 10,000 unfinished records that
+/// a share partition may have with finished ones between all of them.
 pub const BATCHES_MAX: usize = 32_768;
-/// Batches above which a state stops telling its finished records apart.
+/// Number of batches above which adjacent finished batches are joined.
 const DETAILED_MAX: usize = 1024;
 
-/// What has become of a record, from the least to the most final. Locks are not stored.
+/// The delivery state of a record, from the least to the most final. Locks are not stored.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DeliveryState {
     /// It may be delivered again.
@@ -33,9 +33,9 @@ pub struct StateBatch {
     pub first_offset: i64,
     /// Last offset, inclusive.
     pub last_offset: i64,
-    /// Their state.
+    /// The delivery state of each offset.
     pub state: DeliveryState,
-    /// How often each was delivered.
+    /// The delivery count of each offset.
     pub delivery_count: i16,
 }
 
@@ -60,7 +60,7 @@ pub(super) fn are_valid(batches: &[StateBatch]) -> bool {
     batches.iter().all(is_valid) && batches.is_sorted_by(|a, b| a.last_offset < b.first_offset)
 }
 
-/// The fewest batches that say what two valid lists say of the offsets from `start` on.
+/// Merges two valid lists into the fewest batches, for the offsets from `start` on.
 pub(super) fn merge(mut lists: [&[StateBatch]; 2], start: i64) -> Vec<StateBatch> {
     let mut merged: Vec<StateBatch> = Vec::with_capacity(lists[0].len() + lists[1].len());
     let mut first_offset = start;

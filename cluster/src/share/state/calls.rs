@@ -1,4 +1,4 @@
-//! What shards ask the share coordinator, and what they ask a partition's leader about its share
+//! Requests and responses of the share coordinator, and of a partition's leader about its share
 //! groups. Every call is safe to repeat.
 
 #![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
@@ -8,8 +8,8 @@ use rkyv::{Archive, Deserialize, Serialize};
 use super::{StateBatch, StateError};
 use crate::replica::message::Key;
 
-/// Operations on a group's states that one partition of `__share_group_state` has. No two name the
-/// same partition.
+/// Operations on one group's states in one partition of `__share_group_state`. No two operations
+/// name the same consumed partition.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Request {
     /// Id of the group.
@@ -21,7 +21,7 @@ pub struct Request {
 /// A result for each operation of a [`Request`], or an error for all.
 pub type Response = Result<Vec<Result<Answer, StateError>>, StateError>;
 
-/// What is done to one state.
+/// An operation on the state of one share partition.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
     /// Returns the state, and fences the partition's earlier leaders.
@@ -73,7 +73,7 @@ pub struct Stored {
 }
 
 impl Stored {
-    /// The state without what it says of the offsets from `end` on; `None` if it says nothing of them.
+    /// The state without the offsets from `end` on; `None` if it has no such offsets.
     #[must_use]
     pub fn truncated(&self, end: i64) -> Option<Self> {
         let reaches_end = self.batches.last().is_some_and(|batch| batch.last_offset >= end);
@@ -93,11 +93,11 @@ impl Stored {
 /// What has changed in a share partition since its leader's last write.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Update {
-    /// That of the leader's read.
+    /// The state epoch that the leader's read returned.
     pub state_epoch: i32,
     /// The partition's leader epoch, as in the read.
     pub leader_epoch: i32,
-    /// Everything below is done. The stored one never goes back.
+    /// Everything below is done. The stored start offset never goes back.
     pub start_offset: i64,
     /// Sorted and disjoint; at most [`BATCHES_MAX`](super::BATCHES_MAX).
     pub batches: Vec<StateBatch>,
@@ -125,12 +125,12 @@ impl Summary {
     }
 }
 
-/// What the leader of a consumed partition is asked.
+/// A request to the leader of a consumed partition.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub enum LeaderRequest {
-    /// Drops what it has cached of a group's state.
+    /// Drops the leader's cached state of a group.
     Forget { group: String },
-    /// Tells its high watermark.
+    /// Returns the high watermark.
     EndOffset,
 }
 

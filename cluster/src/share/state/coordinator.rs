@@ -32,21 +32,21 @@ struct State {
     created_ms: i64,
 }
 
-/// What an operation needs.
+/// What the driver does next for an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Nothing: this is its answer.
+    /// Sends this response. No record is needed.
     Respond(Answer),
-    /// A record.
+    /// Commits a record with this change.
     Write(Change),
 }
 
-/// Holds only what is committed.
+/// The committed states of one partition of `__share_group_state`.
 ///
 /// Call order for an operation: [`decide`](Self::decide); once its record is committed,
 /// [`apply`](Self::apply) in the order of the log, and then [`answer`](Self::answer). Any number of
-/// operations may be between these steps, but [exclusive](Operation::is_exclusive) ones only if they
-/// were decided together. Loading is `apply` for each record.
+/// operations may be between these steps, but [exclusive](Operation::is_exclusive) ones only if
+/// they were decided together. Loading is `apply` for each record.
 pub struct Coordinator {
     states: BTreeMap<ShareKey, State>,
     /// Memory of the states of this coordinator and its siblings.
@@ -120,7 +120,8 @@ impl Coordinator {
         self.bytes_max.set(bytes_max);
     }
 
-    /// Memory of the states of all siblings, and the amount of it from which new states are refused.
+    /// Memory of the states of all siblings, and the amount of it from which new states are
+    /// refused.
     #[must_use]
     pub fn usage(&self) -> Usage {
         Usage {
@@ -140,7 +141,8 @@ impl Coordinator {
     /// wall clock.
     ///
     /// # Errors
-    /// [`StateError`].
+    /// The operation is malformed or fenced, its state is not initialized, or the coordinator has
+    /// no memory for the change.
     pub fn decide(
         &self,
         key: &ShareKey,
@@ -173,11 +175,11 @@ impl Coordinator {
         }
     }
 
-    /// The answer to an operation whose record has been applied. A read or write is checked again: a
-    /// reset or a new leader's read may have been committed just before it.
+    /// The response to an operation whose record has been applied. A read or write is checked
+    /// again: a reset or a new leader's read may have been committed just before it.
     ///
     /// # Errors
-    /// [`StateError`].
+    /// The state was reset or deleted, or a later leader has read it.
     pub fn answer(&self, key: &ShareKey, operation: &Operation) -> Result<Answer, StateError> {
         match operation {
             Operation::Read { leader_epoch } => {
@@ -264,8 +266,8 @@ impl Coordinator {
             None => -1,
         };
         let fields = Fields {
-            // Unlike a counter in the state, the log's end goes on after a deletion. So a leader that
-            // has cached a deleted state cannot write to its successor.
+            // Unlike a counter in the state, the log's end goes on after a deletion. So a leader
+            // that has cached a deleted state cannot write to its successor.
             state_epoch: log_end.0 as i32 & i32::MAX,
             leader_epoch,
             start_offset,
@@ -279,7 +281,7 @@ impl Coordinator {
         })
     }
 
-    /// Takes in a committed record.
+    /// Applies a committed record.
     pub fn apply(&mut self, key: &ShareKey, change: Change) {
         let charge = |state: Option<&State>| state.map_or(0, |state| bytes_of(key, &state.batches));
         let before = charge(self.states.get(key));
@@ -294,8 +296,8 @@ impl Coordinator {
                 };
                 self.states.insert(key.clone(), state);
             }
-            // An earlier leader's update counts, too. It was confirmed if the record that fences that
-            // leader failed, and such a record may stay in the log.
+            // An earlier leader's update counts, too. The record that fences that leader may have
+            // failed and still be in the log, and the update was then confirmed.
             Change::Update(fields) => {
                 if let Some(state) = (self.states.get_mut(key)).filter(|state| state.state_epoch == fields.state_epoch)
                 {

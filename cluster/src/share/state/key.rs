@@ -1,4 +1,4 @@
-//! Names a share partition, and places its state.
+//! The key of a share partition, and the partition of `__share_group_state` that stores its state.
 
 use std::{fmt, str::FromStr};
 
@@ -16,7 +16,7 @@ pub struct ShareKey {
     pub group: String,
 }
 
-/// A text that is no [`ShareKey`].
+/// The text is not a valid [`ShareKey`].
 #[derive(Error, Clone, Copy, PartialEq, Eq, Debug)]
 #[error("a share partition's key must have the form groupId:topicId:partition")]
 pub struct InvalidKey;

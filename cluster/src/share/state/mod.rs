@@ -1,8 +1,8 @@
 //! The share coordinator, without I/O: the durable state of share partitions (KIP-932, KIP-1226).
 //!
 //! The [`Coordinator`] holds the states of one partition of `__share_group_state`, whose format is
-//! in [`records`]. `key.rs` says which partition has a state, `batches.rs` merges what is known of
-//! offsets, and [`calls`] has what other shards ask.
+//! in [`records`]. `key.rs` says which partition has a state, `batches.rs` merges the delivery
+//! states of offsets, and [`calls`] has the requests of other shards.
 
 mod batches;
 pub mod calls;

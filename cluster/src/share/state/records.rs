@@ -1,8 +1,8 @@
 //! Records of `__share_group_state`, in the format that Kafka's own tools read.
 //!
 //! Source: Kafka's ShareSnapshotKey.json, ShareSnapshotValue.json, ShareUpdateKey.json and
-//! ShareUpdateValue.json, each in version 0. Their snapshot epoch ties an update to the state that it
-//! changes, so here it equals the state epoch.
+//! ShareUpdateValue.json, each in version 0. Their snapshot epoch ties an update to the state that
+//! it changes, so here it equals the state epoch.
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
@@ -22,10 +22,10 @@ const DELIVERY_COMPLETE_COUNT: usize = 0;
 /// Longest group id that a key can hold, bytes.
 pub const GROUP_BYTES_MAX: usize = i16::MAX as usize;
 
-/// What one record does to a state.
+/// The change that one record makes to a state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// Replaces it whole.
+    /// Replaces the whole state.
     Snapshot {
         /// The new state.
         fields: Fields,
@@ -34,13 +34,13 @@ pub enum Change {
         /// When the record was written, ms since 1970.
         written_ms: i64,
     },
-    /// Is merged into it, if it has the same state epoch.
+    /// Is merged into the state, if both have the same state epoch.
     Update(Fields),
-    /// Removes it.
+    /// Removes the state.
     Removal,
 }
 
-/// What snapshots and updates both hold.
+/// The fields of both snapshots and updates.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fields {
     /// As in [`Stored`](super::Stored).
@@ -49,7 +49,8 @@ pub struct Fields {
     pub leader_epoch: i32,
     /// `None` if there is none yet, or if an update leaves it as it is.
     pub start_offset: Option<i64>,
-    /// That of the whole state after this record, or -1. It is for tools: loading counts again.
+    /// The number of finished offsets in the whole state after this record, or -1. Only tools read
+    /// it: loading counts them again.
     pub delivery_complete_count: i32,
     /// Sorted and disjoint.
     pub batches: Vec<StateBatch>,
