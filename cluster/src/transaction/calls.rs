@@ -1,5 +1,5 @@
-//! What a partition's leader and a transaction's coordinator ask each other. Both calls are safe
-//! to repeat.
+//! Calls between a partition's leader and a transaction's coordinator. Both calls are safe to
+//! repeat.
 
 use millrace_engine::{
     PartitionKey,
@@ -31,7 +31,7 @@ pub struct Enlist {
 pub type Enlisted = Result<(), TransactionError>;
 
 impl Enlist {
-    /// What the coordinator is to decide.
+    /// The request that the coordinator handles for this call.
     #[must_use]
     pub fn request(&self) -> Request {
         let (producer, mut partitions) = (self.producer, Partitions::default());
@@ -48,7 +48,7 @@ impl Enlist {
     }
 }
 
-/// The coordinator has a leader append a [`Marker`].
+/// The coordinator's request that a leader append a [`Marker`].
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Mark {
     producer: Producer,

@@ -27,12 +27,12 @@ use super::{
     TransactionState::{Complete, Empty, Ongoing, Prepare},
     records,
     totals::{Accounts, Charge, User},
-    transitions::{self, Given, Transition},
+    transitions::{self, Inputs, Transition},
 };
 
 /// Memory of an id without its text and partitions, including its deadline, bytes.
 const ENTRY_BYTES: usize = 512;
-/// Memory of partitions that the transaction of an admitted id is never refused, bytes. It is enough
+/// Memory for partitions that every transaction gets even when memory is full, bytes. It is enough
 /// for two topics with 25 partitions in all.
 const ADMITTED_PARTITION_BYTES: usize = 1024;
 /// Time after which `Complete` is written, ms. The record of a next transaction replaces it, and a
@@ -42,14 +42,14 @@ const COMPLETE_DELAY_MS: i64 = 100;
 /// What the driver does next for a request.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Responds with the producer that the client goes on as.
+    /// Responds with the producer id and epoch that the client uses next.
     Respond(Producer),
-    /// Appends a record for the id, and calls [`Coordinator::written`] once it is committed, or else
-    /// [`Coordinator::not_written`].
+    /// Appends a record for the id, and calls [`Coordinator::written`] once it is committed, or
+    /// else [`Coordinator::not_written`].
     Write {
         /// The record's value; `None` removes the id.
         value: Option<Bytes>,
-        /// The response after that. Without one, the request is handled again.
+        /// The response once the record is committed. With `None`, the request is handled again.
         then: Option<Producer>,
     },
     /// Handles the request again once the id has changed.
@@ -67,7 +67,7 @@ struct Entry {
     /// Partitions that requests wait to add. They share the next record, and so one flush.
     wanted: Partitions,
     /// `current` is `Complete`, and the log has only `Prepare`.
-    is_ahead: bool,
+    has_unwritten_complete: bool,
     /// This coordinator has seen a second transaction of the id.
     is_reused: bool,
     user: User,
@@ -83,7 +83,7 @@ impl Entry {
         match current.state {
             Prepare(_) => None,
             Ongoing => Some(current.times_out_ms()),
-            Complete(_) if self.is_ahead => Some(current.updated_ms.saturating_add(COMPLETE_DELAY_MS)),
+            Complete(_) if self.has_unwritten_complete => Some(current.updated_ms.saturating_add(COMPLETE_DELAY_MS)),
             Empty | Complete(_) => Some(current.updated_ms.saturating_add(config.expiration_ms)),
         }
     }
@@ -100,7 +100,7 @@ impl Entry {
             state: self.current.as_ref().map(|t| t.state),
             bytes: ENTRY_BYTES + id.len() + partition_bytes,
             partition_bytes,
-            rank: self.spare_from_ms(config).map(|from_ms| (from_ms, Rc::clone(id))),
+            eviction_key: self.spare_from_ms(config).map(|from_ms| (from_ms, Rc::clone(id))),
         }
     }
 }
@@ -141,9 +141,9 @@ impl Coordinator {
         }
     }
 
-    /// Takes in a decoded record of the log.
+    /// Loads a decoded record of the log.
     pub fn load(&mut self, id: &str, mut transaction: Option<Transaction>, now: i64) {
-        // The previous coordinator's clock may be ahead, which would put off the deadlines.
+        // The previous coordinator's clock may be ahead, which would delay the deadlines.
         if let Some(transaction) = &mut transaction {
             transaction.started_ms = transaction.started_ms.min(now);
             transaction.updated_ms = transaction.updated_ms.min(now);
@@ -158,7 +158,9 @@ impl Coordinator {
     pub fn unload(&mut self) {
         self.deadlines.clear();
         for (id, entry) in std::mem::take(&mut self.entries) {
-            (self.accounts.borrow_mut()).replace(&entry.charge(&id, &self.config), &Charge::default());
+            self.accounts
+                .borrow_mut()
+                .replace(&entry.charge(&id, &self.config), &Charge::default());
         }
     }
 
@@ -174,7 +176,7 @@ impl Coordinator {
         entries.filter_map(|(id, entry)| Some((&**id, entry.current.as_ref()?)))
     }
 
-    /// What this coordinator and its siblings hold and have done.
+    /// The counts and memory of this coordinator and its siblings.
     #[must_use]
     pub fn totals(&self) -> Totals {
         self.accounts.borrow().totals
@@ -198,10 +200,12 @@ impl Coordinator {
         self.entries.get(id).is_none_or(Entry::is_idle)
     }
 
-    /// Decides a request. `unused_id` answers [`Step::NeedsProducerId`], and is good for one step.
+    /// Decides a request. `unused_id` is the id that [`Step::NeedsProducerId`] asked for, and is
+    /// valid for one step.
     ///
     /// # Errors
-    /// The request is refused, and has changed nothing.
+    /// The id or timeout is invalid, the producer is unknown or fenced, the request does not fit
+    /// the transaction's state, or a limit is reached. Nothing has changed.
     pub fn handle(
         &mut self,
         id: &str,
@@ -211,9 +215,9 @@ impl Coordinator {
     ) -> Result<Step, TransactionError> {
         self.check(id, request)?;
         self.check_not_evicted(id, request, now)?;
-        let transition = transitions::decide(self.get(id), request, Given { now, unused_id });
+        let transition = transitions::decide(self.get(id), request, Inputs { now, unused_id });
         // A marker that follows from a record in flight reaches the partition, too, which then
-        // knows that this answer is stale.
+        // knows that this response is stale.
         let is_enlisted = matches!(request, Request::Enlist { .. } | Request::Verify { .. })
             && matches!(transition, Ok(Transition::None(_)));
         if !is_enlisted && !self.is_idle(id) {
@@ -243,15 +247,15 @@ impl Coordinator {
         due.map(|(_, id)| &**id)
     }
 
-    /// Does what is due for an id, if anything still is.
+    /// Handles the deadline of an id. `None` if the deadline is no longer due.
     pub fn handle_due(&mut self, id: &str, unused_id: Option<ProducerId>, now: i64) -> Option<Step> {
         let entry = self.entries.get(id)?;
         let current = entry.current.as_ref()?;
         entry.deadline(&self.config).filter(|deadline| *deadline <= now)?;
-        Some(match transitions::timed_out(current, Given { now, unused_id }) {
+        Some(match transitions::timed_out(current, Inputs { now, unused_id }) {
             Some(abort) => self.begin(id, abort),
             None => {
-                let next = entry.is_ahead.then(|| current.clone());
+                let next = entry.has_unwritten_complete.then(|| current.clone());
                 self.write(id, next, None)
             }
         })
@@ -267,7 +271,7 @@ impl Coordinator {
             {
                 ended = Some((outcome, next.updated_ms >= before.times_out_ms()));
             }
-            (entry.current, entry.is_ahead) = (next.map(|next| *next), false);
+            (entry.current, entry.has_unwritten_complete) = (next.map(|next| *next), false);
         });
         let totals = &mut self.accounts.borrow_mut().totals;
         match ended {
@@ -280,8 +284,8 @@ impl Coordinator {
         }
     }
 
-    /// The record of a [`Step::Write`] was not committed in time. It may still be, which is safe:
-    /// nobody has acted on it, and the id's next record replaces it.
+    /// The record of a [`Step::Write`] was not committed in time. It may still be committed, which
+    /// is safe: no response or marker depends on it, and the id's next record replaces it.
     pub fn not_written(&mut self, id: &str) {
         self.update(id, |entry| entry.writing = None);
     }
@@ -295,7 +299,7 @@ impl Coordinator {
                 let completed = transitions::completed(current, outcome, now);
                 transitions::assert_allowed(id, Some(current), Some(&completed));
                 *current = completed;
-                entry.is_ahead = true;
+                entry.has_unwritten_complete = true;
             }
         });
     }
@@ -318,7 +322,10 @@ impl Coordinator {
                 let before = entry.current.as_ref().map_or(0, |t| t.partitions.memory_bytes());
                 let after = next.partitions.memory_bytes();
                 after <= ADMITTED_PARTITION_BYTES
-                    || (self.accounts.borrow()).has_room_for_partitions(&entry.user, after - before)
+                    || self
+                        .accounts
+                        .borrow()
+                        .has_room_for_partitions(&entry.user, after - before)
             }
             _ => true,
         };
@@ -328,7 +335,9 @@ impl Coordinator {
     /// Whether there is memory for a new id of `user`.
     #[must_use]
     pub fn has_room_for_id(&self, id: &str, user: &Arc<str>) -> bool {
-        (self.accounts.borrow()).has_room_for_id(&Some(Arc::clone(user)), ENTRY_BYTES + id.len())
+        self.accounts
+            .borrow()
+            .has_room_for_id(&Some(Arc::clone(user)), ENTRY_BYTES + id.len())
     }
 
     fn note_wanted(&mut self, id: &str, request: &Request) {
@@ -338,7 +347,10 @@ impl Coordinator {
             && let Some(entry) = self.entries.get(id)
             && entry.current.as_ref().map(Transaction::next_producer) == Some(*producer)
             && entry.wanted.count() < PARTITIONS_MAX
-            && (self.accounts.borrow()).has_room_for_partitions(&entry.user, partitions.memory_bytes())
+            && self
+                .accounts
+                .borrow()
+                .has_room_for_partitions(&entry.user, partitions.memory_bytes())
         {
             self.update(id, |entry| entry.wanted.extend(partitions));
         }
@@ -360,7 +372,8 @@ impl Coordinator {
     fn write(&mut self, id: &str, mut next: Option<Transaction>, then: Option<Producer>) -> Step {
         let mut wanted = Partitions::default();
         self.update(id, |entry| wanted = std::mem::take(&mut entry.wanted));
-        // What is left out here is added, or refused, when its request is handled again.
+        // A partition that is left out here is added, or refused, when its request is handled
+        // again.
         if let Some(next) = next.as_mut().filter(|next| next.state == Ongoing)
             && next.partitions.count() + wanted.count() <= PARTITIONS_MAX
         {

@@ -6,7 +6,7 @@ use thiserror::Error;
 use super::PARTITIONS_MAX;
 use crate::metadata::TRANSACTIONS_LEVEL;
 
-/// A refusal. It is sent between nodes, so new variants go last.
+/// Why a request is refused. It is sent between nodes, so new variants go last.
 #[derive(Archive, Serialize, Deserialize, Debug, Error, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionError {
     /// Another broker coordinates the id, or may do so.

@@ -11,7 +11,7 @@ use super::Transaction;
 /// Bytes of a compiled pattern. The time of a match grows with it and with the length of the id.
 const PATTERN_BYTES_MAX: usize = 32 << 10;
 
-/// Conditions on the state of an id that must all hold. An empty one always does.
+/// Conditions on the state of an id that must all hold. An empty condition matches every id.
 #[derive(Clone, Default, Debug)]
 pub struct Filter {
     /// Kafka's names of states.
@@ -28,7 +28,9 @@ impl Filter {
     pub fn matches(&self, transaction: &Transaction) -> bool {
         (self.states.is_empty() || self.states.contains(transaction.state.name()))
             && (self.producer_ids.is_empty() || self.producer_ids.contains(&transaction.producer.id))
-            && (self.started_before_ms).is_none_or(|before| transaction.started_ms < before)
+            && self
+                .started_before_ms
+                .is_none_or(|before| transaction.started_ms < before)
     }
 }
 
@@ -45,7 +47,7 @@ impl IdPattern {
     /// Compiles a pattern.
     ///
     /// # Errors
-    /// [`PatternError`].
+    /// The pattern is not a valid regular expression, or compiles to more than 32 KiB.
     pub fn new(pattern: &str) -> Result<Self, PatternError> {
         let compile = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
         // `a)(b` would be valid inside the group.

@@ -1,11 +1,11 @@
 //! The transaction coordinator, without I/O: KIP-98, 360, 588, 664 and both protocol versions of
 //! KIP-890.
 //!
-//! `state.rs` has what is known of one transactional id, and `transitions.rs` what each request
-//! does to it. The [`Coordinator`] holds the ids of one partition of `__transaction_state`, whose
-//! format is in [`records`]. `totals.rs` counts ids and their memory, `coordinator/eviction.rs` makes
-//! room for new ones, and `filter.rs` selects ids for a list. [`calls`] has what coordinators and
-//! partition leaders ask each other.
+//! `state.rs` has the state of one transactional id, and `transitions.rs` the changes that requests
+//! make to it. The [`Coordinator`] holds the ids of one partition of `__transaction_state`, whose
+//! format is in [`records`]. `totals.rs` counts ids and their memory, `coordinator/eviction.rs`
+//! makes room for new ones, and `filter.rs` selects ids for a list. [`calls`] has the calls between
+//! coordinators and partition leaders.
 
 pub mod calls;
 mod coordinator;

@@ -1,9 +1,9 @@
 //! Records of `__transaction_state`, in the format that Kafka's own tools read.
 //!
-//! The key is TransactionLogKey version 0, and the value TransactionLogValue version 1; a null value
-//! removes the id. Source: Kafka's TransactionLogKey.json and TransactionLogValue.json. Tagged
-//! fields that Kafka skips hold the producer's previous epoch, the id of each topic, and the last
-//! unclean elections of its partitions.
+//! The key is TransactionLogKey version 0, and the value TransactionLogValue version 1; a null
+//! value removes the id. Source: Kafka's TransactionLogKey.json and TransactionLogValue.json.
+//! Tagged fields that Kafka skips hold the producer's previous epoch, the id of each topic, and the
+//! last unclean elections of its partitions.
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
@@ -15,8 +15,8 @@ use uuid::Uuid;
 use super::{Partitions, Producer, Transaction, TransactionState};
 use crate::record_fields::{for_each_tagged, put_tagged, put_varint, varint};
 
-/// The id, which no client may use, of the record that says when an id was last evicted. It is written
-/// from feature level 9.
+/// The id, which no client may use, of the record that says when an id was last evicted. It is
+/// written from feature level 9.
 pub const EVICTIONS_ID: &str = "";
 
 const KEY_VERSION: i16 = 0;
@@ -28,7 +28,8 @@ const CLIENT_TRANSACTION_VERSION: usize = 2;
 /// Our tags are far above Kafka's, which count from 0.
 const PREVIOUS_PRODUCER_EPOCH: usize = 10_000;
 const TOPIC_ID: usize = 10_000;
-/// Pairs of a partition index and a leader epoch. The metadata has such elections from feature level 9.
+/// Pairs of a partition index and a leader epoch. The metadata has such elections from feature
+/// level 9.
 const UNCLEAN_ELECTIONS: usize = 10_001;
 
 /// The key of a transactional id.
@@ -74,7 +75,7 @@ pub fn value(transaction: &Transaction) -> Bytes {
         (PREVIOUS_PRODUCER_ID, previous_id.map(|id| id.to_be_bytes().into())),
         (
             NEXT_PRODUCER_ID,
-            (transaction.next_producer_id).map(|id| id.to_be_bytes().into()),
+            transaction.next_producer_id.map(|id| id.to_be_bytes().into()),
         ),
         (CLIENT_TRANSACTION_VERSION, version.map(|v| v.to_be_bytes().into())),
         (PREVIOUS_PRODUCER_EPOCH, previous.map(|p| p.epoch.to_be_bytes().into())),

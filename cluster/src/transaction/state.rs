@@ -1,4 +1,4 @@
-//! What the coordinator knows of one transactional id.
+//! The state of one transactional id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,20 +23,20 @@ const ELECTION_BYTES: usize = 2 * size_of::<(PartitionKey, LeaderEpoch)>();
 pub struct Producer {
     /// Producer id.
     pub id: ProducerId,
-    /// Its epoch. A higher one fences it.
+    /// Producer epoch. A higher epoch fences this instance.
     pub epoch: ProducerEpoch,
 }
 
-/// How far the latest transaction of an id has come.
+/// The state of an id's latest transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TransactionState {
-    /// The producer has begun none.
+    /// The producer has not begun a transaction.
     Empty,
-    /// It is open.
+    /// The transaction is open.
     Ongoing,
-    /// It is decided, and its markers are being written.
+    /// The outcome is decided, and the markers are being written.
     Prepare(Outcome),
-    /// All its partitions have their markers.
+    /// Every partition of the transaction has its marker.
     Complete(Outcome),
 }
 
@@ -119,11 +119,12 @@ impl Partitions {
         })
     }
 
-    /// A partition that has had an unclean election since it was added, and so may have lost records of
-    /// the transaction.
+    /// A partition that has had an unclean election since it was added, and so may have lost
+    /// records of the transaction.
     #[must_use]
     pub fn find_unclean(&self, image: &Image) -> Option<PartitionKey> {
-        (self.keys()).find(|key| image.last_unclean_election(key) > self.unclean_elections.get(key).copied())
+        self.keys()
+            .find(|key| image.last_unclean_election(key) > self.unclean_elections.get(key).copied())
     }
 
     pub(super) fn contains(&self, key: PartitionKey) -> bool {
@@ -160,20 +161,21 @@ impl Partitions {
 
 /// The state of a transactional id, all of which is in each of its records.
 ///
-/// Invariants: only `Ongoing` and `Prepare` have partitions. Only `Prepare` has a `next_producer_id`,
-/// and it has one exactly if the epoch is `i16::MAX`, which no client is given.
+/// Invariants: only `Ongoing` and `Prepare` have partitions. Only `Prepare` has a
+/// `next_producer_id`, and it has one exactly if the epoch is `i16::MAX`, which no client is given.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Transaction {
     /// The producer that may write. In `Prepare` it is the one that the markers name.
     pub producer: Producer,
-    /// The same client before its epoch was bumped, while it may not know of that. Its EndTxn or
-    /// InitProducerId is a retry and not a zombie's (KIP-360, KIP-588).
+    /// The producer before the last epoch bump, while the client may not know of the bump. Its
+    /// EndTxn or InitProducerId is then a retry, and not the request of a zombie (KIP-360,
+    /// KIP-588).
     pub previous: Option<Producer>,
     /// The id that replaces one whose epochs are used up, once the markers are written.
     pub next_producer_id: Option<ProducerId>,
     /// Time after which an open transaction is aborted.
     pub timeout_ms: i32,
-    /// How far the latest transaction has come.
+    /// The state of the latest transaction.
     pub state: TransactionState,
     /// Partitions that get a marker.
     pub partitions: Partitions,
@@ -203,7 +205,8 @@ impl Transaction {
 
     /// The producer of the next transaction.
     pub(super) fn next_producer(&self) -> Producer {
-        (self.next_producer_id).map_or(self.producer, |id| Producer { id, epoch: 0 })
+        self.next_producer_id
+            .map_or(self.producer, |id| Producer { id, epoch: 0 })
     }
 
     /// When an open transaction is aborted, ms since 1970.

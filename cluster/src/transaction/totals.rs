@@ -1,5 +1,5 @@
-//! Counts of the transactional ids of sibling coordinators, the memory that they take, and the order
-//! in which they make room.
+//! Counts of the transactional ids of sibling coordinators, the memory that they take, and the
+//! order in which they are evicted.
 //!
 //! An id counts for the user who created it. The log does not name users, so a loaded id counts for
 //! nobody until a producer is initialized with it.
@@ -14,17 +14,17 @@ use super::TransactionState;
 const NEW_MULTIPLE: usize = 3;
 const GROWTH_MULTIPLE: usize = 15;
 
-/// Whom an id counts for.
+/// The user whose memory an id counts towards.
 pub(super) type User = Option<Arc<str>>;
 /// The time from which an id may be evicted, ms since 1970, and the id.
-pub(super) type Rank = (i64, Rc<str>);
+pub(super) type EvictionKey = (i64, Rc<str>);
 
-/// What all coordinators of a shard hold, and what they have done since the start.
+/// The ids of all coordinators of a shard, and their transactions since the broker started.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Totals {
     /// Transactional ids, in the order of [`TransactionState::ALL`].
     pub by_state: [usize; TransactionState::ALL.len()],
-    /// Their memory.
+    /// Memory of all ids, bytes.
     pub bytes: usize,
     /// Transactions that were committed.
     pub commits: u64,
@@ -43,7 +43,7 @@ pub(super) struct Charge {
     /// The part of `bytes` that is for partitions.
     pub(super) partition_bytes: usize,
     /// `None` while the id has a transaction, or a record in flight.
-    pub(super) rank: Option<Rank>,
+    pub(super) eviction_key: Option<EvictionKey>,
 }
 
 /// The sums of one user's charges.
@@ -53,8 +53,8 @@ pub(super) struct Charge {
 struct Account {
     bytes: usize,
     partition_bytes: usize,
-    /// The memory of each id that has a rank.
-    finished: BTreeMap<Rank, usize>,
+    /// The memory of each id that has an eviction key.
+    finished: BTreeMap<EvictionKey, usize>,
     spare_bytes: usize,
     counted_ms: i64,
 }
@@ -102,9 +102,13 @@ impl Accounts {
             let account = self.by_user.get_mut(&before.user).expect("the user was charged");
             account.bytes -= before.bytes;
             account.partition_bytes -= before.partition_bytes;
-            if let Some(rank) = &before.rank {
-                account.finished.remove(rank).expect("the id was ranked");
-                account.spare_bytes -= if rank.0 <= account.counted_ms { before.bytes } else { 0 };
+            if let Some(eviction_key) = &before.eviction_key {
+                account.finished.remove(eviction_key).expect("the id was ranked");
+                account.spare_bytes -= if eviction_key.0 <= account.counted_ms {
+                    before.bytes
+                } else {
+                    0
+                };
             }
             if account.bytes == 0 {
                 let left = (account.partition_bytes, account.spare_bytes, account.finished.len());
@@ -116,9 +120,13 @@ impl Accounts {
             let account = self.by_user.entry(after.user.clone()).or_default();
             account.bytes += after.bytes;
             account.partition_bytes += after.partition_bytes;
-            if let Some(rank) = &after.rank {
-                account.finished.insert(rank.clone(), after.bytes);
-                account.spare_bytes += if rank.0 <= account.counted_ms { after.bytes } else { 0 };
+            if let Some(eviction_key) = &after.eviction_key {
+                account.finished.insert(eviction_key.clone(), after.bytes);
+                account.spare_bytes += if eviction_key.0 <= account.counted_ms {
+                    after.bytes
+                } else {
+                    0
+                };
             }
         }
     }
@@ -133,7 +141,8 @@ impl Accounts {
         free.is_some_and(|free| self.bytes_of(user) + more <= free.saturating_mul(NEW_MULTIPLE))
     }
 
-    /// The memory for partitions. It is at least a quarter, however many ids a failover has brought.
+    /// The memory for partitions. It is at least a quarter, however many ids a failover has
+    /// brought.
     fn partition_bytes_max(&self) -> usize {
         let of_ids = self.totals.bytes - self.partition_bytes;
         self.bytes_max.saturating_sub(of_ids).max(self.bytes_max / 4)
@@ -147,12 +156,14 @@ impl Accounts {
         free.is_some_and(|free| own + more <= free.saturating_mul(GROWTH_MULTIPLE))
     }
 
-    /// Whether `user` may evict the ids of `owner`. Nobody can displace a user who has less.
+    /// Whether `user` may evict the ids of `owner`. A user cannot evict the ids of a user with less
+    /// memory.
     fn may_evict(&self, user: &User, owner: &User) -> bool {
         owner.is_none() || self.bytes_of(owner) >= self.bytes_of(user)
     }
 
-    /// The `wanted` ids that `user` may evict at the time `now`, oldest first: `bytes` of them, or one.
+    /// The ids that `user` may evict at the time `now` and that `wanted` accepts, oldest first,
+    /// until they free `bytes`. At least one is returned if any is spare.
     pub(super) fn spare_ids(&self, user: &User, now: i64, bytes: usize, wanted: &dyn Fn(&str) -> bool) -> Vec<String> {
         let owners = self.by_user.iter().filter(|(owner, _)| self.may_evict(user, owner));
         let mut queues: Vec<_> = owners
@@ -164,7 +175,7 @@ impl Accounts {
         let (mut ids, mut freed) = (Vec::new(), 0);
         while ids.is_empty() || freed < bytes {
             let firsts = queues.iter_mut().filter_map(|queue| Some((queue.peek()?.0, queue)));
-            let oldest = firsts.min_by_key(|(rank, _)| *rank);
+            let oldest = firsts.min_by_key(|(key, _)| *key);
             let Some(((_, id), of_id)) = oldest.and_then(|(_, queue)| queue.next()) else {
                 break;
             };
@@ -174,8 +185,8 @@ impl Accounts {
         ids
     }
 
-    /// The memory of the ids that cannot be evicted at the time `now`, and the amount of it from which
-    /// the user who has most of it is refused a new id, at the earliest.
+    /// The memory of the ids that cannot be evicted at the time `now`. The limit is the lowest
+    /// amount at which the largest user is refused a new id.
     pub(super) fn id_usage(&mut self, now: i64) -> Usage {
         self.by_user.values_mut().for_each(|account| account.count_spare(now));
         let kept = |account: &Account| account.bytes - account.spare_bytes;
@@ -183,7 +194,9 @@ impl Accounts {
         let largest = users.max_by_key(|(_, account)| kept(account));
         let is_protected = |owner: &User| largest.is_some_and(|(user, _)| !self.may_evict(user, owner));
         let protected = self.by_user.iter().filter(|(owner, _)| is_protected(owner));
-        let left = (self.bytes_max).saturating_sub(protected.map(|(_, account)| account.spare_bytes).sum());
+        let left = self
+            .bytes_max
+            .saturating_sub(protected.map(|(_, account)| account.spare_bytes).sum());
         Usage {
             used: self.by_user.values().map(kept).sum::<usize>() as u64,
             limit: (left / (NEW_MULTIPLE + 1) * NEW_MULTIPLE) as u64,

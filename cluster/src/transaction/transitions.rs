@@ -39,56 +39,56 @@ pub enum Request {
     Init {
         /// `transaction.timeout.ms`.
         timeout_ms: i32,
-        /// What the client has, if it only wants a new epoch (KIP-360).
+        /// The client's current producer, if it only wants a new epoch (KIP-360).
         expected: Option<Producer>,
-        /// Whose share of memory a new id takes.
+        /// The user whose memory a new id counts towards.
         user: Arc<str>,
     },
     /// Adds partitions to the transaction, and opens it if need be.
     Enlist {
-        /// Who asks.
+        /// The producer that sends the request.
         producer: Producer,
-        /// What it writes to.
+        /// The partitions that the producer writes to.
         partitions: Partitions,
-        /// It speaks version 2 of the protocol.
+        /// Whether the client uses version 2 of the protocol.
         bumps_epoch: bool,
     },
     /// Checks that the open transaction has these partitions (KIP-890).
     Verify {
-        /// Who writes.
+        /// The producer of the batch.
         producer: Producer,
-        /// What it writes to.
+        /// The partitions that the producer writes to.
         partitions: Partitions,
     },
     /// EndTxn.
     End {
-        /// Who asks.
+        /// The producer that sends the request.
         producer: Producer,
         /// Commit or abort.
         outcome: Outcome,
-        /// It speaks version 2 of the protocol.
+        /// Whether the client uses version 2 of the protocol.
         bumps_epoch: bool,
     },
 }
 
-/// What a request leads to.
+/// The result of deciding a request.
 #[derive(Debug)]
 pub(super) enum Transition {
-    /// It has taken effect already, and the client goes on as this producer.
+    /// The request has already taken effect, and the client continues as this producer.
     None(Producer),
-    /// This state makes it succeed.
+    /// The request succeeds once this state is committed.
     To(Transaction),
-    /// The open transaction has to be aborted by this state first.
+    /// This state aborts the open transaction, and the request is then decided again.
     Fence(Transaction),
     /// The markers of the previous transaction have to be written first.
     Wait,
-    /// It takes an unused producer id.
+    /// The request needs an unused producer id.
     NeedsProducerId,
 }
 
 /// What a transition depends on, beside the state and the request.
 #[derive(Clone, Copy)]
-pub(super) struct Given {
+pub(super) struct Inputs {
     pub(super) now: i64,
     /// A producer id that nobody has used.
     pub(super) unused_id: Option<ProducerId>,
@@ -98,31 +98,31 @@ pub(super) struct Given {
 pub(super) fn decide(
     current: Option<&Transaction>,
     request: &Request,
-    given: Given,
+    inputs: Inputs,
 ) -> Result<Transition, TransactionError> {
     let Some(current) = current else {
         return match request {
             Request::Init {
                 timeout_ms, expected, ..
-            } => Ok(initialized(given.first_producer(), *expected, *timeout_ms, given)),
+            } => Ok(initialized(inputs.first_producer(), *expected, *timeout_ms, inputs)),
             _ => Err(TransactionError::UnknownProducer),
         };
     };
     if let Prepare(_) = current.state {
         return Ok(Transition::Wait);
     }
-    if let Some(abort) = timed_out(current, given) {
+    if let Some(abort) = timed_out(current, inputs) {
         return Ok(abort);
     }
     match request {
         Request::Init {
             timeout_ms, expected, ..
-        } => init(current, *timeout_ms, *expected, given),
+        } => init(current, *timeout_ms, *expected, inputs),
         Request::Enlist {
             producer,
             partitions,
             bumps_epoch,
-        } => enlist(current, *producer, partitions, *bumps_epoch, given.now),
+        } => enlist(current, *producer, partitions, *bumps_epoch, inputs.now),
         Request::Verify { producer, partitions } => {
             check_producer(current, *producer)?;
             match current.partitions.contains_all(partitions) {
@@ -134,14 +134,14 @@ pub(super) fn decide(
             producer,
             outcome,
             bumps_epoch,
-        } => end(current, *producer, *outcome, *bumps_epoch, given),
+        } => end(current, *producer, *outcome, *bumps_epoch, inputs),
     }
 }
 
 /// Aborts a transaction that is open for too long. Its producer may take the new epoch (KIP-588).
-pub(super) fn timed_out(current: &Transaction, given: Given) -> Option<Transition> {
-    let is_due = current.state == Ongoing && given.now >= current.times_out_ms();
-    is_due.then(|| fence(current, Some(current.producer), given))
+pub(super) fn timed_out(current: &Transaction, inputs: Inputs) -> Option<Transition> {
+    let is_due = current.state == Ongoing && inputs.now >= current.times_out_ms();
+    is_due.then(|| fence(current, Some(current.producer), inputs))
 }
 
 /// The state after the markers of a transaction in `Prepare` are written.
@@ -197,7 +197,7 @@ fn is_well_formed(transaction: &Transaction) -> bool {
         }
 }
 
-impl Given {
+impl Inputs {
     fn first_producer(self) -> Option<Producer> {
         self.unused_id.map(|id| Producer { id, epoch: 0 })
     }
@@ -217,25 +217,25 @@ fn init(
     current: &Transaction,
     timeout_ms: i32,
     expected: Option<Producer>,
-    given: Given,
+    inputs: Inputs,
 ) -> Result<Transition, TransactionError> {
     let is_retry = expected.is_some() && expected == current.previous;
     if !is_retry && expected.is_some_and(|expected| expected != current.producer) {
         return Err(TransactionError::Fenced);
     }
     if current.state == Ongoing {
-        return Ok(fence(current, expected, given));
+        return Ok(fence(current, expected, inputs));
     }
     let Producer { id, epoch } = current.producer;
     let producer = match epoch {
         _ if is_retry => Some(current.producer),
-        EPOCH_MAX.. => given.first_producer(),
+        EPOCH_MAX.. => inputs.first_producer(),
         _ => Some(Producer { id, epoch: epoch + 1 }),
     };
-    Ok(initialized(producer, expected, timeout_ms, given))
+    Ok(initialized(producer, expected, timeout_ms, inputs))
 }
 
-fn initialized(producer: Option<Producer>, previous: Option<Producer>, timeout_ms: i32, given: Given) -> Transition {
+fn initialized(producer: Option<Producer>, previous: Option<Producer>, timeout_ms: i32, inputs: Inputs) -> Transition {
     producer.map_or(Transition::NeedsProducerId, |producer| {
         Transition::To(Transaction {
             producer,
@@ -245,7 +245,7 @@ fn initialized(producer: Option<Producer>, previous: Option<Producer>, timeout_m
             state: Empty,
             partitions: Partitions::default(),
             started_ms: -1,
-            updated_ms: given.now,
+            updated_ms: inputs.now,
             bumps_epoch: false,
         })
     })
@@ -285,9 +285,10 @@ fn end(
     producer: Producer,
     outcome: Outcome,
     bumps_epoch: bool,
-    given: Given,
+    inputs: Inputs,
 ) -> Result<Transition, TransactionError> {
-    // Under version 2 a retry has the previous epoch, and the current one ends the next transaction.
+    // Under version 2 a retry has the previous epoch, and the current one ends the next
+    // transaction.
     let may_be_retry = match bumps_epoch {
         true => current.previous == Some(producer),
         false => current.producer == producer,
@@ -303,15 +304,17 @@ fn end(
         return Err(TransactionError::InvalidState);
     }
     Ok(match bumps_epoch {
-        true => prepared_with_new_epoch(current, outcome, Some(producer), given)
+        true => prepared_with_new_epoch(current, outcome, Some(producer), inputs)
             .map_or(Transition::NeedsProducerId, Transition::To),
-        false => Transition::To(prepared(current, outcome, given.now)),
+        false => Transition::To(prepared(current, outcome, inputs.now)),
     })
 }
 
-/// Aborts the open transaction under a new epoch, of which only `heir` can learn.
-fn fence(current: &Transaction, heir: Option<Producer>, given: Given) -> Transition {
-    prepared_with_new_epoch(current, Outcome::Abort, heir, given).map_or(Transition::NeedsProducerId, Transition::Fence)
+/// Aborts the open transaction under a new epoch. Only the producer `previous` may learn that
+/// epoch.
+fn fence(current: &Transaction, previous: Option<Producer>, inputs: Inputs) -> Transition {
+    prepared_with_new_epoch(current, Outcome::Abort, previous, inputs)
+        .map_or(Transition::NeedsProducerId, Transition::Fence)
 }
 
 fn prepared(current: &Transaction, outcome: Outcome, now: i64) -> Transaction {
@@ -333,11 +336,11 @@ fn prepared_with_new_epoch(
     current: &Transaction,
     outcome: Outcome,
     previous: Option<Producer>,
-    given: Given,
+    inputs: Inputs,
 ) -> Option<Transaction> {
     let Producer { id, epoch } = current.producer;
     let next_producer_id = match epoch {
-        EPOCH_MAX.. => Some(given.unused_id?),
+        EPOCH_MAX.. => Some(inputs.unused_id?),
         _ => None,
     };
     let epoch = epoch.saturating_add(1);
@@ -346,6 +349,6 @@ fn prepared_with_new_epoch(
         previous,
         next_producer_id,
         bumps_epoch: true,
-        ..prepared(current, outcome, given.now)
+        ..prepared(current, outcome, inputs.now)
     })
 }
