@@ -149,7 +149,8 @@ impl Group {
         self.modern().map_or(self.members.len(), ModernGroup::member_count)
     }
 
-    /// Whether a caller may fetch its offsets. Only a consumer group checks a member that is named.
+    /// Whether a caller may fetch the group's offsets. Only a consumer group checks a member that
+    /// is named.
     ///
     /// # Errors
     /// [`GroupError::UnknownMember`], [`GroupError::StaleMemberEpoch`], or for a classic member
@@ -254,8 +255,8 @@ impl Group {
         format!("{group_type} group {id:?} ({state:?}, generation {generation}, {members} members, leader {leader:?})")
     }
 
-    /// The longest rebalance timeout of its members, at least 1: with 0 from a client a rebalance would
-    /// be due again as soon as it has ended.
+    /// The longest rebalance timeout of its members, at least 1: with 0 from a client a rebalance
+    /// would be due again as soon as it has ended.
     #[must_use]
     pub fn rebalance_timeout_ms(&self) -> i64 {
         self.members
@@ -275,10 +276,10 @@ impl Group {
     /// Whether all other members support one of these protocols.
     #[must_use]
     pub fn supports(&self, member_id: &str, protocol_type: &str, protocols: &Protocols) -> bool {
-        if !self.members.are_others_than(member_id) {
+        if !self.members.has_other_than(member_id) {
             return true;
         }
-        self.protocol_type.as_deref() == Some(protocol_type) && self.members.share_one(member_id, protocols)
+        self.protocol_type.as_deref() == Some(protocol_type) && self.members.have_common_protocol(member_id, protocols)
     }
 
     /// Topics that members subscribe to. `None` if it is no consumer group, or if a subscription

@@ -32,7 +32,8 @@ pub enum GroupError {
     /// `group.max.size` reached.
     #[error("the group is full")]
     GroupFull,
-    /// The subscriptions and assignments of a user's groups take all of that user's share of memory.
+    /// The subscriptions and assignments of a user's groups take all of that user's share of
+    /// memory.
     #[error(
         "the members of this user's groups take their whole share of `memory`: join again later, or give the broker more"
     )]
@@ -46,7 +47,7 @@ pub enum GroupError {
     /// No such group.
     #[error("no such group")]
     GroupNotFound,
-    /// Members are there.
+    /// The group still has members.
     #[error("the group has members")]
     NonEmptyGroup,
     /// A member consumes this topic.

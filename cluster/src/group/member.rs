@@ -1,4 +1,4 @@
-//! Members of one group, and which protocols all of them can do.
+//! The members of a classic group, and the protocols that they have in common.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -49,7 +49,7 @@ pub struct Protocols {
 
 impl From<Vec<(String, Bytes)>> for Protocols {
     fn from(listed: Vec<(String, Bytes)>) -> Self {
-        // Names are keys of `Members::able`, too.
+        // Names are keys of `Members::protocol_counts`, too.
         let each = |(name, subscription): &(String, Bytes)| {
             size_of::<(String, Bytes)>() + size_of::<(String, usize)>() + 2 * name.len() + subscription.len()
         };
@@ -127,12 +127,12 @@ impl Member {
 
 /// The members of a group, by member id.
 ///
-/// Invariant: `able` is how many members support each protocol. With it the cost of a join depends
-/// on the protocols that it names, and not on those of all members.
+/// Invariant: `protocol_counts` is how many members support each protocol. So the cost of a join
+/// depends on the protocols that it names, and not on those of all members.
 #[derive(Clone, Default, Debug)]
 pub struct Members {
     by_id: BTreeMap<String, Member>,
-    able: HashMap<String, usize>,
+    protocol_counts: HashMap<String, usize>,
 }
 
 impl Members {
@@ -179,9 +179,9 @@ impl Members {
     pub(super) fn insert(&mut self, member: Member) {
         self.remove(&member.id);
         for name in member.protocols.distinct() {
-            match self.able.get_mut(name) {
+            match self.protocol_counts.get_mut(name) {
                 Some(count) => *count += 1,
-                None => _ = self.able.insert(name.to_owned(), 1),
+                None => _ = self.protocol_counts.insert(name.to_owned(), 1),
             }
         }
         self.by_id.insert(member.id.clone(), member);
@@ -191,9 +191,9 @@ impl Members {
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
         let member = self.by_id.remove(id)?;
         for name in member.protocols.distinct() {
-            match self.able.get_mut(name) {
+            match self.protocol_counts.get_mut(name) {
                 Some(count) if *count > 1 => *count -= 1,
-                _ => _ = self.able.remove(name),
+                _ => _ = self.protocol_counts.remove(name),
             }
         }
         Some(member)
@@ -208,35 +208,37 @@ impl Members {
 
     /// Checks the counts of protocols against the members.
     pub(super) fn assert_counts(&self) {
-        if is_fully_checked(self.len() * self.able.len()) {
+        if is_fully_checked(self.len() * self.protocol_counts.len()) {
             let mut counts = HashMap::new();
             for name in self.iter().flat_map(|member| member.protocols.distinct()) {
                 *counts.entry(name.to_owned()).or_default() += 1;
             }
-            assert_eq!(self.able, counts, "the protocols of a group are miscounted");
+            assert_eq!(self.protocol_counts, counts, "the protocols of a group are miscounted");
         }
     }
 
     /// Whether there is a member with another id.
-    pub(super) fn are_others_than(&self, id: &str) -> bool {
+    pub(super) fn has_other_than(&self, id: &str) -> bool {
         self.len() > usize::from(self.contains(id))
     }
 
     /// Whether all members but the one with this id support one of these protocols.
-    pub(super) fn share_one(&self, id: &str, protocols: &Protocols) -> bool {
+    pub(super) fn have_common_protocol(&self, id: &str, protocols: &Protocols) -> bool {
         let own = self
             .get(id)
             .map(|member| member.protocols.distinct())
             .unwrap_or_default();
         let others = self.len() - usize::from(self.contains(id));
-        let able = |name: &str| self.able.get(name).copied().unwrap_or(0);
-        (protocols.names()).any(|name| able(name) - usize::from(own.contains(name)) == others)
+        let count = |name: &str| self.protocol_counts.get(name).copied().unwrap_or(0);
+        protocols
+            .names()
+            .any(|name| count(name) - usize::from(own.contains(name)) == others)
     }
 
     /// The protocol that most members prefer among those that all support.
     #[must_use]
     pub fn vote(&self) -> Option<String> {
-        let common = |name: &&str| self.able.get(*name) == Some(&self.len());
+        let common = |name: &&str| self.protocol_counts.get(*name) == Some(&self.len());
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for name in self.iter().filter_map(|member| member.protocols.names().find(common)) {
             *votes.entry(name).or_default() += 1;

@@ -51,7 +51,7 @@ impl Pattern {
     /// Compiles a pattern.
     ///
     /// # Errors
-    /// [`PatternError`].
+    /// The pattern is too long, too complex, or not valid in RE2's syntax.
     pub fn new(text: &str) -> Result<Self, PatternError> {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(PatternError::TooLong { bytes: text.len() });
@@ -72,7 +72,7 @@ impl Pattern {
     /// Checks that [`new`](Self::new) takes a pattern.
     ///
     /// # Errors
-    /// [`PatternError`].
+    /// As [`new`](Self::new).
     pub fn check(text: &str) -> Result<(), PatternError> {
         Self::new(text).map(drop)
     }
@@ -146,7 +146,7 @@ fn unicode_class(name: &str) -> Option<Set> {
     })
 }
 
-/// What a repetition at the current position would apply to.
+/// The element that a repetition at the current position would apply to.
 #[derive(Clone, Copy, Default)]
 enum Last {
     #[default]

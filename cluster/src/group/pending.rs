@@ -1,7 +1,7 @@
 //! Offsets that open transactions have written for one group (KIP-447).
 //!
-//! Of two records for a partition the later one wins, whichever transaction ends first. So an offset
-//! is dropped as soon as a later one is committed: it could never be read.
+//! Of two records for a partition the later one wins, whichever transaction ends first. So an
+//! offset is dropped as soon as a later one is committed: it could never be read.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use crate::is_fully_checked;
 /// Id and epoch of a transaction's producer.
 pub type Producer = (i64, i16);
 
-/// Memory of a transaction without its offsets, bytes: its entry here, and in the coordinator's index.
+/// Memory of a transaction without its offsets, bytes: its entry here, and in the coordinator's
+/// index.
 pub(super) const TRANSACTION_BYTES: usize = 2 * (size_of::<(i64, Transaction)>() + size_of::<(i64, String)>());
 
 #[derive(Clone, Default, Debug)]
@@ -22,8 +23,8 @@ struct Transaction {
 
 /// The pending offsets of a group.
 ///
-/// Invariant: `writers` names a producer for a partition exactly if its transaction has an offset of
-/// that partition, and has no empty map or list.
+/// Invariant: `writers` names a producer for a partition exactly if its transaction has an offset
+/// of that partition, and has no empty map or list.
 #[derive(Clone, Default, Debug)]
 pub struct PendingOffsets {
     /// By producer id. A transaction stays until its marker, also if its offsets are dropped.
@@ -35,7 +36,7 @@ pub struct PendingOffsets {
 }
 
 impl PendingOffsets {
-    /// Whether there are none.
+    /// Whether the group has no pending offsets.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.writers.is_empty()
@@ -64,7 +65,9 @@ impl PendingOffsets {
 
     /// The partitions that have pending offsets, with their topics, in their order.
     pub fn partitions(&self) -> impl Iterator<Item = (&str, i32)> {
-        (self.writers.iter()).flat_map(|(topic, partitions)| partitions.keys().map(move |p| (topic.as_str(), *p)))
+        self.writers
+            .iter()
+            .flat_map(|(topic, partitions)| partitions.keys().map(move |p| (topic.as_str(), *p)))
     }
 
     /// All offsets with topic and partition.
@@ -76,7 +79,8 @@ impl PendingOffsets {
         self.transactions.keys().copied()
     }
 
-    /// Memory of all, bytes, in a group with this id. An entry of `writers` is smaller than its offset.
+    /// Memory of all, bytes, in a group with this id. An entry of `writers` is smaller than its
+    /// offset.
     pub(super) fn bytes(&self, group: &str) -> usize {
         self.transactions.len() * (TRANSACTION_BYTES + group.len()) + 2 * self.offsets_bytes
     }
@@ -86,7 +90,8 @@ impl PendingOffsets {
         writers.map_or(&[], Vec::as_slice)
     }
 
-    /// Stores an offset as the latest of its partition. One that a snapshot `repeats` keeps its place.
+    /// Stores an offset as the latest of its partition. An offset that a snapshot `repeats` keeps
+    /// its position.
     pub(super) fn put(&mut self, producer: Producer, topic: &str, partition: i32, offset: Committed, repeats: bool) {
         let (id, epoch) = producer;
         let transaction = self.transactions.entry(id).or_default();

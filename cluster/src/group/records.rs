@@ -6,7 +6,8 @@
 //! Behind the value of an offset stands the id of its topic, 16 bytes that Kafka does not read.
 //!
 //! One more byte, 1, follows if a snapshot repeats an offset of a partition that has pending ones.
-//! Such a record is not a later commit: a log that ends inside the snapshot would lose them otherwise.
+//! Such a record is not a later commit: a log that ends inside the snapshot would lose them
+//! otherwise.
 //!
 //! A group is written when its members have been assigned their partitions, before a static member
 //! is told a new member id, and in every snapshot. The last two may fall into a rebalance.

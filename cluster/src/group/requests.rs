@@ -35,7 +35,7 @@ pub struct Join {
 }
 
 impl Join {
-    /// The member that it asks to be.
+    /// The member that this request describes.
     pub(super) fn into_member(self, id: String, awaiting_join: Option<ReplyId>, now: i64) -> Member {
         Member {
             id,

@@ -1,5 +1,6 @@
 //! The effective settings of one consumer or share group: the broker's defaults, and the group's
-//! own from the metadata. Fields are named after Kafka's settings, and `Default` has Kafka's values.
+//! own from the metadata. Fields are named after Kafka's settings, and `Default` has Kafka's
+//! values.
 
 use super::assignors::Assignor;
 

@@ -1,31 +1,33 @@
-//! Deals interchangeable units, such as partitions, to members whose shares are known but for one
-//! unit. As many as possible go to a member in one of their racks. Within that, owners keep theirs.
+//! Distributes interchangeable units, such as partitions, to members. Each member's number of units
+//! is already known to within one. As many units as possible go to a member in one of their racks,
+//! and within that rule a unit stays with its owner.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::flow::{Network, UNLIMITED};
 
-/// What is dealt as a whole.
+/// Partitions that go to one member together.
 pub(super) struct Unit<'a> {
-    /// The seat that has it now.
+    /// The seat that owns the unit now.
     pub owner: Option<usize>,
     pub racks: &'a [usize],
 }
 
-/// A member, as one deal sees it.
+/// A member's capacity and rack in one distribution.
 pub(super) struct Seat {
-    /// Units that it gets in any case.
+    /// Number of units that the member gets in any case.
     pub base: usize,
-    /// Whether it may get one more. There are enough such seats for all units.
+    /// Whether the member may get one more unit. There are enough such seats for all units.
     pub takes_extra: bool,
     pub rack: Option<usize>,
 }
 
 /// The seat of each unit.
 pub(super) fn deal(units: &[Unit<'_>], seats: &[Seat]) -> Vec<usize> {
-    let is_at_home = |unit: usize, owner: usize| seats[owner].rack.is_some_and(|r| units[unit].racks.contains(&r));
-    let mut deal = Deal::new(units, seats, &[], &is_at_home);
-    deal.keep(&is_at_home, |_, wanted| wanted);
+    let is_in_owners_rack =
+        |unit: usize, owner: usize| seats[owner].rack.is_some_and(|r| units[unit].racks.contains(&r));
+    let mut deal = Deal::new(units, seats, &[], &is_in_owners_rack);
+    deal.keep(&is_in_owners_rack, |_, wanted| wanted);
     deal.keep(&|_, _| true, |_, wanted| wanted);
     if let Some(last_rack) = seats.iter().filter_map(|seat| seat.rack).max() {
         let racks = deal.choose_racks(last_rack + 1);
@@ -49,8 +51,9 @@ struct Deal<'a> {
 }
 
 impl<'a> Deal<'a> {
-    /// Decides which seats get an extra unit: first so that each rack has room for its number in
-    /// `in_rack`, and otherwise those that can then keep a unit, one that `is_local` if possible.
+    /// Decides which seats get an extra unit. First each rack gets room for its number in
+    /// `in_rack`. The other extra units go to seats that can then keep a unit, preferably one for
+    /// which `is_local` holds.
     fn new(units: &'a [Unit<'a>], seats: &'a [Seat], in_rack: &[usize], is_local: Test<'_>) -> Self {
         let mut deal = Self {
             units,
@@ -78,8 +81,8 @@ impl<'a> Deal<'a> {
         deal
     }
 
-    /// Deals the units for which a rack was chosen, and lets owners keep the others where that leaves
-    /// enough room.
+    /// Deals the units for which a rack was chosen, and lets owners keep the others where that
+    /// leaves enough room.
     fn with_racks(units: &'a [Unit<'a>], seats: &'a [Seat], racks: &[Option<usize>], rack_count: usize) -> Self {
         let rack_of_seats: Vec<Option<usize>> = seats.iter().map(|seat| seat.rack).collect();
         let (units_in, seats_in) = (by_rack(racks, rack_count), by_rack(&rack_of_seats, rack_count));
@@ -115,7 +118,8 @@ impl<'a> Deal<'a> {
         counts
     }
 
-    /// Lets each owner keep units that pass the test: as many as it has room for, and `grant` allows.
+    /// Lets each owner keep units that pass the test: as many as it has room for, and `grant`
+    /// allows.
     fn keep(&mut self, test: Test<'_>, mut grant: impl FnMut(usize, usize) -> usize) {
         let owned = self.count_owned(test);
         let kept: Vec<usize> = (0..owned.len()).map(|s| grant(s, owned[s].min(self.room[s]))).collect();
@@ -144,7 +148,8 @@ impl<'a> Deal<'a> {
         }
     }
 
-    /// Chooses one of its racks for as many units as possible, beginning with what owners have kept.
+    /// Chooses one of its racks for as many units as possible, beginning with what owners have
+    /// kept.
     ///
     /// Units with the same racks are one node of the network, a *kind*. They flow to their racks. A
     /// rack takes the base of its seats, and passes more on to a node that takes all extra units.

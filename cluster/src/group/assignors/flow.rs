@@ -17,7 +17,7 @@ struct Direction {
 }
 
 pub(super) struct Network {
-    /// What each node has to give away; negative for what it can take.
+    /// The supply of each node; negative for a demand.
     pub surplus: Vec<i64>,
     directions: Vec<Direction>,
     outgoing: Vec<Vec<u32>>,

@@ -168,7 +168,9 @@ impl<'a> Layout<'a> {
 
     /// The topic and the number of each partition of an assignment that exists.
     pub(super) fn numbered(&self, assignment: &Assignment) -> impl Iterator<Item = (usize, usize)> {
-        let known = (assignment.iter()).filter_map(|(id, indexes)| Some((*self.by_id.get(id)?, indexes)));
+        let known = assignment
+            .iter()
+            .filter_map(|(id, indexes)| Some((*self.by_id.get(id)?, indexes)));
         known.flat_map(|(topic, indexes)| {
             let all = &self.topics[topic].1;
             let number = |index: &i32| all.clone().nth(usize::try_from(*index).ok()?);

@@ -2,8 +2,8 @@
 //! target assignment to the next one.
 //!
 //! `layout.rs` numbers the input. `uniform.rs`, `range.rs` and `simple.rs` decide how much each
-//! member gets, and `dealing.rs` which partitions, by racks and previous owners. `flow.rs` is the
-//! maximum flow that balance and racks both come down to.
+//! member gets, and `dealing.rs` which partitions, by racks and previous owners. `flow.rs` computes
+//! the maximum flow that both balancing and rack placement use.
 
 mod dealing;
 mod flow;
@@ -25,7 +25,7 @@ pub type Assignment = BTreeMap<Uuid, Vec<i32>>;
 /// Name of the share groups' assignor, [`assign_shared`].
 pub const SIMPLE: &str = "simple";
 
-/// All that an assignment depends on.
+/// The input of an assignor.
 #[derive(Clone, Debug, Default)]
 pub struct Input {
     /// The subscribed topics, in any order.
@@ -97,7 +97,8 @@ pub struct Member {
     pub rack: Option<String>,
     /// Ids of its topics, in any order. Those that the input lacks are ignored.
     pub topics: Arc<[Uuid]>,
-    /// Its previous target. Partitions that are gone, or that others have too, do no harm.
+    /// The member's previous target. It may name deleted partitions, and partitions that other
+    /// members have too.
     pub assigned: Assignment,
 }
 
@@ -107,8 +108,9 @@ pub enum Assignor {
     /// Balances the members' numbers of partitions as far as subscriptions allow. Within that it
     /// prefers a member's rack, and then the previous owner.
     Uniform,
-    /// Gives each subscriber one range of each topic. Topics with the same subscribers and number of
-    /// partitions are assigned alike. A range goes to a member in its rack, else to its previous owner.
+    /// Gives each subscriber one range of each topic. Topics with the same subscribers and number
+    /// of partitions are assigned alike. A range goes to a member in its rack, else to its previous
+    /// owner.
     Range,
 }
 

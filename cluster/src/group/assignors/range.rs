@@ -67,8 +67,8 @@ fn common_racks(layout: &Layout<'_>, partitions: impl Iterator<Item = usize>) ->
     common
 }
 
-/// Given the previous owners of each range's partitions: members, each with the range that it has the
-/// largest part of, among those of which it has the majority.
+/// Given the previous owners of each range's partitions: members, each with the range that it has
+/// the largest part of, among those of which it has the majority.
 fn claims(ranges: impl Iterator<Item = impl Iterator<Item = usize> + Clone>) -> impl Iterator<Item = (usize, usize)> {
     let mut best: BTreeMap<usize, (usize, usize)> = BTreeMap::new();
     for (range, owners) in ranges.enumerate() {

@@ -60,7 +60,8 @@ fn divide(previous: &[Vec<usize>], seat_count: usize) -> Vec<Vec<usize>> {
     deal(&units, &seats).into_iter().map(|seat| vec![seat]).collect()
 }
 
-/// Equally many seats for each partition, given its previous ones. A seat gets one or two partitions.
+/// Equally many seats for each partition, given its previous ones. A seat gets one or two
+/// partitions.
 fn share(previous: &[Vec<usize>], seat_count: usize) -> Vec<Vec<usize>> {
     if previous.is_empty() {
         return Vec::new();

@@ -18,8 +18,8 @@ pub(super) fn assign(layout: &Layout<'_>) -> Vec<Option<usize>> {
     let mut edges = 0..;
     for pool in &layout.pools {
         pool.members.iter().enumerate().for_each(|(seat, m)| seat_of[*m] = seat);
-        // Any subscriber with the lowest load can take the last partition of one with a higher load,
-        // and the balance stays the same.
+        // Any subscriber with the lowest load can take the last partition of one with a higher
+        // load, and the balance stays the same.
         let lowest = pool.members.iter().map(|m| loads[*m]).min().unwrap_or(0);
         let seat = |(&member, edge): (&usize, usize)| {
             let share = network.flow(edge);
@@ -98,8 +98,9 @@ impl Shares {
         }
     }
 
-    /// Moves partitions without an owner, and then those of members with more than `keep`, to members
-    /// with fewer than `fill`. Returns the nodes that the remaining ones could go to, and the others.
+    /// Moves partitions without an owner, and then those of members with more than `keep`, to
+    /// members with fewer than `fill`. Returns the nodes that the remaining ones could go to, and
+    /// the others.
     fn level(&mut self, nodes: &[usize], keep: usize, fill: usize) -> (Vec<usize>, Vec<usize>) {
         let (members, pools) = nodes.split_at(nodes.partition_point(|node| *node < self.loads.len()));
         for &member in members {

@@ -25,7 +25,7 @@ impl Coordinator {
         self.join(reply, join, now);
     }
 
-    /// Handles a JoinGroup request. [`Output::Joined`] answers it.
+    /// Handles a JoinGroup request. [`Output::Joined`] has the response.
     pub fn join(&mut self, reply: ReplyId, join: Join, now: i64) {
         let id = join.group.clone();
         let member_id = join.member_id.clone();
@@ -33,8 +33,8 @@ impl Coordinator {
             (error, None) => (error, member_id),
             (error, Some(given)) => (error, given),
         }) {
-            let answer = Err((error, member_id));
-            self.outputs.push_back(Output::Joined(id.clone(), reply, answer));
+            let response = Err((error, member_id));
+            self.outputs.push_back(Output::Joined(id.clone(), reply, response));
         }
         self.arm(&id);
     }
@@ -81,7 +81,7 @@ impl Coordinator {
         }
         let known = group.members.contains(&join.member_id);
         if !known && group.members.len() >= max_size {
-            // The others wait for it no longer.
+            // The rebalance no longer waits for this member.
             if group.pending.remove(&join.member_id).is_some() {
                 self.try_complete_join(&join.group, now);
             }
@@ -100,7 +100,7 @@ impl Coordinator {
         };
         if group.pending.remove(&join.member_id).is_some() {
             if !has_room {
-                // The others wait for it no longer.
+                // The rebalance no longer waits for this member.
                 self.try_complete_join(&join.group, now);
                 return refuse(GroupError::NoRoom);
             }
@@ -132,7 +132,7 @@ impl Coordinator {
         now: i64,
     ) -> Result<(), (GroupError, Option<String>)> {
         let id = join.group.clone();
-        let joined = self.change(&id, now, |modern, step| modern.classic_join(step, join));
+        let joined = self.change(&id, now, |modern, context| modern.classic_join(context, join));
         let joined = joined.expect("it is a consumer group")?;
         if self.is_unwritten(&id) {
             return Err((GroupError::Loading, None));
@@ -220,12 +220,12 @@ impl Coordinator {
             return;
         };
         if let Some(waiting) = member.awaiting_join.take() {
-            let answer = Err((GroupError::FencedInstance, old_id.to_owned()));
-            self.outputs.push_back(Output::Joined(id.clone(), waiting, answer));
+            let response = Err((GroupError::FencedInstance, old_id.to_owned()));
+            self.outputs.push_back(Output::Joined(id.clone(), waiting, response));
         }
         if let Some(waiting) = member.awaiting_sync.take() {
-            let answer = Err(GroupError::FencedInstance);
-            self.outputs.push_back(Output::Synced(id.clone(), waiting, answer));
+            let response = Err(GroupError::FencedInstance);
+            self.outputs.push_back(Output::Synced(id.clone(), waiting, response));
         }
         let changed = group.protocol.as_deref().is_none_or(|protocol| {
             let [before, now] = [&member.protocols, &join.protocols].map(|p| p.subscription(protocol));
@@ -250,17 +250,17 @@ impl Coordinator {
         member.has_hung_up = false;
         group.members.insert(member);
         if group.state == GroupState::Stable && !changed && group.members.vote() == group.protocol {
-            let mut answer = joined(group, &new_id, was_leader);
+            let mut response = joined(group, &new_id, was_leader);
             if !join.knows_skip_assignment {
-                // A leader would assign anew, which nobody would hear of: it is not told that it is
-                // one.
-                answer.leader = old_leader;
-                answer.members.clear();
-                answer.skip_assignment = false;
+                // A leader would compute an assignment that no member would fetch, so it is not
+                // told that it leads.
+                response.leader = old_leader;
+                response.members.clear();
+                response.skip_assignment = false;
             }
             let record = persist(group);
             self.outputs.push_back(record);
-            self.outputs.push_back(Output::Joined(id, reply, Ok(answer)));
+            self.outputs.push_back(Output::Joined(id, reply, Ok(response)));
             return;
         }
         if let Some(member) = group.members.get_mut(&new_id) {
@@ -279,16 +279,16 @@ impl Coordinator {
         };
         let same = member.protocols == join.protocols;
         member.session_deadline = now + i64::from(join.session_timeout_ms);
-        let answer_at_once = same
+        let responds_at_once = same
             && match state {
-                // It did not get our answer, it seems: repeat it.
+                // The member seems to have missed the response, so it is repeated.
                 GroupState::CompletingRebalance => true,
                 GroupState::Stable => !is_leader,
                 GroupState::Empty | GroupState::PreparingRebalance => false,
             };
-        if answer_at_once {
-            let answer = joined(group, &join.member_id, false);
-            self.outputs.push_back(Output::Joined(id, reply, Ok(answer)));
+        if responds_at_once {
+            let response = joined(group, &join.member_id, false);
+            self.outputs.push_back(Output::Joined(id, reply, Ok(response)));
             return;
         }
         member.client_id = join.client_id;
@@ -299,8 +299,8 @@ impl Coordinator {
         member.has_hung_up = false;
         group.members.set_protocols(&join.member_id, join.protocols);
         if let Some(older) = older {
-            let answer = Err((GroupError::UnknownMember, join.member_id));
-            self.outputs.push_back(Output::Joined(id.clone(), older, answer));
+            let response = Err((GroupError::UnknownMember, join.member_id));
+            self.outputs.push_back(Output::Joined(id.clone(), older, response));
         }
         self.prepare_rebalance(&id, now);
     }
@@ -332,8 +332,8 @@ impl Coordinator {
             GroupState::Stable | GroupState::CompletingRebalance => {
                 for member in group.members.iter_mut() {
                     if let Some(waiting) = member.awaiting_sync.take() {
-                        let answer = Err(GroupError::RebalanceInProgress);
-                        self.outputs.push_back(Output::Synced(id.to_owned(), waiting, answer));
+                        let response = Err(GroupError::RebalanceInProgress);
+                        self.outputs.push_back(Output::Synced(id.to_owned(), waiting, response));
                     }
                     if group.state == GroupState::CompletingRebalance {
                         member.assignment = Bytes::new();
@@ -358,8 +358,8 @@ impl Coordinator {
         let Some(group) = self.groups.get_mut(id) else { return };
         if group.has_unwritten_static_id {
             // A coordinator that has another id of the member would fence it for good. The record
-            // still has the last generation: who loads it takes the group for stable, and members that
-            // know the next generation have to join again.
+            // still has the last generation: a coordinator that loads it sees a rebalance in
+            // progress, and members that know the next generation have to join again.
             let record = persist(group);
             self.outputs.push_back(record);
         }
@@ -380,7 +380,7 @@ impl Coordinator {
             return;
         }
         group.generation += 1;
-        group.pending.retain(|_, lapse| *lapse > now);
+        group.pending.retain(|_, expiry| *expiry > now);
         if group.members.is_empty() {
             group.leader = None;
             group.protocol = None;
@@ -406,18 +406,19 @@ impl Coordinator {
         group.enter(GroupState::CompletingRebalance, now);
         let ids: Vec<String> = group.members.iter().map(|m| m.id.clone()).collect();
         for member_id in ids {
-            let answer = joined(group, &member_id, false);
+            let response = joined(group, &member_id, false);
             if let Some(member) = group.members.get_mut(&member_id) {
                 member.session_deadline = now + i64::from(member.session_timeout_ms);
                 member.has_hung_up = false;
                 if let Some(reply) = member.awaiting_join.take() {
-                    self.outputs.push_back(Output::Joined(id.to_owned(), reply, Ok(answer)));
+                    self.outputs
+                        .push_back(Output::Joined(id.to_owned(), reply, Ok(response)));
                 }
             }
         }
     }
 
-    /// Handles a SyncGroup request. [`Output::Synced`] answers it.
+    /// Handles a SyncGroup request. [`Output::Synced`] has the response.
     pub fn sync(
         &mut self,
         reply: ReplyId,
@@ -446,7 +447,7 @@ impl Coordinator {
             return Err(GroupError::InvalidGroupId);
         }
         let named = (protocol_type, protocol);
-        if let Some(synced) = self.change(id, now, |modern, step| modern.classic_sync(step, caller, named)) {
+        if let Some(synced) = self.change(id, now, |modern, context| modern.classic_sync(context, caller, named)) {
             // Clients do not expect `Loading` from SyncGroup.
             if self.is_unwritten(id) {
                 return Err(GroupError::NotCoordinator);
@@ -472,8 +473,9 @@ impl Coordinator {
                     .ok_or(GroupError::UnknownMember)?;
                 member.session_deadline = now + i64::from(member.session_timeout_ms);
                 let assignment = member.assignment.clone();
-                let answer = synced(group, assignment);
-                self.outputs.push_back(Output::Synced(id.to_owned(), reply, Ok(answer)));
+                let response = synced(group, assignment);
+                self.outputs
+                    .push_back(Output::Synced(id.to_owned(), reply, Ok(response)));
                 return Ok(());
             }
             GroupState::CompletingRebalance => {}
@@ -495,8 +497,8 @@ impl Coordinator {
         if let Some(member) = group.members.get_mut(caller.member_id)
             && let Some(older) = member.awaiting_sync.replace(reply)
         {
-            let answer = Err(GroupError::RebalanceInProgress);
-            self.outputs.push_back(Output::Synced(id.to_owned(), older, answer));
+            let response = Err(GroupError::RebalanceInProgress);
+            self.outputs.push_back(Output::Synced(id.to_owned(), older, response));
         }
         if !is_leader {
             return Ok(());
@@ -513,17 +515,17 @@ impl Coordinator {
         group.sync_deadline = i64::MAX;
         let record = persist(group);
         self.outputs.push_back(record);
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for member in group.members.iter_mut() {
             if let Some(waiting) = member.awaiting_sync.take() {
                 member.session_deadline = now + i64::from(member.session_timeout_ms);
-                answers.push((waiting, member.assignment.clone()));
+                responses.push((waiting, member.assignment.clone()));
             }
         }
-        for (waiting, assignment) in answers {
-            let answer = synced(group, assignment);
+        for (waiting, assignment) in responses {
+            let response = synced(group, assignment);
             self.outputs
-                .push_back(Output::Synced(id.to_owned(), waiting, Ok(answer)));
+                .push_back(Output::Synced(id.to_owned(), waiting, Ok(response)));
         }
         Ok(())
     }
@@ -537,12 +539,12 @@ impl Coordinator {
             return Err(GroupError::InvalidGroupId);
         }
         if let Some(modern) = self.groups.get_mut(id).and_then(|group| group.modern.as_mut()) {
-            let answer = modern.classic_heartbeat(&self.modern.around, caller, now);
-            if answer == Err(GroupError::RebalanceInProgress) {
+            let response = modern.classic_heartbeat(&self.modern.environment, caller, now);
+            if response == Err(GroupError::RebalanceInProgress) {
                 // The time to join has begun. If the driver sleeps longer, the member has more.
                 self.arm(id);
             }
-            return answer;
+            return response;
         }
         self.check_member(id, caller)?;
         let group = self.groups.get_mut(id).ok_or(GroupError::UnknownMember)?;
@@ -561,8 +563,8 @@ impl Coordinator {
     /// # Errors
     /// [`GroupError`].
     pub fn leave(&mut self, id: &str, member_id: &str, instance_id: Option<&str>, now: i64) -> Result<(), GroupError> {
-        if let Some(left) = self.change(id, now, |modern, step| {
-            modern.classic_leave(step, member_id, instance_id)
+        if let Some(left) = self.change(id, now, |modern, context| {
+            modern.classic_leave(context, member_id, instance_id)
         }) {
             self.downgrade_if_due(id, now);
             return left;

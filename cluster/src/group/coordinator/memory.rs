@@ -11,12 +11,12 @@ use std::{
 
 use super::GroupMemory;
 
-/// What memory is wanted for.
+/// The purpose of a request for memory.
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
     /// A new member, or the first offsets of a group.
     New,
-    /// More for a member or group that exists.
+    /// Growth of an existing member or group.
     Growth,
 }
 
@@ -82,7 +82,8 @@ impl Accounts {
         self.totals().max = Some(max);
     }
 
-    /// The memory from which something new may be refused, given the limits of the settings.
+    /// The used memory at which new members or groups may be refused, given the limits of the
+    /// settings.
     pub(super) fn max_for_new(&self, max: GroupMemory) -> GroupMemory {
         let max = self.totals().max.unwrap_or(max);
         GroupMemory {
@@ -114,7 +115,7 @@ impl Accounts {
         }
     }
 
-    /// Has a group count for `user` from now on.
+    /// Counts a group's memory towards `user` from now on.
     pub(super) fn set_user(&mut self, id: &str, user: &Arc<str>) {
         if self.user_of(id) == Some(user) {
             return;

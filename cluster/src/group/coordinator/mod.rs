@@ -1,7 +1,7 @@
 //! All groups of a coordinator: what requests, time and loading do to them.
 //!
 //! Call order: any `join`, `sync`, … or [`tick`](Coordinator::tick); then drain
-//! [`poll_output`](Coordinator::poll_output) (persist first, answer afterwards, in the order
+//! [`poll_output`](Coordinator::poll_output) (persist first, respond afterwards, in the order
 //! given); then sleep until [`next_deadline`](Coordinator::next_deadline). Time is ms since 1970
 //! and comes from the caller.
 
@@ -96,33 +96,33 @@ impl Output {
     /// before it are lost, the next coordinator does not know what was granted.
     pub fn revoke(&mut self) {
         match self {
-            Self::Joined(_, _, answer) => revoke_join(answer),
-            Self::Synced(_, _, answer) => revoke_sync(answer),
-            Self::Heartbeat(_, _, answer) => revoke_heartbeat(answer),
+            Self::Joined(_, _, response) => revoke_join(response),
+            Self::Synced(_, _, response) => revoke_sync(response),
+            Self::Heartbeat(_, _, response) => revoke_heartbeat(response),
             Self::Persist { .. } => {}
         }
     }
 }
 
 /// [`Output::revoke`] for the response to a JoinGroup request.
-pub fn revoke_join(answer: &mut Result<Joined, (GroupError, String)>) {
-    if let Ok(joined) = answer {
+pub fn revoke_join(response: &mut Result<Joined, (GroupError, String)>) {
+    if let Ok(joined) = response {
         let member_id = std::mem::take(&mut joined.member_id);
-        *answer = Err((GroupError::NotCoordinator, member_id));
+        *response = Err((GroupError::NotCoordinator, member_id));
     }
 }
 
 /// [`Output::revoke`] for the response to a SyncGroup request.
-pub fn revoke_sync(answer: &mut Result<Synced, GroupError>) {
-    if answer.is_ok() {
-        *answer = Err(GroupError::NotCoordinator);
+pub fn revoke_sync(response: &mut Result<Synced, GroupError>) {
+    if response.is_ok() {
+        *response = Err(GroupError::NotCoordinator);
     }
 }
 
 /// [`Output::revoke`] for the response to a heartbeat of a consumer or share group.
-pub fn revoke_heartbeat(answer: &mut HeartbeatResult) {
-    if answer.is_ok() {
-        *answer = Err(GroupError::NotCoordinator.into());
+pub fn revoke_heartbeat(response: &mut HeartbeatResult) {
+    if response.is_ok() {
+        *response = Err(GroupError::NotCoordinator.into());
     }
 }
 
@@ -213,10 +213,10 @@ impl Coordinator {
         self.outputs.pop_front()
     }
 
-    /// The log did not take a new member id of a static member of this group. Told an id that the
-    /// next coordinator does not know, the member would be fenced for good: whoever waits for a
-    /// response is asked to try again. So it is after a change of a consumer or share group, which
-    /// is then written whole before any member is told something new.
+    /// Reports that the log refused a static member's new id, or a change of a consumer or share
+    /// group. Waiting requests are told to retry, because a static member with an id that the next
+    /// coordinator does not know would be fenced permanently. A consumer or share group is written
+    /// whole before any member learns something new.
     pub fn static_id_refused(&mut self, id: &str) {
         if let Some(group) = self.groups.get_mut(id) {
             group.has_unwritten_static_id = true;
@@ -225,8 +225,8 @@ impl Coordinator {
                 self.arm(id);
             }
         }
-        let answers = self.outputs.iter_mut().filter(|output| output.group() == id);
-        answers.for_each(Output::revoke);
+        let responses = self.outputs.iter_mut().filter(|output| output.group() == id);
+        responses.for_each(Output::revoke);
     }
 
     /// When [`tick`](Self::tick) has to be called next, ms.
@@ -253,7 +253,7 @@ impl Coordinator {
         self.accounts.max_for_new(self.config.memory_max)
     }
 
-    /// Has the memory of a group count for `user`, if the group exists.
+    /// Counts the memory of a group towards `user`, if the group exists.
     pub fn charge(&mut self, id: &str, user: &Arc<str>) {
         if self.groups.contains_key(id) {
             self.accounts.set_user(id, user);
@@ -314,7 +314,8 @@ impl Coordinator {
         }
     }
 
-    /// Stores a committed offset. It replaces the pending ones, unless a snapshot only `repeats` it.
+    /// Stores a committed offset. It replaces the pending ones, unless a snapshot only `repeats`
+    /// it.
     fn put_committed(
         &mut self,
         id: String,
@@ -348,11 +349,11 @@ impl Coordinator {
         let gone: Vec<Group> = self.groups.extract_if(.., |id, _| of(id)).map(|(_, g)| g).collect();
         self.transactions.retain(|(_, id)| !of(id));
         self.modern.drop_partial(&of);
-        // The next coordinator does not know what they wanted persisted; nor may anyone else.
+        // The next coordinator will not have these records, so no client may learn of them.
         self.outputs
             .retain(|output| !matches!(output, Output::Persist { group, .. } if of(group)));
-        let answers = self.outputs.iter_mut().filter(|output| of(output.group()));
-        answers.for_each(Output::revoke);
+        let responses = self.outputs.iter_mut().filter(|output| of(output.group()));
+        responses.for_each(Output::revoke);
         for group in gone {
             self.count(&group.id);
             for member in group.members.iter() {
@@ -361,11 +362,11 @@ impl Coordinator {
         }
     }
 
-    /// Answers the JoinGroup and SyncGroup requests that a member waits in.
+    /// Fails the waiting JoinGroup and SyncGroup requests of a member.
     fn refuse_waiting(&mut self, id: &str, member: &Member, error: GroupError) {
         if let Some(reply) = member.awaiting_join {
-            let answer = Err((error, member.id.clone()));
-            self.outputs.push_back(Output::Joined(id.to_owned(), reply, answer));
+            let response = Err((error, member.id.clone()));
+            self.outputs.push_back(Output::Joined(id.to_owned(), reply, response));
         }
         if let Some(reply) = member.awaiting_sync {
             self.outputs.push_back(Output::Synced(id.to_owned(), reply, Err(error)));
@@ -435,7 +436,7 @@ impl Coordinator {
     /// Whether the members of a group may take `more` bytes.
     fn has_room(&self, id: &str, purpose: Purpose, more: usize) -> bool {
         let members = |memory: GroupMemory| memory.members;
-        (self.accounts).has_room(
+        self.accounts.has_room(
             self.accounts.user_of(id),
             purpose,
             more,
@@ -458,8 +459,8 @@ impl Coordinator {
         for member in group.members.iter().filter(|m| m.can_expire()) {
             next = next.min(member.session_deadline);
         }
-        if let Some(lapse) = group.pending.values().min() {
-            next = next.min(*lapse);
+        if let Some(expiry) = group.pending.values().min() {
+            next = next.min(*expiry);
         }
         if next < self.armed.get(id).copied().unwrap_or(i64::MAX) {
             self.armed.insert(id.to_owned(), next);
@@ -485,7 +486,7 @@ impl Coordinator {
             return self.downgrade_if_due(id, now);
         }
         let Some(group) = self.groups.get_mut(id) else { return };
-        group.pending.retain(|_, lapse| *lapse > now);
+        group.pending.retain(|_, expiry| *expiry > now);
         let late_to_sync = group.state == GroupState::CompletingRebalance && group.sync_deadline <= now;
         let expired: Vec<String> = group
             .members

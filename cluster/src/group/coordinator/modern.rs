@@ -1,5 +1,5 @@
-//! Consumer and share groups among all groups: heartbeats, jobs, loading, and changes of a group's
-//! type.
+//! The coordinator's part of consumer and share groups: heartbeats, jobs, loading, and changes of a
+//! group's type.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -13,8 +13,9 @@ use super::{
         classic::{Group, GroupState, group_bytes},
         error::GroupError,
         modern::{
-            Assigned, ClassicGroup, Effects, GroupType, Heartbeat, HeartbeatError, HeartbeatResult, Job, MayDescribe,
-            ModernGroup, Need, Resolved, ShareChange, ShareWork, Step, Surroundings, records::Entry,
+            Assigned, ChangeContext, ClassicGroup, Effects, Environment, GroupType, Heartbeat, HeartbeatError,
+            HeartbeatResult, Job, MayDescribe, MemoryNeed, ModernGroup, Resolved, ShareChange, ShareWork,
+            records::Entry,
         },
         records,
         settings::GroupSettings,
@@ -23,11 +24,12 @@ use super::{
 };
 use crate::metadata::Image;
 
-/// What a coordinator keeps for its consumer and share groups.
+/// A coordinator's state for its consumer and share groups.
 #[derive(Default)]
 pub(super) struct Modern {
-    pub(super) around: Surroundings,
-    /// How many groups it has created. Loaded groups have the number 0.
+    pub(super) environment: Environment,
+    /// Number of groups created, which is the incarnation of the latest. Loaded groups have
+    /// incarnation 0.
     created: u64,
     /// Each group has at most one assignment here, and eight jobs for patterns.
     jobs: VecDeque<Job>,
@@ -40,7 +42,7 @@ pub(super) struct Modern {
 impl Modern {
     pub(super) fn sibling(&self) -> Self {
         Self {
-            around: self.around.clone(),
+            environment: self.environment.clone(),
             ..Self::default()
         }
     }
@@ -51,10 +53,10 @@ impl Modern {
 }
 
 impl Coordinator {
-    /// Takes in the latest metadata; the first call comes before [`loaded`](Self::loaded). Each
-    /// group follows its topics at its next heartbeat.
+    /// Sets the latest metadata; the first call comes before [`loaded`](Self::loaded). Each group
+    /// follows its topics at its next heartbeat.
     pub fn set_image(&mut self, image: &Image) {
-        self.modern.around.set_image(image);
+        self.modern.environment.set_image(image);
     }
 
     /// Gives consumer and share groups their settings, before [`loaded`](Self::loaded). Later their
@@ -73,19 +75,19 @@ impl Coordinator {
         self.modern(group).is_some_and(|modern| modern.has_pattern(text))
     }
 
-    /// Answers a heartbeat if that needs no log: it has no [`Output`], and no deadline comes
-    /// earlier. With `None` the heartbeat goes to [`member_heartbeat`](Self::member_heartbeat).
+    /// Responds to a heartbeat that needs no record: it causes no [`Output`], and makes no deadline
+    /// earlier. After `None`, pass the heartbeat to [`member_heartbeat`](Self::member_heartbeat).
     pub fn quick_heartbeat(&mut self, heartbeat: &Heartbeat, now: i64) -> Option<HeartbeatResult> {
         if let Err(error) = heartbeat.check() {
             return Some(Err(error));
         }
         let modern = self.groups.get_mut(&heartbeat.group)?.modern.as_mut();
         let modern = modern.filter(|modern| modern.group_type() == heartbeat.group_type())?;
-        modern.quick_heartbeat(&self.modern.around, heartbeat, now).map(Ok)
+        modern.quick_heartbeat(&self.modern.environment, heartbeat, now).map(Ok)
     }
 
     /// Handles a heartbeat of a consumer or share group, within the share of memory of `user`.
-    /// [`Output::Heartbeat`] answers it.
+    /// [`Output::Heartbeat`] has the response.
     pub fn member_heartbeat(
         &mut self,
         user: &Arc<str>,
@@ -95,24 +97,26 @@ impl Coordinator {
         now: i64,
     ) {
         let id = &heartbeat.group;
-        let mut answer = heartbeat.check().and_then(|()| {
+        let mut response = heartbeat.check().and_then(|()| {
             self.accounts.set_user(id, user);
             self.route_heartbeat(may_describe, heartbeat, now)
         });
-        if answer.is_ok() && self.is_unwritten(id) {
-            answer = Err(GroupError::Loading.into());
+        if response.is_ok() && self.is_unwritten(id) {
+            response = Err(GroupError::Loading.into());
         }
         if heartbeat.member_epoch < 0 {
             self.downgrade_if_due(id, now);
         }
         // If no group was made, this removes its account again.
         self.count(id);
-        self.outputs.push_back(Output::Heartbeat(id.clone(), reply, answer));
+        self.outputs.push_back(Output::Heartbeat(id.clone(), reply, response));
     }
 
     fn route_heartbeat(&mut self, may_describe: &MayDescribe, heartbeat: &Heartbeat, now: i64) -> HeartbeatResult {
         let (id, wanted, joins) = (&heartbeat.group, heartbeat.group_type(), heartbeat.member_epoch == 0);
-        let act = |modern: &mut ModernGroup, step: &mut Step<'_>| modern.heartbeat(step, heartbeat, may_describe);
+        let act = |modern: &mut ModernGroup, context: &mut ChangeContext<'_>| {
+            modern.heartbeat(context, heartbeat, may_describe)
+        };
         let classic = match self.groups.get(id).map(|group| (group, group.group_type())) {
             Some((_, found)) if found == wanted => return self.change(id, now, act).expect("it has that type"),
             Some((group, GroupType::Classic)) if joins && wanted == GroupType::Consumer => Some(group),
@@ -128,7 +132,7 @@ impl Coordinator {
                 protocol: classic.protocol.as_deref(),
                 members: &classic.members,
             };
-            let upgraded = modern.upgrade(classic, &heartbeat.settings, self.modern.around.image(), now);
+            let upgraded = modern.upgrade(classic, &heartbeat.settings, self.modern.environment.image(), now);
             upgraded.map_err(|reason| HeartbeatError::NoUpgrade { reason })?;
         }
         self.create(id, modern, now, act)
@@ -140,15 +144,15 @@ impl Coordinator {
         id: &str,
         mut modern: ModernGroup,
         now: i64,
-        act: impl FnOnce(&mut ModernGroup, &mut Step<'_>) -> Result<T, E>,
+        act: impl FnOnce(&mut ModernGroup, &mut ChangeContext<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
         let counted = self.accounts.of_group(id).map_or(0, |memory| memory.members);
         let uncounted = (group_bytes(id) + modern.members_bytes()).saturating_sub(counted);
         // A share group stays after its members, with the list of its topics.
-        if modern.group_type() == GroupType::Share && !self.has_room_to(id, Need::ShareTopics, uncounted) {
+        if modern.group_type() == GroupType::Share && !self.has_room_to(id, MemoryNeed::ShareTopics, uncounted) {
             return Err(GroupError::NoRoomForOffsets.into());
         }
-        if !self.has_room_to(id, Need::Growth, uncounted) {
+        if !self.has_room_to(id, MemoryNeed::Growth, uncounted) {
             return Err(GroupError::NoRoom.into());
         }
         let (result, effects) = self.run(id, &mut modern, uncounted, now, act);
@@ -159,12 +163,12 @@ impl Coordinator {
             self.refuse_waiting(id, member, GroupError::RebalanceInProgress);
         }
         let tombstone = classic.and_then(|group| group.protocol_type.map(|_| (records::group_key(id), None)));
-        self.settle(id, Box::new(modern), tombstone, effects, now);
+        self.finish_change(id, Box::new(modern), tombstone, effects, now);
         Ok(result)
     }
 
-    /// Leaves a group with this protocol type, no members, and the offsets of the one that is
-    /// returned.
+    /// Replaces a group with an empty one of this protocol type, which takes over the offsets.
+    /// Returns the previous group.
     fn replace_type(&mut self, id: &str, protocol_type: &str, now: i64) -> Option<Group> {
         let mut group = Group::new(id.to_owned(), now);
         group.protocol_type = Some(protocol_type.to_owned());
@@ -190,11 +194,11 @@ impl Coordinator {
         &mut self,
         id: &str,
         now: i64,
-        act: impl FnOnce(&mut ModernGroup, &mut Step<'_>) -> T,
+        act: impl FnOnce(&mut ModernGroup, &mut ChangeContext<'_>) -> T,
     ) -> Option<T> {
         let mut modern = self.groups.get_mut(id)?.modern.take()?;
         let (result, effects) = self.run(id, &mut modern, 0, now, act);
-        self.settle(id, modern, None, effects, now);
+        self.finish_change(id, modern, None, effects, now);
         Some(result)
     }
 
@@ -205,27 +209,27 @@ impl Coordinator {
         modern: &mut ModernGroup,
         uncounted: usize,
         now: i64,
-        act: impl FnOnce(&mut ModernGroup, &mut Step<'_>) -> T,
+        act: impl FnOnce(&mut ModernGroup, &mut ChangeContext<'_>) -> T,
     ) -> (T, Effects) {
         let left = ModernGroup::BYTES_MAX.saturating_sub(modern.members_bytes());
-        let mut step = Step {
-            around: &self.modern.around,
+        let mut context = ChangeContext {
+            environment: &self.modern.environment,
             now,
             has_room: &|need, more| {
                 more <= left && self.has_room_to(id, need, if more > 0 { more + uncounted } else { 0 })
             },
             effects: Effects::default(),
         };
-        (act(modern, &mut step), step.effects)
+        (act(modern, &mut context), context.effects)
     }
 
-    fn has_room_to(&self, id: &str, need: Need, more: usize) -> bool {
+    fn has_room_to(&self, id: &str, need: MemoryNeed, more: usize) -> bool {
         match need {
-            Need::NewMember => self.has_room(id, Purpose::New, more),
-            Need::Growth => self.has_room(id, Purpose::Growth, more),
-            Need::ShareTopics => {
+            MemoryNeed::NewMember => self.has_room(id, Purpose::New, more),
+            MemoryNeed::Growth => self.has_room(id, Purpose::Growth, more),
+            MemoryNeed::ShareTopics => {
                 let offsets = (|memory: GroupMemory| memory.offsets) as fn(_) -> _;
-                (self.accounts).has_room(
+                self.accounts.has_room(
                     self.accounts.user_of(id),
                     Purpose::New,
                     more,
@@ -235,8 +239,8 @@ impl Coordinator {
         }
     }
 
-    /// Puts a changed group back, and hands on its records, after `first`, and its jobs.
-    fn settle(
+    /// Stores a changed group, and queues its records and jobs. `first` goes before the records.
+    fn finish_change(
         &mut self,
         id: &str,
         mut modern: Box<ModernGroup>,
@@ -287,7 +291,7 @@ impl Coordinator {
         let modern = before.and_then(|group| group.modern).expect("it is a consumer group");
         let group = self.groups.get_mut(id).expect("just replaced");
         group.generation = modern.assignment_epoch();
-        for member in modern.classic_members(self.modern.around.image()) {
+        for member in modern.classic_members(self.modern.environment.image()) {
             if let Some(instance) = &member.instance_id {
                 group.instances.insert(instance.clone(), member.id.clone());
             }
@@ -310,35 +314,39 @@ impl Coordinator {
         self.arm(id);
     }
 
-    /// The next job. Jobs come of [`member_heartbeat`](Self::member_heartbeat),
+    /// The next job. Jobs are created by [`member_heartbeat`](Self::member_heartbeat),
     /// [`join`](Self::join), [`loaded`](Self::loaded) and the results of jobs. After
     /// [`tick`](Self::tick), calls that have failed may be due again. The calls of a [`ShareWork`]
     /// wait until the outputs before it are carried out.
     pub fn poll_job(&mut self) -> Option<Job> {
         while let Some(id) = self.modern.share_work.pop_first() {
             let modern = self.groups.get_mut(&id).and_then(|group| group.modern.as_mut());
-            if let Some(work) = modern.and_then(|modern| modern.begin_share_work(self.modern.around.image())) {
+            if let Some(work) = modern.and_then(|modern| modern.begin_share_work(self.modern.environment.image())) {
                 return Some(Job::ShareState(work));
             }
         }
         self.modern.jobs.pop_front()
     }
 
-    /// Takes in the result of a [`Job::Assign`].
+    /// Applies the result of a [`Job::Assign`].
     pub fn assigned(&mut self, result: Assigned, now: i64) {
-        self.change(&result.group.clone(), now, |modern, step| modern.assigned(step, result));
+        self.change(&result.group.clone(), now, |modern, context| {
+            modern.assigned(context, result)
+        });
     }
 
-    /// Takes in the result of a [`Job::Resolve`].
+    /// Applies the result of a [`Job::Resolve`].
     pub fn resolved(&mut self, result: Resolved, now: i64) {
-        self.change(&result.group.clone(), now, |modern, step| modern.resolved(step, result));
+        self.change(&result.group.clone(), now, |modern, context| {
+            modern.resolved(context, result)
+        });
     }
 
     /// Notes that the calls of a [`ShareWork`] are over. Those for the `failed` topics are made
     /// again later.
     pub fn share_work_done(&mut self, work: &ShareWork, failed: &[Uuid], now: i64) {
-        self.change(&work.group, now, |modern, step| {
-            modern.share_work_done(step, work, failed)
+        self.change(&work.group, now, |modern, context| {
+            modern.share_work_done(context, work, failed)
         });
     }
 
@@ -357,7 +365,8 @@ impl Coordinator {
         change: &ShareChange,
         now: i64,
     ) -> Result<ShareWork, GroupError> {
-        let act = |modern: &mut ModernGroup, step: &mut Step<'_>| modern.begin_share_change(step, change);
+        let act =
+            |modern: &mut ModernGroup, context: &mut ChangeContext<'_>| modern.begin_share_change(context, change);
         match (self.groups.get(group).map(Group::group_type), change) {
             _ if group.is_empty() || i16::try_from(group.len()).is_err() => Err(GroupError::InvalidGroupId),
             (Some(GroupType::Share), _) => self.change(group, now, act).expect("it has that type"),
@@ -370,9 +379,9 @@ impl Coordinator {
         }
     }
 
-    /// Loads a record of a consumer or share group. One for a group of another type, outside a
-    /// whole group, is left out: a snapshot has overtaken it, or the log has refused the group
-    /// itself.
+    /// Loads a record of a consumer or share group. If no group of that type exists or is being
+    /// loaded whole, the record is ignored: a snapshot has replaced it, or the log refused the
+    /// group's creation.
     pub(super) fn load_modern(&mut self, id: String, group_type: GroupType, entry: Entry, now: i64) {
         let has_type = |modern: &ModernGroup| modern.group_type() == group_type;
         let group = self.groups.get_mut(&id);

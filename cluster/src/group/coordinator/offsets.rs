@@ -54,7 +54,8 @@ impl Coordinator {
     /// `knows_epochs` says that the request has version 9 or later.
     ///
     /// # Errors
-    /// [`GroupError`].
+    /// The caller is not a member, states a wrong generation or epoch, or uses too old a version;
+    /// or the group is a share group, or is completing a rebalance.
     pub fn check_commit_of(
         &mut self,
         id: &str,
@@ -92,7 +93,7 @@ impl Coordinator {
     /// [`charge`](Self::charge) is called when the commit is stored.
     ///
     /// # Errors
-    /// [`GroupError::NoRoomForOffsets`].
+    /// [`GroupError::NoRoomForOffsets`] if the commit would exceed the user's share of memory.
     pub fn check_room_of(
         &self,
         user: Option<&str>,
@@ -115,7 +116,10 @@ impl Coordinator {
         let known = self.groups.get(id).filter(|group| group.has_offsets());
         let purpose = known.map_or(Purpose::New, |_| Purpose::Growth);
         let of_offsets = |memory: GroupMemory| memory.offsets;
-        if !(self.accounts).has_room(user, purpose, more, (of_offsets, self.config.memory_max)) {
+        if !self
+            .accounts
+            .has_room(user, purpose, more, (of_offsets, self.config.memory_max))
+        {
             return Err(GroupError::NoRoomForOffsets);
         }
         Ok(())
@@ -131,7 +135,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// [`GroupError::NonEmptyGroup`], [`GroupError::GroupNotFound`]; [`GroupError::HasShareState`]
-    /// until a [change](Self::begin_share_change) has deleted that.
+    /// until a [change](Self::begin_share_change) has deleted the share state.
     pub fn delete(&mut self, id: &str) -> Result<(), GroupError> {
         let group = self.groups.get(id).ok_or(GroupError::GroupNotFound)?;
         if group.state != GroupState::Empty {
@@ -147,13 +151,20 @@ impl Coordinator {
     pub(super) fn remove_group(&mut self, id: &str) {
         let Some(group) = self.take_group(id) else { return };
         self.count(id);
-        let only_pending = (group.pending_offsets.partitions()).filter(|(t, p)| group.offsets.get(t, *p).is_none());
+        let only_pending = group
+            .pending_offsets
+            .partitions()
+            .filter(|(t, p)| group.offsets.get(t, *p).is_none());
         let mut tombstones: Vec<(Bytes, Option<Bytes>)> = (group.offsets.iter())
             .map(|(topic, partition, _)| (topic, partition))
             .chain(only_pending)
             .map(|(topic, partition)| (records::offset_key(id, topic, partition), None))
             .collect();
-        tombstones.push((group.modern()).map_or_else(|| (records::group_key(id), None), ModernGroup::tombstone));
+        tombstones.push(
+            group
+                .modern()
+                .map_or_else(|| (records::group_key(id), None), ModernGroup::tombstone),
+        );
         self.outputs.push_back(Output::Persist {
             group: id.to_owned(),
             records: tombstones,
@@ -230,7 +241,7 @@ impl Coordinator {
         if topics.is_empty() {
             return;
         }
-        self.modern.around.names_changed();
+        self.modern.environment.names_changed();
         let mut changed = Vec::new();
         let groups = self.groups.values_mut().filter(|group| of(&group.id));
         for group in groups.filter(|group| group.offsets.are_of_any(topics) || !group.pending_offsets.is_empty()) {
@@ -248,7 +259,7 @@ impl Coordinator {
         }
     }
 
-    /// Those of these groups of which something has expired. Offsets expire after
+    /// The groups among `ids` that have expired, or have expired offsets. Offsets expire after
     /// `offsets.retention.minutes` without members; in a stable consumer group, those of topics
     /// that no member subscribes to (KIP-211). A partition with a pending offset keeps its own.
     #[must_use]
@@ -323,8 +334,8 @@ fn is_over(group: &Group, retention: i64, now: i64) -> bool {
     is_empty && now - group.state_since >= retention.min(60_000)
 }
 
-/// Removes the offsets of partitions from a group. Returns the records that remove them from the log,
-/// if there were any.
+/// Removes the offsets of partitions from a group. Returns the records that remove them from the
+/// log, if there were any.
 fn forget(group: &mut Group, gone: BTreeSet<(String, i32)>) -> Option<Output> {
     if gone.is_empty() {
         return None;

@@ -21,13 +21,14 @@ use super::{
 pub type TransactionRecords = (Producer, Vec<(Bytes, Option<Bytes>)>);
 
 impl Coordinator {
-    /// Whether a caller may commit in a transaction; [`pend`](Self::pend) is called when the records
-    /// are durable. A producer that names no member is not checked, since versions 0 to 2 of
-    /// TxnOffsetCommit cannot name one. A rebalance does not stop a member of the current generation.
+    /// Whether a caller may commit in a transaction; [`pend`](Self::pend) is called when the
+    /// records are durable. A producer that names no member is not checked, since versions 0 to 2
+    /// of TxnOffsetCommit cannot name one. A rebalance does not stop a member of the current
+    /// generation.
     ///
     /// # Errors
-    /// [`GroupError`]; [`GroupError::GroupNotFound`] if a generation is stated of a group that is
-    /// not there.
+    /// The caller is not a member, or states a wrong generation. [`GroupError::GroupNotFound`] if
+    /// it states a generation and the group does not exist.
     pub fn check_transactional_commit(&self, id: &str, caller: Caller<'_>) -> Result<(), GroupError> {
         self.check_producer(id, caller, None)
     }
@@ -36,8 +37,8 @@ impl Coordinator {
     /// [`check_commit_of`](Self::check_commit_of).
     ///
     /// # Errors
-    /// [`GroupError`]. A stale member epoch is [`GroupError::IllegalGeneration`], which producers
-    /// know.
+    /// The caller is not a member, or states a wrong generation or epoch. A stale member epoch is
+    /// reported as [`GroupError::IllegalGeneration`], which producers can handle.
     pub fn check_transactional_commit_of(
         &self,
         id: &str,
@@ -78,7 +79,7 @@ impl Coordinator {
     /// One transaction at a time may always replace a committed offset, as a plain commit may.
     ///
     /// # Errors
-    /// [`GroupError::NoRoomForOffsets`].
+    /// [`GroupError::NoRoomForOffsets`] if the offsets would exceed the user's share of memory.
     pub fn check_room_to_pend(
         &self,
         user: Option<&str>,
@@ -125,7 +126,8 @@ impl Coordinator {
     ) {
         self.transactions.insert((producer.0, id.to_owned()));
         let group = (self.groups.entry(id.to_owned())).or_insert_with(|| Group::new(id.to_owned(), now));
-        // Offsets of an earlier topic with this name go now: their tombstone would take this one, too.
+        // Offsets of a deleted topic with this name are removed now, because their later tombstone
+        // would remove this offset too.
         let earlier = (group.pending_offsets.of_partition(topic, partition).next())
             .map(|(_, earlier)| earlier)
             .or_else(|| group.offsets.get(topic, partition));

@@ -1,4 +1,4 @@
-//! What a group sees of its coordinator during one change, and what the change leaves behind.
+//! The inputs and outputs of one change of a group.
 
 use bytes::Bytes;
 
@@ -10,7 +10,7 @@ pub(crate) type Record = (Bytes, Option<Bytes>);
 
 /// What all groups of a coordinator share.
 #[derive(Clone, Default)]
-pub(crate) struct Surroundings {
+pub(crate) struct Environment {
     pub(super) image: Image,
     /// Grows with every image.
     pub(super) version: u64,
@@ -19,7 +19,7 @@ pub(crate) struct Surroundings {
     pub(super) pace: Pace,
 }
 
-impl Surroundings {
+impl Environment {
     pub(crate) fn image(&self) -> &Image {
         &self.image
     }
@@ -39,27 +39,27 @@ impl Surroundings {
     }
 }
 
-/// What a group wants memory for.
+/// The purpose of a group's request for memory.
 #[derive(Clone, Copy)]
-pub(crate) enum Need {
+pub(crate) enum MemoryNeed {
     NewMember,
     Growth,
     /// The list of topics with share state, which outlasts the members as offsets do.
     ShareTopics,
 }
 
-/// One change of one group.
-pub(crate) struct Step<'a> {
-    pub(crate) around: &'a Surroundings,
+/// The context of one change of one group.
+pub(crate) struct ChangeContext<'a> {
+    pub(crate) environment: &'a Environment,
     pub(crate) now: i64,
     /// Whether the group may take so many more bytes.
-    pub(crate) has_room: &'a dyn Fn(Need, usize) -> bool,
+    pub(crate) has_room: &'a dyn Fn(MemoryNeed, usize) -> bool,
     pub(crate) effects: Effects,
 }
 
 #[derive(Default)]
 pub(crate) struct Effects {
-    /// They are one batch.
+    /// The records of the change, which are written as one batch.
     pub(super) records: Vec<Record>,
     /// The group's own record is due. It is written once, however often the epoch has grown.
     pub(super) has_group_record: bool,

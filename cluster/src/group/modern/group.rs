@@ -1,4 +1,4 @@
-//! The state of one consumer or share group, and what time and offset requests do with it.
+//! The state of one consumer or share group, its timeouts, and the checks of its offset requests.
 //!
 //! # Invariants
 //!
@@ -10,8 +10,8 @@
 use std::{cmp::Reverse, collections::HashSet, sync::Arc};
 
 use super::{
-    GroupType, LONG_AGO, ModernMember, Step, records::Keys, roster::Roster, share::ShareTopics, storage::Written,
-    target::Planning,
+    ChangeContext, GroupType, LONG_AGO, ModernMember, records::Keys, roster::Roster, share::ShareTopics,
+    storage::Written, target::Planning,
 };
 use crate::group::{
     GroupError,
@@ -25,14 +25,14 @@ use crate::group::{
 #[derive(Clone, Debug)]
 pub struct ModernGroup {
     pub(super) keys: Keys,
-    /// Tells it from earlier groups with its id, whose jobs may still run.
+    /// Distinguishes the group from earlier groups with the same id, whose jobs may still run.
     pub(super) incarnation: u64,
     pub(super) settings: Arc<GroupSettings>,
     pub(super) epoch: i32,
     pub(super) assignment_epoch: i32,
     /// When the target was set, ms. For a group without members that is when the last one left.
     pub(super) assigned_ms: i64,
-    /// Of the subscribed topics and their numbers of partitions, as of `epoch`.
+    /// Hash of the subscribed topics and their numbers of partitions, as of `epoch`.
     pub(super) topics_hash: i64,
     /// When the epoch or a member's assignment last changed, ms.
     pub(super) changed_ms: i64,
@@ -194,20 +194,20 @@ impl ModernGroup {
     }
 
     /// Begins a new epoch. If a partition may lack an owner, its target `is_urgent`.
-    pub(super) fn bump_epoch(&mut self, step: &mut Step<'_>, is_urgent: bool) {
+    pub(super) fn bump_epoch(&mut self, context: &mut ChangeContext<'_>, is_urgent: bool) {
         self.epoch = self.epoch.saturating_add(1);
-        self.changed_ms = step.now;
+        self.changed_ms = context.now;
         self.planning.is_urgent |= is_urgent;
-        step.effects.has_group_record = true;
+        context.effects.has_group_record = true;
     }
 
-    pub(super) fn remove_member(&mut self, step: &mut Step<'_>, id: &str) {
+    pub(super) fn remove_member(&mut self, context: &mut ChangeContext<'_>, id: &str) {
         self.roster.remove(id);
-        step.effects.records.extend(self.keys.member_tombstones(id));
-        self.bump_epoch(step, true);
+        context.effects.records.extend(self.keys.member_tombstones(id));
+        self.bump_epoch(context, true);
         if self.is_empty() {
-            // No heartbeat will come that could compute it.
-            self.set_assignment_epoch(step, self.epoch);
+            // An empty group gets no heartbeat that could compute its target.
+            self.set_assignment_epoch(context, self.epoch);
         }
     }
 
@@ -218,15 +218,15 @@ impl ModernGroup {
     }
 
     /// Removes the members whose session or rebalance has timed out.
-    pub(crate) fn tick(&mut self, step: &mut Step<'_>) {
-        while let Some(id) = self.roster.next_expired(step.now) {
-            let is_silent = self.member(&id).is_some_and(|m| m.session_deadline <= step.now);
+    pub(crate) fn tick(&mut self, context: &mut ChangeContext<'_>) {
+        while let Some(id) = self.roster.next_expired(context.now) {
+            let is_silent = self.member(&id).is_some_and(|m| m.session_deadline <= context.now);
             let timeout = if is_silent { "session" } else { "rebalance" };
             let group = self.keys.group();
             tracing::info!(group, member = id, "removed a member: its {timeout} timeout has passed");
-            self.remove_member(step, &id);
+            self.remove_member(context, &id);
         }
-        self.share.tick(step.now);
+        self.share.tick(context.now);
     }
 
     /// Whether a caller may commit offsets. Without `offsets` only its current epoch passes.

@@ -1,11 +1,11 @@
-//! What a heartbeat does: it admits the member, takes in its profile, lets the group catch up with
-//! its topics, and moves the member towards the target. Only the third step looks at other members.
+//! Handles a heartbeat: admits the member, updates its profile, lets the group catch up with its
+//! topics, and moves the member towards the target. Only the third step looks at other members.
 
 use std::collections::BTreeSet;
 
 use super::{
-    Heartbeat, HeartbeatError, HeartbeatResponse, HeartbeatResult, MayDescribe, ModernGroup, ModernMember, Need,
-    Profile, Step, Surroundings,
+    ChangeContext, Environment, Heartbeat, HeartbeatError, HeartbeatResponse, HeartbeatResult, MayDescribe, MemoryNeed,
+    ModernGroup, ModernMember, Profile,
     member::{AWAY, PARTITION_BYTES, Partition, Phase},
     subscriptions::list_bytes,
 };
@@ -14,11 +14,11 @@ use crate::group::{GroupError, pattern::Pattern};
 type Owned<'a> = Option<&'a BTreeSet<Partition>>;
 
 impl ModernGroup {
-    /// Answers a heartbeat that changes nothing and is told nothing new, so that it need not wait
-    /// for the log. No deadline comes earlier through it.
+    /// Responds to a heartbeat that changes nothing and learns nothing new, so that it need not
+    /// wait for the log. It makes no deadline earlier.
     pub(crate) fn quick_heartbeat(
         &mut self,
-        around: &Surroundings,
+        environment: &Environment,
         heartbeat: &Heartbeat,
         now: i64,
     ) -> Option<HeartbeatResponse> {
@@ -28,12 +28,12 @@ impl ModernGroup {
         let owned = heartbeat.owned_partitions();
         let knows_assignment = || {
             let is_assigned = |owned: &BTreeSet<Partition>| owned.iter().eq(member.assigned.keys());
-            self.is_informed(member, owned.as_ref())
+            self.is_up_to_date(member, owned.as_ref())
                 && (!heartbeat.is_full() || owned.as_ref().is_some_and(is_assigned))
         };
-        // While the log takes no records, the group's work is no reason to refuse a member that has
-        // none.
-        let has_work = || !self.is_unwritten() && self.has_work(around, member, now);
+        // While the log refuses records, pending work of the group must not fail the heartbeat of a
+        // member that has no work.
+        let has_work = || !self.is_unwritten() && self.has_work(environment, member, now);
         let is_quick = heartbeat.member_epoch > 0
             && heartbeat.member_epoch == member.epoch
             && now + self.session_timeout_ms(member) >= member.armed
@@ -42,37 +42,39 @@ impl ModernGroup {
             && (member.disowned_ms.is_none() || owned.is_none())
             && !self.can_reconcile(member, owned.as_ref(), now)
             && !has_work();
-        is_quick.then(|| self.respond(around, heartbeat, owned.as_ref(), heartbeat.is_full(), now))
+        is_quick.then(|| self.respond(environment, heartbeat, owned.as_ref(), heartbeat.is_full(), now))
     }
 
     /// Whether a member is known to have its assignment. A change within an epoch is repeated until
     /// the member confirms it, because librdkafka drops a late response and does not ask again.
-    fn is_informed(&self, member: &ModernMember, owned: Owned<'_>) -> bool {
+    fn is_up_to_date(&self, member: &ModernMember, owned: Owned<'_>) -> bool {
         let has_confirmed = member.phase != Phase::Unrevoked && (member.given_ms.is_none() || member.lists_all(owned));
-        member.is_told && (self.is_share() || has_confirmed)
+        member.was_sent_assignment && (self.is_share() || has_confirmed)
     }
 
-    fn has_work(&self, around: &Surroundings, member: &ModernMember, now: i64) -> bool {
-        self.is_behind(around, now) || self.share.wants_work() || self.due_pattern(around, member, now).is_some()
+    fn has_work(&self, environment: &Environment, member: &ModernMember, now: i64) -> bool {
+        self.is_behind(environment, now)
+            || self.share.wants_work()
+            || self.due_pattern(environment, member, now).is_some()
     }
 
     /// Handles any heartbeat that has passed its own checks. After an error the group is unchanged.
     pub(crate) fn heartbeat(
         &mut self,
-        step: &mut Step<'_>,
+        context: &mut ChangeContext<'_>,
         heartbeat: &Heartbeat,
         may_describe: &MayDescribe,
     ) -> HeartbeatResult {
         self.set_settings(&heartbeat.settings);
         let (id, epoch) = (heartbeat.member_id.as_str(), heartbeat.member_epoch);
         if epoch < 0 {
-            return Ok(self.leave(step, heartbeat)?);
+            return Ok(self.leave(context, heartbeat)?);
         }
         let owned = heartbeat.owned_partitions();
         let (before, profile) = match epoch {
             0 => (self.admit(heartbeat)?, Profile::default().updated(heartbeat)),
             _ => {
-                let member = self.find_speaker(heartbeat)?;
+                let member = self.find_sender(heartbeat)?;
                 if !member.accepts_epoch(epoch, owned.as_ref()) {
                     return Err(GroupError::FencedMemberEpoch.into());
                 }
@@ -86,31 +88,39 @@ impl ModernGroup {
             Pattern::check(text)?;
         }
         let before = before.map(|member| member.id.clone());
-        self.place(step, before.as_deref(), id, profile)?;
-        self.resolve_if_due(step, id, may_describe);
-        self.catch_up(step);
+        self.put_member(context, before.as_deref(), id, profile)?;
+        self.resolve_if_due(context, id, may_describe);
+        self.catch_up(context);
         let waits = epoch > 0
             && self
                 .member(id)
-                .is_some_and(|m| self.is_taking_up(m, owned.as_ref(), step.now));
-        let has_advanced = !waits && self.reconcile(step, id, epoch, owned.as_ref());
-        let is_informed = self
+                .is_some_and(|m| self.is_taking_up(m, owned.as_ref(), context.now));
+        let has_advanced = !waits && self.reconcile(context, id, epoch, owned.as_ref());
+        let is_up_to_date = self
             .member(id)
-            .is_some_and(|m| self.is_informed(m, owned.as_ref()) && m.epoch == epoch);
-        let tells_assignment = has_advanced || !is_informed || heartbeat.is_full();
-        Ok(self.respond(step.around, heartbeat, owned.as_ref(), tells_assignment, step.now))
+            .is_some_and(|m| self.is_up_to_date(m, owned.as_ref()) && m.epoch == epoch);
+        let sends_assignment = has_advanced || !is_up_to_date || heartbeat.is_full();
+        Ok(self.respond(
+            context.environment,
+            heartbeat,
+            owned.as_ref(),
+            sends_assignment,
+            context.now,
+        ))
     }
 
     /// The member that sends a heartbeat other than a join.
-    fn find_speaker(&self, heartbeat: &Heartbeat) -> Result<&ModernMember, GroupError> {
-        let member = (self.roster).find(&heartbeat.member_id, heartbeat.instance_id.as_deref())?;
+    fn find_sender(&self, heartbeat: &Heartbeat) -> Result<&ModernMember, GroupError> {
+        let member = self
+            .roster
+            .find(&heartbeat.member_id, heartbeat.instance_id.as_deref())?;
         (!member.is_classic())
             .then_some(member)
             .ok_or(GroupError::UnknownMember)
     }
 
-    /// The member that a join continues: the same after it was fenced, or an earlier one of its
-    /// instance.
+    /// The existing member that a join takes over: the member with the same id after it was fenced,
+    /// or an earlier member with the same instance id.
     fn admit(&self, heartbeat: &Heartbeat) -> Result<Option<&ModernMember>, HeartbeatError> {
         if self.share.is_changing() {
             return Err(GroupError::Loading.into());
@@ -122,7 +132,10 @@ impl ModernGroup {
                 .then_some(Some(same))
                 .ok_or(HeartbeatError::Invalid { reason });
         }
-        let earlier = (heartbeat.instance_id.as_ref()).and_then(|instance| self.roster.of_instance(instance));
+        let earlier = heartbeat
+            .instance_id
+            .as_ref()
+            .and_then(|instance| self.roster.of_instance(instance));
         // A classic member does not say that it leaves.
         if earlier.is_some_and(|member| member.epoch != AWAY && !member.is_classic()) {
             return Err(GroupError::UnreleasedInstance.into());
@@ -130,10 +143,10 @@ impl ModernGroup {
         Ok(earlier)
     }
 
-    /// Gives the member `id` a profile. It is new, or continues the member `before`.
-    pub(super) fn place(
+    /// Sets the profile of the member `id`, which is new or takes over from the member `before`.
+    pub(super) fn put_member(
         &mut self,
-        step: &mut Step<'_>,
+        context: &mut ChangeContext<'_>,
         before: Option<&str>,
         id: &str,
         profile: Profile,
@@ -142,10 +155,13 @@ impl ModernGroup {
         if earlier.is_some_and(|member| member.id == id && *member.profile == profile) {
             return Ok(());
         }
-        self.check_room(step, earlier, id, &profile)?;
+        self.check_room(context, earlier, id, &profile)?;
         let subscriptions = &self.roster.subscriptions;
         let is_known = subscriptions.has_list(&profile.topics)
-            && (profile.pattern.as_ref()).is_none_or(|text| subscriptions.pattern(text).is_some());
+            && profile
+                .pattern
+                .as_ref()
+                .is_none_or(|text| subscriptions.pattern(text).is_some());
         let resubscribes =
             earlier.is_some_and(|m| m.profile.topics != profile.topics || m.profile.pattern != profile.pattern);
         let (is_new, is_classic, assignor) = (earlier.is_none(), profile.classic.is_some(), self.assignor());
@@ -153,26 +169,27 @@ impl ModernGroup {
         let replaced = before.filter(|before| *before != id);
         if let Some(replaced) = replaced {
             self.roster.rename(replaced, id);
-            (self.roster).update(id, |member, _| (member.epoch, member.previous_epoch) = (0, 0));
-            self.planning.void_job();
+            self.roster
+                .update(id, |member, _| (member.epoch, member.previous_epoch) = (0, 0));
+            self.planning.discard_job();
         }
-        step.effects.records.push(self.keys.profile(id, &profile));
+        context.effects.records.push(self.keys.profile(id, &profile));
         self.roster.set_profile(id, profile);
         if let (Some(replaced), Some(member)) = (replaced, self.member(id)) {
-            step.effects.records.push(self.keys.target(id, &member.target));
-            step.effects.records.push(self.keys.progress(member));
-            step.effects.records.extend(self.keys.member_tombstones(replaced));
+            context.effects.records.push(self.keys.target(id, &member.target));
+            context.effects.records.push(self.keys.progress(member));
+            context.effects.records.extend(self.keys.member_tombstones(replaced));
         }
         if is_new || resubscribes || self.assignor() != assignor {
             // A classic member would have to join a second time for a target that comes later.
-            self.bump_epoch(step, resubscribes || !is_known || is_classic);
+            self.bump_epoch(context, resubscribes || !is_known || is_classic);
         }
         Ok(())
     }
 
     fn check_room(
         &self,
-        step: &Step<'_>,
+        context: &ChangeContext<'_>,
         earlier: Option<&ModernMember>,
         id: &str,
         profile: &Profile,
@@ -187,7 +204,10 @@ impl ModernGroup {
         let mut more = (profile.bytes(id)).saturating_sub(earlier.map_or(0, |m| m.profile.bytes(&m.id)));
         more += earlier.map_or(self.key_bytes(), |_| 0);
         if !self.roster.subscriptions.has_list(&profile.topics) {
-            let topics = profile.topics.iter().filter_map(|name| step.around.image.topic(name));
+            let topics = profile
+                .topics
+                .iter()
+                .filter_map(|name| context.environment.image.topic(name));
             let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
             more += list_bytes(&profile.topics);
             more += partitions.saturating_sub(self.roster.target_partitions()) * PARTITION_BYTES;
@@ -195,8 +215,8 @@ impl ModernGroup {
         if more > 0 && self.members_bytes() + more > Self::BYTES_MAX {
             return Err(GroupError::GroupFull);
         }
-        let need = earlier.map_or(Need::NewMember, |_| Need::Growth);
-        (step.has_room)(need, more).then_some(()).ok_or(GroupError::NoRoom)
+        let need = earlier.map_or(MemoryNeed::NewMember, |_| MemoryNeed::Growth);
+        (context.has_room)(need, more).then_some(()).ok_or(GroupError::NoRoom)
     }
 
     /// Whether a member would have to give up partitions before it has taken up its last ones. It
@@ -204,9 +224,9 @@ impl ModernGroup {
     /// assignment that is taken back while it looks up the topics, and then never says that it has
     /// revoked anything.
     fn is_taking_up(&self, member: &ModernMember, owned: Owned<'_>, now: i64) -> bool {
-        let patience_ms = i64::from(self.settings.consumer.heartbeat_interval_ms);
+        let wait_ms = i64::from(self.settings.consumer.heartbeat_interval_ms);
         !self.is_share()
-            && member.given_ms.is_some_and(|at| now < at + patience_ms)
+            && member.given_ms.is_some_and(|at| now < at + wait_ms)
             && !member.lists_all(owned)
             && member.has_unwanted()
     }
@@ -216,15 +236,21 @@ impl ModernGroup {
     }
 
     /// Moves a member, which has stated `epoch`, towards the target. Returns whether it has moved.
-    pub(super) fn reconcile(&mut self, step: &mut Step<'_>, id: &str, epoch: i32, owned: Owned<'_>) -> bool {
+    pub(super) fn reconcile(
+        &mut self,
+        context: &mut ChangeContext<'_>,
+        id: &str,
+        epoch: i32,
+        owned: Owned<'_>,
+    ) -> bool {
         if !self
             .member(id)
-            .is_some_and(|member| self.can_reconcile(member, owned, step.now))
+            .is_some_and(|member| self.can_reconcile(member, owned, context.now))
         {
             self.roster.touch(id, |member| {
-                // It has taken the partitions after all.
+                // The member had taken the partitions after all.
                 if member.disowned_ms.take_if(|_| owned.is_some()).is_some() {
-                    member.begin_rebalance(step.now);
+                    member.begin_rebalance(context.now);
                 }
             });
             return false;
@@ -237,31 +263,36 @@ impl ModernGroup {
                 "{member:?} would go back to the assignment epoch {}",
                 self.assignment_epoch
             );
-            member.advance(self.assignment_epoch, (owned, is_idle), |p| others.is_free(p), step.now);
+            member.advance(
+                self.assignment_epoch,
+                (owned, is_idle),
+                |p| others.is_free(p),
+                context.now,
+            );
             if member.epoch != epoch {
                 member.previous_epoch = epoch;
             }
-            step.effects.records.push(self.keys.progress(member));
+            context.effects.records.push(self.keys.progress(member));
         });
         if let Some(member) = self.member(id) {
             self.roster.assert_exclusive(self.keys.group(), member);
         }
-        self.changed_ms = step.now;
+        self.changed_ms = context.now;
         true
     }
 
     fn respond(
         &mut self,
-        around: &Surroundings,
+        environment: &Environment,
         heartbeat: &Heartbeat,
         owned: Owned<'_>,
-        tells_assignment: bool,
+        sends_assignment: bool,
         now: i64,
     ) -> HeartbeatResponse {
         let id = &heartbeat.member_id;
         self.prolong_session(id, now);
         self.roster.touch(id, |member| {
-            member.is_told |= tells_assignment;
+            member.was_sent_assignment |= sends_assignment;
             if member.lists_all(owned) {
                 member.given_ms = None;
             } else if heartbeat.member_epoch == 0 {
@@ -269,9 +300,13 @@ impl ModernGroup {
             }
         });
         let member = self.member(id).expect("it was found or placed");
-        let pattern = (member.profile.pattern.as_ref()).and_then(|text| self.roster.subscriptions.pattern(text));
-        let expects_news = !self.is_stable() || self.share.is_pending() || pattern.is_some_and(|p| p.is_resolving);
-        let calm_ms = if expects_news { 0 } else { now - self.changed_ms };
+        let pattern = member
+            .profile
+            .pattern
+            .as_ref()
+            .and_then(|text| self.roster.subscriptions.pattern(text));
+        let expects_change = !self.is_stable() || self.share.is_pending() || pattern.is_some_and(|p| p.is_resolving);
+        let stable_ms = if expects_change { 0 } else { now - self.changed_ms };
         let is_waiting = member.phase != Phase::Stable || (member.assigned.is_empty() && member.epoch < self.epoch);
         let configured_ms = match self.is_share() {
             true => self.settings.share.heartbeat_interval_ms,
@@ -280,22 +315,26 @@ impl ModernGroup {
         HeartbeatResponse {
             member_id: id.clone(),
             member_epoch: member.epoch,
-            interval_ms: around.pace.interval_ms(calm_ms, is_waiting, configured_ms, now),
-            assignment: tells_assignment.then(|| member.assignment()),
+            interval_ms: environment.pace.interval_ms(stable_ms, is_waiting, configured_ms, now),
+            assignment: sends_assignment.then(|| member.assignment()),
         }
     }
 
-    fn leave(&mut self, step: &mut Step<'_>, heartbeat: &Heartbeat) -> Result<HeartbeatResponse, GroupError> {
+    fn leave(
+        &mut self,
+        context: &mut ChangeContext<'_>,
+        heartbeat: &Heartbeat,
+    ) -> Result<HeartbeatResponse, GroupError> {
         let id = &heartbeat.member_id;
-        let is_away = self.find_speaker(heartbeat)?.epoch == AWAY;
+        let is_away = self.find_sender(heartbeat)?.epoch == AWAY;
         if heartbeat.member_epoch != AWAY {
-            self.remove_member(step, id);
+            self.remove_member(context, id);
         } else if !is_away {
             self.roster.update(id, |member, _| {
                 member.take_unwanted();
                 member.revoking.clear();
                 (member.epoch, member.phase, member.rebalance_deadline) = (AWAY, Phase::Stable, i64::MAX);
-                step.effects.records.push(self.keys.progress(member));
+                context.effects.records.push(self.keys.progress(member));
             });
         }
         Ok(HeartbeatResponse {

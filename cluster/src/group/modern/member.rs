@@ -1,4 +1,4 @@
-//! One member of a consumer or share group, and its way to the target assignment.
+//! One member of a consumer or share group, and its reconciliation with the target assignment.
 //!
 //! ```text
 //!              must give partitions up               has done so
@@ -22,9 +22,9 @@ use crate::group::{assignors::Assignor, member::Protocols};
 /// The epoch of a static member that has left, and keeps its partitions until its session ends.
 pub(super) const AWAY: i32 = -2;
 
-/// Time after which a member that has [disowned](ModernMember::disowned_ms) partitions is believed,
-/// ms. The request to revoke is repeated twice meanwhile.
-const DOUBT_MS: i64 = 3000;
+/// Time after which [disowned](ModernMember::disowned_ms) partitions count as revoked, ms. The
+/// request to revoke is repeated twice meanwhile.
+const DISOWNED_WAIT_MS: i64 = 3000;
 
 /// Memory of a member without names and partitions, bytes. The nodes of a map may be half empty,
 /// and its own three maps begin with a node each.
@@ -38,7 +38,9 @@ pub(super) type Partition = (Uuid, i32);
 pub(super) type Held = BTreeMap<Partition, i32>;
 
 pub(super) fn partitions_of(assignment: &Assignment) -> impl Iterator<Item = Partition> {
-    (assignment.iter()).flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index)))
+    assignment
+        .iter()
+        .flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index)))
 }
 
 /// The partitions must be in order.
@@ -50,7 +52,7 @@ pub(super) fn assignment_of(partitions: impl IntoIterator<Item = Partition>) -> 
     assignment
 }
 
-/// What a member has said about itself.
+/// The settings and subscription that a member has sent.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Profile {
     /// `group.instance.id` of a static member.
@@ -72,7 +74,7 @@ pub struct Profile {
     pub(super) classic: Option<Classic>,
 }
 
-/// What a member of a consumer group has said in JoinGroup.
+/// The JoinGroup fields of a classic member of a consumer group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Classic {
     pub(super) session_timeout_ms: i32,
@@ -99,7 +101,10 @@ impl Profile {
             rack: heartbeat.rack.as_ref().or(self.rack.as_ref()).cloned(),
             client_id: heartbeat.client_id.clone(),
             client_host: heartbeat.client_host.clone(),
-            topics: (heartbeat.topics.clone()).map_or_else(|| Arc::clone(&self.topics), sorted),
+            topics: heartbeat
+                .topics
+                .clone()
+                .map_or_else(|| Arc::clone(&self.topics), sorted),
             pattern: pattern.filter(|text| !text.is_empty()).cloned(),
             rebalance_timeout_ms: heartbeat.rebalance_timeout_ms.unwrap_or(self.rebalance_timeout_ms),
             assignor: (heartbeat.assignor.as_deref().and_then(Assignor::from_name)).or(self.assignor),
@@ -119,7 +124,7 @@ impl Profile {
     }
 }
 
-/// How far a member is on its way to the target.
+/// A member's progress towards the target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Phase {
     #[default]
@@ -138,7 +143,7 @@ pub struct ModernMember {
     pub id: String,
     /// Member epoch; -2 while a static member is away.
     pub epoch: i32,
-    /// What it has said about itself.
+    /// The member's settings and subscription.
     pub profile: Arc<Profile>,
     /// The epoch that it stated when it was given `epoch`. It repeats that if the response was
     /// lost.
@@ -147,19 +152,19 @@ pub struct ModernMember {
     pub(super) assigned: Held,
     pub(super) revoking: Held,
     pub(super) target: Arc<Assignment>,
-    /// Whether this coordinator has sent it its assignment.
-    pub(super) is_told: bool,
-    /// When it was asked to revoke partitions that the same heartbeat did not list. It may have
-    /// been about to take them, so its next list decides. A client with nothing to revoke may send
-    /// none.
+    /// Whether this coordinator has sent the member its assignment.
+    pub(super) was_sent_assignment: bool,
+    /// When the member was asked to revoke partitions that the same heartbeat did not list. It may
+    /// have been about to take them, so its next list of owned partitions decides. A client with
+    /// nothing to revoke may send no list.
     pub(super) disowned_ms: Option<i64>,
-    /// When it was last given partitions, until it lists them all.
+    /// When the member was last assigned partitions, until it lists them all as owned.
     pub(super) given_ms: Option<i64>,
     pub(super) session_deadline: i64,
     /// When it is removed unless it has revoked its partitions or, as a classic member, joined or
     /// synced.
     pub(super) rebalance_deadline: i64,
-    /// The time of its entry among the roster's timers. It is not after either deadline.
+    /// The time of the member's timer in the roster. It is not after either deadline.
     pub(super) armed: i64,
 }
 
@@ -174,7 +179,7 @@ impl ModernMember {
             assigned: Held::new(),
             revoking: Held::new(),
             target: Arc::default(),
-            is_told: false,
+            was_sent_assignment: false,
             given_ms: None,
             disowned_ms: None,
             session_deadline: i64::MAX,
@@ -219,7 +224,7 @@ impl ModernMember {
         self.rebalance_deadline = now + i64::from(self.profile.rebalance_timeout_ms.max(1));
     }
 
-    /// The partitions that nobody else may be given.
+    /// The partitions that no other member may be assigned.
     pub(super) fn held(&self) -> impl Iterator<Item = &Partition> {
         self.assigned.keys().chain(self.revoking.keys())
     }
@@ -238,15 +243,18 @@ impl ModernMember {
         self.profile.bytes(&self.id) + partitions * PARTITION_BYTES
     }
 
-    /// Whether a heartbeat states the member's epoch, or the one before a lost response. Without a
-    /// list it owns what it last listed, and nothing of that has gone to another member.
+    /// Whether a heartbeat states the member's epoch, or its epoch before a lost response. Without
+    /// a list of owned partitions, the member owns those that it last listed, and none of them has
+    /// gone to another member.
     pub(super) fn accepts_epoch(&self, epoch: i32, owned: Option<&BTreeSet<Partition>>) -> bool {
         let owns_no_more = |owned: &BTreeSet<Partition>| owned.iter().all(|p| self.held_since(p).is_some());
         epoch == self.epoch || (epoch < self.epoch && epoch == self.previous_epoch && owned.is_none_or(owns_no_more))
     }
 
     fn has_revoked(&self, owned: Option<&BTreeSet<Partition>>) -> bool {
-        (self.revoking.keys()).all(|partition| owned.is_some_and(|owned| !owned.contains(partition)))
+        self.revoking
+            .keys()
+            .all(|partition| owned.is_some_and(|owned| !owned.contains(partition)))
     }
 
     /// Whether [`advance`](Self::advance) would change it.
@@ -258,7 +266,9 @@ impl ModernMember {
         now: i64,
     ) -> bool {
         match self.phase {
-            Phase::Unrevoked if owned.is_none() && self.disowned_ms.is_some_and(|at| now >= at + DOUBT_MS) => true,
+            Phase::Unrevoked if owned.is_none() && self.disowned_ms.is_some_and(|at| now >= at + DISOWNED_WAIT_MS) => {
+                true
+            }
             Phase::Unrevoked => self.has_revoked(owned),
             _ if self.epoch != target_epoch => true,
             Phase::Unreleased => partitions_of(&self.target).any(|partition| is_free(&partition)),
@@ -266,8 +276,9 @@ impl ModernMember {
         }
     }
 
-    /// Goes as far towards the target as it safely can. What it had to revoke counts as revoked.
-    /// `is_idle` says that it takes up no earlier assignment while it waits for the response.
+    /// Moves the member as far towards the target as is safe. Partitions that it had to revoke
+    /// count as revoked. `is_idle` means that it cannot be taking up an earlier assignment while it
+    /// waits for the response.
     pub(super) fn advance(
         &mut self,
         target_epoch: i32,

@@ -1,13 +1,13 @@
 //! Classic members of a consumer group, and the conversions between the two types.
 //!
-//! Such a member's generation is its member epoch. It reconciles in JoinGroup, which is answered at
-//! once and names no leader, and fetches the result with SyncGroup. Heartbeat asks it to join when
-//! it can advance.
+//! Such a member's generation is its member epoch. It reconciles in JoinGroup, which gets its
+//! response at once and names no leader, and fetches the result with SyncGroup. Heartbeat asks it
+//! to join when it can advance.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    GroupType, ModernGroup, ModernMember, Profile, Step, Surroundings,
+    ChangeContext, Environment, GroupType, ModernGroup, ModernMember, Profile,
     embedded::{self, Subscription},
     group::check_epoch,
     member::{Classic, Partition, Phase, assignment_of, sorted},
@@ -64,7 +64,8 @@ impl ModernGroup {
     /// using.
     ///
     /// # Errors
-    /// Why the group has to stay classic.
+    /// The settings forbid the upgrade, the group is too large, or its members are not consumers
+    /// with a standard assignor. The text tells the operator what to do.
     pub(crate) fn upgrade(
         &mut self,
         classic: ClassicGroup<'_>,
@@ -147,7 +148,7 @@ impl ModernGroup {
     /// Handles JoinGroup. An error may come with the member id to use.
     pub(crate) fn classic_join(
         &mut self,
-        step: &mut Step<'_>,
+        context: &mut ChangeContext<'_>,
         join: Join,
     ) -> Result<Joined, (GroupError, Option<String>)> {
         let refuse = |error| (error, None);
@@ -160,7 +161,9 @@ impl ModernGroup {
         if !is_unnamed && before.is_some_and(|m| !m.is_classic() || m.profile.instance_id != join.instance_id) {
             return Err(refuse(GroupError::UnknownMember));
         }
-        if join.protocol_type != GroupType::Consumer.name() || !self.roster.share_a_protocol(&join.protocols, before) {
+        if join.protocol_type != GroupType::Consumer.name()
+            || !self.roster.have_common_protocol(&join.protocols, before)
+        {
             return Err(refuse(GroupError::InconsistentProtocol));
         }
         let (before, epoch) = (before.map(|m| m.id.clone()), before.map_or(0, |m| m.epoch.max(0)));
@@ -171,19 +174,20 @@ impl ModernGroup {
             &join.member_id
         }
         .clone();
-        let member = join.into_member(id, None, step.now);
+        let member = join.into_member(id, None, context.now);
         let (profile, owned) =
-            profile_of(&member, &step.around.image).ok_or(refuse(GroupError::InconsistentProtocol))?;
+            profile_of(&member, &context.environment.image).ok_or(refuse(GroupError::InconsistentProtocol))?;
         let id = member.id;
         if asks_for_id {
             return Err((GroupError::MemberIdRequired, Some(id)));
         }
-        self.place(step, before.as_deref(), &id, profile).map_err(refuse)?;
-        self.catch_up(step);
-        self.reconcile(step, &id, epoch, Some(&owned));
-        self.prolong_session(&id, step.now);
+        self.put_member(context, before.as_deref(), &id, profile)
+            .map_err(refuse)?;
+        self.catch_up(context);
+        self.reconcile(context, &id, epoch, Some(&owned));
+        self.prolong_session(&id, context.now);
         // The time for its SyncGroup request.
-        self.roster.touch(&id, |member| member.begin_rebalance(step.now));
+        self.roster.touch(&id, |member| member.begin_rebalance(context.now));
         Ok(Joined {
             generation: self.member(&id).map_or(0, |member| member.epoch),
             protocol_type: Some(GroupType::Consumer.name().to_owned()),
@@ -215,38 +219,45 @@ impl ModernGroup {
     /// Handles SyncGroup.
     pub(crate) fn classic_sync(
         &mut self,
-        step: &Step<'_>,
+        context: &ChangeContext<'_>,
         caller: Caller<'_>,
         (protocol_type, protocol): (Option<&str>, Option<&str>),
     ) -> Result<Synced, GroupError> {
         let member = self.find_classic(caller)?;
         // A member that has to revoke partitions keeps its epoch until it has.
         if member.epoch < self.assignment_epoch && member.phase != Phase::Unrevoked {
-            return Err(self.ask_to_join(caller.member_id, step.now));
+            return Err(self.ask_to_join(caller.member_id, context.now));
         }
-        let mut answer = synced(member, &step.around.image);
+        let mut response = synced(member, &context.environment.image);
         // Before an upgrade it may have been told any of its protocols.
-        let supports = |name: &str| (member.profile.classic.iter()).any(|c| c.protocols.names().any(|own| own == name));
+        let supports = |name: &str| {
+            member
+                .profile
+                .classic
+                .iter()
+                .any(|c| c.protocols.names().any(|own| own == name))
+        };
         if protocol_type.is_some_and(|given| given != GroupType::Consumer.name()) || !protocol.is_none_or(supports) {
             return Err(GroupError::InconsistentProtocol);
         }
-        answer.protocol = protocol.map(str::to_owned).or(answer.protocol);
-        self.prolong_session(caller.member_id, step.now);
-        (self.roster).touch(caller.member_id, |member| member.rebalance_deadline = i64::MAX);
-        Ok(answer)
+        response.protocol = protocol.map(str::to_owned).or(response.protocol);
+        self.prolong_session(caller.member_id, context.now);
+        self.roster
+            .touch(caller.member_id, |member| member.rebalance_deadline = i64::MAX);
+        Ok(response)
     }
 
-    /// Handles Heartbeat, which writes nothing: what is due happens when the member joins.
+    /// Handles Heartbeat, which writes nothing. Pending changes happen when the member joins.
     pub(crate) fn classic_heartbeat(
         &mut self,
-        around: &Surroundings,
+        environment: &Environment,
         caller: Caller<'_>,
         now: i64,
     ) -> Result<(), GroupError> {
         let member = self.find_classic(caller)?;
         let can_advance = member.phase == Phase::Unrevoked || self.can_reconcile(member, None, now);
         self.prolong_session(caller.member_id, now);
-        if can_advance || self.has_other_topics(around) || self.is_target_due(now) {
+        if can_advance || self.has_other_topics(environment) || self.is_target_due(now) {
             return Err(self.ask_to_join(caller.member_id, now));
         }
         Ok(())
@@ -256,7 +267,7 @@ impl ModernGroup {
     /// protocol.
     pub(crate) fn classic_leave(
         &mut self,
-        step: &mut Step<'_>,
+        context: &mut ChangeContext<'_>,
         id: &str,
         instance_id: Option<&str>,
     ) -> Result<(), GroupError> {
@@ -266,13 +277,17 @@ impl ModernGroup {
             _ => Some(self.roster.find(id, instance_id)?),
         };
         let id = member.ok_or(GroupError::UnknownMember)?.id.clone();
-        self.remove_member(step, &id);
+        self.remove_member(context, &id);
         Ok(())
     }
 }
 
 fn synced(member: &ModernMember, image: &Image) -> Synced {
-    let preferred = (member.profile.classic.as_ref()).and_then(|classic| classic.protocols.iter().next());
+    let preferred = member
+        .profile
+        .classic
+        .as_ref()
+        .and_then(|classic| classic.protocols.iter().next());
     let subscription = preferred.map_or(&[][..], |(_, subscription)| subscription);
     Synced {
         protocol_type: Some(GroupType::Consumer.name().to_owned()),

@@ -8,6 +8,7 @@
 //! consumer group. `records` is the format in `__consumer_offsets`, and `storage` writes and loads
 //! a group.
 
+mod context;
 mod embedded;
 mod group;
 mod heartbeat;
@@ -19,13 +20,12 @@ pub(super) mod records;
 mod request;
 mod roster;
 mod share;
-mod step;
 mod storage;
 mod subscriptions;
 mod target;
 
+pub(super) use self::context::{ChangeContext, Effects, Environment, MemoryNeed};
 pub(crate) use self::migration::ClassicGroup;
-pub(super) use self::step::{Effects, Need, Step, Surroundings};
 pub use self::{
     embedded::decode_assignment,
     group::ModernGroup,
@@ -60,8 +60,8 @@ impl GroupType {
     }
 }
 
-/// Work that the driver does for a group. Each job must be reported back, since its group waits for
-/// it.
+/// Work that the driver does for a group. The driver must report each result, because the group
+/// waits for it.
 #[derive(Debug)]
 pub enum Job {
     /// A large target assignment.

@@ -13,7 +13,7 @@ use std::sync::{
 /// next heartbeat, so it has to cover a long round trip and a flush.
 const SHORT_MS: i64 = 1000;
 /// The interval of a stable group is the time since its last change, divided by this.
-const CALMING: i64 = 8;
+const STABLE_DIVISOR: i64 = 8;
 /// Time between two short heartbeats of a node, µs: about 3,000 a second, and 2,000 more of members
 /// that wait.
 const SPACING_US: [i64; 2] = [333, 500];
@@ -27,12 +27,12 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// The interval for a member of a group that has been stable for `calm_ms`.
-    pub(super) fn interval_ms(&self, calm_ms: i64, is_waiting: bool, configured_ms: i32, now: i64) -> i32 {
+    /// The interval for a member of a group that has been stable for `stable_ms`.
+    pub(super) fn interval_ms(&self, stable_ms: i64, is_waiting: bool, configured_ms: i32, now: i64) -> i32 {
         let now_us = now.saturating_mul(1000);
         let backlog_us = |lane: usize| self.booked_us[lane].load(Ordering::Relaxed).max(now_us) - now_us;
         let lane = usize::from(is_waiting && backlog_us(1) < backlog_us(0));
-        let wanted_ms = (calm_ms / CALMING).max(SHORT_MS).max(backlog_us(lane) / 1000);
+        let wanted_ms = (stable_ms / STABLE_DIVISOR).max(SHORT_MS).max(backlog_us(lane) / 1000);
         let Some(short_ms) = i32::try_from(wanted_ms).ok().filter(|ms| *ms < configured_ms) else {
             return configured_ms;
         };

@@ -3,7 +3,9 @@
 
 use std::{fmt, sync::Arc};
 
-use super::{Job, LONG_AGO, ModernGroup, ModernMember, Need, Step, Surroundings, subscriptions::list_bytes};
+use super::{
+    ChangeContext, Environment, Job, LONG_AGO, MemoryNeed, ModernGroup, ModernMember, subscriptions::list_bytes,
+};
 use crate::{group::pattern::Pattern, metadata::Image};
 
 /// Least time between two jobs for one pattern while topics come and go, ms, unless heartbeats are
@@ -17,27 +19,27 @@ pub type MayDescribe = Arc<dyn Fn(&Image, &str) -> bool + Send + Sync>;
 
 /// The topics that a pattern has matched.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Found {
+pub(crate) struct ResolvedTopics {
     /// Their names, sorted.
     pub(super) topics: Arc<[String]>,
-    /// Of the image that they are from.
+    /// Version of the metadata image that was searched.
     pub(super) version: i64,
     pub(super) at_ms: i64,
 }
 
-/// What a group knows of one pattern.
+/// The state of one pattern in a group.
 #[derive(Clone, Debug)]
-pub(super) struct Matches {
+pub(super) struct PatternState {
     pub(super) members: usize,
-    pub(super) found: Option<Found>,
+    pub(super) found: Option<ResolvedTopics>,
     pub(super) is_resolving: bool,
     /// When the last job began, ms.
     asked_ms: i64,
-    /// [`Surroundings::names_version`] of that job.
+    /// [`Environment::names_version`] of that job.
     names_version: Option<u64>,
 }
 
-impl Default for Matches {
+impl Default for PatternState {
     fn default() -> Self {
         Self {
             members: 0,
@@ -49,7 +51,7 @@ impl Default for Matches {
     }
 }
 
-impl Matches {
+impl PatternState {
     pub(super) fn topics(&self) -> &[String] {
         self.found.as_ref().map_or(&[], |found| &found.topics)
     }
@@ -105,14 +107,14 @@ impl ModernGroup {
     /// The member's pattern, if it has to be resolved now.
     pub(super) fn due_pattern<'a>(
         &self,
-        around: &Surroundings,
+        environment: &Environment,
         member: &'a ModernMember,
         now: i64,
     ) -> Option<&'a String> {
         let text = member.profile.pattern.as_ref()?;
         let matches = self.roster.subscriptions.pattern(text)?;
         let settings = &self.settings.consumer;
-        let pause_ms = match matches.names_version == Some(around.names_version) {
+        let pause_ms = match matches.names_version == Some(environment.names_version) {
             true => settings.regex_refresh_interval_ms,
             false => PAUSE_MS.min(settings.heartbeat_interval_ms),
         };
@@ -120,20 +122,20 @@ impl ModernGroup {
         (is_free && now >= matches.asked_ms + i64::from(pause_ms)).then_some(text)
     }
 
-    pub(super) fn resolve_if_due(&mut self, step: &mut Step<'_>, id: &str, may_describe: &MayDescribe) {
-        let due = (self.member(id)).and_then(|member| self.due_pattern(step.around, member, step.now));
+    pub(super) fn resolve_if_due(&mut self, context: &mut ChangeContext<'_>, id: &str, may_describe: &MayDescribe) {
+        let due = (self.member(id)).and_then(|member| self.due_pattern(context.environment, member, context.now));
         let Some(pattern) = due.cloned() else { return };
         self.roster.subscriptions.update_pattern(&pattern, |matches| {
             matches.is_resolving = true;
-            matches.asked_ms = step.now;
-            matches.names_version = Some(step.around.names_version);
+            matches.asked_ms = context.now;
+            matches.names_version = Some(context.environment.names_version);
         });
         self.planning.resolving += 1;
-        step.effects.jobs.push(Job::Resolve(ResolveJob {
+        context.effects.jobs.push(Job::Resolve(ResolveJob {
             group: self.keys.group().to_owned(),
             incarnation: self.incarnation,
             pattern,
-            image: step.around.image.clone(),
+            image: context.environment.image.clone(),
             may_describe: Arc::clone(may_describe),
         }));
     }
@@ -145,7 +147,7 @@ impl ModernGroup {
         self.planning.resolving > 0 && patterns.any(|(_, matches)| matches.found.is_none())
     }
 
-    pub(crate) fn resolved(&mut self, step: &mut Step<'_>, result: Resolved) {
+    pub(crate) fn resolved(&mut self, context: &mut ChangeContext<'_>, result: Resolved) {
         if result.incarnation != self.incarnation {
             return;
         }
@@ -153,27 +155,30 @@ impl ModernGroup {
         let Some(matches) = self.roster.subscriptions.pattern(&result.pattern) else {
             return;
         };
-        let is_news = matches.found.as_ref().is_none_or(|found| found.topics != result.topics);
+        let has_changed = matches.found.as_ref().is_none_or(|found| found.topics != result.topics);
         let more = list_bytes(&result.topics).saturating_sub(list_bytes(matches.topics()));
-        let has_room = (step.has_room)(Need::Growth, more);
+        let has_room = (context.has_room)(MemoryNeed::Growth, more);
         self.roster.subscriptions.update_pattern(&result.pattern, |matches| {
             matches.is_resolving = false;
             if !has_room {
                 matches.names_version = None;
-            } else if is_news {
-                let found = matches.found.insert(Found {
+            } else if has_changed {
+                let found = matches.found.insert(ResolvedTopics {
                     topics: result.topics,
                     version: result.version,
-                    at_ms: step.now,
+                    at_ms: context.now,
                 });
-                (step.effects.records).push(self.keys.pattern(&result.pattern, Some(found)));
+                context
+                    .effects
+                    .records
+                    .push(self.keys.pattern(&result.pattern, Some(found)));
             }
         });
         if !has_room {
-            self.warn_of_no_room(step.now, "the topics that a pattern matches");
-        } else if is_news {
-            self.bump_epoch(step, true);
+            self.warn_of_no_room(context.now, "the topics that a pattern matches");
+        } else if has_changed {
+            self.bump_epoch(context, true);
         }
-        self.catch_up(step);
+        self.catch_up(context);
     }
 }

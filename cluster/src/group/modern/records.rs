@@ -25,10 +25,10 @@ use uuid::Uuid;
 
 use super::{
     Assignment, GroupType, ModernMember, Profile,
+    context::Record,
     member::{Classic, Held, Phase, sorted},
-    patterns::Found,
+    patterns::ResolvedTopics,
     share::ShareTopic,
-    step::Record,
 };
 use crate::{
     group::{
@@ -65,7 +65,7 @@ pub(crate) enum Entry {
     Profile(String, Option<Profile>),
     Target(String, Option<Assignment>),
     Progress(String, Option<Progress>),
-    Pattern(String, Option<Found>),
+    Pattern(String, Option<ResolvedTopics>),
     ShareTopics(Option<BTreeMap<Uuid, ShareTopic>>),
 }
 
@@ -255,8 +255,8 @@ impl Keys {
         [PROGRESS, TARGET, PROFILE].map(|types| (self.key(types, Some(id)), None))
     }
 
-    pub(super) fn pattern(&self, text: &str, found: Option<&Found>) -> Record {
-        let fields = |found: &Found| {
+    pub(super) fn pattern(&self, text: &str, found: Option<&ResolvedTopics>) -> Record {
+        let fields = |found: &ResolvedTopics| {
             value(|out| {
                 put_names(out, &found.topics);
                 out.put_i64(found.version);
@@ -472,8 +472,8 @@ impl<'a> Fields<'a> {
         })
     }
 
-    fn found(&mut self) -> Option<Found> {
-        let found = Found {
+    fn found(&mut self) -> Option<ResolvedTopics> {
+        let found = ResolvedTopics {
             topics: sorted(self.list(Self::text)?),
             version: self.i64()?,
             at_ms: self.i64()?,

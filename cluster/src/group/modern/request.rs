@@ -19,12 +19,12 @@ const SHARE_MEMBER_ID_BYTES_MAX: usize = 36;
 /// in a join, which states everything.
 #[derive(Clone, Debug, Default)]
 pub struct Heartbeat {
-    /// Whether it is of a share group.
+    /// Whether it is a ShareGroupHeartbeat.
     pub is_share: bool,
     /// Group id.
     pub group: String,
-    /// Member id. Version 0 of ConsumerGroupHeartbeat may join without one; the caller draws it
-    /// then.
+    /// Member id. Version 0 of ConsumerGroupHeartbeat may join without one; the caller then
+    /// generates an id.
     pub member_id: String,
     /// The epoch that the member knows. 0 joins, -1 leaves, and with -2 a static member leaves for
     /// a while.
@@ -100,12 +100,12 @@ pub enum HeartbeatError {
     /// The group has classic members and cannot become a consumer group.
     #[error("cannot upgrade the classic group to a consumer group: {reason}")]
     NoUpgrade {
-        /// What stands in the way.
+        /// The obstacle, and how to remove it.
         reason: &'static str,
     },
 }
 
-/// What a [`Heartbeat`] is told.
+/// The result of a [`Heartbeat`].
 pub type HeartbeatResult = Result<HeartbeatResponse, HeartbeatError>;
 
 impl Heartbeat {
@@ -122,7 +122,8 @@ impl Heartbeat {
         has_subscription && (self.is_share || self.rebalance_timeout_ms.is_some() && self.owned.is_some())
     }
 
-    /// What the member owns, if it says so. A member of a share group never has to revoke anything.
+    /// The partitions that the member lists as owned, if it sends a list. A member of a share group
+    /// never has to revoke anything.
     pub(super) fn owned_partitions(&self) -> Option<BTreeSet<Partition>> {
         match self.is_share {
             true => Some(BTreeSet::new()),
@@ -131,7 +132,7 @@ impl Heartbeat {
     }
 
     pub(crate) fn check(&self) -> Result<(), HeartbeatError> {
-        if let Some(reason) = self.flaw() {
+        if let Some(reason) = self.invalid_reason() {
             return Err(HeartbeatError::Invalid { reason });
         }
         let supported = &self.settings.consumer.assignors;
@@ -147,12 +148,16 @@ impl Heartbeat {
         }
     }
 
-    fn flaw(&self) -> Option<&'static str> {
+    fn invalid_reason(&self) -> Option<&'static str> {
         let is_blank = |text: &str| text.trim().is_empty();
         let joins_consumers = self.member_epoch == 0 && !self.is_share;
         let lowest_epoch = if self.is_share { -1 } else { AWAY };
-        let owns_nothing = || (self.owned.as_ref()).is_some_and(|owned| owned.values().all(Vec::is_empty));
-        let flaws = [
+        let owns_nothing = || {
+            self.owned
+                .as_ref()
+                .is_some_and(|owned| owned.values().all(Vec::is_empty))
+        };
+        let checks = [
             (is_blank(&self.group), "the group id must not be empty"),
             (is_blank(&self.member_id), "the member id must not be empty"),
             (
@@ -194,8 +199,8 @@ impl Heartbeat {
                 "a member that joins must state its topics",
             ),
         ];
-        flaws
+        checks
             .into_iter()
-            .find_map(|(is_flawed, reason)| is_flawed.then_some(reason))
+            .find_map(|(is_invalid, reason)| is_invalid.then_some(reason))
     }
 }

@@ -24,8 +24,8 @@ pub(super) fn uncount<K: Ord + Borrow<Q>, Q: Ord + ?Sized>(counts: &mut BTreeMap
     *count == 0 && counts.remove(key).is_some()
 }
 
-/// How many members hold each partition. More than one do only after a load or an upgrade has found
-/// them so, and all of them are then revoking it.
+/// How many members hold each partition. Only a load or an upgrade can give a partition several
+/// holders, and all of them then revoke it.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Holders(HashMap<Partition, u32>);
 
@@ -38,7 +38,7 @@ impl Holders {
 /// Sums over the members' progress.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 struct Tally {
-    /// Members of a share group hold nothing.
+    /// Whether a partition may have one holder only. Share groups track no holders.
     is_exclusive: bool,
     holders: Holders,
     /// How many members are in the phase `Stable`, by their epoch.
@@ -145,17 +145,19 @@ impl Roster {
     }
 
     /// Whether all classic members but `replaced` support one of these protocols.
-    pub(super) fn share_a_protocol(&self, protocols: &Protocols, replaced: Option<&ModernMember>) -> bool {
+    pub(super) fn have_common_protocol(&self, protocols: &Protocols, replaced: Option<&ModernMember>) -> bool {
         let replaced = replaced.and_then(|member| member.profile.classic.as_ref());
         let own = replaced.map(|classic| classic.protocols.distinct()).unwrap_or_default();
         let others = self.classic_members - usize::from(replaced.is_some());
-        let able = |name: &str| self.classic_protocols.get(name).copied().unwrap_or(0);
-        (protocols.names()).any(|name| able(name) - usize::from(own.contains(name)) == others)
+        let count = |name: &str| self.classic_protocols.get(name).copied().unwrap_or(0);
+        protocols
+            .names()
+            .any(|name| count(name) - usize::from(own.contains(name)) == others)
     }
 
     /// Adds a member or replaces its profile.
     pub(super) fn set_profile(&mut self, id: &str, mut profile: Profile) {
-        // Before the old one goes, so that a pattern that stays keeps its topics.
+        // The new subscription is added first, so that an unchanged pattern keeps its topics.
         self.subscriptions.add(&mut profile);
         let member = match self.remove(id) {
             Some(member) => ModernMember {
@@ -244,7 +246,8 @@ impl Roster {
         self.touch(id, |_| ());
     }
 
-    /// As [`update`](Self::update), for a change of its deadlines or of `is_told` alone.
+    /// As [`update`](Self::update), for a change of its deadlines or of `was_sent_assignment`
+    /// alone.
     pub(super) fn touch(&mut self, id: &str, change: impl FnOnce(&mut ModernMember)) {
         let Some(member) = self.by_id.get_mut(id) else { return };
         change(member);
@@ -294,7 +297,7 @@ impl Roster {
         self.timers.first().map_or(i64::MAX, |(at, _)| *at)
     }
 
-    /// A member whose time is up. It has to be removed.
+    /// A member whose session or rebalance has timed out. The caller must remove it.
     pub(super) fn next_expired(&mut self, now: i64) -> Option<String> {
         while self.next_deadline() <= now {
             let (_, id) = self.timers.pop_first()?;
@@ -308,11 +311,11 @@ impl Roster {
         None
     }
 
-    /// Lets all members that hold a partition together revoke it. Returns whether there were any.
+    /// Makes all holders of a contested partition revoke it. Returns whether there were any.
     pub(super) fn revoke_contested(&mut self) -> bool {
         let is_contested = |partition: &Partition| self.tally.holders.0.get(partition).is_some_and(|count| *count > 1);
-        let rivals = self.iter().filter(|member| member.assigned.keys().any(is_contested));
-        let ids: Vec<String> = rivals.map(|member| member.id.clone()).collect();
+        let holders = self.iter().filter(|member| member.assigned.keys().any(is_contested));
+        let ids: Vec<String> = holders.map(|member| member.id.clone()).collect();
         for id in &ids {
             self.update(id, |member, others| {
                 let contested = member.assigned.extract_if(.., |p, _| !others.is_free(p));

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
 
-use super::{ModernGroup, Need, Step, target::partition_count};
+use super::{ChangeContext, MemoryNeed, ModernGroup, target::partition_count};
 use crate::{
     group::GroupError,
     metadata::{Image, TopicImage},
@@ -27,11 +27,11 @@ const TOPIC_BYTES: usize = 2 * size_of::<(Uuid, ShareTopic)>();
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ShareTopic {
     pub(super) name: String,
-    /// The partitions below it have state.
+    /// The partitions below this index have state.
     pub(super) initialized: i32,
-    /// Those from `initialized` up to it are being initialized.
+    /// The partitions from `initialized` up to this index are being initialized.
     pub(super) wanted: i32,
-    /// Its earlier state has to be deleted first.
+    /// The topic's earlier state must be deleted first.
     pub(super) is_deleting: bool,
 }
 
@@ -45,7 +45,7 @@ impl ShareTopic {
 enum Activity {
     #[default]
     Idle,
-    /// Calls have failed, and are made again then, ms.
+    /// Calls have failed, and are retried at this time, ms.
     Pausing(i64),
     Working,
     /// For an operator's request. No member may join meanwhile.
@@ -174,28 +174,31 @@ impl ModernGroup {
         self.share.wants_work()
     }
 
-    /// False if there is no memory for them.
-    fn set_share_topics(&mut self, step: &mut Step<'_>, topics: BTreeMap<Uuid, ShareTopic>) -> bool {
-        if !(step.has_room)(Need::ShareTopics, bytes_of(&topics).saturating_sub(self.share.bytes)) {
+    /// Replaces the topics with share state. Returns false if there is no memory for them.
+    fn set_share_topics(&mut self, context: &mut ChangeContext<'_>, topics: BTreeMap<Uuid, ShareTopic>) -> bool {
+        if !(context.has_room)(
+            MemoryNeed::ShareTopics,
+            bytes_of(&topics).saturating_sub(self.share.bytes),
+        ) {
             return false;
         }
         if topics != self.share.by_id {
-            step.effects.records.push(self.keys.share_topics(&topics));
+            context.effects.records.push(self.keys.share_topics(&topics));
             self.share.set(topics);
         }
         true
     }
 
     /// Notes the partitions of subscribed topics that lack state.
-    pub(super) fn want_share_state(&mut self, step: &mut Step<'_>) {
-        let image = &step.around.image;
+    pub(super) fn want_share_state(&mut self, context: &mut ChangeContext<'_>) {
+        let image = &context.environment.image;
         let mut topics = self.share.existing(image);
         let names = self.roster.subscriptions.topic_names();
         for topic in names.into_iter().filter_map(|name| image.topic(name)) {
             want(&mut topics, topic);
         }
-        if !self.set_share_topics(step, topics) {
-            self.warn_of_no_room(step.now, "the share state of further topics");
+        if !self.set_share_topics(context, topics) {
+            self.warn_of_no_room(context.now, "the share state of further topics");
         }
     }
 
@@ -222,23 +225,24 @@ impl ModernGroup {
             }
             // Records that reach a new partition before the group hears of it must not be skipped.
             let start = (state.initialized > 0).then_some(0);
-            (work.initialize).extend(keys(state.initialized, state.wanted).map(|key| (key, start)));
+            work.initialize
+                .extend(keys(state.initialized, state.wanted).map(|key| (key, start)));
         }
         work
     }
 
     pub(crate) fn begin_share_change(
         &mut self,
-        step: &mut Step<'_>,
+        context: &mut ChangeContext<'_>,
         change: &ShareChange,
     ) -> Result<ShareWork, GroupError> {
         if !self.is_empty() {
             return Err(GroupError::NonEmptyGroup);
         }
-        if matches!(self.share.activity, Activity::Working | Activity::Changing) || !self.can_write(step.now) {
+        if matches!(self.share.activity, Activity::Working | Activity::Changing) || !self.can_write(context.now) {
             return Err(GroupError::Loading);
         }
-        let image = &step.around.image;
+        let image = &context.environment.image;
         let mut topics = self.share.existing(image);
         let delete = |topic: &mut ShareTopic| (topic.initialized, topic.wanted, topic.is_deleting) = (0, 0, true);
         match change {
@@ -250,29 +254,29 @@ impl ModernGroup {
                 .for_each(|id| topics.get_mut(id).into_iter().for_each(delete)),
             ShareChange::DeleteAll => topics.values_mut().for_each(delete),
         }
-        if !self.set_share_topics(step, topics) {
+        if !self.set_share_topics(context, topics) {
             return Err(GroupError::NoRoomForOffsets);
         }
         Ok(self.work(image, Activity::Changing))
     }
 
-    pub(crate) fn share_work_done(&mut self, step: &mut Step<'_>, work: &ShareWork, failed: &[Uuid]) {
+    pub(crate) fn share_work_done(&mut self, context: &mut ChangeContext<'_>, work: &ShareWork, failed: &[Uuid]) {
         if work.incarnation != self.incarnation {
             return;
         }
-        let mut topics = self.share.existing(&step.around.image);
+        let mut topics = self.share.existing(&context.environment.image);
         for (id, initialized) in work.outcomes.iter().filter(|(id, _)| !failed.contains(id)) {
             if let Some(topic) = topics.get_mut(id) {
                 (topic.initialized, topic.is_deleting) = (topic.wanted.min(*initialized), false);
             }
         }
         topics.retain(|_, topic| topic.is_deleting || topic.wanted > 0);
-        self.set_share_topics(step, topics);
+        self.set_share_topics(context, topics);
         self.share.activity = match failed {
             [] => Activity::Idle,
-            _ => Activity::Pausing(step.now + RETRY_MS),
+            _ => Activity::Pausing(context.now + RETRY_MS),
         };
         self.planning.seen = None;
-        self.catch_up(step);
+        self.catch_up(context);
     }
 }

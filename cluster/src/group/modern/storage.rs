@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 use super::{
     Effects, LONG_AGO, ModernGroup,
+    context::Record,
     member::{AWAY, Phase},
     records::Entry,
-    step::Record,
 };
 
 /// Least time between two writes of a whole group, ms. A tenth of a millisecond for each member is
@@ -29,10 +29,10 @@ const REWRITE_PAUSE_MS: i64 = 20;
 /// Time after which a group that nobody changes is written again, ms.
 const REWRITE_TIMEOUT_MS: i64 = 5_000;
 
-/// What the log has of a group.
+/// How much of a group is in the log.
 #[derive(Clone, Debug)]
 pub(super) struct Written {
-    /// Whether changes are enough to bring the log up to date.
+    /// Whether the log has the whole group, so that writing changes is enough.
     is_whole: bool,
     /// When the whole group was last written, ms.
     whole_ms: i64,
@@ -119,8 +119,8 @@ impl ModernGroup {
         out.push(self.group_record());
     }
 
-    /// Takes in a record other than the group's tombstone. A member's profile comes before its
-    /// other records.
+    /// Loads a record other than the group's tombstone. A member's profile comes before its other
+    /// records.
     pub(crate) fn load(&mut self, entry: Entry) {
         match entry {
             Entry::Group(Some((epoch, hash))) => {
@@ -129,7 +129,10 @@ impl ModernGroup {
             Entry::TargetEpoch(Some(state)) => (self.assignment_epoch, self.assigned_ms) = state,
             Entry::TargetEpoch(None) => self.written.is_whole = false,
             Entry::Profile(id, Some(profile)) => {
-                let holder = (profile.instance_id.as_ref()).and_then(|instance| self.roster.of_instance(instance));
+                let holder = profile
+                    .instance_id
+                    .as_ref()
+                    .and_then(|instance| self.roster.of_instance(instance));
                 let replaced = holder.map(|member| member.id.clone()).filter(|holder| *holder != id);
                 self.roster.set_profile(&id, profile);
                 if let Some(replaced) = replaced {
@@ -143,9 +146,10 @@ impl ModernGroup {
                 (member.phase, member.assigned, member.revoking) =
                     (progress.phase, progress.assigned, progress.revoking);
             }),
-            Entry::Pattern(text, found) => {
-                (self.roster.subscriptions).update_pattern(&text, |known| known.found = found)
-            }
+            Entry::Pattern(text, found) => self
+                .roster
+                .subscriptions
+                .update_pattern(&text, |known| known.found = found),
             Entry::ShareTopics(topics) => self.share.set(topics.unwrap_or_default()),
             // The profile's tombstone follows these.
             Entry::Group(None) | Entry::Target(_, None) | Entry::Progress(_, None) => {}

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Profile, patterns::Matches};
+use super::{Profile, patterns::PatternState};
 
 /// Memory of a list of topics, bytes.
 pub(super) fn list_bytes(topics: &[String]) -> usize {
@@ -18,7 +18,7 @@ pub(super) fn list_bytes(topics: &[String]) -> usize {
 pub(super) struct Subscriptions {
     /// With the number of members that have each.
     lists: BTreeMap<Arc<[String]>, usize>,
-    patterns: BTreeMap<String, Matches>,
+    patterns: BTreeMap<String, PatternState>,
     /// Patterns that have lost their last member, until their tombstones are written.
     pub(super) dropped: Vec<String>,
     /// Memory of the lists and of the patterns' topics, bytes.
@@ -60,16 +60,16 @@ impl Subscriptions {
         }
     }
 
-    pub(super) fn pattern(&self, text: &str) -> Option<&Matches> {
+    pub(super) fn pattern(&self, text: &str) -> Option<&PatternState> {
         self.patterns.get(text)
     }
 
-    pub(super) fn patterns(&self) -> impl Iterator<Item = (&String, &Matches)> {
+    pub(super) fn patterns(&self) -> impl Iterator<Item = (&String, &PatternState)> {
         self.patterns.iter()
     }
 
-    /// Changes what is known of a pattern, if a member has it.
-    pub(super) fn update_pattern(&mut self, text: &str, change: impl FnOnce(&mut Matches)) {
+    /// Changes the state of a pattern, if a member subscribes to it.
+    pub(super) fn update_pattern(&mut self, text: &str, change: impl FnOnce(&mut PatternState)) {
         if let Some(matches) = self.patterns.get_mut(text) {
             self.bytes -= list_bytes(matches.topics());
             change(matches);
@@ -80,11 +80,11 @@ impl Subscriptions {
     /// The names of all topics that a member subscribes to, as far as its pattern is resolved.
     pub(super) fn topic_names(&self) -> BTreeSet<&str> {
         let lists = self.lists.keys().map(|list| &list[..]);
-        let all = lists.chain(self.patterns.values().map(Matches::topics));
+        let all = lists.chain(self.patterns.values().map(PatternState::topics));
         all.flatten().map(String::as_str).collect()
     }
 
-    /// The most sets of topics that differ in their subscribers.
+    /// Upper bound of the number of pools, which are sets of topics with the same subscribers.
     pub(super) fn pools_max(&self) -> usize {
         (u32::try_from(self.lists.len()).ok())
             .and_then(|lists| 1_usize.checked_shl(lists))

@@ -1,4 +1,4 @@
-//! The target assignment: when a new one is due, and how it is computed and taken in.
+//! The target assignment: when a new one is due, and how it is computed and applied.
 //!
 //! A group notices new metadata at its next heartbeat. A job's result becomes the target of the
 //! epoch that the job began in, also if the group has moved on: a large group that keeps changing
@@ -14,10 +14,10 @@ use ring::digest;
 use uuid::Uuid;
 
 use super::{
-    Assignment, Job, LONG_AGO, ModernGroup, Need, Profile, Step, Surroundings,
+    Assignment, ChangeContext, Environment, Job, LONG_AGO, MemoryNeed, ModernGroup, Profile,
+    context::Record,
     member::{AWAY, PARTITION_BYTES, Partition, contains, partitions_of},
     records::Keys,
-    step::Record,
 };
 use crate::{
     group::assignors::{self, Assignor, Input},
@@ -27,18 +27,18 @@ use crate::{
 /// Cost (partitions, members and their topics) up to which a target is computed at once: about a
 /// millisecond.
 const INLINE_COST_MAX: usize = 5_000;
-/// After each target the next waits a millisecond for so much cost, which bounds a group's share of
-/// a core.
+/// The cost of a target that delays the next target by one millisecond. This bounds a group's share
+/// of a core.
 const COST_PER_MS: usize = 1_000;
 /// Time after which a target that had no memory is tried again, ms.
 const NO_ROOM_PAUSE_MS: i64 = 1_000;
 /// Time between two warnings of a group, ms.
 const WARNING_PAUSE_MS: i64 = 60_000;
 
-/// What a group keeps in memory only, to decide when it computes a target.
+/// The state that decides when a group computes a target. It is not stored.
 #[derive(Clone, Debug)]
 pub(super) struct Planning {
-    /// [`Surroundings::version`] that `topics_hash` was last checked against.
+    /// [`Environment::version`] that `topics_hash` was last checked against.
     pub(super) seen: Option<u64>,
     /// A partition may lack an owner, so the next target does not wait for the assignment interval.
     pub(super) is_urgent: bool,
@@ -52,7 +52,7 @@ pub(super) struct Planning {
 #[derive(Clone, Copy, Debug)]
 struct Running {
     epoch: i32,
-    is_void: bool,
+    is_discarded: bool,
 }
 
 impl Default for Planning {
@@ -69,10 +69,11 @@ impl Default for Planning {
 }
 
 impl Planning {
-    /// A member has another id than the running job knows, and would lose its target.
-    pub(super) fn void_job(&mut self) {
+    /// Discards the result of the running job. A member's id has changed, so the result would leave
+    /// that member without a target.
+    pub(super) fn discard_job(&mut self) {
         if let Some(running) = &mut self.running {
-            (running.is_void, self.is_urgent) = (true, true);
+            (running.is_discarded, self.is_urgent) = (true, true);
         }
     }
 }
@@ -178,8 +179,8 @@ pub(super) fn partition_count(topic: &TopicImage) -> i32 {
 
 impl ModernGroup {
     /// Whether [`catch_up`](Self::catch_up) has something to do.
-    pub(super) fn is_behind(&self, around: &Surroundings, now: i64) -> bool {
-        self.planning.seen != Some(around.version) || self.is_target_due(now)
+    pub(super) fn is_behind(&self, environment: &Environment, now: i64) -> bool {
+        self.planning.seen != Some(environment.version) || self.is_target_due(now)
     }
 
     pub(super) fn is_target_due(&self, now: i64) -> bool {
@@ -195,18 +196,18 @@ impl ModernGroup {
     }
 
     /// Whether the subscribed topics differ from those of the epoch.
-    pub(super) fn has_other_topics(&mut self, around: &Surroundings) -> bool {
-        if self.planning.seen != Some(around.version) {
-            if self.survey(&around.image).0 != self.topics_hash {
+    pub(super) fn has_other_topics(&mut self, environment: &Environment) -> bool {
+        if self.planning.seen != Some(environment.version) {
+            if self.hash_topics(&environment.image).0 != self.topics_hash {
                 return true;
             }
-            self.planning.seen = Some(around.version);
+            self.planning.seen = Some(environment.version);
         }
         false
     }
 
     /// The hash of the subscribed topics, and how many of their partitions can be assigned.
-    fn survey(&self, image: &Image) -> (i64, usize) {
+    fn hash_topics(&self, image: &Image) -> (i64, usize) {
         let (mut hash, mut partitions) = (digest::Context::new(&digest::SHA256), 0);
         let names = self.roster.subscriptions.topic_names();
         for topic in names.into_iter().filter_map(|name| image.topic(name)) {
@@ -225,48 +226,49 @@ impl ModernGroup {
     }
 
     /// Follows the subscribed topics, and begins a target if one is due.
-    pub(super) fn catch_up(&mut self, step: &mut Step<'_>) {
-        if self.is_empty() || !self.is_behind(step.around, step.now) {
+    pub(super) fn catch_up(&mut self, context: &mut ChangeContext<'_>) {
+        if self.is_empty() || !self.is_behind(context.environment, context.now) {
             return;
         }
         if self.is_share() {
-            self.want_share_state(step);
+            self.want_share_state(context);
         }
-        let (hash, partitions) = self.survey(&step.around.image);
+        let (hash, partitions) = self.hash_topics(&context.environment.image);
         // A log that has refused records may hold a target with gaps.
-        let is_first_look = self.planning.seen.replace(step.around.version).is_none();
+        let is_first_look = self.planning.seen.replace(context.environment.version).is_none();
         let has_gaps = is_first_look && !self.is_share() && partitions != self.roster.target_partitions();
         if hash != self.topics_hash || has_gaps {
             self.topics_hash = hash;
             self.planning.is_urgent = true;
-            step.effects.has_group_record = true;
+            context.effects.has_group_record = true;
             if self.epoch == self.assignment_epoch || self.planning.running.is_some_and(|job| job.epoch == self.epoch) {
-                self.bump_epoch(step, true);
+                self.bump_epoch(context, true);
             }
         }
-        if self.is_target_due(step.now) {
-            self.begin_target(step, partitions);
+        if self.is_target_due(context.now) {
+            self.begin_target(context, partitions);
         }
     }
 
-    fn begin_target(&mut self, step: &mut Step<'_>, partitions: usize) {
-        // A share group gives each member a partition of every set of topics with the same subscribers.
+    fn begin_target(&mut self, context: &mut ChangeContext<'_>, partitions: usize) {
+        // A share group gives each member a partition of every set of topics with the same
+        // subscribers.
         let subscriptions = &self.roster.subscriptions;
         let shared = match self.is_share() && partitions > 0 {
             true => (subscriptions.pools_max().min(partitions) * self.member_count()).min(subscriptions.weight()),
             false => 0,
         };
         let more = (partitions + shared).saturating_sub(self.roster.target_partitions()) * PARTITION_BYTES;
-        if !(step.has_room)(Need::Growth, more) {
-            self.planning.not_before_ms = step.now + NO_ROOM_PAUSE_MS;
-            return self.warn_of_no_room(step.now, "the partitions of its topics");
+        if !(context.has_room)(MemoryNeed::Growth, more) {
+            self.planning.not_before_ms = context.now + NO_ROOM_PAUSE_MS;
+            return self.warn_of_no_room(context.now, "the partitions of its topics");
         }
         let cost = partitions + self.member_count() + self.roster.subscriptions.weight();
-        self.planning.not_before_ms = step.now + i64::try_from(cost / COST_PER_MS).unwrap_or(0);
+        self.planning.not_before_ms = context.now + i64::try_from(cost / COST_PER_MS).unwrap_or(0);
         self.planning.is_urgent = false;
         self.planning.running = Some(Running {
             epoch: self.epoch,
-            is_void: false,
+            is_discarded: false,
         });
         let patterns = self.roster.subscriptions.patterns();
         let job = AssignJob {
@@ -274,7 +276,7 @@ impl ModernGroup {
             incarnation: self.incarnation,
             epoch: self.epoch,
             assignor: self.assignor(),
-            image: step.around.image.clone(),
+            image: context.environment.image.clone(),
             members: (self.members())
                 .map(|m| (m.id.clone(), Arc::clone(&m.profile), Arc::clone(&m.target)))
                 .collect(),
@@ -286,13 +288,13 @@ impl ModernGroup {
                 .collect(),
         };
         if cost <= INLINE_COST_MAX {
-            self.assigned(step, job.run());
+            self.assigned(context, job.run());
         } else {
-            step.effects.jobs.push(Job::Assign(job));
+            context.effects.jobs.push(Job::Assign(job));
         }
     }
 
-    pub(crate) fn assigned(&mut self, step: &mut Step<'_>, result: Assigned) {
+    pub(crate) fn assigned(&mut self, context: &mut ChangeContext<'_>, result: Assigned) {
         let Some(running) = self
             .planning
             .running
@@ -300,23 +302,24 @@ impl ModernGroup {
         else {
             return;
         };
-        if running.is_void || result.epoch <= self.assignment_epoch {
+        if running.is_discarded || result.epoch <= self.assignment_epoch {
             return;
         }
         for (id, target, record) in result.changed {
             self.roster.update(&id, |member, _| {
                 member.target = target;
-                step.effects.records.push(record);
-                // It uses no partition, so nobody has to wait until it is back.
+                context.effects.records.push(record);
+                // A static member that is away uses no partition, so its partitions can move at
+                // once.
                 if member.epoch == AWAY && !member.take_unwanted().is_empty() {
-                    step.effects.records.push(self.keys.progress(member));
+                    context.effects.records.push(self.keys.progress(member));
                 }
             });
         }
-        self.set_assignment_epoch(step, result.epoch);
+        self.set_assignment_epoch(context, result.epoch);
     }
 
-    pub(super) fn set_assignment_epoch(&mut self, step: &mut Step<'_>, epoch: i32) {
+    pub(super) fn set_assignment_epoch(&mut self, context: &mut ChangeContext<'_>, epoch: i32) {
         assert!(
             (self.assignment_epoch..=self.epoch).contains(&epoch),
             "group {:?} in epoch {} goes from assignment epoch {} to {epoch}",
@@ -324,10 +327,11 @@ impl ModernGroup {
             self.epoch,
             self.assignment_epoch
         );
-        (self.assignment_epoch, self.assigned_ms) = (epoch, step.now);
-        step.effects
+        (self.assignment_epoch, self.assigned_ms) = (epoch, context.now);
+        context
+            .effects
             .records
-            .push(self.keys.target_epoch(Some((epoch, step.now))));
+            .push(self.keys.target_epoch(Some((epoch, context.now))));
     }
 
     pub(super) fn warn_of_no_room(&mut self, now: i64, what: &str) {
