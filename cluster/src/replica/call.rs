@@ -1,5 +1,5 @@
-//! Frames of calls: requests with a response, from any shard to the shard that leads a partition, or
-//! to a node. The payloads belong to whoever makes and serves a [`CallKind`].
+//! Frames of calls: requests with a response, from any shard to the shard that leads a partition,
+//! or to a node. Each [`CallKind`] defines its own payloads.
 //!
 //! ```text
 //! ┌─────────────┬────────────────────────┬─────────┐
@@ -20,7 +20,7 @@ use crate::metadata::record::{self, DecodeError};
 
 /// Largest request or response, bytes.
 pub const PAYLOAD_MAX: usize = 1 << 20;
-/// Largest frame, bytes: a payload, and ample room for what precedes it.
+/// Largest frame, bytes: a payload, and ample room for its header.
 pub const FRAME_MAX: usize = PAYLOAD_MAX + 1024;
 
 /// Which handler a call is for.
@@ -49,7 +49,7 @@ pub enum CallKind {
 }
 
 impl CallKind {
-    /// Whether the call is for a node as a whole. Its partition and epoch then mean nothing.
+    /// Whether the call is for a node as a whole. Its partition and epoch are then ignored.
     #[must_use]
     pub const fn is_for_nodes(self) -> bool {
         matches!(
@@ -59,23 +59,23 @@ impl CallKind {
     }
 }
 
-/// What precedes a request.
+/// The header of a request.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Call {
     /// Unique in its stream. The reply repeats it, because replies come in any order.
     pub id: u64,
     /// The handler.
     pub kind: CallKind,
-    /// The partition whose leader is meant.
+    /// The partition whose leader is called.
     pub key: Key,
     /// Its leader epoch, as the caller knows it.
     pub epoch: LeaderEpoch,
 }
 
-/// What precedes a response.
+/// The header of a response.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reply {
-    /// That of the call.
+    /// The id of the call.
     pub id: u64,
     /// `None` if the payload is the handler's response.
     pub refusal: Option<Refusal>,
@@ -128,7 +128,7 @@ impl Call {
     /// Reads a frame: the call and its request.
     ///
     /// # Errors
-    /// [`DecodeError`] for anything that is not one.
+    /// The frame is too short, its header is malformed, or its payload exceeds [`PAYLOAD_MAX`].
     pub fn decode(frame: &Bytes) -> Result<(Self, Bytes), DecodeError> {
         let (head, request) = split(frame)?;
         Ok((record::decode(head)?, request))
@@ -145,7 +145,7 @@ impl Reply {
     /// Reads a frame: the reply and its response.
     ///
     /// # Errors
-    /// [`DecodeError`] for anything that is not one.
+    /// The frame is too short, its header is malformed, or its payload exceeds [`PAYLOAD_MAX`].
     pub fn decode(frame: &Bytes) -> Result<(Self, Bytes), DecodeError> {
         let (head, response) = split(frame)?;
         Ok((record::decode(head)?, response))

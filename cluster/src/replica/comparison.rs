@@ -1,9 +1,9 @@
-//! The comparison of logs with which a leadership begins after an unclean stop.
+//! The comparison of logs that a leader makes after an unclean stop, before it serves.
 //!
 //! A broker cannot tell from its own disk whether recovery found all that it had acknowledged: a
-//! damaged last write looks like a torn one, and a restored snapshot like a crash. So a replica that
-//! is elected in that state takes no appends and truncates no follower until it knows where the
-//! other logs end. If one of them is ahead, that replica leads instead.
+//! damaged last write looks like a torn one, and a restored snapshot like a crash. So a replica
+//! that is elected in that state takes no appends and truncates no follower until it knows where
+//! the other logs end. If one of them is ahead, that replica leads instead.
 //!
 //! Every replica in the ISR or ELR, here a *holder*, has all committed records unless its disk lost
 //! some. So the longer of any two holders' logs is complete, provided that at most one disk is bad.
@@ -15,7 +15,7 @@ use millrace_engine::{LeaderEpoch, Offset};
 use crate::metadata::{NodeId, PartitionImage};
 
 /// Longest wait for a replica whose response is useful but not required, in ms.
-const PATIENCE_MS: i64 = 5_000;
+const OPTIONAL_WAIT_MS: i64 = 5_000;
 
 /// The last leader epoch of a log, and its log end offset. A greater tip is further ahead.
 pub(super) type Tip = (LeaderEpoch, Offset);
@@ -50,8 +50,8 @@ impl Verdict {
 pub enum Wait {
     /// The topic prefers a loss of records to a wait.
     Never,
-    /// Recovery saw no damage. The last replica standing leads after a few seconds (KIP-966), once a
-    /// majority of the replicas has been compared.
+    /// Recovery saw no damage. The last replica standing leads after a few seconds (KIP-966), once
+    /// a majority of the replicas has been compared.
     Briefly,
     /// Recovery dropped a write that may have been acknowledged.
     Always,
@@ -66,7 +66,7 @@ enum Phase {
     Reopened,
 }
 
-/// What a leader has heard of the other logs.
+/// The tips that a leader has received from the other replicas.
 #[derive(Clone, Debug)]
 pub(super) struct Comparison {
     own: Tip,
@@ -144,7 +144,7 @@ impl Comparison {
     ) -> Verdict {
         let holders = || Self::holders(me, image);
         let is_ahead = |n: &NodeId| self.tip_of(*n) > Some(self.own);
-        let is_silent = |n: &NodeId| !self.responses.contains_key(n);
+        let has_not_responded = |n: &NodeId| !self.responses.contains_key(n);
         let running_ahead = holders().filter(|n| is_ahead(n) && is_active(*n));
         if let Some(best) = running_ahead.max_by_key(|n| self.tip_of(*n)) {
             return Verdict::YieldTo(best);
@@ -154,18 +154,18 @@ impl Comparison {
         let others = || (image.replicas.iter().copied()).filter(|n| *n != me && !image.adding.contains(n));
         let mut needed = Vec::new();
         if self.phase == Phase::Comparing {
-            let is_patient = now_ms - self.began_ms < PATIENCE_MS;
-            let is_expected = |n: NodeId| is_silent(&n) && is_active(n);
+            let may_still_wait = now_ms - self.began_ms < OPTIONAL_WAIT_MS;
+            let is_expected = |n: NodeId| has_not_responded(&n) && is_active(n);
             let expects_more = holders().any(is_expected) || !is_confirmed && others().any(is_expected);
-            if expects_more && is_patient {
+            if expects_more && may_still_wait {
                 return Verdict::Pending;
             }
-            needed.extend(holders().filter(|n| is_ahead(n) || !is_confirmed && is_silent(n)));
+            needed.extend(holders().filter(|n| is_ahead(n) || !is_confirmed && has_not_responded(n)));
             let compared = 1 + others().filter(|n| self.tip_of(*n).is_some()).count();
             let is_majority = 2 * compared > 1 + others().count();
             let must_wait = match wait {
                 Wait::Never => false,
-                Wait::Briefly => is_patient || !is_majority || needed.iter().any(is_ahead),
+                Wait::Briefly => may_still_wait || !is_majority || needed.iter().any(is_ahead),
                 Wait::Always => true,
             };
             if !needed.is_empty() && must_wait {
@@ -182,8 +182,9 @@ impl Comparison {
         }
     }
 
-    /// Ends the comparison after a verdict that [leads](Verdict::leads). It is kept if no holder has confirmed the log,
-    /// because a replica that starts later may still have more records.
+    /// Ends the comparison after a verdict that [leads](Verdict::leads). The comparison is kept if
+    /// no holder has confirmed the log, because a replica that starts later may still have more
+    /// records.
     pub(super) fn close(mut self, me: NodeId, image: &PartitionImage) -> Option<Self> {
         let is_confirmed = self.is_confirmed(me, image);
         self.phase = Phase::Unconfirmed;
@@ -191,7 +192,7 @@ impl Comparison {
     }
 }
 
-/// Whether a replica's log has all that the cluster counts on it for.
+/// Whether a replica's log is known to have all records that the cluster relies on it for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Trust {
     Complete,
@@ -202,8 +203,8 @@ pub(super) enum Trust {
 }
 
 impl Trust {
-    /// The trust of the replica on `me` under new metadata. A replica outside the ISR and ELR is not
-    /// counted on, and joins the ISR only with all committed records.
+    /// The trust of the replica on `me` under new metadata. A replica outside the ISR and ELR is
+    /// not counted on, and joins the ISR only with all committed records.
     pub(super) fn under(self, me: NodeId, image: &PartitionImage) -> Self {
         let Self::Unchecked { is_in_sync: was } = self else {
             return self;

@@ -123,7 +123,8 @@ struct Follower {
     owes_note: bool,
     /// When it last could not take records, for lack of disk space or because its log has failed.
     refused_ms: Option<i64>,
-    /// Its process has been sent batches in this epoch, so its log is not [stale](Removals).
+    /// The follower's process has been sent batches in this epoch, so its log is not
+    /// [stale](Removals).
     is_checked: bool,
 }
 
@@ -337,7 +338,7 @@ impl Leader {
         (self.followers.iter()).map(move |(node, f)| (*node, behind(f).max(0).unsigned_abs()))
     }
 
-    /// Everything below it is durable on all replicas in sync.
+    /// The offset below which all records are durable on all in-sync replicas.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
@@ -511,7 +512,7 @@ impl Leader {
     pub fn is_settled(&self) -> bool {
         let holds_all =
             |node: &NodeId| *node == self.me || self.followers.get(node).is_some_and(|f| f.durable_end >= self.log_end);
-        // One that is probed needs nothing: its answer will be news.
+        // A follower that is being probed needs nothing until it responds.
         let needs_nothing = |(node, follower): (&NodeId, &Follower)| {
             !matches!(follower.progress, Progress::Following { .. })
                 || self.isr.contains(node)

@@ -1,13 +1,13 @@
-//! Replication of one partition, without I/O: [`leader`] knows how far each follower is, what it is
-//! to be sent next and what the replicas in sync agree on; [`follower`] decides where a log that is
-//! not its leader's is truncated; [`message`] is what they say to each other;
-//! [`sequence_gap_grace`] tells a producer's gap from what is still to come. [`call`] is what other
-//! shards say to a leader. After an unclean stop a leadership begins with a [`comparison`] of logs.
+//! Replication of one partition, without I/O. [`leader`] tracks the followers, the ISR and the high
+//! watermark. [`follower`] decides what a request does to a follower's log, and [`message`] has the
+//! frames between the two. [`sequence_gap_grace`] recognizes gaps in a producer's sequence that
+//! will close. [`call`] has the frames of calls from other shards. After an unclean stop, a leader
+//! first compares logs (`comparison.rs`).
 //!
-//! The leader pushes. It first asks a follower where its log stands (a *probe*), has it truncate
-//! what is not the leader's, epoch by epoch (KIP-101, KIP-279), and from then on sends batches as
-//! they are appended, before they are durable at home. A follower answers what is durable with it.
-//! The high watermark is what is durable on every replica in sync.
+//! The leader pushes. It first asks where a follower's log ends (a *probe*), and has the follower
+//! truncate divergent records, epoch by epoch (KIP-101, KIP-279). It then sends batches as they are
+//! appended, before they are durable on the leader. A follower responds with its durable end, and
+//! the high watermark is the lowest durable end in the ISR.
 //!
 //! The durable end belongs to one node, and the high watermark to the cluster. [`leader`] and
 //! [`state`] list the invariants.

@@ -1,9 +1,9 @@
 //! Payloads of [`CallKind::Scrub`](super::call::CallKind::Scrub): a replica asks another for the batches
 //! that a damaged segment lacks, or whether it is damaged itself.
 //!
-//! The request is an archive of [`RepairRequest`]. A response with batches is one byte, which is 1 if
-//! the log is compacted and else 0, and then the batches as segments store them. One that is too large
-//! for a response comes in several.
+//! The request is an archive of [`RepairRequest`]. A response with batches is one byte, which is 1
+//! if the log is compacted and else 0, and then the batches as segments store them. A batch that is
+//! too large for one response is split over several.
 
 #![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
 
@@ -20,10 +20,10 @@ use crate::metadata::record::DecodeError;
 
 /// Bytes of batches in a response, unless the first is larger. Other calls wait behind it.
 pub const BATCH_BYTES: u64 = 256 << 10;
-/// The largest batch that is taken. Leaders send no larger one to their followers either.
+/// The largest batch that is accepted. Leaders send no larger batch to their followers either.
 const BATCH_MAX: u64 = 256 << 20;
 
-/// What a replica asks of another.
+/// A request from one replica to another.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub enum RepairRequest {
     /// The batches of a range of offsets that the replica can read without damage.
@@ -49,7 +49,7 @@ pub enum RepairRequest {
 
 /// The response to [`RepairRequest::Damage`] of a damaged replica.
 pub const DAMAGED: &[u8] = &[1];
-/// That of a replica which knows of no damage.
+/// The response to [`RepairRequest::Damage`] of a replica that knows of no damage.
 pub const SOUND: &[u8] = &[2];
 
 /// The response that has these batches, without their first `skip` bytes.
@@ -68,7 +68,8 @@ pub fn encode_response(sound: &SoundBatches, mut skip: u64) -> Vec<u8> {
     response
 }
 
-/// Puts batches together from responses. It checks headers, and leaves payloads to the repair.
+/// Reassembles batches from responses. It checks their headers, and the repair checks their
+/// payloads.
 #[derive(Default)]
 pub struct Assembly {
     /// The start of the first batch.
@@ -82,7 +83,7 @@ impl Assembly {
         self.bytes.len() as u64
     }
 
-    /// Takes in a response. Returns the whole batches, or `None` if the first has more bytes.
+    /// Adds a response. Returns the whole batches, or `None` while the first batch is incomplete.
     ///
     /// # Errors
     /// The response is malformed, or does not continue the last one.
