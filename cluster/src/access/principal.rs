@@ -1,9 +1,10 @@
 //! Names of clients that show a certificate, as Kafka makes them: the certificate's distinguished
 //! name, changed by `ssl.principal.mapping.rules`.
 //!
-//! A distinguished name has two spellings ([`subject`]): Java's, and a plain one that Millrace 0.1.0
-//! gave to users and that ACLs and rules may be written in. They differ for few certificates, whose
-//! users have both names. [`MappingRules::user`] decides which counts for what.
+//! A distinguished name has two spellings ([`subject`]): Java's, and a plain one that Millrace
+//! 0.1.0 gave to users and that ACLs and rules may be written in. They differ for few certificates,
+//! whose users have both names. [`MappingRules::user`] decides which name grants rights, and which
+//! only counts for denials.
 
 mod java_pattern;
 mod rule;
@@ -28,24 +29,24 @@ pub fn distinguished_name(certificate: &[u8]) -> Option<String> {
 pub struct User {
     /// Its name, without `User:`.
     pub name: String,
-    /// Its name by the other spelling, if that is another.
+    /// The user's name in the other spelling, if the two differ.
     pub alias: Option<Alias>,
 }
 
-/// A second name of a user. What is denied to it is denied to the user.
+/// A second name of a user. An ACL that denies this name applies to the user.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Alias {
     /// The name.
     pub name: String,
-    /// Whether the user has its rights and quotas, too. It has not if the name may be somebody
-    /// else's.
+    /// Whether the user also gets the rights and quotas of this name. It does not if the name may
+    /// belong to another user.
     pub grants: bool,
 }
 
 /// Why a certificate has no user.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum NameError {
-    /// It is no certificate.
+    /// The bytes are not a certificate.
     #[error("the name in the client's certificate cannot be read")]
     Unreadable,
     /// The rules have no `DEFAULT`, and none matches.
@@ -63,7 +64,7 @@ pub enum NameError {
         /// The distinguished name.
         name: String,
     },
-    /// A rule could not be tried to its end. The next one might give the rights of somebody else.
+    /// A rule exceeded the step limit. Trying the next rule might grant the rights of another user.
     #[error("a pattern of ssl.principal.mapping.rules takes too many steps for {name}: make it simpler")]
     TooManySteps {
         /// The distinguished name.
@@ -76,7 +77,7 @@ pub enum NameError {
 #[derive(Clone, Debug)]
 pub struct MappingRules(Vec<Option<Rule>>);
 
-/// What the rules make of one spelling.
+/// The result of the rules for one spelling.
 struct Mapped {
     /// Position of the rule that matches.
     rule: usize,
@@ -129,7 +130,8 @@ impl MappingRules {
     /// rule may share with another user, counts only for denials.
     ///
     /// # Errors
-    /// [`NameError`].
+    /// The certificate cannot be read, no rule matches, the two spellings match different rules
+    /// that may name another user, or a pattern takes too many steps.
     pub fn user(&self, certificate: &[u8]) -> Result<User, NameError> {
         let subject = Subject::of(certificate).ok_or(NameError::Unreadable)?;
         let name = || subject.java.clone();
@@ -144,7 +146,8 @@ impl MappingRules {
             (Some(java), Some(plain)) if is_rule_for_plain(&subject, &java, &plain) => {
                 (plain.name, Some(java.name), false)
             }
-            // An earlier rule may be meant for it, or be fooled by it. Both names may be another user's.
+            // An earlier rule may be written for this spelling, or may match it by accident. Both
+            // names may belong to another user.
             (Some(java), Some(plain))
                 if plain.rule < java.rule && plain.name != java.name && self.0[java.rule].is_some() =>
             {
@@ -350,7 +353,7 @@ mod tests {
             user(&format!("{rules},DEFAULT"), "OU=admins", "x"),
             r"CN=OU\=admins,OU=x -admin"
         );
-        // What a rule in Java's syntax excludes does not get in by the other spelling.
+        // A name that a rule in Java's syntax excludes is not admitted in the other spelling.
         let rules = r"RULE:^CN=(.*),OU=(?!env\\=test).*$/$1/";
         assert!(user(rules, "admin", "env=test").starts_with("no rule"));
     }

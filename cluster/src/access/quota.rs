@@ -112,15 +112,15 @@ impl Quotas {
         self.find_for_names(key, &[user], client_id)
     }
 
-    /// As [`find`](Self::find), for a user with several names. Among equally close quotas that of the
-    /// first name counts.
+    /// As [`find`](Self::find), for a user with several names. Among equally specific quotas, the
+    /// first name's applies.
     #[must_use]
     pub fn find_for_names(&self, key: QuotaKey, names: &[&str], client_id: &str) -> Option<(QuotaEntity, u64)> {
         let found = names.iter().filter_map(|user| self.closest(key, user, client_id));
         found.min_by_key(|(rank, _)| *rank).map(|(_, found)| found)
     }
 
-    /// The quota of one name, after its place in the order of precedence.
+    /// The most specific quota of one name, with its rank in the order of precedence.
     fn closest(&self, key: QuotaKey, user: &str, client_id: &str) -> Option<(usize, (QuotaEntity, u64))> {
         let names = |name: &str| [Some(QuotaName::Is(name.to_owned())), Some(QuotaName::Default)];
         let [own, any] = names(user);

@@ -53,7 +53,7 @@ pub enum TokenError {
 pub struct Expected {
     /// Who has issued them.
     pub issuer: Option<String>,
-    /// Whom they are for: one of these. Without any, they must not be for anybody.
+    /// The accepted audiences. If there are none, a token must not name an audience.
     pub audience: Vec<String>,
     /// The claim that has the user's name.
     pub subject_claim: String,
@@ -98,7 +98,8 @@ pub fn check(token: &str, keys: &KeySet, expected: &Expected, now_s: i64) -> Res
 /// As [`check`], but takes tokens that were made for other applications, too.
 ///
 /// # Errors
-/// [`TokenError`].
+/// The token is malformed, no key of the set has signed it, or a claim other than the audience is
+/// missing or wrong.
 pub fn check_for_any_audience(
     token: &str,
     keys: &KeySet,
@@ -185,7 +186,8 @@ fn bearer(claims: &Value, expected: &Expected, now_s: i64) -> Result<Bearer, Tok
     if time(claims, "nbf")?.is_some_and(|begins| now_s < begins.saturating_sub(expected.skew_s)) {
         return refused("nbf", &claims["nbf"], format!("it is {now_s}"));
     }
-    // Kafka also demands that there is an `iat`. It restricts nothing, and RFC 7519 does not.
+    // Kafka also demands that there is an `iat`. That claim restricts nothing, and RFC 7519 does
+    // not require it.
     for claim in ["iat", "nbf"] {
         if time(claims, claim)?.is_some_and(|time| time > expires_s) {
             return refused(claim, &claims[claim], format!("it expires before, at {expires_s}"));

@@ -1,9 +1,10 @@
-//! Turns a pattern of `java.util.regex` into one of `fancy-regex` that matches the same. What cannot
-//! be carried over is refused: a pattern that meant something else here would name other users.
+//! Turns a pattern of `java.util.regex` into one of `fancy-regex` that matches the same. Syntax
+//! without an equivalent is refused, because a pattern with another meaning would map certificates
+//! to other users.
 
 use thiserror::Error;
 
-/// What ends a line, for `.` and `$`.
+/// The line terminators, for `.` and `$`.
 const LINE_END: &str = r"\n\r\x{85}\x{2028}\x{2029}";
 /// `\w`. As all of Java's classes, it has only ASCII.
 const WORD: &str = "0-9A-Za-z_";
@@ -25,7 +26,7 @@ const POSIX: [(&str, &str); 13] = [
     ("XDigit", "0-9A-Fa-f"),
     ("Space", SPACE),
 ];
-/// Classes within each other.
+/// Maximum depth of nested character classes.
 const DEPTH_MAX: usize = 16;
 
 /// Why a pattern cannot be used.
@@ -47,17 +48,17 @@ struct Flags {
     dot_is_all: bool,
 }
 
-/// What matches one character.
+/// An element that matches one character.
 enum Atom {
     Literal(char),
-    /// With its brackets.
+    /// A character class, with its brackets.
     Class(String),
 }
 
 struct Reader<'a> {
     rest: &'a str,
     flags: Flags,
-    /// Those from before each open group.
+    /// The flags that applied before each open group.
     outer_flags: Vec<Flags>,
 }
 
@@ -187,7 +188,7 @@ impl<'a> Reader<'a> {
                 '-' => is_on = false,
                 ':' => return Ok("(?:".into()),
                 ')' => {
-                    // It is no group: the flags hold to the end of the one around it.
+                    // This is not a group: the flags apply until the enclosing group ends.
                     self.outer_flags.pop();
                     return Ok(String::new());
                 }
@@ -198,7 +199,7 @@ impl<'a> Reader<'a> {
 
     /// After `[`.
     fn class(&mut self, depth: usize) -> Result<String, PatternError> {
-        // To Java `[[:alpha:]]` is five characters, which nobody means.
+        // To Java `[[:alpha:]]` is five characters, which is surely a mistake.
         if depth == DEPTH_MAX || (depth > 0 && self.rest.starts_with(':') && self.rest.contains(":]")) {
             return Err(self.unsupported());
         }

@@ -46,7 +46,8 @@ impl Rule {
         Ok((Self { java, plain, case }, rest))
     }
 
-    /// What Kafka makes of a name in Java's spelling; `None` if the rule does not match.
+    /// The user name that Kafka derives from a name in Java's spelling; `None` if the rule does not
+    /// match.
     pub(super) fn apply_java(&self, name: &str) -> Result<Option<String>, TooManySteps> {
         let Some(java) = &self.java else {
             return Ok(self.apply_plain(name));
@@ -55,12 +56,12 @@ impl Rule {
         Ok(replaced.map(|name| self.in_case(name)))
     }
 
-    /// Whether the rule can be one for the plain spelling.
+    /// Whether the rule is valid in the syntax for the plain spelling.
     pub(super) fn has_plain_syntax(&self) -> bool {
         self.plain.is_some()
     }
 
-    /// What the rule makes of a name in the plain spelling; `None` if it does not match.
+    /// The user name for a name in the plain spelling; `None` if the rule does not match.
     pub(super) fn apply_plain(&self, name: &str) -> Option<String> {
         let (pattern, by) = self.plain.as_ref().filter(|(pattern, _)| pattern.is_match(name))?;
         Some(self.in_case(pattern.replace(name, by).into_owned()))
@@ -102,7 +103,7 @@ enum Piece {
 
 #[derive(Clone, Debug)]
 struct JavaRule {
-    /// The pattern, for all of a name.
+    /// The pattern, anchored to match a whole name.
     whole: Regex,
     anywhere: Regex,
     by: Vec<Piece>,

@@ -37,7 +37,7 @@ pub(super) struct Subject {
 }
 
 impl Subject {
-    /// Of a certificate (DER).
+    /// Reads the subject of a certificate (DER).
     pub(super) fn of(certificate: &[u8]) -> Option<Self> {
         let (_, certificate) = parse_x509_certificate(certificate).ok()?;
         Some(Self::of_name(certificate.subject()))

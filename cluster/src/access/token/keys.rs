@@ -15,7 +15,7 @@ const CURVES: [(&str, usize); 3] = [("P-256", 32), ("P-384", 48), ("P-521", 66)]
 /// Fields by which a token's header may name the certificate of its key.
 const THUMBPRINTS: [&str; 2] = ["x5t", "x5t#S256"];
 
-/// Why a key of a set checks no tokens.
+/// Why a key of a set cannot verify tokens.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 enum Unusable {
     #[error("its {field} is {found}: it is not meant for signatures")]
@@ -52,10 +52,10 @@ struct Key {
 pub struct KeySet(Vec<Key>);
 
 impl KeySet {
-    /// Reads a JSON web key set. [`left_out`](Self::left_out) tells of keys that cannot be used.
+    /// Reads a JSON web key set. [`left_out`](Self::left_out) lists the keys that cannot be used.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The text is not JSON, has no array `keys`, or has no RSA, EC or OKP key.
     pub fn parse(json: &str) -> Result<Self, String> {
         let json = json.trim_start_matches('\u{feff}');
         let all: Value = serde_json::from_str(json).map_err(|e| format!("it is no JSON: {e}"))?;
@@ -73,7 +73,7 @@ impl KeySet {
         Ok(Self(keys.iter().map(read).collect()))
     }
 
-    /// For each key that checks no tokens, a sentence that says why.
+    /// For each key that cannot verify tokens, a sentence that says why.
     pub fn left_out(&self) -> impl Iterator<Item = String> {
         self.0.iter().filter_map(|key| {
             let (id, reason) = (key.id.as_deref().unwrap_or_default(), key.public.as_ref().err()?);
@@ -109,7 +109,7 @@ fn bytes(key: &Value, field: &'static str) -> Result<Vec<u8>, Unusable> {
     text(key, field).and_then(decode).ok_or(Unusable::Field { field })
 }
 
-/// A number without zeros before it. Providers written in Java put one there, as a sign.
+/// A big-endian number without leading zeros. Providers written in Java add a zero as a sign byte.
 fn number(key: &Value, field: &'static str) -> Result<Vec<u8>, Unusable> {
     Ok(bytes(key, field)?.into_iter().skip_while(|byte| *byte == 0).collect())
 }
@@ -158,7 +158,7 @@ impl PublicKey {
             }
             (Some("OKP"), Some("Ed25519")) => Ok(Self::Ed25519(bytes(key, "x")?)),
             (Some("OKP"), _) => Err(unsupported(key, "crv")),
-            // Also a shared secret: whoever can read the set could make tokens with it.
+            // This includes shared secrets: anyone who can read the set could sign tokens with one.
             _ => Err(unsupported(key, "kty")),
         }
     }
