@@ -329,7 +329,7 @@ fn assert_sound(before: &PartitionImage, after: &PartitionImage) {
     let is_whole = |p: &PartitionImage| {
         p.leader.is_none_or(|leader| p.isr.contains(&leader)) && p.isr.iter().all(|node| p.replicas.contains(node))
     };
-    // What was read from the log is not this code's mistake.
+    // A partition that was already inconsistent in the log is exempt.
     let holds = (is_whole(after) || !is_whole(before))
         && after.leader_epoch >= before.leader_epoch
         // An epoch has one leader.

@@ -1,9 +1,9 @@
-//! What follows for partitions when a default of the whole cluster changes.
+//! The changes of partitions that follow from a change of a cluster-wide default.
 //!
-//! That may be more than one change holds, so the records are in an order that is safe to commit in
-//! parts. A lower `min.insync.replicas` lets the high watermark move on without the eligible
-//! replicas: they must be dropped no later than the setting changes. Unclean elections must not
-//! happen before it does.
+//! The records may not fit into one proposal, so their order is safe to commit in parts. A lower
+//! `min.insync.replicas` lets the high watermark move past the eligible replicas, so they are
+//! dropped no later than the setting changes. Unclean elections come only after the setting that
+//! allows them.
 
 use super::{
     brokers,
@@ -16,7 +16,7 @@ use crate::metadata::{Image, MetadataRecord};
 /// for the cluster.
 const OF_ELECTIONS: [&str; 2] = [MIN_INSYNC, UNCLEAN];
 
-/// The records of `settings`, after those that drop eligible replicas and before those of elections.
+/// The records that drop eligible replicas, then those of `settings`, then those of elections.
 pub(super) fn with_consequences(image: &Image, settings: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
     let is_of_elections = |r: &_| matches!(r, MetadataRecord::Config { name, .. } if OF_ELECTIONS.contains(&&**name));
     if !settings.iter().any(is_of_elections) {
@@ -29,8 +29,8 @@ pub(super) fn with_consequences(image: &Image, settings: Vec<MetadataRecord>) ->
     [dropped, settings, elected].concat()
 }
 
-/// Leaves as many records of a change of defaults as can be committed at once, with all settings or
-/// none. Returns whether that are not all: the request must then be decided again.
+/// Truncates the records of a change of defaults to what can be committed at once, with all
+/// settings or none. Returns true if records remain: the request must then be decided again.
 #[must_use]
 pub fn take_part(records: &mut Vec<MetadataRecord>) -> bool {
     let is_part = size::take_part(records);

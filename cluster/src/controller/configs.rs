@@ -123,7 +123,7 @@ fn entry(image: &Image, resource: &ConfigResource, name: &str, value: Option<Str
     })
 }
 
-/// What follows for partitions from other settings of their topic, or from other defaults.
+/// The changes of partitions that follow from new settings of their topic, or from new defaults.
 fn with_consequences(
     image: &Image,
     resource: &ConfigResource,

@@ -82,8 +82,8 @@ pub fn best_place<'a>(
         .min_by_key(|p| (shares_rack(p), !p.active, load(p.node), p.node))
 }
 
-/// The [`best_place`], if it takes part. A fenced one is waited for, since any other would leave
-/// its rack without a replica.
+/// The [`best_place`], if that broker is active. The caller waits for a fenced broker, because any
+/// other broker would leave that rack without a replica.
 #[must_use]
 pub fn substitute(
     places: &[Place],
@@ -101,7 +101,8 @@ pub fn spread_over_racks(places: &[Place], replicas: &mut [NodeId], load: &mut B
     let racks = Racks::of(places);
     loop {
         let load_of = |node: NodeId| load.get(&node).copied().unwrap_or(0);
-        // Of those that share a rack a fenced one goes first, and the preferred leader last.
+        // Of the replicas that share a rack, a fenced one moves first and the preferred leader
+        // last.
         let is_fenced = |node| places.iter().any(|p| p.node == node && !p.active);
         let spare = (0..replicas.len()).filter(|at| racks.is_shared(replicas, replicas[*at]));
         let Some(at) = spare.max_by_key(|at| (is_fenced(replicas[*at]), *at > 0, load_of(replicas[*at]))) else {

@@ -10,7 +10,7 @@ use crate::metadata::NodeId;
 /// The racks of the brokers that take replicas.
 #[derive(Debug)]
 pub struct Racks {
-    /// For each broker the first one in its rack, which stands for the rack.
+    /// Maps each broker to the first broker in its rack, which identifies the rack.
     first: BTreeMap<NodeId, NodeId>,
     count: usize,
 }

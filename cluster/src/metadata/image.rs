@@ -89,7 +89,8 @@ pub struct Image {
     by_id: SharedMap<Uuid, Arc<TopicImage>>,
     /// Configuration of topics and brokers. No map in it is empty.
     configs: OrdMap<Arc<ConfigResource>, Arc<Entries>>,
-    /// That of groups, apart so that a heartbeat finds it without an allocation.
+    /// Configuration of groups. It is a separate map so that a heartbeat finds its entry without an
+    /// allocation.
     group_configs: OrdMap<Arc<str>, Arc<Entries>>,
     /// Bytes of all configuration entries, about.
     config_bytes: usize,
