@@ -1,4 +1,7 @@
 //! Registers this node as a broker, and on the quorum's leader fences brokers that do not answer.
+//!
+//! Invariant: a new quorum leader waits for one lease before it fences a silent node. Leases run on
+//! a clock that counts suspends.
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 

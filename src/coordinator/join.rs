@@ -1,5 +1,10 @@
 //! The start of a node in its cluster: it becomes a member of the metadata quorum, then a
 //! registered broker.
+//!
+//! Invariants:
+//! - Every partition that the broker leads gets a new leader epoch at each start.
+//! - A broker ignores metadata from before its own registration. Otherwise it might lead in an epoch
+//!   that it used before a crash.
 
 use std::{
     cell::Cell,

@@ -4,6 +4,8 @@
 //!
 //! [`call`] makes one attempt. After an error the handler may have run, or may run later, so
 //! handlers must be safe to repeat. Calls are not ordered.
+//!
+//! A handler runs to its end even if the caller gives up.
 
 use std::{
     cell::{OnceCell, RefCell},

@@ -1,5 +1,8 @@
 //! Keeps a follower from dropping records that it knows to be committed, and logs every loss of such
 //! records.
+//!
+//! Invariant: a follower drops such records only after an unclean election, which the metadata
+//! records, or if the topic's settings accept the loss.
 
 use millrace_cluster::{
     metadata::{NodeId, RECOVERY_LEVEL},

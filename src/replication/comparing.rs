@@ -1,5 +1,7 @@
 //! Carries out the comparison of logs that follows an unclean stop
 //! (`cluster/src/replica/comparison.rs`): begins the leadership, hands it over, or reports the wait.
+//!
+//! An orderly stop before the comparison has ended leaves the data folder marked as unclean.
 
 use std::{rc::Rc, time::Duration};
 

@@ -1,5 +1,8 @@
 //! One replica on this shard: its log, the state machine that decides for it ([`Replica`]), and the
 //! waits of clients for either of them.
+//!
+//! Invariants: a leader that is stopping or handing over serves no reads, and only a leader reports
+//! log divergence.
 
 use std::{
     cell::{Cell, Ref, RefCell},

@@ -1,5 +1,8 @@
 //! Runs what the state machine asks for and cannot do itself: large assignments and patterns on a
 //! helper thread, and the calls that create and delete the state of share partitions.
+//!
+//! A pattern is resolved with the rights of the member whose heartbeat finds it due. Those ACL
+//! decisions are neither audited nor cached, and principals are not stored.
 
 use std::{
     cell::OnceCell,

@@ -3,6 +3,9 @@
 //!
 //! Every API has an implementation of [`Guarded`]: [`topics`], [`groups`], `members`, `transactions`
 //! and [`cluster`] have those of their subjects. The rights are those that Kafka asks for.
+//!
+//! Invariant: a handler sees only the resources that its client may use. Unknown topic ids are
+//! removed from the request too. An API without access rules does not compile.
 
 pub mod cluster;
 mod configs;

@@ -7,6 +7,9 @@
 //! [`login`] handles SASL, `pushes` the connection's subscription, [`dispatch`] calls the handler of
 //! every other request, and [`slow_requests`] logs where their time went. `local` begins a
 //! connection over a local socket, and `workarounds` avoids two bugs of librdkafka.
+//!
+//! Invariant: a response is never sent partly encoded. If its API version cannot express it, the
+//! broker logs that and closes the connection.
 
 pub mod dispatch;
 pub(crate) mod local;

@@ -2,6 +2,9 @@
 //!
 //! A partition stays in the leader epoch in which it was subscribed, so the records that were pushed
 //! are never truncated under it. It leaves the feed with its first error.
+//!
+//! Access to a subscription's topics is checked again whenever the metadata changes, before the next
+//! read.
 
 use std::{
     rc::Rc,

@@ -4,6 +4,8 @@
 //! address, so the client has passed whatever guards the port, and SASL, host ACLs, limits and the
 //! audit log treat it as they would have there. Tickets are signed with a key of this process and
 //! not stored, so clients that ask for many take no memory.
+//!
+//! Invariant: only a TCP connection without TLS gets a ticket.
 
 use std::{
     cell::{Cell, OnceCell},

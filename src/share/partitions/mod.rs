@@ -6,6 +6,15 @@
 //! and writes it, `start.rs` the offset at which a new group begins, `truncation.rs` the check of a
 //! stored state against the log, `fetch.rs` what a fetch does here, and `batches.rs` the records
 //! that it sends.
+//!
+//! Invariants:
+//! - A new leader loads a share partition only after all in-sync followers have responded, because
+//!   the previous leader may still have its lease.
+//! - A stored state that reaches beyond the end of its leader epoch is reset before the new leader
+//!   stores its own epoch.
+//! - The leader catches up with the quorum before it reads `share.auto.offset.reset`.
+//! - A reset or deletion succeeds only after the partition's leader has dropped its copy. The group
+//!   coordinator reads the state epoch that it replaces only under its lease.
 
 mod batches;
 mod fetch;
