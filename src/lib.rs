@@ -4,9 +4,9 @@
 //! Layers, each of which knows only those before it: [`shard`] is what all know of the shard they
 //! run on; [`replication`] appends to partitions, reads them and replicates them; [`compaction`]
 //! cleans their logs; [`peers`] connects nodes; [`share`] hands out records to share groups;
-//! [`coordinator`] runs the metadata quorum, the controller and groups; [`scrubber`] finds and
-//! repairs damaged segments; [`kafka`] serves the protocol; [`monitoring`] serves metrics;
-//! [`server`] starts and stops all of it.
+//! [`coordinator`] runs groups, transactions and share state; [`node`] runs the metadata quorum and the
+//! controller; [`scrubber`] finds and repairs damaged segments; [`kafka`] serves the protocol;
+//! [`monitoring`] serves metrics; [`server`] starts and stops all of it.
 //!
 //! Below them, [`router`] carries work between shards, [`config`] is the one registry of settings,
 //! [`host`] looks at the machine and [`data_dir`] at the data folder.
@@ -26,6 +26,7 @@ pub mod kafka;
 pub mod log_rate_limiter;
 pub mod logging;
 pub mod monitoring;
+pub mod node;
 pub mod peers;
 pub mod random;
 pub mod replication;

@@ -17,8 +17,8 @@ pub use crate::{
     server::first_user,
 };
 use crate::{
-    coordinator::node::Node,
     kafka::service::Service,
+    node::Node,
     peers::Peers,
     replication::{Replication, services::Platform},
     shard::context::Context,

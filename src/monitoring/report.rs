@@ -16,11 +16,11 @@ use millrace_net::quic::PathStats;
 
 use super::scrubber_metrics::ScrubberReport;
 use crate::{
-    coordinator::node::Node,
     kafka::{
         common::usage::{self, LimitUsage},
         service::{Service, api_stats::RequestReport, subscriptions::SubscriptionCounts},
     },
+    node::Node,
     replication::Replication,
     shard::{cleaner_stats::CleanerStats, topics::METADATA_KEY, view::View},
     share::partitions,

@@ -15,7 +15,7 @@ use millrace_engine::{
 
 use super::proofs::{self, Proofs, Scope};
 use crate::{
-    coordinator::{node::Node, services::NodePlatform},
+    node::{Node, services::NodePlatform},
     replication::{Replication, calls::CallKind, node_calls::call_node, services::Platform},
 };
 

@@ -9,7 +9,7 @@ use millrace_engine::{Offset, host::Host, scrub::ScrubError, shard::Partition, s
 
 use super::count;
 use crate::{
-    coordinator::{node::Node, services::NodePlatform},
+    node::{Node, services::NodePlatform},
     replication::after,
     shard::{context::Context, topics::METADATA_KEY},
 };

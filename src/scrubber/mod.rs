@@ -22,7 +22,7 @@ use millrace_engine::{host::Host, sync::WaitList};
 
 use self::bookmark::Keeper;
 use crate::{
-    coordinator::{node::Node, services::NodePlatform},
+    node::{Node, services::NodePlatform},
     shard::{context::Context, scrubber_stats::ScrubberStats, view::View},
 };
 

@@ -9,7 +9,7 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host, scrub::ScrubError};
 
 use crate::{
-    coordinator::{node::Node, services::NodePlatform},
+    node::{Node, services::NodePlatform},
     shard::context::Context,
 };
 

@@ -13,7 +13,7 @@ use super::{
     count,
 };
 use crate::{
-    coordinator::{node::Node, services::NodePlatform},
+    node::{Node, services::NodePlatform},
     shard::context::Shared,
 };
 

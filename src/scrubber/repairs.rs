@@ -12,7 +12,7 @@ use super::{
     count, may_repair,
 };
 use crate::{
-    coordinator::{node::Node, services::NodePlatform},
+    node::{Node, services::NodePlatform},
     replication::leading,
     shard::topics::METADATA_KEY,
 };

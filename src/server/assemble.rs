@@ -26,13 +26,13 @@ use millrace_engine::{
 use super::error::ServeError;
 use crate::{
     compaction,
-    coordinator::{brokers, member, node::Node, services::NodePlatform},
     kafka::{
         common::dead_letters,
         connection::slow_requests,
         service::{Buffers, Clients, Service, idle},
     },
     logging,
+    node::{Node, brokers, member, services::NodePlatform},
     replication::{Replication, high_watermark_checkpoints},
     router::{self, Job, Router},
     scrubber,

@@ -5,10 +5,10 @@ use thiserror::Error;
 
 use crate::{
     config::ConfigError,
-    coordinator::join::JoinError,
     data_dir::identity::IdentityError,
     kafka::{auth::security::SecurityError, listen::ListenError},
     monitoring::MonitoringError,
+    node::join::JoinError,
     peers::{ClusterConfigError, credentials::CredentialsError, ports::PortsError},
 };
 

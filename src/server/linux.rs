@@ -25,15 +25,15 @@ use super::{
 };
 use crate::{
     config::SecurityProtocol,
-    coordinator::{
-        join::{self, Joining},
-        node::Node,
-    },
     data_dir::{identity::Identity, power_loss},
     kafka::{
         listen::{self, Bound},
         local_sockets::LocalSockets,
         service::Service,
+    },
+    node::{
+        Node,
+        join::{self, Joining},
     },
     peers::{
         Members, Peers,

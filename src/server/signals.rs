@@ -9,7 +9,7 @@ use std::{
 
 use sd_notify::NotifyState;
 
-use crate::{coordinator::node::Node, logging::end_soon, router::Router, shard::context::Shared};
+use crate::{logging::end_soon, node::Node, router::Router, shard::context::Shared};
 
 /// A second signal within this time is the same wish: `timeout` of coreutils sends its signal to the
 /// process, and to the process group.

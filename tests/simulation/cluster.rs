@@ -6,7 +6,7 @@ use std::{
     rc::Rc,
 };
 
-use millrace::{coordinator::node::Node, kafka::service::Service, server::ServeError};
+use millrace::{kafka::service::Service, node::Node, server::ServeError};
 use millrace_cluster::metadata::{Image, NodeId};
 use millrace_engine::{LeaderEpoch, PartitionKey, ShardId};
 

@@ -8,8 +8,8 @@ use std::{
 
 use futures_lite::future::BoxedLocal;
 use millrace::{
-    coordinator::{
-        node::Node,
+    node::{
+        Node,
         quorum::QuorumLink,
         services::{NodePlatform, Surroundings},
         suspicion,

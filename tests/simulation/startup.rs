@@ -14,7 +14,6 @@ use std::{
 
 use millrace::{
     config::StaticSettings,
-    coordinator::{admission, brokers::RegisterError, join::JoinError, member, quorum},
     data_dir::power_loss::PowerLoss,
     hangups::Hangups,
     kafka::{
@@ -22,6 +21,7 @@ use millrace::{
         limits::connection_counts::ConnectionCounts,
         service::{Clients, Service, endpoints::Endpoints, share_sessions::ShareSessions},
     },
+    node::{admission, brokers::RegisterError, join::JoinError, member, quorum},
     server::{
         ServeError,
         assemble::{self, Startup, Transport},

@@ -12,8 +12,8 @@ use super::{replicas, snapshot::Snapshot};
 use crate::{
     cli::progress::Progress,
     client::{ClientError, Connection, Target, tell},
-    coordinator::controller::DRAINING,
     kafka::{common::configs::BROKER, service::endpoints::node_of},
+    node::controller::DRAINING,
 };
 
 /// Time for a new voter to catch up with the metadata log, ms.

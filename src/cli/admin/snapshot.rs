@@ -16,8 +16,8 @@ use millrace_net::kafka::{
 
 use crate::{
     client::{ClientError, Connection},
-    coordinator::controller::DRAINING,
     kafka::{common::configs::BROKER, service::endpoints::node_of},
+    node::controller::DRAINING,
 };
 
 /// Maximum number of partitions that a message names.

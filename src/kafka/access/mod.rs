@@ -32,7 +32,7 @@ use super::{
     errors::Failure,
     service::{Peer, Service},
 };
-use crate::{config::BrokerSettings, coordinator::services::NodePlatform, error::BrokerError, shard::view::View};
+use crate::{config::BrokerSettings, error::BrokerError, node::services::NodePlatform, shard::view::View};
 
 /// What a shard judges by. The trait keeps the platform out of [`Guarded`].
 trait Rules {

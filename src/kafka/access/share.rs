@@ -16,11 +16,11 @@ use uuid::Uuid;
 
 use super::{Ask, GROUP_DENIED, Guard, Guarded, message, take_refused};
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         errors::Failure,
         service::{Peer, Service},
     },
+    node::services::NodePlatform,
 };
 
 /// The handler refuses a request without a group.

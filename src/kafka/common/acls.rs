@@ -7,8 +7,8 @@ use millrace_cluster::access::acl::{
 use millrace_net::kafka::errors::ResponseError;
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{errors::Failure, service::Service},
+    node::services::NodePlatform,
 };
 
 /// Kafka's number for "any" in filters.

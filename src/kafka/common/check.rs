@@ -21,8 +21,8 @@ use millrace_net::kafka::{
 
 use crate::{
     config::{CleanupPolicy, CompressionType, TimestampType, TopicSettings},
-    coordinator::services::NodePlatform,
     kafka::{errors::Failure, service::Service},
+    node::services::NodePlatform,
     peers::FRAME_MAX,
     shard::context::Context,
 };

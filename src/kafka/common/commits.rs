@@ -12,8 +12,9 @@ use uuid::Uuid;
 
 use super::topics::view_for;
 use crate::{
-    coordinator::{groups::RequestedOffset, services::NodePlatform},
+    coordinator::groups::RequestedOffset,
     kafka::{errors::Failure, service::Service},
+    node::services::NodePlatform,
 };
 
 /// A request that commits offsets.

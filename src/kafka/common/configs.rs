@@ -16,11 +16,11 @@ use crate::{
         GroupSources, Kind, StaticSettings, check_defaults,
         registry::{Entry, Scope, broker_settings, group_settings, topic_settings},
     },
-    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{
         errors::Failure,
         service::{Service, endpoints::node_of},
     },
+    node::{controller::propose_each, services::NodePlatform},
     shard::context::Shared,
 };
 

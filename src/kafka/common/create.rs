@@ -13,11 +13,11 @@ use uuid::Uuid;
 use super::repeats::{Named, Repeats};
 use crate::{
     config::Alterable,
-    coordinator::{
+    kafka::{errors::Failure, service::Service},
+    node::{
         controller::{create_internal, propose_each},
         services::NodePlatform,
     },
-    kafka::{errors::Failure, service::Service},
     shard::topics::InternalTopic,
 };
 

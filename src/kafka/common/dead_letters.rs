@@ -8,7 +8,7 @@ use millrace_engine::kafka_batch::BatchInfo;
 
 use super::check;
 use crate::{
-    config::TopicSettings, coordinator::services::NodePlatform, error::BrokerError, kafka::service::Service,
+    config::TopicSettings, error::BrokerError, kafka::service::Service, node::services::NodePlatform,
     share::dead_letters::Validator,
 };
 

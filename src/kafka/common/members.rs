@@ -18,11 +18,11 @@ use uuid::Uuid;
 
 use super::repeats;
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         errors::{Failure, of_heartbeat},
         service::{Peer, Service},
     },
+    node::services::NodePlatform,
 };
 
 /// Bytes of subscribed topic names in one response. A copy of a short name takes many times what the

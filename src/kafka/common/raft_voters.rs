@@ -7,8 +7,8 @@ use millrace_net::kafka::errors::ResponseError;
 use uuid::Uuid;
 
 use crate::{
-    coordinator::{controller::propose_on, services::NodePlatform},
     kafka::{errors::Failure, service::Service},
+    node::{controller::propose_on, services::NodePlatform},
 };
 
 /// Adds or removes a voter in the metadata. Raft's configuration follows later.

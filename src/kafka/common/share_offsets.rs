@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use super::topics::catch_up;
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{errors::Failure, service::Service},
+    node::services::NodePlatform,
     shard::view::View,
     share::store::check_enabled,
 };

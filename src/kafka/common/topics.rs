@@ -6,8 +6,8 @@ use millrace_cluster::metadata::TopicImage;
 use uuid::Uuid;
 
 use crate::{
-    coordinator::{controller::CaughtUp, services::NodePlatform},
     kafka::{errors::Failure, service::Service},
+    node::{controller::CaughtUp, services::NodePlatform},
     shard::view::View,
 };
 

@@ -20,11 +20,9 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::{
-        services::NodePlatform,
-        transactions::{Transactions, coordinating},
-    },
+    coordinator::transactions::{Transactions, coordinating},
     kafka::{errors::Failure, service::Service},
+    node::services::NodePlatform,
 };
 
 /// Runs `work` on the shard of this node that has the partition of an id.

@@ -11,7 +11,7 @@ use millrace_cluster::{
 use millrace_engine::{host::Host, sync::Usage};
 use serde::{Deserialize, Serialize};
 
-use crate::{coordinator::services::NodePlatform, kafka::service::Service, router::Stopping};
+use crate::{kafka::service::Service, node::services::NodePlatform, router::Stopping};
 
 /// The key under which DescribeConfigs has a node's table, as JSON. It is not a setting, so only a
 /// request that names it gets it.

@@ -10,13 +10,13 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         access,
         handlers::{self as h, produce::Prepared},
         limits::request_memory::RequestPermit,
         service::{Peer, Reply, Service, local},
     },
+    node::services::NodePlatform,
 };
 
 /// Response to an ApiVersions request of an unknown version: error 35 and the supported versions,

@@ -30,11 +30,11 @@ use millrace_net::kafka::{
 
 use crate::{
     config::SaslMechanism,
-    coordinator::services::NodePlatform,
     kafka::{
         auth::{authorizer::Access, security::Security, token_keys::TokenKeys},
         service::{Reply, Service},
     },
+    node::services::NodePlatform,
     random,
 };
 

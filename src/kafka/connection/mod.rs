@@ -64,7 +64,7 @@ use super::{
     service::{Reply, Service, quotas},
     share,
 };
-use crate::coordinator::services::NodePlatform;
+use crate::node::services::NodePlatform;
 
 /// Bytes of responses that are sent with one write. With so much unsent, no further request is
 /// read.

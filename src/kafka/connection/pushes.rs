@@ -26,7 +26,6 @@ use millrace_net::kafka::{
 
 use super::Answers;
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         access::Ask,
         fetch::feed::{Due, Feed},
@@ -34,6 +33,7 @@ use crate::{
         limits::{request_memory::RequestPermit, response_memory},
         service::{Peer, Reply, Service},
     },
+    node::services::NodePlatform,
 };
 
 /// What a connection may push, and the subscription that does it.

@@ -8,7 +8,7 @@ use std::{
 use millrace_engine::host::Host;
 use millrace_net::kafka::versions::ApiKey;
 
-use crate::{coordinator::services::NodePlatform, kafka::service::Service};
+use crate::{kafka::service::Service, node::services::NodePlatform};
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::kafka::slow_requests";

@@ -20,8 +20,9 @@ use std::{
 use millrace_net::kafka::messages::RequestBody;
 
 use crate::{
-    coordinator::{groups::partition_of, services::NodePlatform},
+    coordinator::groups::partition_of,
     kafka::service::{Peer, Service},
+    node::services::NodePlatform,
     shard::topics::OFFSETS_TOPIC,
 };
 

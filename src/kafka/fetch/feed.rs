@@ -22,9 +22,9 @@ use super::{
     response,
 };
 use crate::{
-    coordinator::services::NodePlatform,
     error::BrokerError,
     kafka::{errors::Failure, service::Service},
+    node::services::NodePlatform,
     replication::partition_operations::{self, Given, Isolation, Read},
     router::Stopping,
     shard::view::{View, check_epoch},

@@ -7,13 +7,13 @@ use millrace_engine::sync::{Permit, concurrently};
 
 use crate::{
     config::ReplicaSelector,
-    coordinator::services::NodePlatform,
     error::BrokerError,
     hangups::Hangup,
     kafka::{
         limits::response_memory,
         service::{Service, sessions::Partitions},
     },
+    node::services::NodePlatform,
     replication::{
         partition_operations::{self, Given, Isolation, More, Read, Together, Waiting},
         services::LinuxQuic,

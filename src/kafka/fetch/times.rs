@@ -7,8 +7,8 @@ use millrace_engine::{BatchError, host::Host, kafka_batch::BatchInfo, record_wal
 use millrace_net::kafka::compression::{CompressionError, Unpacker};
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{common::check::TURN, service::Service},
+    node::services::NodePlatform,
     replication::services::LinuxQuic,
 };
 

@@ -10,11 +10,12 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::{groups::partition_of, services::NodePlatform},
+    coordinator::groups::partition_of,
     kafka::{
         common::{create, transactions},
         service::Service,
     },
+    node::services::NodePlatform,
     shard::topics::OFFSETS_TOPIC,
 };
 

@@ -12,11 +12,11 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::{topics::view_for, transactions},
         service::Service,
     },
+    node::services::NodePlatform,
     shard::{topics::is_internal, view::View},
 };
 

@@ -8,11 +8,11 @@ use millrace_cluster::metadata::NodeId;
 use millrace_net::kafka::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::raft_voters,
         service::{Service, idle},
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

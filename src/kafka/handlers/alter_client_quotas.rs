@@ -16,8 +16,8 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{common::quota_entities::read, errors::Failure, service::Service},
+    node::{controller::propose_each, services::NodePlatform},
 };
 
 /// Handles a request.

@@ -11,8 +11,8 @@ use millrace_net::kafka::messages::{
 
 use crate::{
     config::Alterable,
-    coordinator::services::NodePlatform,
     kafka::{common::configs, service::Service},
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

@@ -16,11 +16,11 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         errors::Failure,
         service::{Service, endpoints::nodes_of},
     },
+    node::services::NodePlatform,
 };
 
 /// A partition of the request.

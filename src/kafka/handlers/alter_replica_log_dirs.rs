@@ -14,8 +14,8 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::{core_transfer, services::NodePlatform},
     kafka::{common::core_dirs::core_dir, errors::Failure, service::Service},
+    node::{core_transfer, services::NodePlatform},
 };
 
 /// Handles a request.

@@ -17,12 +17,12 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::{repeats, share_offsets, topics::view_for},
         errors::Failure,
         service::Service,
     },
+    node::services::NodePlatform,
     shard::view::View,
 };
 

@@ -22,8 +22,8 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{errors::Failure, service::Service},
+    node::{controller::propose_each, services::NodePlatform},
     random,
 };
 

@@ -17,11 +17,11 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::features::{DERIVED, LEVEL},
         service::{Service, endpoints},
     },
+    node::services::NodePlatform,
 };
 
 fn ranges(apis: &[Served]) -> Vec<ApiVersion> {

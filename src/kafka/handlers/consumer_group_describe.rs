@@ -17,7 +17,6 @@ use millrace_net::kafka::messages::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::{
             members,
@@ -25,6 +24,7 @@ use crate::{
         },
         service::Service,
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

@@ -12,11 +12,11 @@ use millrace_net::kafka::messages::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::members,
         service::{Peer, Service},
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

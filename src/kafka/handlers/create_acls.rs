@@ -13,12 +13,12 @@ use millrace_net::kafka::messages::{
 };
 
 use crate::{
-    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{
         common::acls::{check_authorizer, one},
         errors::Failure,
         service::Service,
     },
+    node::{controller::propose_each, services::NodePlatform},
 };
 
 /// Handles a request.

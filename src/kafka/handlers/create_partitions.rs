@@ -17,12 +17,12 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{
         common::repeats::{Named, Repeats},
         errors::Failure,
         service::{Peer, Service, endpoints::nodes_of, quotas::TOO_MANY_CHANGES},
     },
+    node::{controller::propose_each, services::NodePlatform},
     shard::topics::is_internal,
 };
 

@@ -19,7 +19,6 @@ use uuid::Uuid;
 
 use crate::{
     config::Alterable,
-    coordinator::{controller, services::NodePlatform},
     kafka::{
         common::{
             configs::{self, SETTINGS_OF_ONE},
@@ -29,6 +28,7 @@ use crate::{
         errors::Failure,
         service::{Peer, Service, endpoints::nodes_of, quotas::TOO_MANY_CHANGES},
     },
+    node::{controller, services::NodePlatform},
 };
 
 /// Handles a request.

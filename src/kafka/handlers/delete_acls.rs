@@ -14,12 +14,12 @@ use millrace_net::kafka::messages::{
 };
 
 use crate::{
-    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{
         common::acls::{Given, check_authorizer},
         errors::Failure,
         service::Service,
     },
+    node::{controller::propose_each, services::NodePlatform},
 };
 
 /// Handles a request.

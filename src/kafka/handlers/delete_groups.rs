@@ -6,12 +6,12 @@ use std::rc::Rc;
 use millrace_net::kafka::messages::{DeleteGroupsRequest, DeleteGroupsResponse, delete_groups::DeletableGroupResult};
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::repeats::{Named, Repeats},
         errors::Failure,
         service::Service,
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

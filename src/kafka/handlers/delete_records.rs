@@ -20,13 +20,13 @@ use uuid::Uuid;
 
 use crate::{
     config::CleanupPolicy,
-    coordinator::services::NodePlatform,
     error::BrokerError,
     kafka::{
         common::{repeats, topics::find},
         errors::{Failure, of_partition},
         service::Service,
     },
+    node::services::NodePlatform,
     replication::{Replication, services::Platform, slot::Slot},
     shard::{context::Context, topics::is_internal},
 };

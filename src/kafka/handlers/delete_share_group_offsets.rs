@@ -14,12 +14,12 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::{repeats, share_offsets, topics::view_for},
         errors::Failure,
         service::Service,
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

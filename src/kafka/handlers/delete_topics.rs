@@ -14,12 +14,12 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::{controller::propose_each, services::NodePlatform},
     kafka::{
         common::repeats::{Named, Repeats},
         errors::Failure,
         service::{Peer, Service, quotas::TOO_MANY_CHANGES},
     },
+    node::{controller::propose_each, services::NodePlatform},
 };
 
 /// Handles a request.

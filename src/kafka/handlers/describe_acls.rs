@@ -10,12 +10,12 @@ use millrace_net::kafka::messages::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::acls::{Given, check_authorizer},
         errors::Failure,
         service::Service,
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

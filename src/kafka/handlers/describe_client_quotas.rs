@@ -13,12 +13,12 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::quota_entities::{CLIENT_ID, IP, USER, parts},
         errors::Failure,
         service::Service,
     },
+    node::services::NodePlatform,
 };
 
 /// How a component of the filter selects.

@@ -9,11 +9,11 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::operations::{self, OF_CLUSTERS},
         service::{Peer, Service, endpoints::node_of},
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

@@ -17,7 +17,6 @@ use millrace_net::kafka::{
 
 use crate::{
     config::registry::Scope,
-    coordinator::services::NodePlatform,
     kafka::{
         common::{
             configs::{
@@ -29,6 +28,7 @@ use crate::{
         errors::Failure,
         service::Service,
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

@@ -15,7 +15,6 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::{
             operations::{self, OF_GROUPS},
@@ -24,6 +23,7 @@ use crate::{
         errors::Failure,
         service::Service,
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

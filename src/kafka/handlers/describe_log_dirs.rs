@@ -20,11 +20,11 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::core_dirs::{DAMAGED_DIR_SUFFIX, core_dir, damaged_offsets_dir},
         service::{Peer, Service},
     },
+    node::services::NodePlatform,
 };
 
 /// Ranges of damaged offsets that are listed for one replica. The last reaches to the end of all others.

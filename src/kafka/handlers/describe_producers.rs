@@ -11,13 +11,13 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::services::NodePlatform,
     error::BrokerError,
     kafka::{
         common::{repeats, topics::find},
         errors::of_partition,
         service::Service,
     },
+    node::services::NodePlatform,
     replication::{Replication, services::Platform},
 };
 

@@ -15,9 +15,9 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::{node::Node, services::NodePlatform},
     error::BrokerError,
     kafka::{errors::Failure, service::Service},
+    node::{Node, services::NodePlatform},
     router::Stopping,
 };
 

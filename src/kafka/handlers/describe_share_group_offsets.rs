@@ -18,12 +18,12 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::{repeats, share_offsets, topics::view_for},
         errors::Failure,
         service::Service,
     },
+    node::services::NodePlatform,
     shard::view::View,
 };
 

@@ -14,11 +14,11 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::operations::OF_TOPICS,
         service::{Service, endpoints},
     },
+    node::services::NodePlatform,
     shard::topics::is_internal,
 };
 

@@ -13,11 +13,11 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::repeats::{Named, Repeats},
         service::Service,
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

@@ -17,8 +17,8 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{errors::Failure, service::Service},
+    node::services::NodePlatform,
 };
 
 /// Fails if there is nothing to elect for a partition, or nobody.

@@ -8,8 +8,8 @@ use millrace_engine::kafka_batch::Outcome;
 use millrace_net::kafka::messages::{EndTxnRequest, EndTxnResponse};
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{common::transactions, service::Service},
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

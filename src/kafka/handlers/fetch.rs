@@ -21,7 +21,6 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::services::NodePlatform,
     error::BrokerError,
     kafka::{
         access,
@@ -37,6 +36,7 @@ use crate::{
             sessions::{Partitions, SessionError, SessionPartition, Told, Wanted},
         },
     },
+    node::services::NodePlatform,
     replication::partition_operations::Isolation,
 };
 

@@ -12,12 +12,13 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::{groups::partition_of, services::NodePlatform, transactions::check_enabled},
+    coordinator::{groups::partition_of, transactions::check_enabled},
     kafka::{
         common::{create, repeats, topics::view_for},
         errors::Failure,
         service::{Peer, Service, endpoints::Endpoint},
     },
+    node::services::NodePlatform,
     shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC},
     share::store,
 };

@@ -6,8 +6,8 @@ use millrace_cluster::group::{GroupError, coordinator::Caller};
 use millrace_net::kafka::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{errors::Failure, service::Service},
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

@@ -14,8 +14,8 @@ use millrace_net::kafka::{
 
 use crate::{
     config::AlterableWith,
-    coordinator::services::NodePlatform,
     kafka::{common::configs, errors::Failure, service::Service},
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

@@ -11,8 +11,8 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{auth::authorizer::ANONYMOUS, common::transactions, service::Service},
+    node::services::NodePlatform,
 };
 
 /// Handles a request of the first version, from a client that has not logged in.

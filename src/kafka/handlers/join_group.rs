@@ -10,12 +10,12 @@ use millrace_engine::host::Host;
 use millrace_net::kafka::messages::{JoinGroupRequest, JoinGroupResponse, join_group::JoinGroupResponseMember};
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         errors::Failure,
         limits::request_memory::RequestPermit,
         service::{Peer, Service},
     },
+    node::services::NodePlatform,
 };
 
 /// Longest client id at the start of a member id, bytes.

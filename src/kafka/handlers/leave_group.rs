@@ -11,8 +11,8 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{errors::Failure, service::Service},
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

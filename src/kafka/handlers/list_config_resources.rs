@@ -10,11 +10,11 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
         service::Service,
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

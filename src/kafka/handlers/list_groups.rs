@@ -7,11 +7,11 @@ use millrace_cluster::group::classic::Group;
 use millrace_net::kafka::messages::{ListGroupsRequest, ListGroupsResponse, list_groups::ListedGroup};
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         errors::Failure,
         service::{Peer, Service},
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

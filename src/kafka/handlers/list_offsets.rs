@@ -15,7 +15,6 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::{
             repeats::{Named, Repeats},
@@ -25,6 +24,7 @@ use crate::{
         fetch::times::Unpacked,
         service::Service,
     },
+    node::services::NodePlatform,
     replication::partition_operations::{self, Isolation, Lookup},
     shard::view::{View, check_epoch},
 };

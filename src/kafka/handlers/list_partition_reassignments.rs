@@ -9,7 +9,7 @@ use millrace_net::kafka::messages::{
     list_partition_reassignments::{OngoingPartitionReassignment, OngoingTopicReassignment},
 };
 
-use crate::{coordinator::services::NodePlatform, kafka::service::Service};
+use crate::{kafka::service::Service, node::services::NodePlatform};
 
 /// Handles a request.
 #[must_use]

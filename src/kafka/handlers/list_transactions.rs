@@ -12,11 +12,11 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         errors::Failure,
         service::{Peer, Service},
     },
+    node::services::NodePlatform,
 };
 
 /// States that Kafka's clients may ask for, and that no id here is ever in.

@@ -35,7 +35,6 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::{controller::CaughtUp, node::Node, services::NodePlatform},
     kafka::{
         common::{
             create,
@@ -49,6 +48,7 @@ use crate::{
             endpoints::{self, Endpoints},
         },
     },
+    node::{Node, controller::CaughtUp, services::NodePlatform},
     shard::{topics::is_internal, view::View},
 };
 

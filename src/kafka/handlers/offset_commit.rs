@@ -10,13 +10,13 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         auth::authorizer::ANONYMOUS,
         common::commits::{self, Commit},
         errors::Failure,
         service::Service,
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request of a client that has not logged in.

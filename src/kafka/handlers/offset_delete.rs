@@ -8,8 +8,8 @@ use millrace_net::kafka::messages::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{errors::Failure, service::Service},
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

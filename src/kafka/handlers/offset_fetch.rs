@@ -22,8 +22,8 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{common::topics::view_for, errors::Failure, service::Service},
+    node::services::NodePlatform,
     router::Stopping,
     shard::context::Context,
 };

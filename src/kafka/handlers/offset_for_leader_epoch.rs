@@ -11,13 +11,13 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::services::NodePlatform,
     error::BrokerError,
     kafka::{
         common::topics::find,
         errors::{Failure, of_partition},
         service::Service,
     },
+    node::services::NodePlatform,
     shard::view::check_epoch,
 };
 

@@ -25,7 +25,6 @@ use millrace_net::kafka::{
 
 use crate::{
     config::{TimestampType, TopicSettings},
-    coordinator::services::NodePlatform,
     kafka::{
         access,
         common::{
@@ -37,6 +36,7 @@ use crate::{
         limits::request_memory::RequestPermit,
         service::{Peer, Service, Unappended, idle},
     },
+    node::services::NodePlatform,
     replication::partition_operations::{
         Append, Wait,
         append::{AppendRequest, Client, Origin, append_each},

@@ -6,8 +6,8 @@ use millrace_cluster::metadata::NodeId;
 use millrace_net::kafka::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{common::raft_voters, service::Service},
+    node::services::NodePlatform,
 };
 
 /// Longest wait until the change is in effect.

@@ -12,7 +12,6 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         access::share::RefusedTopics,
         common::topics::view_for,
@@ -27,6 +26,7 @@ use crate::{
             leaders::Leaders,
         },
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

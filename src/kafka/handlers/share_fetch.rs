@@ -20,7 +20,6 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         access::{
             self,
@@ -40,6 +39,7 @@ use crate::{
             leaders::Leaders,
         },
     },
+    node::services::NodePlatform,
     share::partitions::{Delivery, Fetch},
 };
 

@@ -15,7 +15,6 @@ use millrace_net::kafka::messages::{
 };
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::{
             members,
@@ -23,6 +22,7 @@ use crate::{
         },
         service::Service,
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

@@ -14,7 +14,6 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::services::NodePlatform,
     error::BrokerError,
     kafka::{
         access,
@@ -23,6 +22,7 @@ use crate::{
         fetch::{feed::Feed, reads::Asked, response},
         service::{Peer, Service, subscriptions::Admitted},
     },
+    node::services::NodePlatform,
     replication::partition_operations::{Isolation, Read},
     router::by_shard,
     shard::view::{View, check_epoch},

@@ -9,12 +9,12 @@ use millrace_cluster::group::{GroupError, coordinator::Caller};
 use millrace_net::kafka::messages::{SyncGroupRequest, SyncGroupResponse};
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         errors::Failure,
         limits::request_memory::RequestPermit,
         service::{Peer, Service},
     },
+    node::services::NodePlatform,
 };
 
 /// Handles a request.

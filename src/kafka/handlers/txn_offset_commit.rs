@@ -12,13 +12,14 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::{groups::TransactionalCommit, services::NodePlatform, transactions::Writer},
+    coordinator::{groups::TransactionalCommit, transactions::Writer},
     error::BrokerError,
     kafka::{
         common::commits::{self, Commit},
         errors::{Failure, of_transactional_offsets},
         service::Service,
     },
+    node::services::NodePlatform,
     router::Stopping,
 };
 

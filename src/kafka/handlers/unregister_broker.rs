@@ -6,8 +6,8 @@ use millrace_cluster::{controller::brokers, metadata::NodeId};
 use millrace_net::kafka::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 use crate::{
-    coordinator::{controller::propose_on, services::NodePlatform},
     kafka::{errors::Failure, service::Service},
+    node::{controller::propose_on, services::NodePlatform},
 };
 
 /// Handles a request.

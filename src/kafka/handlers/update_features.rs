@@ -10,8 +10,8 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    coordinator::{controller::propose_on, services::NodePlatform},
     kafka::{common::features, errors::Failure, service::Service},
+    node::{controller::propose_on, services::NodePlatform},
 };
 
 /// Handles a request.

@@ -14,12 +14,12 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         common::transactions,
         errors::{Failure, of_partition},
         service::Service,
     },
+    node::services::NodePlatform,
     shard::topics::{OFFSETS_TOPIC, is_internal},
 };
 

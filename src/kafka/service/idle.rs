@@ -15,7 +15,7 @@ use millrace_engine::host::Host;
 use millrace_net::traffic::Traffic;
 
 use super::Service;
-use crate::{coordinator::services::NodePlatform, log_rate_limiter::LogRateLimiter, shard::context::Context};
+use crate::{log_rate_limiter::LogRateLimiter, node::services::NodePlatform, shard::context::Context};
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::kafka::idle";

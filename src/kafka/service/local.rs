@@ -25,7 +25,7 @@ use subtle::ConstantTimeEq;
 use thiserror::Error;
 
 use super::{Peer, Service};
-use crate::{coordinator::services::NodePlatform, random, shard::context::Context};
+use crate::{node::services::NodePlatform, random, shard::context::Context};
 
 /// Time in which a ticket can be used.
 const TICKET_LIFE: Duration = Duration::from_secs(10);

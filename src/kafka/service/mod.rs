@@ -45,9 +45,9 @@ use super::{
     },
 };
 use crate::{
-    coordinator::{node::Node, services::NodePlatform},
     hangups::Hangups,
     log_rate_limiter::LogRateLimiter,
+    node::{Node, services::NodePlatform},
     replication::{Replication, services::LinuxQuic},
     router::Router,
     shard::context::Context,

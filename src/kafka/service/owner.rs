@@ -5,7 +5,7 @@ use std::sync::Arc;
 use millrace_cluster::access::acl::Acls;
 
 use super::{Peer, Service};
-use crate::coordinator::services::NodePlatform;
+use crate::node::services::NodePlatform;
 
 /// Whose a fetch session is. It ends when the client is another one, or an ACL changes.
 #[derive(Clone, Default, Debug)]

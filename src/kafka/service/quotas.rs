@@ -22,8 +22,8 @@ use thiserror::Error;
 
 use super::{Peer, Service};
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::limits::buckets::{Bucket, Tolerance, micros},
+    node::services::NodePlatform,
 };
 
 /// For bytes and the time of requests.

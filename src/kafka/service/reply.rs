@@ -8,7 +8,7 @@ use millrace_net::kafka::{
 };
 
 use super::Service;
-use crate::coordinator::services::NodePlatform;
+use crate::node::services::NodePlatform;
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::kafka::dispatch";

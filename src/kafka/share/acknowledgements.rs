@@ -8,11 +8,11 @@ use millrace_engine::{Offset, PartitionKey, sync::concurrently};
 
 use super::{invalid, shard_of};
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         errors::{Failure, of_partition},
         service::Service,
     },
+    node::services::NodePlatform,
 };
 
 /// Partitions of one request that wait for the share coordinator at once, on each shard.

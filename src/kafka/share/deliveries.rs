@@ -12,7 +12,6 @@ use millrace_engine::{PartitionKey, host::Host, sync::Permit};
 
 use super::shard_of;
 use crate::{
-    coordinator::services::NodePlatform,
     error::BrokerError,
     hangups::Hangup,
     kafka::{
@@ -20,6 +19,7 @@ use crate::{
         limits::response_memory,
         service::Service,
     },
+    node::services::NodePlatform,
     router::{Part, by_shard},
     share::partitions::{Deliveries, Delivery, Fetch, ShareError, Ticket},
 };

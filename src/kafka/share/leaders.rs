@@ -7,11 +7,11 @@ use millrace_engine::PartitionKey;
 use millrace_net::kafka::errors::ResponseError;
 
 use crate::{
-    coordinator::services::NodePlatform,
     kafka::{
         errors::Failure,
         service::{Peer, Service},
     },
+    node::services::NodePlatform,
     replication::services::LinuxQuic,
 };
 

@@ -22,9 +22,7 @@ use super::{
     errors::Failure,
     service::{Peer, Service, share_sessions::SessionKey},
 };
-use crate::{
-    coordinator::services::NodePlatform, error::BrokerError, shard::view::View, share::partitions::ShareError,
-};
+use crate::{error::BrokerError, node::services::NodePlatform, shard::view::View, share::partitions::ShareError};
 
 /// The session that a request names.
 ///

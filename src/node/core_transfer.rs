@@ -6,13 +6,16 @@ use std::{cell::RefCell, collections::BTreeMap, ops::Bound, rc::Rc, time::Durati
 
 use millrace_engine::{PartitionKey, ShardId, StorageError, host::Host, log::LogState, sync::WaitList};
 
-use super::{brokers, controller::ControllerDriver, node::Node, services::NodePlatform};
+use super::{brokers, controller::ControllerDriver, services::NodePlatform, state::Node};
 use crate::{
     error::{BrokerError, MetadataError},
     replication,
     router::Stopping,
     shard::{context::Context, topics::OFFSETS_TOPIC},
 };
+
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::coordinator::core_transfer";
 
 /// Pause after a transfer that may succeed when it is repeated.
 const RETRY: Duration = Duration::from_secs(1);
@@ -74,6 +77,7 @@ impl CoreTransfers {
                 Ok(()) => {}
                 Err(failure) if is_passing(&failure) && node.context.view().placement.contains_key(&key) => {
                     tracing::warn!(
+                        target: LOG_TARGET,
                         partition = %key, to, error = %failure,
                         "cannot transfer a partition to another core now; trying again"
                     );
@@ -82,6 +86,7 @@ impl CoreTransfers {
                 }
                 Err(failure) => {
                     tracing::error!(
+                        target: LOG_TARGET,
                         partition = %key, to, error = %failure,
                         "cannot transfer a partition to another core"
                     );
@@ -186,6 +191,7 @@ async fn carry(node: &Rc<Node<impl NodePlatform>>, key: PartitionKey, to: usize)
     }
     drop(placing);
     tracing::info!(
+        target: LOG_TARGET,
         partition = %key,
         from = source,
         to,

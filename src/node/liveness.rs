@@ -14,7 +14,7 @@ use millrace_cluster::metadata::NodeId;
 use millrace_engine::host::Host;
 use millrace_runtime::net::{TcpStream, set_keepalive};
 
-use super::{node::Node, quorum::QuorumLink, suspicion};
+use super::{quorum::QuorumLink, state::Node, suspicion};
 use crate::{
     peers::{dial, introduce},
     shard::context::Context,

@@ -11,9 +11,12 @@ use millrace_engine::{host::Host, sync::concurrently};
 
 use super::{
     controller::CaughtUp,
-    node::Node,
     services::{NodePlatform, Surroundings},
+    state::Node,
 };
+
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::coordinator::lease";
 
 /// Renewals in the length of a lease. With the default settings 1.6 s are left at each, which is
 /// more than an election of the quorum's leader takes.
@@ -30,6 +33,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
     let length = lease::length(settings.broker_session_timeout);
     if settings.broker_session_timeout < settings.controller_quorum_election_timeout * ELECTIONS_MIN {
         tracing::warn!(
+            target: LOG_TARGET,
             "broker.session.timeout.ms is less than {ELECTIONS_MIN} times controller.quorum.election.timeout.ms: \
              brokers may refuse requests while the metadata quorum elects a leader"
         );
@@ -115,11 +119,12 @@ async fn is_indispensable<P: NodePlatform>(node: &Rc<Node<P>>) -> bool {
 fn report(before: Lease, now: Lease) {
     if now == Lease::Lost {
         tracing::warn!(
+            target: LOG_TARGET,
             "the metadata quorum does not answer, and other nodes may have taken over: this broker refuses requests \
              for its partitions and groups until it reaches the quorum"
         );
     } else if before == Lease::Lost {
-        tracing::info!("the metadata quorum answers again");
+        tracing::info!(target: LOG_TARGET, "the metadata quorum answers again");
     }
 }
 

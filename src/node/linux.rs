@@ -13,9 +13,9 @@ use millrace_net::quic::LinkError;
 
 use super::{
     admission, liveness,
-    node::Node,
     quorum::QuorumLink,
     services::{NodePlatform, Surroundings},
+    state::Node,
 };
 use crate::{
     data_dir::registrations,

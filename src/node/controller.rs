@@ -24,7 +24,7 @@ use millrace_engine::{
     sync::{Budget, Permit, WaitList},
 };
 
-use super::{node::Node, quorum::QuorumDriver, services::NodePlatform};
+use super::{quorum::QuorumDriver, services::NodePlatform, state::Node};
 use crate::{
     config::Alterable,
     error::{BrokerError, MetadataError},

@@ -19,14 +19,15 @@ use super::{
     brokers::{self, Cause, RegisterError},
     controller::ControllerDriver,
     core_transfer::CoreTransfers,
-    groups::GroupsDriver,
     lease,
-    node::{Coordinator, Node},
     producer_ids::ProducerIds,
     quorum::{QuorumDriver, QuorumLink},
     services::{NodePlatform, Surroundings},
+    state::{Coordinator, Node},
 };
-use crate::{data_dir::power_loss::PowerLoss, error::MetadataError, shard::view::View};
+use crate::{
+    coordinator::groups::GroupsDriver, data_dir::power_loss::PowerLoss, error::MetadataError, shard::view::View,
+};
 
 fn spawn<P: NodePlatform, F: Future<Output = ()> + 'static>(node: &Rc<Node<P>>, task: impl FnOnce(Rc<Node<P>>) -> F) {
     node.context.host.spawn(task(Rc::clone(node)));

@@ -25,7 +25,7 @@ use millrace_cluster::{
 use millrace_engine::{ReadError, host::Host, log::LogState};
 use thiserror::Error;
 
-use super::{brokers::RegisterError, liveness, member, node::Node, quorum};
+use super::{brokers::RegisterError, liveness, member, quorum, state::Node};
 use crate::{
     data_dir::{
         identity::{Identity, IdentityError},
@@ -41,6 +41,9 @@ use crate::{
     },
     shard::{context::Context, view::View},
 };
+
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::coordinator::join";
 
 /// Time between two attempts to note the flush policy in the data folder.
 const NOTE_RETRY: Duration = Duration::from_secs(1);
@@ -139,6 +142,7 @@ pub async fn join(node: &Rc<Node>, joining: Joining<'_>) -> Result<bool, JoinErr
         && let Err(error) = liveness::bind(address).and_then(liveness::hold)
     {
         tracing::warn!(
+            target: LOG_TARGET,
             %address, %error,
             "cannot listen on this TCP port: other nodes will notice the death of this process only by timeout"
         );
@@ -194,6 +198,7 @@ fn note_flush_policy(node: &Rc<Node>) -> io::Result<()> {
             && let Err(error) = power_loss::begin(&context.shared.data_dir, true)
         {
             tracing::warn!(
+                target: LOG_TARGET,
                 %error,
                 "cannot note in the data folder that records are acknowledged before their flush; trying again"
             );
@@ -244,7 +249,7 @@ async fn replace_member(node: &Rc<Node>, identity: &mut Identity, damage: &ReadE
              which sends the metadata. Otherwise restore a backup, or {REMEDY}"
         )));
     }
-    tracing::error!(error = %damage, "the metadata log is damaged; check the disk. Asking the other voters for theirs");
+    tracing::error!(target: LOG_TARGET, error = %damage, "the metadata log is damaged; check the disk. Asking the other voters for theirs");
     let generation = rejoin::new_generation(&node.peers, &others, identity.generation, REMEDY).await;
     let Some(generation) = generation.map_err(|error| JoinError::Refused(error.to_string()))? else {
         return Ok(false);
@@ -253,6 +258,7 @@ async fn replace_member(node: &Rc<Node>, identity: &mut Identity, damage: &ReadE
     identity.join(&identity.cluster_id.clone(), generation)?;
     quorum::clear_log(&node.context.engine).await?;
     tracing::info!(
+        target: LOG_TARGET,
         generation,
         "deleted the damaged metadata log: this node is a new member of the quorum"
     );
@@ -292,7 +298,7 @@ async fn become_member(
             generation,
             members,
         }) => {
-            tracing::info!(cluster_id, "joining a cluster");
+            tracing::info!(target: LOG_TARGET, cluster_id, "joining a cluster");
             identity.join(&cluster_id, generation)?;
             node.peers.contacts.borrow_mut().tell(members);
             Ok(Some(Vec::new()))
@@ -308,7 +314,7 @@ async fn become_member(
             let founding = raft::found(&own_id, members.collect(), FEATURE_LEVELS.1, first_user);
             let stored = quorum::begin_log(&node.context.engine, founding).await?;
             identity.join(&own_id, 0)?;
-            tracing::info!(cluster_id = own_id, "founded a new cluster");
+            tracing::info!(target: LOG_TARGET, cluster_id = own_id, "founded a new cluster");
             Ok(Some(stored))
         }
     }

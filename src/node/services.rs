@@ -6,7 +6,7 @@ use std::{io, rc::Rc};
 use millrace_cluster::metadata::{NodeId, Registration};
 use millrace_net::quic::LinkError;
 
-use super::{node::Node, quorum::QuorumLink};
+use super::{quorum::QuorumLink, state::Node};
 use crate::{
     peers::Members,
     replication::{

@@ -4,7 +4,7 @@ use std::{cell::Cell, rc::Rc};
 
 use millrace_cluster::metadata::MetadataRecord;
 
-use super::{node::Node, services::NodePlatform};
+use super::{services::NodePlatform, state::Node};
 use crate::{error::BrokerError, random};
 
 /// The rest of this node's current block.

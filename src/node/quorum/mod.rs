@@ -28,6 +28,9 @@ pub use self::{
 };
 use crate::error::MetadataError;
 
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::coordinator::quorum";
+
 /// Interval of the Raft clock.
 const TICK: Duration = Duration::from_millis(20);
 /// Time between two rounds of the clock from which on this process was paused, for example with its
@@ -302,6 +305,7 @@ impl QuorumDriver {
             return;
         }
         tracing::warn!(
+            target: LOG_TARGET,
             leader = %node,
             "the leader of the metadata quorum has died; starting an election"
         );
@@ -314,7 +318,7 @@ impl QuorumDriver {
         host.sleep(TICK + TICK * 2 * rank as u32).await;
         let begun = self.quorum.borrow_mut().campaign();
         if let Err(error) = begun {
-            tracing::warn!(%error, "cannot start an election");
+            tracing::warn!(target: LOG_TARGET, %error, "cannot start an election");
         }
         self.wake();
     }
@@ -352,7 +356,7 @@ impl QuorumDriver {
     }
 
     fn fail(&self, error: String) {
-        tracing::error!(error, "this node's member of the metadata quorum has failed");
+        tracing::error!(target: LOG_TARGET, error, "this node's member of the metadata quorum has failed");
         *self.failed.borrow_mut() = Some(error);
         self.changed.wake_all();
     }

@@ -18,6 +18,9 @@ use crate::{
     shard::context::Context,
 };
 
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::coordinator::quorum::link";
+
 /// Messages that may wait; the oldest is dropped for the next.
 const QUEUE: usize = 1_024;
 /// Pause after the first failed connection attempt. It doubles up to [`RETRY_MAX`].
@@ -89,7 +92,7 @@ impl QuorumLink {
             }
             let error = match open().await {
                 Ok(stream) => {
-                    tracing::info!(peer = %to, "connected to a member of the metadata quorum");
+                    tracing::info!(target: LOG_TARGET, peer = %to, "connected to a member of the metadata quorum");
                     pause = RETRY_MIN;
                     told.clear();
                     self.connected.set(true);
@@ -103,7 +106,7 @@ impl QuorumLink {
             let error = error.to_string();
             // The same reason is logged once.
             if told != error && !context.is_stopping() {
-                tracing::warn!(peer = %to, error, "cannot reach a member of the metadata quorum");
+                tracing::warn!(target: LOG_TARGET, peer = %to, error, "cannot reach a member of the metadata quorum");
                 told = error;
             }
             context.host.sleep(pause).await;

@@ -6,8 +6,11 @@ use millrace_cluster::{
     peer::{Hello, Introduction},
 };
 
-use super::{node::Node, services::NodePlatform};
+use super::{services::NodePlatform, state::Node};
 use crate::peers::introduce::is_refused;
+
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::coordinator::admission";
 
 /// Makes the node that sends `hello` a member of the metadata quorum, unless there is a reason
 /// against it.
@@ -57,6 +60,7 @@ pub async fn admit_on(
     match image.member(hello.node) {
         Some(member) => {
             tracing::info!(
+                target: LOG_TARGET,
                 peer = %hello.node,
                 address = hello.address,
                 "admitted a node to this cluster"

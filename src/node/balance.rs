@@ -6,8 +6,11 @@ use std::rc::Rc;
 use millrace_cluster::cores::{Load, relief};
 use millrace_engine::{PartitionMap, host::Host, shard::Partition};
 
-use super::{node::Node, services::NodePlatform};
+use super::{services::NodePlatform, state::Node};
 use crate::{replication::after, shard::topics::OFFSETS_TOPIC};
+
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::coordinator::balance";
 
 /// Load of a core, bytes a second as in `Partition::work`, below which it needs no relief: some
 /// percent of a core.
@@ -49,7 +52,7 @@ pub async fn run(node: &Rc<Node<impl NodePlatform>>) {
         // clients.
         wish = match wanted {
             Some((key, to)) if lane == wish && coordinator.core_transfers.is_idle() => {
-                tracing::info!(partition = %key, to, "transferring a partition to a core with less load");
+                tracing::info!(target: LOG_TARGET, partition = %key, to, "transferring a partition to a core with less load");
                 coordinator.core_transfers.want(key, to);
                 None
             }

@@ -23,8 +23,8 @@ use millrace_net::quic::LinkError;
 
 use super::{
     controller,
-    node::Node,
     services::{NodePlatform, Surroundings},
+    state::Node,
 };
 use crate::{
     config::TopicSettings,
@@ -36,6 +36,9 @@ use crate::{
         topics::{INTERNAL_TOPICS, InternalTopic},
     },
 };
+
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::coordinator::brokers";
 
 /// Time between two checks for silent brokers, on the quorum's leader.
 const LOOK: Duration = Duration::from_millis(20);
@@ -236,6 +239,7 @@ pub async fn register<P: NodePlatform>(
                         None => "a memory journal",
                     };
                     tracing::info!(
+                        target: LOG_TARGET,
                         "this machine has lost {what}: waiting some seconds for replicas that may have more records"
                     );
                 }
@@ -245,6 +249,7 @@ pub async fn register<P: NodePlatform>(
                 let is_first = !std::mem::replace(&mut told, true);
                 if is_first {
                     tracing::warn!(
+                        target: LOG_TARGET,
                         "waiting for a majority of the metadata quorum: {}",
                         MetadataError::NoQuorum
                     );
@@ -340,7 +345,7 @@ async fn ask_why<P: NodePlatform>(node: &Rc<Node<P>>, log: bool) -> Result<(), L
         match answer {
             Err(removed @ LinkError::Excluded(_)) => return Err(removed),
             Err(error) if log => {
-                tracing::warn!(%peer, %error, "a member of the metadata quorum refuses this node, or does not answer");
+                tracing::warn!(target: LOG_TARGET, %peer, %error, "a member of the metadata quorum refuses this node, or does not answer");
             }
             _ => {}
         }
@@ -361,11 +366,12 @@ async fn widen<P: NodePlatform>(node: &Rc<Node<P>>, internal: &InternalTopic) {
     let partitions = controller.quorum.with(|q| records(q.image()).len());
     if partitions > 0 {
         tracing::info!(
+            target: LOG_TARGET,
             partitions,
             "adding replicas to {name}: it has fewer than its replication factor in the broker's settings"
         );
         if let Err(error) = controller.change_in_parts(node, records).await {
-            tracing::warn!(%error, "cannot add replicas to {name}");
+            tracing::warn!(target: LOG_TARGET, %error, "cannot add replicas to {name}");
         }
     }
 }
@@ -397,14 +403,14 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
             .with(|q| q.image().broker(me).is_some_and(|b| b.fenced));
         if fenced && !node.context.is_stop_wanted() {
             if refusal.is_none() {
-                tracing::warn!("this broker was fenced because it did not answer in time; registering again");
+                tracing::warn!(target: LOG_TARGET, "this broker was fenced because it did not answer in time; registering again");
             }
             match register(node, &registration, Cause::Fenced).await {
                 Ok(()) => refusal = None,
                 Err(error) => {
                     let error = error.to_string();
                     if refusal.as_ref() != Some(&error) {
-                        tracing::error!(%error, "the cluster refused the registration of this broker");
+                        tracing::error!(target: LOG_TARGET, %error, "the cluster refused the registration of this broker");
                     }
                     refusal = Some(error);
                     node.context.host.sleep(RETRY).await;
@@ -425,7 +431,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
             continue;
         }
         if let Err(error) = controller.quorum.reconcile_voters() {
-            tracing::warn!(%error, "cannot change the members of the metadata quorum");
+            tracing::warn!(target: LOG_TARGET, %error, "cannot change the members of the metadata quorum");
         }
         let active: Vec<NodeId> = controller.quorum.with(|q| q.image().active().collect::<Vec<_>>());
         let is_silent = |broker: NodeId| {
@@ -435,7 +441,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
             quorum.is_leader() && (quorum.is_suspected(broker) || is_late())
         };
         for broker in active.into_iter().filter(|n| *n != me && is_silent(*n)) {
-            tracing::warn!(%broker, "fencing a broker that does not answer");
+            tracing::warn!(target: LOG_TARGET, %broker, "fencing a broker that does not answer");
             // After a pause of this node another one may lead, and hear the broker.
             let fence = |image: &Image| match is_silent(broker) {
                 true => brokers::fence(image, broker),
@@ -443,14 +449,14 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
             };
             let fenced = controller.change_in_parts(node, fence);
             if let Err(error) = fenced.await {
-                tracing::warn!(%broker, %error, "cannot fence a broker");
+                tracing::warn!(target: LOG_TARGET, %broker, %error, "cannot fence a broker");
             }
         }
         if balance && elapsed(&node.context, balanced) >= balance_every {
             balanced = node.context.host.uptime();
             let elected = controller.change_in_parts(node, |image| brokers::elect_preferred(image, image.partitions()));
             if let Err(error) = elected.await {
-                tracing::warn!(%error, "cannot elect preferred leaders");
+                tracing::warn!(target: LOG_TARGET, %error, "cannot elect preferred leaders");
             }
         }
         if elapsed(&node.context, looked_for_short) >= LOOK_FOR_SHORT {
@@ -476,7 +482,7 @@ pub async fn resign<P: NodePlatform>(node: &Rc<Node<P>>) {
         Err(MetadataError::NoQuorum)
     };
     if let Err(error) = futures_lite::future::or(fenced, patience).await {
-        tracing::warn!(%error, "cannot hand over the partitions that this broker leads before it stops");
+        tracing::warn!(target: LOG_TARGET, %error, "cannot hand over the partitions that this broker leads before it stops");
     }
     quorum.hand_over();
     node.context.host.sleep(Duration::from_millis(50)).await;

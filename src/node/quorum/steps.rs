@@ -12,6 +12,9 @@ use super::{
 };
 use crate::{error::MetadataError, shard::topics::METADATA_KEY};
 
+/// Name of this module in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::coordinator::quorum::steps";
+
 impl QuorumDriver {
     /// Advances the Raft clock, unless this node is the only member and leads. Ends when the member
     /// has failed: its heartbeats would keep the others from replacing it.
@@ -116,9 +119,9 @@ impl QuorumDriver {
         };
         if leads && self.leads.get().is_none() {
             self.leads.set(Some(self.now()));
-            tracing::info!(term, "this node leads the metadata quorum");
+            tracing::info!(target: LOG_TARGET, term, "this node leads the metadata quorum");
         } else if !leads && self.leads.take().is_some() {
-            tracing::info!(term, "this node no longer leads the metadata quorum");
+            tracing::info!(target: LOG_TARGET, term, "this node no longer leads the metadata quorum");
         }
         if leader.is_none() || leader == self.leader.get() {
             return false;
@@ -127,7 +130,7 @@ impl QuorumDriver {
         let before = self.leader.replace(leader);
         self.led_before.set(before.filter(|n| *n != self.node_id));
         if let Some(leader) = leader.filter(|n| *n != self.node_id) {
-            tracing::info!(%leader, term, "the metadata quorum has a leader");
+            tracing::info!(target: LOG_TARGET, %leader, term, "the metadata quorum has a leader");
         }
         true
     }

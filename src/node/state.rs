@@ -1,0 +1,147 @@
+//! One shard's layers below the Kafka protocol, and what only the first shard runs.
+
+use std::{
+    cell::RefCell,
+    collections::BTreeSet,
+    rc::{Rc, Weak},
+};
+
+use millrace_cluster::metadata::NodeId;
+use millrace_engine::ProducerId;
+use millrace_engine::sync::WaitList;
+
+use super::{
+    controller::ControllerDriver,
+    core_transfer::CoreTransfers,
+    producer_ids::ProducerIds,
+    services::{NodePlatform, Surroundings},
+    wiring::{self, Handle},
+};
+use crate::{
+    coordinator::{groups::GroupsDriver, share::ShareCoordinator, transactions::Transactions},
+    peers::Peers,
+    replication::{Replication, services::LinuxQuic},
+    router::Router,
+    shard::{context::Context, view::registered_anew},
+    share::{dead_letters::DeadLetters, partitions::SharePartitions, store::Store},
+};
+
+/// One shard of this node. The coordinator runs on the first one, and the others reach it through
+/// the router.
+pub struct Node<P: NodePlatform = LinuxQuic> {
+    /// Storage, clock, settings and view.
+    pub context: Rc<Context<P::Host>>,
+    /// The replicas of this shard.
+    pub replication: Rc<Replication<P>>,
+    /// Connections to other nodes.
+    pub peers: Rc<P::Peers>,
+    /// Transactions on this shard.
+    pub transactions: Rc<Transactions<P>>,
+    /// The share coordinator of this shard.
+    pub share_coordinator: Rc<ShareCoordinator<P>>,
+    /// The way to all share coordinators.
+    pub share_store: Rc<Store<P>>,
+    /// Writes and takes dead letters.
+    pub dead_letters: Rc<DeadLetters<P>>,
+    /// The share partitions of the partitions that this shard leads.
+    pub shares: Rc<SharePartitions<P>>,
+    /// Runs work on other shards.
+    pub router: Router<Self>,
+    /// On the first shard, once it is a member of the metadata quorum.
+    coordinator: RefCell<Option<Rc<Coordinator<P>>>>,
+    /// Brokers whose process seems to have died: clients are not sent to them until others have
+    /// taken over.
+    pub suspects: RefCell<BTreeSet<NodeId>>,
+    /// Wakes when a broker has started and registered.
+    pub(super) registrations: WaitList,
+}
+
+/// What runs on the first shard only.
+pub struct Coordinator<P: NodePlatform = LinuxQuic> {
+    /// Changes of the metadata.
+    pub controller: ControllerDriver,
+    /// Consumer groups.
+    pub groups: GroupsDriver<P>,
+    /// Ids for idempotent producers.
+    pub producer_ids: ProducerIds,
+    /// Transfers of partitions between this node's cores.
+    pub core_transfers: CoreTransfers,
+}
+
+impl Node {
+    /// A shard without a coordinator.
+    #[must_use]
+    pub fn new(peers: Rc<Peers>, router: Router<Self>) -> Rc<Self> {
+        Self::on_platform(peers, router)
+    }
+}
+
+impl<P: NodePlatform> Node<P> {
+    /// As [`new`](Node::new), on any platform.
+    #[must_use]
+    pub fn on_platform(peers: Rc<P::Peers>, router: Router<Self>) -> Rc<Self> {
+        let replication = Rc::clone(peers.replication());
+        let node = Rc::new_cyclic(|node| {
+            let handle = || Handle(Weak::clone(node));
+            let share_store = Store::new(&replication, handle());
+            let dead_letters = DeadLetters::new(&replication, handle());
+            Self {
+                context: Rc::clone(&replication.context),
+                transactions: Transactions::new(&replication),
+                share_coordinator: ShareCoordinator::new(&replication, handle()),
+                shares: SharePartitions::new(&replication, &share_store, &dead_letters),
+                share_store,
+                dead_letters,
+                replication,
+                peers,
+                router,
+                coordinator: RefCell::default(),
+                suspects: RefCell::default(),
+                registrations: WaitList::default(),
+            }
+        });
+        wiring::connect(&node);
+        let suspecting = Rc::downgrade(&node);
+        node.context.on_new_view(move |before, view| {
+            // Its port for liveness may not be reachable any more.
+            let Some(node) = suspecting.upgrade() else { return };
+            for started in registered_anew(&before.image, &view.image) {
+                node.suspects.borrow_mut().remove(&started);
+                node.registrations.wake_all();
+            }
+        });
+        node
+    }
+
+    /// This shard runs the coordinator from here on.
+    pub(super) fn coordinate(self: &Rc<Self>, coordinator: Coordinator<P>) {
+        wiring::connect_groups(self, &coordinator.groups);
+        self.coordinator.replace(Some(Rc::new(coordinator)));
+    }
+
+    /// A producer id that nobody has used; `None` if the controller cannot assign one now.
+    pub async fn unused_producer_id(self: &Rc<Self>) -> Option<ProducerId> {
+        let next = |n: Rc<Self>| async move { n.coordinator().producer_ids.next(&n).await };
+        self.router.call(self, 0, next).await.ok()?.ok()
+    }
+
+    /// Whether this shard runs the coordinator.
+    #[must_use]
+    pub fn is_coordinator(&self) -> bool {
+        self.coordinator.borrow().is_some()
+    }
+
+    /// The coordinator of this node.
+    ///
+    /// # Panics
+    /// On another shard than the first.
+    #[must_use]
+    pub fn coordinator(&self) -> Rc<Coordinator<P>> {
+        Rc::clone(
+            self.coordinator
+                .borrow()
+                .as_ref()
+                .expect("the coordinator runs on shard 0"),
+        )
+    }
+}
