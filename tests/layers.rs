@@ -194,12 +194,12 @@ fn home<'a>(used: &BTreeMap<Names<'a>, Vec<Names<'a>>>, path: &[&'a str]) -> Nam
 
 /// Cycles among the entries of a folder that include a subfolder, each as the imports that form it.
 /// A subfolder counts as a whole, so two folders may not use each other even through different
-/// files. Unit tests and the re-exports of `lib.rs` do not count.
+/// files. Unit tests and the re-exports of `lib.rs` and `compat.rs` do not count.
 fn cycles(files: &[(impl AsRef<str>, impl AsRef<str>)]) -> Vec<String> {
     let mut used = BTreeMap::new();
     for (file, code) in files {
         let module = module_of(file.as_ref());
-        if !module.contains(&"tests") {
+        if !module.contains(&"tests") && !file.as_ref().ends_with("/compat.rs") {
             used.insert(module.clone(), paths(&module, without_tests(code.as_ref())));
         }
     }

@@ -20,6 +20,7 @@ pub use super::{
     limits::{connection_counts, long_responses, request_memory, response_memory, unpacking_memory},
     service::{api_stats, endpoints, idle, sessions},
 };
+pub use crate::monitoring::browse;
 
 /// [`connection::dispatch`](super::connection::dispatch), with what it returns.
 pub mod dispatch {

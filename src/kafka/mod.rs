@@ -8,13 +8,11 @@
 //! 6. [`access`] takes out of a request what its client may not do; [`fetch`] reads partitions,
 //!    and [`share`] acquires and acknowledges their records for share groups.
 //! 7. [`handlers`] has one file for each API.
-//! 8. [`connection`] reads requests, calls handlers and keeps the order of responses; [`browse`]
-//!    reads records for the console.
+//! 8. [`connection`] reads requests, calls handlers and keeps the order of responses.
 //! 9. [`listen`] accepts connections over TCP, and [`local_sockets`] those within the host.
 
 pub mod access;
 pub mod auth;
-pub mod browse;
 pub mod common;
 pub mod connection;
 pub(crate) mod core_ports;

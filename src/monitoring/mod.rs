@@ -49,6 +49,7 @@ use millrace_engine::sync::{Budget, concurrently};
 use rustix::thread::sched_setaffinity;
 use thiserror::Error;
 
+pub use self::console::browse;
 #[doc(hidden)]
 pub use self::console::formats;
 pub use self::monitor::Monitor;

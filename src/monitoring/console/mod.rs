@@ -4,6 +4,7 @@
 //! thread. Shards only copy numbers, and the first one passes bytes between nodes ([`nodes`]). The
 //! node that serves a page merges what all nodes say, under the ACLs of its [`viewer`].
 
+pub mod browse;
 mod buckets;
 mod census;
 mod context;

@@ -12,7 +12,7 @@ use millrace_engine::sync::Budget;
 use millrace_values::{Decoder, SchemaId, TypeId};
 
 use super::readers::Worker;
-use crate::{config::StaticSettings, kafka::browse::decoding::Types, schema_registry::Registry};
+use crate::{config::StaticSettings, monitoring::console::browse::decoding::Types, schema_registry::Registry};
 
 pub(super) struct Lookups {
     pub(super) types: Arc<Types>,

@@ -26,8 +26,8 @@ use super::{
     reading::{Halt, READ_PATIENCE, Reading},
 };
 use crate::{
-    kafka::{
-        access,
+    kafka::{access, service::Service},
+    monitoring::console::{
         browse::{
             Start,
             batches::Sink,
@@ -38,9 +38,6 @@ use crate::{
             partitions::{self, Led, Outline},
             sinks::{Described, Matches, Newest},
         },
-        service::Service,
-    },
-    monitoring::console::{
         context::Console,
         http::reply::{Failure, Reply, json},
         nodes,

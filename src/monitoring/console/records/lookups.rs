@@ -13,8 +13,8 @@ use millrace_values::{Decoder, TypeId};
 use super::selection::{Asked, Selection};
 use crate::{
     client::isolation::Isolation,
-    kafka::browse::messages::Reader,
     monitoring::console::{
+        browse::messages::Reader,
         context::Console,
         viewer::{Viewer, Visitor},
     },

@@ -9,12 +9,12 @@ use thiserror::Error;
 use super::selection::{Answers, Asked, Origin, Selection};
 use crate::{
     client::isolation::Isolation,
-    kafka::browse::{
-        Start,
-        messages::{Bounds, RECORDS_MAX, Task},
-        outcomes::Outcome,
-    },
     monitoring::console::{
+        browse::{
+            Start,
+            messages::{Bounds, RECORDS_MAX, Task},
+            outcomes::Outcome,
+        },
         context::Console,
         http::reply::{Failure, Reply, json},
         viewer::Viewer,

@@ -8,20 +8,18 @@ use super::{
     selection::{Answers, Asked, Origin, Selection, one_of},
     shown::{Problem, Shown},
 };
-use crate::{
-    kafka::browse::{
+use crate::monitoring::console::{
+    browse::{
         Start,
         merge::{Direction, Merge},
         messages::{Bounds, Task},
     },
-    monitoring::console::{
-        context::Console,
-        http::{
-            query::Query,
-            reply::{Failure, Reply, json},
-        },
-        viewer::Viewer,
+    context::Console,
+    http::{
+        query::Query,
+        reply::{Failure, Reply, json},
     },
+    viewer::Viewer,
 };
 
 #[derive(Serialize)]

@@ -12,15 +12,15 @@ use thiserror::Error;
 
 use crate::{
     error::BrokerError,
-    kafka::browse::{
-        Start,
-        batches::{Batches, DECOMPRESSED_MAX, DECOMPRESSED_USUAL, Sink, Stop, Walked},
-        messages::{Bounds, Question, Task},
-        outcomes::Run,
-        partitions::{self, Led},
-        sinks::Before,
-    },
     monitoring::console::{
+        browse::{
+            Start,
+            batches::{Batches, DECOMPRESSED_MAX, DECOMPRESSED_USUAL, Sink, Stop, Walked},
+            messages::{Bounds, Question, Task},
+            outcomes::Run,
+            partitions::{self, Led},
+            sinks::Before,
+        },
         context::Console,
         http::reply::Failure,
         readers::{Pace, Worker},

@@ -13,16 +13,14 @@ use super::{
     selection::{Answers, Asked, Origin, Selection, one_of},
     shown::{Problem, Shown},
 };
-use crate::{
-    kafka::browse::{Start, cursor::Progress, decoding::Undecoded, messages::Task},
-    monitoring::console::{
-        context::Console,
-        http::{
-            query::Query,
-            reply::{Failure, Reply, json},
-        },
-        viewer::Viewer,
+use crate::monitoring::console::{
+    browse::{Start, cursor::Progress, decoding::Undecoded, messages::Task},
+    context::Console,
+    http::{
+        query::Query,
+        reply::{Failure, Reply, json},
     },
+    viewer::Viewer,
 };
 
 /// Bytes of the text.

@@ -15,7 +15,8 @@ use super::{
 };
 use crate::{
     client::isolation::Isolation,
-    kafka::{
+    kafka::{common::topics::catch_up, service::Service},
+    monitoring::console::{
         browse::{
             Start,
             cursor::Cursor,
@@ -23,10 +24,6 @@ use crate::{
             messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Task},
             outcomes::{MarkedAnswer, Outcome},
         },
-        common::topics::catch_up,
-        service::Service,
-    },
-    monitoring::console::{
         context::Console,
         http::{
             query::Query,

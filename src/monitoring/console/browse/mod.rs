@@ -1,4 +1,4 @@
-//! Records for somebody who looks at them in the console. `src/monitoring/console/records/` drives
+//! Records for somebody who looks at them in the console. `../records/` drives
 //! these parts, of which only [`partitions`] runs on a shard.
 //!
 //! [`partitions`] reads batches, and [`batches`] walks their records. [`sinks`] and [`merge`] keep
@@ -34,17 +34,19 @@ use millrace_net::kafka::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{
-    access,
-    errors::Failure,
-    fetch::reads::{Asked, Reads},
-    handlers::list_offsets,
-    service::{
-        Service,
-        sessions::{SessionPartition, Wanted},
+use crate::{
+    kafka::{
+        access,
+        errors::Failure,
+        fetch::reads::{Asked, Reads},
+        handlers::list_offsets,
+        service::{
+            Service,
+            sessions::{SessionPartition, Wanted},
+        },
     },
+    replication::partition_operations::Isolation,
 };
-use crate::replication::partition_operations::Isolation;
 
 /// Bytes of batches that are read at most, beyond the first batch.
 const BYTES_MAX: usize = 1 << 20;
