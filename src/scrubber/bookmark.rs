@@ -84,7 +84,7 @@ pub(super) fn shard_of(path: &Path) -> Option<usize> {
 }
 
 /// A shard's bookmark, and its file.
-pub(super) struct Keeper<H: Host> {
+pub(super) struct BookmarkFile<H: Host> {
     context: Rc<Context<H>>,
     path: PathBuf,
     pub bookmark: RefCell<Bookmark>,
@@ -92,7 +92,7 @@ pub(super) struct Keeper<H: Host> {
     turn: Rc<Budget>,
 }
 
-impl<H: Host> Keeper<H> {
+impl<H: Host> BookmarkFile<H> {
     pub(super) async fn load(context: Rc<Context<H>>) -> Self {
         let path = path_of(&context.shared.data_dir, context.shard);
         let mut bookmark = Bookmark::read(&context.host, &path).await.unwrap_or_else(|error| {

@@ -20,7 +20,7 @@ use std::rc::Rc;
 use millrace_cluster::metadata::CLUSTER_WIDE_LEVEL;
 use millrace_engine::{host::Host, sync::WaitList};
 
-use self::bookmark::Keeper;
+use self::bookmark::BookmarkFile;
 use crate::{
     node::{Node, services::NodePlatform},
     shard::{context::Context, scrubber_stats::ScrubberStats, view::View},
@@ -45,12 +45,12 @@ pub fn start(node: &Rc<Node<impl NodePlatform>>) {
     }
     let node = Rc::clone(node);
     context.host.spawn_background(async move {
-        let keeper = Keeper::load(Rc::clone(&node.context)).await;
-        recall::run(&node, &keeper).await;
+        let bookmark_file = BookmarkFile::load(Rc::clone(&node.context)).await;
+        recall::run(&node, &bookmark_file).await;
         // Side by side, because a pass can take days.
         futures_lite::future::zip(
-            passes::run(&node.context, &keeper, &views),
-            repairs::run(&node, &keeper),
+            passes::run(&node.context, &bookmark_file, &views),
+            repairs::run(&node, &bookmark_file),
         )
         .await;
     });

@@ -7,7 +7,7 @@ use millrace_engine::{
 };
 
 use super::{
-    bookmark::{Keeper, Place},
+    bookmark::{BookmarkFile, Place},
     count,
 };
 use crate::{
@@ -30,7 +30,7 @@ const ATTEMPTS_MAX: u32 = 3;
 
 struct Passes<'a, H: Host> {
     context: &'a Context<H>,
-    keeper: &'a Keeper<H>,
+    bookmark_file: &'a BookmarkFile<H>,
     /// Woken at each new view, which may bring new settings.
     views: &'a WaitList,
     pacer: Pacer,
@@ -38,18 +38,18 @@ struct Passes<'a, H: Host> {
     saved: Cell<Duration>,
 }
 
-pub(super) async fn run<H: Host>(context: &Context<H>, keeper: &Keeper<H>, views: &WaitList) {
+pub(super) async fn run<H: Host>(context: &Context<H>, bookmark_file: &BookmarkFile<H>, views: &WaitList) {
     let started = context.host.uptime();
     let passes = Passes {
         context,
-        keeper,
+        bookmark_file,
         views,
         pacer: Pacer::new(&context.pools.scrubber_rate, &context.host, BURST),
         saved: Cell::new(started),
     };
     while !context.is_stopping() {
         count(context, |stats| {
-            stats.pass_ended_ms = keeper.bookmark.borrow().pass_ended_ms
+            stats.pass_ended_ms = bookmark_file.bookmark.borrow().pass_ended_ms
         });
         match passes.time_to_pass(context.host.uptime() - started) {
             Duration::ZERO => _ = passes.pass().await,
@@ -70,7 +70,7 @@ impl<H: Host> Passes<'_, H> {
             return Duration::MAX;
         }
         let (bookmark, interval) = (
-            self.keeper.bookmark.borrow(),
+            self.bookmark_file.bookmark.borrow(),
             self.context.settings().log_scrubber_interval,
         );
         // A pass that began while the clock was ahead is as old as the clock has gone back.
@@ -92,7 +92,7 @@ impl<H: Host> Passes<'_, H> {
     async fn pass(&self) -> Option<()> {
         let context = self.context;
         let from = {
-            let mut bookmark = self.keeper.bookmark.borrow_mut();
+            let mut bookmark = self.bookmark_file.bookmark.borrow_mut();
             if bookmark.next.is_none() {
                 bookmark.pass_began_ms = Some(context.wall_ms());
             }
@@ -111,9 +111,9 @@ impl<H: Host> Passes<'_, H> {
             }
             context.host.yield_now().await;
         }
-        self.keeper.bookmark.borrow_mut().next = None;
-        self.keeper.bookmark.borrow_mut().pass_ended_ms = Some(context.wall_ms());
-        self.keeper.save().await;
+        self.bookmark_file.bookmark.borrow_mut().next = None;
+        self.bookmark_file.bookmark.borrow_mut().pass_ended_ms = Some(context.wall_ms());
+        self.bookmark_file.save().await;
         count(context, |stats| stats.passes += 1);
         Some(())
     }
@@ -154,11 +154,11 @@ impl<H: Host> Passes<'_, H> {
     }
 
     async fn note_place(&self, place: Place) {
-        self.keeper.bookmark.borrow_mut().next = Some(place);
+        self.bookmark_file.bookmark.borrow_mut().next = Some(place);
         let now = self.context.host.uptime();
         if now - self.saved.get() >= SAVE_INTERVAL {
             self.saved.set(now);
-            self.keeper.save().await;
+            self.bookmark_file.save().await;
         }
     }
 

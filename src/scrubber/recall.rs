@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, path::PathBuf, rc::Rc, time::Duration};
 use millrace_engine::host::Host;
 
 use super::{
-    bookmark::{self, Bookmark, DAMAGED_MAX, Keeper, Place},
+    bookmark::{self, Bookmark, BookmarkFile, DAMAGED_MAX, Place},
     count,
 };
 use crate::{
@@ -21,14 +21,14 @@ use crate::{
 const POLL: Duration = Duration::from_millis(20);
 
 /// Returns when all shards have their marks, or the broker stops.
-pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>, keeper: &Keeper<impl Host>) {
+pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>, bookmark_file: &BookmarkFile<impl Host>) {
     let context = &node.context;
     let (shared, shard) = (&context.shared, context.shard);
     let surplus = surplus_files(&context.host, shared);
     let others = (0..shared.shards).filter(|other| *other != shard);
     let others = others.map(|other| bookmark::path_of(&shared.data_dir, other));
     let mut listed = damaged_in(&context.host, others.chain(surplus.iter().cloned())).await;
-    let mut own: BTreeSet<Place> = keeper.bookmark.borrow().damaged.iter().copied().collect();
+    let mut own: BTreeSet<Place> = bookmark_file.bookmark.borrow().damaged.iter().copied().collect();
     listed.extend(&own);
     let mut taken = 0;
     for place in listed {
@@ -39,8 +39,8 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>, keeper: &Keeper<impl
         context.host.yield_now().await;
     }
     if taken > 0 {
-        keeper.bookmark.borrow_mut().damaged = own.into_iter().collect();
-        keeper.save().await;
+        bookmark_file.bookmark.borrow_mut().damaged = own.into_iter().collect();
+        bookmark_file.save().await;
     }
     count(context, |stats| stats.has_recalled_damage = true);
 

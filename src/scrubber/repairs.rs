@@ -7,7 +7,7 @@ use millrace_cluster::metadata::CLUSTER_WIDE_LEVEL;
 use millrace_engine::{Offset, PartitionKey, host::Host, scrub::ScrubError, shard::Partition};
 
 use super::{
-    bookmark::{DAMAGED_MAX, Keeper, Place},
+    bookmark::{BookmarkFile, DAMAGED_MAX, Place},
     copies::OtherNodes,
     count, may_repair,
 };
@@ -74,7 +74,7 @@ impl Attempts {
     }
 }
 
-pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>, keeper: &Keeper<impl Host>) {
+pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>, bookmark_file: &BookmarkFile<impl Host>) {
     let (context, engine) = (&node.context, &node.context.engine);
     let mut all: BTreeMap<Place, Attempts> = BTreeMap::new();
     let mut handovers: BTreeMap<PartitionKey, Duration> = BTreeMap::new();
@@ -103,9 +103,9 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>, keeper: &Keeper<impl
         }
         all = left;
         let places: Vec<Place> = all.keys().copied().take(DAMAGED_MAX).collect();
-        if keeper.bookmark.borrow().damaged != places {
-            keeper.bookmark.borrow_mut().damaged = places;
-            keeper.save().await;
+        if bookmark_file.bookmark.borrow().damaged != places {
+            bookmark_file.bookmark.borrow_mut().damaged = places;
+            bookmark_file.save().await;
         }
         let retry = async {
             match all.values().map(|attempts| attempts.next).min() {

@@ -98,7 +98,7 @@ impl<'a> Changes<'a> {
     }
 
     fn reads_all_topics(&self) -> bool {
-        let reads = |name: &str| self.ask.would(Operation::Read, ResourceType::Topic, name);
+        let reads = |name: &str| self.ask.may_without_audit(Operation::Read, ResourceType::Topic, name);
         let view = self.ask.shard.view();
         // An ACL may name topics that do not exist yet.
         let of_acls = view

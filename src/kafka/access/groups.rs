@@ -236,7 +236,7 @@ impl Guarded for DescribeGroupsRequest {
 
 impl Guarded for ListGroupsRequest {
     fn guard(&mut self, _: i16, ask: &Ask) -> Guard<ListGroupsResponse> {
-        if ask.would(Operation::Describe, ResourceType::Cluster, CLUSTER) {
+        if ask.may_without_audit(Operation::Describe, ResourceType::Cluster, CLUSTER) {
             return Guard::Open;
         }
         let ask = ask.clone();

@@ -76,8 +76,8 @@ impl Ask {
         self.access.may(rules, view.image.acls(), wanted, resource, name)
     }
 
-    /// Whether it may do something that it does not do now, or has another right to do.
-    fn would(&self, wanted: Operation, resource: ResourceType, name: &str) -> bool {
+    /// Checks an ACL without auditing.
+    fn may_without_audit(&self, wanted: Operation, resource: ResourceType, name: &str) -> bool {
         let view = self.shard.view();
         let rules = self.shard.authorizer();
         self.access.judge(rules, view.image.acls(), wanted, resource, name)
@@ -116,8 +116,8 @@ impl Ask {
     /// enough.
     #[must_use]
     pub fn topic_or_cluster(&self, wanted: Operation, topic: &str) -> bool {
-        let of_cluster = self.would(wanted, ResourceType::Cluster, CLUSTER);
-        let may = of_cluster || self.would(wanted, ResourceType::Topic, topic);
+        let of_cluster = self.may_without_audit(wanted, ResourceType::Cluster, CLUSTER);
+        let may = of_cluster || self.may_without_audit(wanted, ResourceType::Topic, topic);
         self.access.note(wanted, ResourceType::Topic.name(), topic, may);
         may
     }
@@ -131,7 +131,7 @@ impl Ask {
         kind: &'static str,
         names: impl IntoIterator<Item = String>,
     ) -> bool {
-        let may = self.would(wanted, ResourceType::Cluster, CLUSTER);
+        let may = self.may_without_audit(wanted, ResourceType::Cluster, CLUSTER);
         for name in names {
             self.access.note(wanted, kind, &name, may);
         }
@@ -173,7 +173,7 @@ impl Ask {
     pub fn operations(&self, resource: ResourceType, name: &str, all: i32) -> i32 {
         let is_in = |o: &&Operation| all & (1 << o.code()) != 0;
         let allowed = Operation::ALL.iter().filter(is_in);
-        let allowed = allowed.filter(|o| self.would(**o, resource, name));
+        let allowed = allowed.filter(|o| self.may_without_audit(**o, resource, name));
         allowed.fold(0, |bits, o| bits | (1 << o.code()))
     }
 }

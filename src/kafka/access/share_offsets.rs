@@ -34,7 +34,8 @@ impl Guarded for DescribeShareGroupOffsetsRequest {
         // were no others. Topics that it names have an error.
         Guard::Partly(Box::new(move |response| {
             for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
-                (group.topics).retain(|topic| ask.would(Operation::Describe, ResourceType::Topic, &topic.topic_name));
+                (group.topics)
+                    .retain(|topic| ask.may_without_audit(Operation::Describe, ResourceType::Topic, &topic.topic_name));
                 let denied = topics.remove(&group.group_id).unwrap_or_default();
                 group.topics.extend(denied.into_iter().map(not_described));
             }

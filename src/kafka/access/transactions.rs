@@ -92,7 +92,7 @@ impl Guarded for EndTxnRequest {
 impl Guarded for WriteTxnMarkersRequest {
     fn guard(&mut self, _: i16, ask: &Ask) -> Guard<WriteTxnMarkersResponse> {
         // Either right is enough, and the audit log names the one that is used.
-        let wanted = match ask.would(Operation::Alter, ResourceType::Cluster, CLUSTER) {
+        let wanted = match ask.may_without_audit(Operation::Alter, ResourceType::Cluster, CLUSTER) {
             true => Operation::Alter,
             false => Operation::ClusterAction,
         };

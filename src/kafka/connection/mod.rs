@@ -89,7 +89,7 @@ pub struct Entrance {
 /// The response to one request; `None` while the request is handled.
 type ReplySlot = RefCell<Option<Reply>>;
 
-struct Answers {
+struct Responses {
     slots: RefCell<VecDeque<Rc<ReplySlot>>>,
     changed: WaitList,
     /// Produce requests in progress.
@@ -103,7 +103,7 @@ struct Answers {
     pushes: Pushes,
 }
 
-impl Answers {
+impl Responses {
     fn new(unread: ConnectionUnread) -> Self {
         Self {
             slots: RefCell::default(),
@@ -373,17 +373,17 @@ async fn converse(
         peer.hangup = Arc::clone(&watch.hangup);
     }
     let unread = ConnectionUnread::new(&service.unread, reader.traffic());
-    let answers = Rc::new(Answers::new(unread));
-    let ((has_sent, sent), sending) = (flume::bounded(1), send_answers(Rc::clone(&answers), writer));
+    let responses = Rc::new(Responses::new(unread));
+    let ((has_sent, sent), sending) = (flume::bounded(1), send_responses(Rc::clone(&responses), writer));
     service
         .context
         .host
         .spawn(async move { _ = has_sent.send(sending.await) });
-    let result = read_requests(service, &mut reader, &answers, &mut peer).await;
+    let result = read_requests(service, &mut reader, &responses, &mut peer).await;
     share::close_sessions(service, &peer).await;
-    answers.end_subscription().await;
-    answers.closed.set(true);
-    answers.changed.wake_all();
+    responses.end_subscription().await;
+    responses.closed.set(true);
+    responses.changed.wake_all();
     // The sending task is dropped unfinished only when the shard stops.
     let sent = sent.recv_async().await.unwrap_or(Ok(()));
     result.and(sent)
@@ -392,26 +392,26 @@ async fn converse(
 async fn read_requests<R: AsyncRead + Unpin>(
     service: &Rc<Service<impl NodePlatform>>,
     reader: &mut FrameReader<R>,
-    answers: &Rc<Answers>,
+    responses: &Rc<Responses>,
     peer: &mut Peer,
 ) -> io::Result<()> {
     let context = &service.context;
     let mut first_metadata: Option<Instant> = None;
     let mut login = Login::new(&service.clients.listeners[peer.listener]);
     let in_flight_max = service.context.settings().max_inflight_requests_per_connection;
-    let mut was_answered_here = false;
+    let mut was_handled_here = false;
     let mut workarounds = Workarounds::new(service, peer.address);
-    while !answers.closed.get() {
-        if std::mem::replace(&mut was_answered_here, true) && reader.has_more() {
-            // A client that does not wait for answers could keep this thread with cheap requests.
+    while !responses.closed.get() {
+        if std::mem::replace(&mut was_handled_here, true) && reader.has_more() {
+            // A client that does not wait for responses could keep this thread with cheap requests.
             context.host.yield_now().await;
         }
         if let Some(until) = peer.quotas.take_pause_end().filter(|until| *until > context.now()) {
             context.sleep_until(until).await;
         }
-        answers
+        responses
             .changed
-            .wait(|| (answers.has_room() || answers.closed.get()).then_some(()))
+            .wait(|| (responses.has_room() || responses.closed.get()).then_some(()))
             .await;
         let next = match workarounds.watch_for_stall() {
             None => reader.next_length().await,
@@ -446,10 +446,10 @@ async fn read_requests<R: AsyncRead + Unpin>(
         };
         if login.awaits_bare_token() {
             match login.take_bare_token(service, frame, &peer.access).await {
-                Ok(answer) => answers.fill(&answers.reserve(), Reply::Bytes(answer)),
+                Ok(answer) => responses.fill(&responses.reserve(), Reply::Bytes(answer)),
                 Err(reason) => return refuse(peer, reason),
             }
-            answers.pushes.allow_until(login.expires());
+            responses.pushes.allow_until(login.expires());
             continue;
         }
         let checked = match codec::check(frame) {
@@ -459,8 +459,8 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 correlation_id,
                 ..
             }) => {
-                let slot = answers.reserve();
-                answers.fill(&slot, dispatch::unsupported_api_versions(service, correlation_id));
+                let slot = responses.reserve();
+                responses.fill(&slot, dispatch::unsupported_api_versions(service, correlation_id));
                 continue;
             }
             Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
@@ -475,30 +475,30 @@ async fn read_requests<R: AsyncRead + Unpin>(
             ApiKey::Produce => in_flight_max,
             _ => 1,
         };
-        answers
+        responses
             .changed
-            .wait(|| (answers.in_flight.get() < below || answers.closed.get()).then_some(()))
+            .wait(|| (responses.in_flight.get() < below || responses.closed.get()).then_some(()))
             .await;
         let api = request.api;
         if api == ApiKey::Subscribe {
             // No push of the old subscription may follow the response.
-            answers.end_subscription().await;
+            responses.end_subscription().await;
         }
-        let slot = answers.reserve();
+        let slot = responses.reserve();
         match login.step(service, &request, &peer.access).await {
             Step::PassOn => {}
             Step::Answer(reply) => {
-                answers.pushes.allow_until(login.expires());
-                answers.fill(&slot, reply);
+                responses.pushes.allow_until(login.expires());
+                responses.fill(&slot, reply);
                 continue;
             }
             Step::End(reply, reason) => {
-                answers.fill(&slot, reply);
+                responses.fill(&slot, reply);
                 return refuse(peer, reason);
             }
         }
         if let Err(over) = peer.quotas.admit(service, peer, &request).await {
-            answers.fill(&slot, Reply::Close);
+            responses.fill(&slot, Reply::Close);
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, over));
         }
         stages.admit_at(context.now());
@@ -513,27 +513,27 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 let preparing = pin!(produce::prepare(service, version, peer, frame_len, body));
                 let prepared = peer.quotas.timed(service, preparing).await;
                 stages.check_at(context.now());
-                was_answered_here = false;
-                answers.in_flight.set(answers.in_flight.get() + 1);
+                was_handled_here = false;
+                responses.in_flight.set(responses.in_flight.get() + 1);
                 service.in_flight.set(service.in_flight.get() + 1);
-                let (service, answers, address) = (Rc::clone(service), Rc::clone(answers), peer.address);
+                let (service, responses, address) = (Rc::clone(service), Rc::clone(responses), peer.address);
                 context.host.spawn(async move {
                     let reply = dispatch::produce(&service, version, id, prepared, held).await;
-                    answers.in_flight.set(answers.in_flight.get() - 1);
+                    responses.in_flight.set(responses.in_flight.get() - 1);
                     service.in_flight.set(service.in_flight.get() - 1);
                     stages.end(&service, api, address);
-                    answers.fill(&slot, reply);
+                    responses.fill(&slot, reply);
                 });
             }
             other => {
                 peer.is_first_contact = first_metadata.is_none_or(|first| context.now() - first < FIRST_CONTACT);
                 let handling = match api {
-                    ApiKey::Subscribe | ApiKey::GrantCredit => pushes::handle(service, answers, other, held, peer),
+                    ApiKey::Subscribe | ApiKey::GrantCredit => pushes::handle(service, responses, other, held, peer),
                     _ => dispatch::handle(service, other, held, peer),
                 };
                 let reply = peer.quotas.timed(service, handling).await;
                 stages.end(service, api, peer.address);
-                answers.fill(&slot, reply);
+                responses.fill(&slot, reply);
             }
         }
         if learns_leaders {
@@ -545,25 +545,25 @@ async fn read_requests<R: AsyncRead + Unpin>(
 
 /// The connection's sending task. It runs the subscription, too, and does so first: a push is
 /// written in the poll that reads its records.
-async fn send_answers(answers: Rc<Answers>, mut writer: Writer) -> io::Result<()> {
+async fn send_responses(responses: Rc<Responses>, mut writer: Writer) -> io::Result<()> {
     let mut sending = pin!(async {
-        let sent = send_in_order(&answers, &mut writer).await;
-        answers.end_subscription().await;
+        let sent = send_in_order(&responses, &mut writer).await;
+        responses.end_subscription().await;
         sent
     });
     poll_fn(|cx| {
-        answers.pushes.poll(cx);
+        responses.pushes.poll(cx);
         sending.as_mut().poll(cx)
     })
     .await
 }
 
-async fn send_in_order(answers: &Answers, writer: &mut Writer) -> io::Result<()> {
+async fn send_in_order(responses: &Responses, writer: &mut Writer) -> io::Result<()> {
     loop {
-        let next = answers
+        let next = responses
             .changed
-            .wait(|| match answers.gather() {
-                None => (answers.closed.get() && answers.slots.borrow().is_empty()).then_some(None),
+            .wait(|| match responses.gather() {
+                None => (responses.closed.get() && responses.slots.borrow().is_empty()).then_some(None),
                 gathered => Some(gathered),
             })
             .await;
@@ -577,10 +577,10 @@ async fn send_in_order(answers: &Answers, writer: &mut Writer) -> io::Result<()>
         };
         let result = gathered.send(writer).await;
         // Their memory is free in any case, though a request may keep the connection for longer.
-        answers.sent(sent);
+        responses.sent(sent);
         if let Err(error) = result {
-            answers.closed.set(true);
-            answers.changed.wake_all();
+            responses.closed.set(true);
+            responses.changed.wake_all();
             return Err(error);
         }
     }

@@ -24,7 +24,7 @@ use millrace_net::kafka::{
     versions::ApiKey,
 };
 
-use super::Answers;
+use super::Responses;
 use crate::{
     kafka::{
         access::Ask,
@@ -39,7 +39,7 @@ use crate::{
 /// What a connection may push, and the subscription that does it.
 #[derive(Default)]
 pub(super) struct Pushes {
-    /// It refers to the connection, which is freed only after [`Answers::end_subscription`].
+    /// It refers to the connection, which is freed only after [`Responses::end_subscription`].
     running: RefCell<Option<Pin<Box<dyn Future<Output = ()>>>>>,
     /// Bytes of records that may be pushed. The first batch of a push may overdraw it (KIP-74).
     credit_bytes: Cell<i32>,
@@ -99,7 +99,7 @@ impl Pushes {
     }
 }
 
-impl Answers {
+impl Responses {
     /// Ends the subscription, if there is one. A push that is being read is finished and queued first:
     /// a read on another shard would go on anyway, outside the response memory and the quota.
     pub(super) async fn end_subscription(&self) {
@@ -123,7 +123,7 @@ impl Answers {
 /// Handles a Subscribe or GrantCredit request. Queueing the response wakes the subscription.
 pub(super) fn handle<'a>(
     service: &'a Rc<Service<impl NodePlatform>>,
-    answers: &'a Rc<Answers>,
+    responses: &'a Rc<Responses>,
     request: ClientRequest,
     held: RequestPermit,
     peer: &'a Peer,
@@ -133,7 +133,7 @@ pub(super) fn handle<'a>(
         let (version, correlation_id) = (request.version, request.correlation_id);
         let encoded = match request.body {
             RequestBody::GrantCredit(asked) => {
-                let response = answers.pushes.grant(asked.credit_bytes);
+                let response = responses.pushes.grant(asked.credit_bytes);
                 codec::encode::<GrantCreditRequest>(&response, version, correlation_id)
             }
             RequestBody::Subscribe(asked) => {
@@ -141,7 +141,7 @@ pub(super) fn handle<'a>(
                 if let Some(subscription) = accepted {
                     let pusher = Pusher {
                         service: Rc::clone(service),
-                        answers: Rc::clone(answers),
+                        responses: Rc::clone(responses),
                         peer: peer.clone(),
                         // Its own text: the client id of the request keeps the memory of all of it.
                         client_id: request.client_id.map(|id| ByteString::from(id.to_string())),
@@ -150,8 +150,8 @@ pub(super) fn handle<'a>(
                         max_bytes: subscription.max_bytes,
                         turn: Budget::new(1),
                     };
-                    answers.pushes.credit_bytes.set(subscription.credit_bytes);
-                    answers.pushes.running.replace(Some(Box::pin(async move {
+                    responses.pushes.credit_bytes.set(subscription.credit_bytes);
+                    responses.pushes.running.replace(Some(Box::pin(async move {
                         let _admitted = subscription.admitted;
                         let feeds = subscription.feeds.into_iter().map(|feed| pusher.run(feed));
                         concurrently(usize::MAX, feeds).await;
@@ -168,7 +168,7 @@ pub(super) fn handle<'a>(
 /// What the feeds of a subscription share.
 struct Pusher<P: NodePlatform> {
     service: Rc<Service<P>>,
-    answers: Rc<Answers>,
+    responses: Rc<Responses>,
     peer: Peer,
     client_id: Option<ByteString>,
     version: i16,
@@ -181,7 +181,7 @@ struct Pusher<P: NodePlatform> {
 impl<P: NodePlatform> Pusher<P> {
     /// Pushes the records of one shard until no partition is left.
     async fn run(&self, mut feed: Feed) {
-        let answers = &*self.answers;
+        let responses = &*self.responses;
         let mut due = Due::All;
         // The grants before the last read of all partitions.
         let mut seen = 0;
@@ -189,34 +189,37 @@ impl<P: NodePlatform> Pusher<P> {
             let turn = self.turn.acquire(1).await;
             self.wait_until_allowed().await;
             if matches!(due, Due::All) {
-                seen = answers.pushes.grants.get();
+                seen = responses.pushes.grants.get();
             }
-            answers.pushes.is_reading.set(true);
+            responses.pushes.is_reading.set(true);
             self.push(&mut feed, due).await;
-            answers.pushes.is_reading.set(false);
-            answers.changed.wake_all();
+            responses.pushes.is_reading.set(false);
+            responses.changed.wake_all();
             // The sending task writes the push before this one prepares for the next.
-            answers.changed.wait(|| (answers.unsent.get() == 0).then_some(())).await;
+            responses
+                .changed
+                .wait(|| (responses.unsent.get() == 0).then_some(()))
+                .await;
             drop(turn);
             if feed.is_empty() {
                 return;
             }
-            let granted = (answers.changed).wait(|| (answers.pushes.grants.get() != seen).then_some(Due::All));
+            let granted = (responses.changed).wait(|| (responses.pushes.grants.get() != seen).then_some(Due::All));
             due = future::or(granted, feed.wait(&self.service)).await;
         }
     }
 
     /// Waits for credit, a valid login, the end of earlier writes and the quota.
     async fn wait_until_allowed(&self) {
-        let (service, answers, quotas) = (&self.service, &*self.answers, &self.peer.quotas);
+        let (service, responses, quotas) = (&self.service, &*self.responses, &self.peer.quotas);
         let now = || service.context.now();
-        let is_open = || answers.pushes.is_allowed(now) && answers.unsent.get() == 0 && !answers.closed.get();
+        let is_open = || responses.pushes.is_allowed(now) && responses.unsent.get() == 0 && !responses.closed.get();
         loop {
-            if let Some(until) = answers.pushes.paused_until.get() {
+            if let Some(until) = responses.pushes.paused_until.get() {
                 service.context.sleep_until(until).await;
-                answers.pushes.paused_until.set(None);
+                responses.pushes.paused_until.set(None);
             }
-            answers.changed.wait(|| is_open().then_some(())).await;
+            responses.changed.wait(|| is_open().then_some(())).await;
             quotas.update(service, &self.peer, self.client_id.as_ref()).await;
             if quotas.defer_fetch(service).is_none() {
                 return;
@@ -229,13 +232,13 @@ impl<P: NodePlatform> Pusher<P> {
     /// client's heartbeats are answered.
     fn take_pause(&self) {
         if let Some(until) = self.peer.quotas.take_pause_end() {
-            self.answers.pushes.paused_until.set(Some(until));
+            self.responses.pushes.paused_until.set(Some(until));
         }
     }
 
     /// Reads the partitions that are due, and queues a response if they have anything to tell.
     async fn push(&self, feed: &mut Feed, due: Due) {
-        let (service, pushes, quotas) = (&self.service, &self.answers.pushes, &self.peer.quotas);
+        let (service, pushes, quotas) = (&self.service, &self.responses.pushes, &self.peer.quotas);
         service.context.wait_for_lease().await;
         let wanted = (self.max_bytes)
             .min(usize::try_from(pushes.credit_bytes.get()).unwrap_or(0))
@@ -263,7 +266,7 @@ impl<P: NodePlatform> Pusher<P> {
             let reply = Reply::of(service, ApiKey::Subscribe, pieces, |pieces| {
                 Reply::Pieces(pieces, permit)
             });
-            self.answers.queue_push(reply);
+            self.responses.queue_push(reply);
         }
         self.take_pause();
     }
