@@ -35,6 +35,32 @@ const LAYERS: &[&str] = &[
     "kafka",
 ];
 
+/// What would take a layer out of virtual time, or off the simulated machine.
+const AMBIENT: &[&str] = &[
+    "Instant::now",
+    "SystemTime::now",
+    "millrace_runtime::s",
+    "millrace_runtime::yield_now",
+    "std::fs",
+    " fs::",
+    "thread::",
+];
+
+/// Files of the layers that may use those, because the simulation does not run them. A folder ends with `/`.
+const LINUX_ONLY: &[&str] = &[
+    "kafka/auth/audit.rs",
+    "kafka/auth/provider_keys.rs",
+    "kafka/auth/token_keys.rs",
+    "kafka/compat.rs",
+    "kafka/connection/local.rs",
+    "kafka/limits/long_responses.rs",
+    "kafka/listen.rs",
+    "kafka/local_sockets.rs",
+    "kafka/service/local.rs",
+    "node/liveness.rs",
+    "peers/",
+];
+
 /// Folders of sources in which cycles are looked for.
 const SOURCES: &[&str] = &["src", "engine", "net", "cluster", "bench"];
 
@@ -302,6 +328,24 @@ fn no_layer_uses_one_above_it() {
         "the layers are {LAYERS:?}, and each may use only those before it:\n{}",
         wrong.join("\n")
     );
+}
+
+#[test]
+fn the_layers_take_time_tasks_and_files_from_their_host() {
+    let files = read_crate(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    let is_simulated = |file: &str| {
+        let is_in_layer = module_of(file).first().is_some_and(|module| LAYERS.contains(module));
+        is_in_layer && !LINUX_ONLY.iter().any(|path| file.starts_with(path))
+    };
+    let mut wrong = Vec::new();
+    for (file, code) in files.iter().filter(|(file, _)| is_simulated(file)) {
+        let lines = without_tests(code)
+            .lines()
+            .filter(|line| !line.contains("// Linux only: "));
+        let ambient = lines.filter(|line| AMBIENT.iter().any(|call| line.contains(call)));
+        wrong.extend(ambient.map(|line| format!("src/{file}: {}", line.trim())));
+    }
+    assert!(wrong.is_empty(), "ask the `Host` instead:\n{}", wrong.join("\n"));
 }
 
 #[test]

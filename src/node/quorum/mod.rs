@@ -105,7 +105,7 @@ impl QuorumDriver {
         election_ms: i64,
         start: u64,
     ) -> Result<Self, MetadataError> {
-        let began = Instant::now();
+        let began = Instant::now(); // Linux only: brokers call `on_host`.
         let (clock, seed) = (Box::new(move || began.elapsed()), u64::from(std::process::id()));
         Self::restore(stored, (node_id, generation), election_ms, start, (clock, seed))
     }
