@@ -47,6 +47,7 @@ mod peers;
 mod plan;
 mod real_clients;
 mod requests;
+mod scenarios;
 mod share_groups;
 mod snapshots;
 mod stage;
