@@ -1,12 +1,13 @@
-//! Checks that the client ports of `core.endpoints` stop short of the node's other TCP ports. Binding
-//! would not show an overlap in time: clients' ports are taken only once the node has joined its cluster.
+//! Checks that the client ports of `core.endpoints` do not overlap the node's other TCP ports.
+//! Binding would not show an overlap early enough: client ports are opened only once the node has
+//! joined its cluster.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use super::listen::ListenError;
 use crate::config::StaticSettings;
 
-/// Fails if one of so many shards would take the port of another setting.
+/// Fails if the client port of one of `shards` shards is the port of another setting.
 pub(crate) fn check(given: &StaticSettings, shards: usize) -> Result<(), ListenError> {
     let (settings, listeners) = (given.broker(|_| None), given.listeners());
     let own = [
@@ -42,8 +43,8 @@ fn resolve(address: &str) -> Option<SocketAddr> {
     address.to_socket_addrs().ok()?.next()
 }
 
-/// Whether a socket on the host of `bound` also takes the port on that of `other`. One on `[::]`
-/// takes it on all IPv4 addresses, too.
+/// Whether a socket bound to the IP address of `bound` also occupies its port at the IP address of
+/// `other`. A socket on `[::]` covers all IPv4 addresses, too.
 fn covers(bound: SocketAddr, other: SocketAddr) -> bool {
     bound.ip() == other.ip() || bound.ip().is_unspecified() && (bound.is_ipv6() || other.is_ipv4())
 }

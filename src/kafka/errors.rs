@@ -184,8 +184,8 @@ pub fn of_transactional_offsets(error: BrokerError, version: i16) -> Failure {
     of_write(error, version >= 4, ResponseError::CoordinatorLoadInProgress)
 }
 
-/// A write's client does not expect the codes of the transaction coordinator. `retry` is one after
-/// which every client sends the same request to the same broker again.
+/// Maps a write's error, since producers do not expect the transaction coordinator's codes. `retry`
+/// is a code after which every client sends the same request to the same broker again.
 fn of_write(error: BrokerError, knows_abortable: bool, retry: ResponseError) -> Failure {
     let code = match error {
         BrokerError::Transaction(e) if e.is_retriable() => retry,

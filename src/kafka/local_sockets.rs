@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{config::LocalSocketUsers, host::leftovers, shard::context::Shared};
 
-/// Connections of a shard whose greeting is awaited. Others wait in the backlog.
+/// Most connections of a shard that have not sent their greeting yet. Others wait in the backlog.
 const UNGREETED_MAX: u64 = 8;
 
 /// The sockets of all shards, with their paths; none without `local.socket.dir`.
@@ -40,7 +40,8 @@ fn prepare_folder(dir: &Path) -> Result<PathBuf, ListenError> {
         fs::set_permissions(dir, Permissions::from_mode(0o755)).map_err(failed)?;
     }
     let dir = dir.canonicalize().map_err(failed)?;
-    // Whoever can rename a socket, or a folder above it, can put a relay in its place and read along.
+    // A user who can rename a socket, or a folder above it, can put a relay in its place and read
+    // the traffic.
     for folder in dir.ancestors() {
         let found = fs::metadata(folder).map_err(failed)?;
         let (who, remedy) = if ![0, rustix::process::geteuid().as_raw()].contains(&found.uid()) {
@@ -79,7 +80,7 @@ fn check_group(dir: &Path) -> io::Result<()> {
 }
 
 impl LocalSockets {
-    /// Binds the sockets. Nobody has a ticket for them before [`accept`](Self::accept).
+    /// Binds the sockets. No client gets a ticket for them before [`accept`](Self::accept).
     pub(crate) fn bind(shared: &Shared) -> Result<Self, ListenError> {
         let settings = shared.static_settings.broker(|_| None);
         let Some(dir) = &settings.local_socket_dir else {
@@ -104,7 +105,7 @@ impl LocalSockets {
         (0..shared.shards).map(bind).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Lets each shard offer the sockets, and accept clients on its own.
+    /// Makes each shard advertise all sockets, and accept clients on its own socket.
     pub(crate) async fn accept(self, service: &Rc<Service>) -> Result<(), ListenError> {
         let Some((_, first)) = self.0.first() else {
             return Ok(());

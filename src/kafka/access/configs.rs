@@ -1,7 +1,7 @@
-//! Rights of the APIs for settings.
+//! Access rules of the config APIs.
 //!
-//! Brokers write dead letters without a principal. So whoever directs them needs the rights for what
-//! they do, which Kafka does not ask for.
+//! Brokers write dead letters without a principal. So a client that configures dead letters needs
+//! the permissions for those reads and writes, which Kafka does not require.
 
 use std::cell::OnceCell;
 
@@ -30,8 +30,8 @@ const DELETE: i8 = 1;
 /// An error code with its message.
 type Denial = (ResponseError, Option<ByteString>);
 
-/// Checks that the client may do this to the settings of a resource. Unknown types are left to the
-/// handler.
+/// Checks that the client may perform `wanted` on the settings of a resource. Unknown resource
+/// types are left to the handler.
 fn check(ask: &Ask, wanted: Operation, kind: i8, name: &str) -> Result<(), Denial> {
     let denied = match kind {
         TOPIC if !ask.topic(wanted, name) => TOPIC_DENIED,
@@ -54,10 +54,10 @@ fn take_failing<T>(resources: &mut Vec<T>, check: impl Fn(&T) -> Result<(), Deni
     denied
 }
 
-/// Judges the changes of one request.
+/// Authorizes the changes of one request.
 struct Changes<'a> {
     ask: &'a Ask,
-    /// Finding out takes a look at every topic and ACL.
+    /// Cached, because computing it scans every topic and ACL.
     reads_all_topics: OnceCell<bool>,
 }
 
@@ -67,7 +67,8 @@ impl<'a> Changes<'a> {
         Self { ask, reads_all_topics }
     }
 
-    /// `new` gives the value that a setting gets, which is empty if it is removed.
+    /// Authorizes a change of one resource. `new` returns a setting's new value, which is empty if
+    /// the setting is removed.
     fn check<'v>(&self, kind: i8, name: &str, new: impl Fn(&str) -> Option<&'v str>) -> Result<(), Denial> {
         let ask = self.ask;
         check(ask, Operation::AlterConfigs, kind, name)?;
@@ -89,7 +90,7 @@ impl<'a> Changes<'a> {
         if is_new_topic && !topic.is_empty() && !may_write() {
             return denied("Naming a dead-letter topic needs Write on it, and Create if it does not exist.");
         }
-        // Also without a topic, which another request may be setting right now.
+        // Checked even if no dead-letter topic is set, because another request may be setting one.
         let starts_copying = copy.eq_ignore_ascii_case("true") && (is_new_copy || is_new_topic && !topic.is_empty());
         if starts_copying && !(ask.topic(Operation::Read, "*") && self.reads_all_topics()) {
             return denied("Copying records to a dead-letter topic needs Read on all topics.");
@@ -110,9 +111,9 @@ impl<'a> Changes<'a> {
         *(self.reads_all_topics).get_or_init(|| reads("*") && names.all(|name| reads(name)))
     }
 
-    /// Makes a change of one dead-letter setting also state the other, as it was judged. Another
-    /// request may change that first, and the pair would then copy records that this client may not
-    /// read.
+    /// If a request changes only one of the two dead-letter settings, adds the other with the value
+    /// that was authorized. Otherwise a concurrent request could change that one first, and the
+    /// pair would copy records that this client may not read.
     fn complete(&self, resource: &mut AlterConfigsResource) {
         let names = |setting: &&str| resource.configs.iter().any(|config| config.name == **setting);
         let missing: Vec<&str> = [DEAD_LETTER_TOPIC, DEAD_LETTER_COPY]

@@ -1,4 +1,4 @@
-//! Rights to join and to describe consumer groups (KIP-848) and share groups (KIP-932).
+//! Access rules for joining and describing consumer groups (KIP-848) and share groups (KIP-932).
 
 use bytestring::ByteString;
 use millrace_cluster::access::acl::{Operation, ResourceType};
@@ -14,7 +14,8 @@ use millrace_net::kafka::{
 use super::{Ask, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, message, take_denied, topics::narrow};
 use crate::kafka::common::operations::OF_GROUPS;
 
-/// Why a heartbeat is refused. The topics of a pattern are judged when it is resolved.
+/// The error for a heartbeat that is not authorized. A pattern's topics are authorized when the
+/// pattern is resolved.
 fn denial(ask: &Ask, group: &str, topics: Option<&[ByteString]>) -> Option<ResponseError> {
     if !ask.group(Operation::Read, group) {
         return Some(GROUP_DENIED);

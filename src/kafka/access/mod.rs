@@ -1,8 +1,9 @@
-//! What a client may do. [`guard`] takes out of a request what its client has no right to, before
-//! the handler sees it, and adds the errors for that to the response.
+//! Authorization of requests. [`guard`] removes from a request the resources that its client may
+//! not use, before the handler sees it, and adds their errors to the response.
 //!
-//! Every API has an implementation of [`Guarded`]: [`topics`], [`groups`], `members`, `transactions`
-//! and [`cluster`] have those of their subjects. The rights are those that Kafka asks for.
+//! Every API has an implementation of [`Guarded`]: [`topics`], [`groups`], `members`,
+//! `transactions` and [`cluster`] have those of their subjects. They require the same permissions
+//! as Kafka.
 //!
 //! Invariant: a handler sees only the resources that its client may use. Unknown topic ids are
 //! removed from the request too. An API without access rules does not compile.
@@ -34,7 +35,7 @@ use super::{
 };
 use crate::{config::BrokerSettings, error::BrokerError, node::services::NodePlatform, shard::view::View};
 
-/// What a shard judges by. The trait keeps the platform out of [`Guarded`].
+/// A shard's metadata, settings and authorizer. The trait keeps the platform out of [`Guarded`].
 trait Rules {
     fn view(&self) -> Arc<View>;
     fn settings(&self) -> Rc<BrokerSettings>;
@@ -144,7 +145,7 @@ impl Ask {
         self.may(wanted, ResourceType::Group, id)
     }
 
-    /// Whether it may do this with a transactional id.
+    /// Whether the client may perform `wanted` on a transactional id.
     #[must_use]
     pub fn transaction(&self, wanted: Operation, id: &str) -> bool {
         self.may(wanted, ResourceType::TransactionalId, id)

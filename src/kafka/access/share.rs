@@ -1,6 +1,6 @@
-//! Rights to the records of share groups: READ on the group and on the topics.
+//! Access rules for the records of share groups: READ on the group and on the topics.
 //!
-//! A share session names each topic only once, so the guards judge the group, and handlers ask
+//! A share session names each topic only once, so the guards authorize the group, and handlers ask
 //! [`RefusedTopics`] about all topics of the session before they use any.
 
 use std::{collections::BTreeMap, rc::Rc};
@@ -64,7 +64,7 @@ pub fn may_read_all<'a>(
 pub struct RefusedTopics(BTreeMap<Uuid, ResponseError>);
 
 impl RefusedTopics {
-    /// Judges the topics of these partitions.
+    /// Authorizes READ on the topics of these partitions.
     pub fn among<'a>(
         service: &Rc<Service<impl NodePlatform>>,
         peer: &Peer,
@@ -81,7 +81,7 @@ impl RefusedTopics {
         Self(refused.into_iter().collect())
     }
 
-    /// The error of a partition, if its topic is among them.
+    /// The error of a partition, if its topic is refused.
     #[must_use]
     pub fn failure(&self, key: PartitionKey) -> Option<Failure> {
         let error = *self.0.get(&key.topic)?;

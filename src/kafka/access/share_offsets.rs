@@ -1,4 +1,4 @@
-//! Rights to the offsets of share groups.
+//! Access rules for the offsets of share groups.
 
 use std::collections::HashMap;
 
@@ -30,8 +30,8 @@ impl Guarded for DescribeShareGroupOffsetsRequest {
             }
         }
         let ask = ask.clone();
-        // Whoever asks for all offsets sees those of the topics that it may describe, as if there
-        // were no others. Topics that it names have an error.
+        // A request for all offsets silently omits the topics that the client may not describe.
+        // Such a topic gets an error only if the request names it.
         Guard::Partly(Box::new(move |response| {
             for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
                 (group.topics)

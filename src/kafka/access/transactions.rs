@@ -1,4 +1,4 @@
-//! Rights to transactional ids, and to what a transaction writes.
+//! Access rules for transactional ids, and for what a transaction writes.
 
 use std::{collections::HashSet, iter};
 
@@ -91,7 +91,7 @@ impl Guarded for EndTxnRequest {
 
 impl Guarded for WriteTxnMarkersRequest {
     fn guard(&mut self, _: i16, ask: &Ask) -> Guard<WriteTxnMarkersResponse> {
-        // Either right is enough, and the audit log names the one that is used.
+        // Either permission is enough, and the audit log names the one that is used.
         let wanted = match ask.may_without_audit(Operation::Alter, ResourceType::Cluster, CLUSTER) {
             true => Operation::Alter,
             false => Operation::ClusterAction,

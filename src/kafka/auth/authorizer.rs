@@ -1,5 +1,4 @@
-//! Decides by the ACLs what a client may do, remembers the decisions, and writes them to the audit
-//! log.
+//! Evaluates the ACLs for a client, caches the decisions, and writes them to the audit log.
 
 use std::{
     cell::{Cell, RefCell},
@@ -73,7 +72,7 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// Whether a client, which may have an alias, may do something.
+    /// Whether the ACLs allow `wanted` to a client, under its principal or its alias.
     fn judge(
         &self,
         acls: &Acls,
@@ -90,7 +89,7 @@ impl Authorizer {
         }
         let subject = |principal| Subject { principal, ..client };
         let is_denied = |principal| acls.denies(subject(principal), wanted, resource, name);
-        // A denial under one name counts more than a permission under the other.
+        // A denial under either name overrides a permission under the other.
         if alias.is_some_and(|alias| is_denied(&alias.name) || is_denied(client.principal)) {
             return false;
         }
@@ -133,7 +132,7 @@ impl Access {
         }
     }
 
-    /// Of a client that has shown a certificate.
+    /// The access state of a client that has authenticated with a certificate.
     #[must_use]
     pub fn of_certificate(user: User, host: IpAddr) -> Self {
         let alias = user.alias.map(|alias| Alias {
@@ -146,7 +145,7 @@ impl Access {
         }
     }
 
-    /// A second principal whose rights and quotas the client has.
+    /// A second principal whose permissions and quotas the client has.
     #[must_use]
     pub fn granting_alias(&self) -> Option<String> {
         let alias = self.alias.borrow();
@@ -207,8 +206,9 @@ impl Access {
         rules.judge(acls, (self.subject(&principal), alias.as_ref()), wanted, resource, name)
     }
 
-    /// Judges for the client as it is now, later and on any thread, whether it may describe a topic.
-    /// That is neither audited nor remembered: a pattern is matched against every topic.
+    /// Returns a predicate for whether the client's current principal may describe a topic. It can
+    /// run later, on any thread. Its decisions are neither audited nor cached, because a pattern is
+    /// matched against every topic.
     pub(in crate::kafka) fn may_describe_topics(&self, rules: &Authorizer) -> MayDescribe {
         if !rules.is_on {
             return Arc::new(|_, _| true);

@@ -1,6 +1,6 @@
-//! Who clients are and what they may do. [`security`] is how a listener authenticates them, with
-//! [`token_keys`] and [`provider_keys`] for tokens. [`authorizer`] decides by the ACLs, and [`audit`]
-//! logs the decisions.
+//! Authentication and authorization. [`security`] is how a listener authenticates clients, with
+//! [`token_keys`] and [`provider_keys`] for tokens. [`authorizer`] evaluates the ACLs, and
+//! [`audit`] logs the decisions.
 //!
 //! Invariant: passwords are never stored, logged or sent to other nodes.
 

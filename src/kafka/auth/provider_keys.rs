@@ -75,8 +75,8 @@ impl ProviderKeys {
     }
 }
 
-/// Says which keys of a new set check no tokens. Many providers list a key for encryption, so it is
-/// no warning.
+/// Logs the keys of a new set that cannot verify tokens. This is not a warning, because many
+/// providers also list an encryption key.
 pub(super) fn log_left_out(keys: &KeySet) {
     for reason in keys.left_out() {
         tracing::info!(target: LOG_TARGET, "OAUTHBEARER: {reason}");

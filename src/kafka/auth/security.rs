@@ -54,7 +54,7 @@ pub enum SecurityError {
          use SASL_SSL, or set sasl.plain.without.tls=true, which also allows OAUTHBEARER, if the network is trusted"
     )]
     ReadableTokens,
-    /// The settings name no one key store or trust store.
+    /// The settings of the key store or trust store are invalid.
     #[error(transparent)]
     Stores(#[from] StoreError),
     /// An exception to `connections.max.reauth.ms` cannot be read.
@@ -104,7 +104,8 @@ pub struct Security {
     pub mapping: MappingRules,
     /// Time after which clients must log in again; zero for never.
     pub max_reauth: Duration,
-    /// Mechanisms with another such time, by name. The first for a mechanism counts.
+    /// Reauthentication times of single mechanisms, by name. The first entry for a mechanism
+    /// applies.
     pub max_reauth_overrides: Vec<(&'static str, Duration)>,
 }
 

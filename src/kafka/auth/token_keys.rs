@@ -15,7 +15,7 @@ const LOG_TARGET: &str = "millrace::kafka::token_keys";
 #[derive(Debug)]
 pub struct TokenKeys {
     expected: Expected,
-    /// Tokens for other applications are taken, too.
+    /// Tokens issued for other applications are accepted, too.
     takes_any_audience: bool,
     source: Source,
 }
@@ -44,7 +44,8 @@ fn path_of(url: &str) -> Option<&str> {
     Some(at_localhost.or(rest.strip_prefix("//")).unwrap_or(rest))
 }
 
-/// What is to be set so that tokens are checked in full. Kafka does not start without.
+/// Warnings about the settings that full validation of tokens still needs. Kafka does not start
+/// without them.
 fn missing_settings(settings: &BrokerSettings) -> impl Iterator<Item = &'static str> {
     let audience = match settings.sasl_oauthbearer_allow_unverified_audience {
         false => {

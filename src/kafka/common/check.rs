@@ -178,10 +178,10 @@ fn check_size(len: usize, topic: &TopicSettings) -> Result<(), Failure> {
     ))
 }
 
-/// Refuses a batch of `len` bytes that a partition with so many replicas could not replicate.
+/// Refuses a batch of `len` bytes that a partition with `replicas` replicas could not replicate.
 ///
 /// # Errors
-/// MESSAGE_TOO_LARGE.
+/// MESSAGE_TOO_LARGE if the partition has followers and the batch is too large to send to them.
 pub(crate) fn fits_followers(len: usize, replicas: usize) -> Result<(), Failure> {
     if replicas <= 1 || len <= REPLICATED_MAX {
         return Ok(());

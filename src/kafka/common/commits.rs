@@ -1,4 +1,5 @@
-//! What OffsetCommit and TxnOffsetCommit share: their topics, and the results of their partitions.
+//! Common code of OffsetCommit and TxnOffsetCommit: their topics, and the results of their
+//! partitions.
 
 use std::rc::Rc;
 

@@ -117,7 +117,8 @@ fn group_sources<'a>(shared: &'a Shared, image: &'a Image, group: &str) -> Group
     }
 }
 
-/// A setting of a topic or group, given its own value with its source.
+/// The effective setting of a topic or group. `own` is its own value and that value's source, if it
+/// has one.
 fn inherited(
     settings: &StaticSettings,
     image: &Image,
@@ -267,7 +268,7 @@ where
     };
     let decide = Arc::new(decide);
     let mut results = vec![Ok(()); names.len()];
-    // A change of the cluster's defaults is decided again until all that follows from it is done.
+    // A change of the cluster's defaults may take several proposals, so repeat until all are made.
     let mut open: Vec<usize> = (0..names.len()).collect();
     while !open.is_empty() {
         let decide = Arc::clone(&decide);

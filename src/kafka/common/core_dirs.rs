@@ -15,7 +15,8 @@ pub fn core_dir(data: &Path, core: usize, cores: usize) -> String {
 /// while there are any, with KAFKA_STORAGE_ERROR.
 pub const DAMAGED_DIR_SUFFIX: &str = "#damaged";
 
-/// Name of a further failed log directory, which has the replicas in which these offsets are damaged.
+/// Name of an additional failed log directory, which lists the replicas in which `offsets` are
+/// damaged.
 #[must_use]
 pub fn damaged_offsets_dir(data: &Path, offsets: &RangeInclusive<i64>) -> String {
     format!(

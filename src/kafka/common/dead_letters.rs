@@ -12,7 +12,7 @@ use crate::{
     share::dead_letters::Validator,
 };
 
-/// Has a shard's service validate the dead letters for its partitions.
+/// Makes a shard's service the validator of the dead letters for its partitions.
 pub fn validate_with(service: &Rc<Service<impl NodePlatform>>) {
     service.node.dead_letters.validated_by(Rc::downgrade(service));
 }

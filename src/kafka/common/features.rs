@@ -42,7 +42,7 @@ pub const DERIVED: &[Derived] = &[
 /// The feature level that gives `feature` this `version`, in a cluster of level `current`.
 ///
 /// # Errors
-/// Why there is none, for users.
+/// A message for users, if the feature is unknown or cannot have that version.
 pub fn level_for(feature: &str, version: i16, current: u16) -> Result<u16, String> {
     if feature == LEVEL {
         return Ok(u16::try_from(version).unwrap_or(0));

@@ -1,5 +1,5 @@
-//! What the APIs of consumer groups and share groups have in common: the way of a heartbeat to the
-//! coordinator, and descriptions.
+//! Common code of the APIs of consumer groups and share groups: routing heartbeats to the
+//! coordinator, and describing groups.
 
 use std::rc::Rc;
 
@@ -25,14 +25,14 @@ use crate::{
     node::services::NodePlatform,
 };
 
-/// Bytes of subscribed topic names in one response. A copy of a short name takes many times what the
-/// memory of groups counts for it.
+/// Most bytes of subscribed topic names in one response. A copy of a short name takes many times
+/// the memory that the coordinator accounts for it.
 const SUBSCRIPTION_BYTES_MAX: usize = 64 << 20;
 /// Round trips that must fit in librdkafka's heartbeat interval, which is also its timeout. The rest
 /// is for jitter and the coordinator's flush.
 const ROUND_TRIPS_PER_INTERVAL: u32 = 3;
 
-/// Adds to a heartbeat who has sent it, and hands it to the coordinator.
+/// Adds the client's id and host to a heartbeat, and sends it to the coordinator.
 pub(in crate::kafka) async fn heartbeat(
     service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
@@ -77,7 +77,8 @@ pub(in crate::kafka) fn copied(names: Option<Vec<ByteString>>) -> Option<Vec<Str
     names.map(|names| names.into_iter().map(String::from).collect())
 }
 
-/// Each of these ids once, with what `describe` makes of the group if it has this type.
+/// Applies `describe` to each group in `ids`, once for each distinct id. A group of another type
+/// gets an error.
 pub(in crate::kafka) async fn describe<T: Send + 'static>(
     service: &Rc<Service<impl NodePlatform>>,
     of_type: GroupType,
@@ -108,7 +109,8 @@ pub(in crate::kafka) async fn describe<T: Send + 'static>(
     (ids.into_iter()).map(move |id| (id, found.next().unwrap_or_else(unavailable)))
 }
 
-/// What remains of so many bytes after a copy of each member's subscription.
+/// Subtracts the size of a copy of each member's subscription from `bytes`. `None` if they do not
+/// fit.
 fn without_subscriptions(bytes: usize, group: &ModernGroup) -> Option<usize> {
     let mut names = group.members().flat_map(|member| member.profile.topics.iter());
     names.try_fold(bytes, |left, name| {
@@ -132,7 +134,8 @@ fn refusal(error: GroupError, id: &str, of_type: GroupType) -> Failure {
     }
 }
 
-/// What `make` makes of the id, name and partitions of each topic of an assignment that still exists.
+/// Calls `make` with the id, name and partitions of each topic in an assignment. Deleted topics are
+/// skipped.
 pub(in crate::kafka) fn named<T>(
     image: &Image,
     assignment: &Assignment,

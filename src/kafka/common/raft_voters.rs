@@ -14,7 +14,8 @@ use crate::{
 /// Adds or removes a voter in the metadata. Raft's configuration follows later.
 ///
 /// # Errors
-/// [`Failure`].
+/// `cluster_id` names another cluster, the controller refuses the change, or the metadata cannot be
+/// changed.
 pub async fn record(
     service: &Rc<Service<impl NodePlatform>>,
     cluster_id: Option<&str>,

@@ -1,4 +1,4 @@
-//! What the requests about the offsets of share groups share.
+//! Common code of the APIs for the offsets of share groups.
 
 use std::rc::Rc;
 
@@ -17,7 +17,7 @@ use crate::{
 /// Fails unless the cluster has share groups, and `group` can be the id of one.
 ///
 /// # Errors
-/// UNSUPPORTED_VERSION or INVALID_GROUP_ID.
+/// UNSUPPORTED_VERSION if the feature level is too low, or INVALID_GROUP_ID if the id is empty.
 pub fn check(view: &View, group: &str) -> Result<(), Failure> {
     check_enabled(&view.image)?;
     match group.is_empty() {
@@ -26,8 +26,8 @@ pub fn check(view: &View, group: &str) -> Result<(), Failure> {
     }
 }
 
-/// Catches up with the quorum if this node knows nothing of share groups yet: another one may have
-/// just raised the feature level.
+/// Catches up with the quorum if this node's metadata has share groups disabled, because another
+/// node may have just raised the feature level.
 pub async fn learn_level(service: &Rc<Service<impl NodePlatform>>) {
     if check_enabled(&service.context.view().image).is_err() {
         catch_up(service).await;
@@ -43,7 +43,7 @@ pub fn topic_id(view: &View, name: &str) -> Uuid {
 /// Finds a partition of any node.
 ///
 /// # Errors
-/// UNKNOWN_TOPIC_OR_PARTITION.
+/// UNKNOWN_TOPIC_OR_PARTITION if `view` has no such partition.
 pub fn partition(view: &View, topic: &str, index: i32) -> Result<PartitionKey, Failure> {
     let found = (view.image.topic(topic).zip(u32::try_from(index).ok()))
         .filter(|(topic, index)| (*index as usize) < topic.partitions.len());

@@ -11,9 +11,9 @@ use crate::{
     shard::view::View,
 };
 
-/// The metadata to answer a request with. If it lacks a topic of the request, this node first
-/// catches up with the quorum: another one may have just created the topic. It does so after a
-/// pause, too.
+/// The metadata with which to serve a request. If it lacks a topic of the request, this node first
+/// catches up with the quorum, because another node may have just created the topic. After a pause
+/// of the process, it also waits for the lease's renewal.
 pub async fn view_for<'a>(
     service: &Rc<Service<impl NodePlatform>>,
     mut topics: impl Iterator<Item = (&'a str, Uuid)>,

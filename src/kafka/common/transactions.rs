@@ -1,5 +1,5 @@
-//! Reaches the shard that coordinates a transactional id, and builds the responses that both a
-//! handler and its access rules give.
+//! Routes requests to the shard that coordinates a transactional id, and builds the responses that
+//! both a handler and its access rules send.
 
 use std::rc::Rc;
 
@@ -25,10 +25,10 @@ use crate::{
     node::services::NodePlatform,
 };
 
-/// Runs `work` on the shard of this node that has the partition of an id.
+/// Runs `work` on the shard of this node that coordinates a transactional id.
 ///
 /// # Errors
-/// What `work` says, or that this node is not the coordinator.
+/// `work` fails, or this node is not the coordinator.
 pub async fn on_coordinator<T: Send + 'static>(
     service: &Rc<Service>,
     id: ByteString,
@@ -55,11 +55,12 @@ pub(crate) async fn with_coordinator<P: NodePlatform, T: Send + 'static>(
     (service.router.call(service, shard, work).await).unwrap_or(Err(TransactionError::NotCoordinator))
 }
 
-/// Has the coordinator handle a request, and returns the producer that the client goes on as.
+/// Passes a request to the coordinator, and returns the producer id and epoch that the client must
+/// use next.
 ///
 /// # Errors
-/// Kafka's code. A request whose version predates PRODUCER_FENCED (KIP-588) gets
-/// INVALID_PRODUCER_EPOCH instead.
+/// Kafka's code for the coordinator's error. A request whose version predates PRODUCER_FENCED
+/// (KIP-588) gets INVALID_PRODUCER_EPOCH instead.
 pub async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     id: ByteString,

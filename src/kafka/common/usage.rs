@@ -17,11 +17,12 @@ use crate::{kafka::service::Service, node::services::NodePlatform, router::Stopp
 /// request that names it gets it.
 pub(crate) const CONFIG_KEY: &str = "millrace.limits";
 
-/// Use from which a limit warns.
+/// Usage at which a limit warns, in percent.
 const WARNING_PERCENT: u64 = 80;
-/// The same for a limit whose use a failover can double.
+/// The warning threshold of a limit whose usage a failover can double.
 const FAILOVER_WARNING_PERCENT: u64 = 50;
-/// A disk warns when a tenth of its room is left, but not while more than this is.
+/// A disk warns when a tenth of its space is left, but not while more than this many bytes are
+/// free.
 const DISK_MARGIN_BYTES_MAX: u64 = 8 << 30;
 
 const MORE_MEMORY: &str = "raise `memory`, or add nodes";
@@ -34,9 +35,9 @@ pub(crate) struct LimitUsage {
     /// The limit is the cluster's, so every node reports the same.
     pub(crate) is_cluster_wide: bool,
     pub(crate) used: u64,
-    /// The use from which requests may be refused.
+    /// The usage at which requests may be refused.
     pub(crate) limit: u64,
-    /// The use from which operators are warned.
+    /// The usage at which operators are warned.
     pub(crate) warning: u64,
     /// What an operator can do.
     pub(crate) advice: String,
@@ -68,7 +69,8 @@ impl LimitUsage {
         Self { warning, ..self }
     }
 
-    /// For a limit that gets no more room when this node takes over the partitions of another.
+    /// Warns earlier in a cluster. Use it for a limit that does not grow when this node takes over
+    /// another node's partitions.
     fn allowing_for_failover(self, image: &Image) -> Self {
         match image.brokers().count() {
             0 | 1 => self,
@@ -95,7 +97,8 @@ pub(crate) struct NearLimit {
 }
 
 impl NearLimit {
-    /// The near limits in the tables of these nodes. A limit of the cluster is named once.
+    /// The limits in these nodes' tables that are nearly reached. A limit of the cluster is named
+    /// once.
     pub(crate) fn among<'a>(tables: impl IntoIterator<Item = (i32, &'a [LimitUsage])>) -> Vec<Self> {
         let mut near: Vec<Self> = Vec::new();
         for (node, table) in tables {

@@ -1,5 +1,5 @@
-//! A connection over a local socket: its greeting, and its ring. After that it is served as the TCP
-//! connection that its ticket came from would have been.
+//! A connection over a local socket: its greeting, and its shared-memory ring. After the greeting
+//! it is served like the TCP connection that got its ticket.
 
 use std::{
     io,
@@ -29,8 +29,8 @@ use crate::kafka::{
 /// Time for a client's greeting, which it sends as it connects.
 const GREETING_MAX: Duration = Duration::from_secs(1);
 
-/// Serves a connection until either side closes it. `ungreeted` is held until it counts among
-/// `max.connections`.
+/// Serves a connection until either side closes it. `ungreeted` is held until the greeting is read;
+/// after that, `max.connections` applies.
 pub(crate) async fn serve(service: Rc<Service>, mut stream: UnixStream, ungreeted: Permit) {
     let offer = service
         .local
@@ -110,7 +110,8 @@ async fn run(
     result
 }
 
-/// A ring, its file and its part of `memory`. Without one the client goes on over the socket.
+/// Creates a shared-memory ring, with its file and its memory permit. Without a ring the client
+/// keeps using the socket.
 async fn new_ring(service: &Service) -> Option<(Ring, OwnedFd, Permit)> {
     let made = if service.local.rings.free() < MEMORY_BYTES as u64 {
         Err(io::Error::other("rings have used up their part of `memory`"))

@@ -1,4 +1,4 @@
-//! The subscription of a connection: Subscribe starts it, GrantCredit lets it go on.
+//! The subscription of a connection: Subscribe starts it, and GrantCredit lets it continue.
 //!
 //! It is a future that the connection's sending task polls, so records of this shard go from the
 //! move of the high watermark to the socket with one wake-up. A push is read only when all earlier
@@ -39,25 +39,26 @@ use crate::{
 /// What a connection may push, and the subscription that does it.
 #[derive(Default)]
 pub(super) struct Pushes {
-    /// It refers to the connection, which is freed only after [`Responses::end_subscription`].
+    /// The subscription's future. It refers to the connection, which is therefore freed only after
+    /// [`Responses::end_subscription`].
     running: RefCell<Option<Pin<Box<dyn Future<Output = ()>>>>>,
     /// Bytes of records that may be pushed. The first batch of a push may overdraw it (KIP-74).
     credit_bytes: Cell<i32>,
     queued_bytes: Cell<usize>,
     /// A push is being read.
     is_reading: Cell<bool>,
-    /// Number of GrantCredit requests. After each, all partitions are read: a leader that is cut off
-    /// finds that out only by a read.
+    /// Number of GrantCredit requests. After each, all partitions are read: only a read detects
+    /// that a leader is cut off.
     grants: Cell<u64>,
-    /// End of the login. Pushes wait from then on, until the client logs in again or its next request
-    /// closes the connection.
+    /// When the client's login expires. Pushes wait from then on, until the client logs in again or
+    /// its next request closes the connection.
     allowed_until: Cell<Option<Instant>>,
-    /// End of a pause that a quota demands. It outlasts the subscription.
+    /// When a quota's throttling ends. It outlasts the subscription.
     paused_until: Cell<Option<Instant>>,
 }
 
 impl Pushes {
-    /// Lets the subscription do what it can.
+    /// Polls the subscription, if there is one.
     pub(super) fn poll(&self, cx: &mut Context<'_>) {
         let mut running = self.running.borrow_mut();
         if running.as_mut().is_some_and(|it| it.as_mut().poll(cx).is_ready()) {
@@ -65,13 +66,14 @@ impl Pushes {
         }
     }
 
-    /// Size of the last push, until all responses are written. Requests are read beside it, or a
-    /// backlog would hold up the client's heartbeats and seeks.
+    /// Size of the last push, until all responses are written. It does not stop the reading of
+    /// requests, because a backlog would then delay the client's heartbeats and seeks.
     pub(super) fn queued_bytes(&self) -> usize {
         self.queued_bytes.get()
     }
 
-    /// All responses are written. Returns whether there is a subscription, which may wait for that.
+    /// Notes that all responses are written. Returns whether there is a subscription, which may be
+    /// waiting for this.
     pub(super) fn note_all_sent(&self) -> bool {
         self.queued_bytes.set(0);
         self.running.borrow().is_some()
@@ -110,8 +112,9 @@ impl Responses {
         pushes.credit_bytes.set(0);
     }
 
-    /// Queues a push ahead of all responses. Behind one that waits, such as that to a Fetch, it would
-    /// hold its memory for as long as the client likes. The response to its Subscribe has been sent.
+    /// Queues a push ahead of all responses. Behind a pending response, such as a Fetch's, the push
+    /// would hold its memory for as long as the client likes. The response to its Subscribe has
+    /// already been sent.
     fn queue_push(&self, reply: Reply) {
         let slot = Rc::default();
         self.slots.borrow_mut().push_front(Rc::clone(&slot));
@@ -174,7 +177,7 @@ struct Pusher<P: NodePlatform> {
     version: i16,
     correlation_id: i32,
     max_bytes: usize,
-    /// Held by the feed that reads, so that they use the credit one at a time and in turn.
+    /// Held by the feed that is reading, so that feeds use the credit one at a time and in turn.
     turn: Rc<Budget>,
 }
 
@@ -183,7 +186,7 @@ impl<P: NodePlatform> Pusher<P> {
     async fn run(&self, mut feed: Feed) {
         let responses = &*self.responses;
         let mut due = Due::All;
-        // The grants before the last read of all partitions.
+        // The count of grants before the last read of all partitions.
         let mut seen = 0;
         loop {
             let turn = self.turn.acquire(1).await;
@@ -195,7 +198,7 @@ impl<P: NodePlatform> Pusher<P> {
             self.push(&mut feed, due).await;
             responses.pushes.is_reading.set(false);
             responses.changed.wake_all();
-            // The sending task writes the push before this one prepares for the next.
+            // Let the sending task write this push before the feed prepares the next one.
             responses
                 .changed
                 .wait(|| (responses.unsent.get() == 0).then_some(()))
@@ -228,15 +231,16 @@ impl<P: NodePlatform> Pusher<P> {
         }
     }
 
-    /// Makes a quota's pause that of the pushes. The connection is still read meanwhile, so that its
-    /// client's heartbeats are answered.
+    /// Applies a quota's throttling to the pushes only. The connection is still read meanwhile, so
+    /// that the client's heartbeats get responses.
     fn take_pause(&self) {
         if let Some(until) = self.peer.quotas.take_pause_end() {
             self.responses.pushes.paused_until.set(Some(until));
         }
     }
 
-    /// Reads the partitions that are due, and queues a response if they have anything to tell.
+    /// Reads the partitions that are due, and queues a response if any has records, new offsets or
+    /// an error.
     async fn push(&self, feed: &mut Feed, due: Due) {
         let (service, pushes, quotas) = (&self.service, &self.responses.pushes, &self.peer.quotas);
         service.context.wait_for_lease().await;

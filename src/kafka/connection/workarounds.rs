@@ -49,7 +49,7 @@ pub(super) struct Workarounds<'a, P: NodePlatform> {
     service: &'a Rc<Service<P>>,
     address: SocketAddr,
     is_librdkafka: bool,
-    /// When ApiVersions arrived, until the next request does.
+    /// When ApiVersions arrived. The next request clears it.
     greeted: Option<Instant>,
     added: Option<AddedOffsets>,
 }
@@ -65,7 +65,7 @@ impl<'a, P: NodePlatform> Workarounds<'a, P> {
         }
     }
 
-    /// Follows the connection's requests.
+    /// Records what the workarounds need to know about a request.
     pub(super) fn note(&mut self, request: &RequestBody, peer: &Peer) {
         if let Some(round_trip) = self.greeted.take().map(|greeted| self.service.context.now() - greeted)
             && round_trip >= ROUND_TRIP_MIN
@@ -90,8 +90,8 @@ impl<'a, P: NodePlatform> Workarounds<'a, P> {
         }
     }
 
-    /// If the client may stall, a future that ends when the connection is to be closed. It is to be
-    /// dropped when a request arrives.
+    /// If the client may stall, returns a future that completes when the connection should be
+    /// closed. Drop it when a request arrives.
     pub(super) fn watch_for_stall(&self) -> Option<impl Future<Output = ()>> {
         // In a box, so that the task of a connection stays small.
         (self.added.as_ref()).map(|added| Box::pin(wait_stalled(self.service, self.address, added)))
@@ -128,7 +128,8 @@ async fn wait_stalled(service: &Rc<Service<impl NodePlatform>>, peer: SocketAddr
     }
 }
 
-/// Asks the first shard, because the producer's next connection may go to any shard.
+/// Whether to disconnect the producer. The first shard decides, because the producer's next
+/// connection may go to any shard.
 async fn claim_disconnection(service: &Rc<Service<impl NodePlatform>>, added: AddedOffsets) -> bool {
     let claimed = service.router.call(service, 0, move |service| async move {
         let producer = (added.user, added.transactional_id, added.group);

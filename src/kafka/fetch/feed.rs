@@ -34,7 +34,7 @@ use crate::{
 pub(crate) enum Due {
     /// All of them.
     All,
-    /// Those that have news, by their ascending positions.
+    /// Those with new records or offsets, by their ascending positions.
     News(Vec<usize>),
 }
 
@@ -52,10 +52,10 @@ pub(crate) struct Push {
 /// What a feed knows of a partition besides its next read.
 #[derive(Clone, Copy, Default)]
 struct Progress {
-    /// High watermark and log start offset in its last push. The last stable offset moves only with
-    /// one of them.
+    /// High watermark and log start offset in the partition's last push. The last stable offset
+    /// moves only with one of them.
     told: Option<(Offset, Offset)>,
-    /// Its last push is made.
+    /// The partition has had its last push.
     has_ended: bool,
 }
 
@@ -68,11 +68,11 @@ pub(crate) struct Feed {
     /// One for each of `reads`.
     progress: Vec<Progress>,
     /// Position after the last partition that returned records. The next read begins there, so that
-    /// each has its turn.
+    /// no partition starves.
     next: usize,
     /// The metadata under which all partitions were last found readable.
     checked: Weak<View>,
-    /// Reads in a row in which the shard lacked a partition that the metadata gives it.
+    /// Reads in a row in which the shard lacked a partition that the metadata assigns to it.
     misses: usize,
     /// The last read should have returned more, and is repeated after a pause.
     is_stalled: bool,
@@ -122,8 +122,9 @@ impl Feed {
         news.map_or(Due::All, Due::News)
     }
 
-    /// Reads at most `room` bytes, or one batch, and moves the positions past them. `may_read` judges
-    /// a topic; it is asked again whenever the metadata, which holds the ACLs, has changed.
+    /// Reads at most `room` bytes, but at least one batch, and moves the positions past them.
+    /// `may_read` authorizes a topic. It is called again whenever the metadata, which holds the
+    /// ACLs, has changed.
     pub(crate) async fn read(
         &mut self,
         service: &Rc<Service<impl NodePlatform>>,
@@ -166,7 +167,8 @@ impl Feed {
         push
     }
 
-    /// Ends the partitions that new metadata forbids or has moved.
+    /// Ends the partitions that the client may no longer read, or that have moved, according to new
+    /// metadata.
     fn check(&mut self, view: &Arc<View>, may_read: impl Fn(Uuid) -> bool, push: &mut Push) {
         if std::ptr::eq(self.checked.as_ptr(), Arc::as_ptr(view)) {
             return;
@@ -204,7 +206,7 @@ impl Feed {
         }
     }
 
-    /// Adds what a partition has returned, unless the client knows all of it.
+    /// Adds a partition's read to the push, unless it has nothing new for the client.
     fn take(&mut self, place: usize, given: Given, push: &mut Push) {
         let progress = &mut self.progress[place];
         let offsets = Some((given.high_watermark, given.log_start));

@@ -38,7 +38,7 @@ pub struct Asked {
 }
 
 impl Asked {
-    /// The rack that a client has named, if it counts.
+    /// The client's rack, if it has named one and the replica selector uses racks.
     pub(crate) fn rack(service: &Service<impl NodePlatform>, rack_id: &str) -> Option<Arc<str>> {
         let by_rack = service.context.settings().replica_selector_class == ReplicaSelector::Rack;
         (by_rack && !rack_id.is_empty()).then(|| Arc::from(rack_id))

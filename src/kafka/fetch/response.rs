@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use crate::replication::partition_operations::Given;
 
-/// What a read has returned.
+/// A partition that was read successfully.
 #[must_use]
 pub fn of_read(partition_index: i32, given: Given) -> PartitionData {
     let aborted = given.aborted.iter().map(|a| AbortedTransaction {
@@ -42,7 +42,8 @@ pub fn of_error(partition_index: i32, error_code: i16) -> PartitionData {
     }
 }
 
-/// Appends a partition. It joins the last topic if that is its own, so a topic may appear twice.
+/// Appends a partition to the last topic if the ids match, or else to a new entry. So a topic may
+/// appear twice.
 pub fn append(topics: &mut Vec<FetchableTopicResponse>, topic_id: Uuid, data: PartitionData) {
     match topics.last_mut() {
         Some(last) if last.topic_id == topic_id => last.partitions.push(data),

@@ -1,5 +1,5 @@
 //! AddPartitionsToTxn, versions 0 to 3. Either all partitions are added or none. Later versions are
-//! for Kafka's brokers; ours ask each other by calls.
+//! for Kafka's brokers; Millrace's nodes use their own calls.
 
 use std::rc::Rc;
 

@@ -26,7 +26,7 @@ use crate::{
     shard::view::View,
 };
 
-/// Handles a request of `user`, whose share of memory a new group takes.
+/// Handles a request. A new group counts against the memory share of `user`.
 pub async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     user: Arc<str>,

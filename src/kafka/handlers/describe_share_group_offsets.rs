@@ -1,8 +1,8 @@
 //! DescribeShareGroupOffsets, versions 0 and 1 (KIP-932; lag from version 1 on, KIP-1226).
 //!
-//! As in Kafka, any broker describes named partitions, and only the group's coordinator all of them.
-//! A partition without state has the start offset -1. One whose leader does not answer has the lag -1,
-//! where Kafka gives an error.
+//! As in Kafka, any broker describes named partitions, and only the group's coordinator all of
+//! them. A partition without state has the start offset -1. One whose leader does not respond has
+//! the lag -1, where Kafka gives an error.
 
 use std::{rc::Rc, sync::Arc};
 

@@ -140,7 +140,8 @@ pub async fn handle(
 
     drop((request, held));
     if let Some(throttle_time_ms) = deferred_ms {
-        // As Kafka's: no partitions at all. A session goes on, and none begins.
+        // As in Kafka, the response has no partitions. An existing session continues, and no new
+        // one begins.
         let response = FetchResponse {
             throttle_time_ms,
             session_id,

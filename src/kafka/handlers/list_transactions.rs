@@ -36,7 +36,8 @@ pub async fn handle(
         unknown_state_filters: request.state_filters.iter().filter(is_unknown).cloned().collect(),
         ..Default::default()
     };
-    // Tools ask every broker and may not expect an id twice: only the first core answers for its node.
+    // Tools ask every broker and may not expect an id twice: only the first core responds for its
+    // node.
     if peer.to_core && !service.node.is_coordinator() {
         return response;
     }
@@ -83,7 +84,7 @@ fn describe(id: &str, transaction: &Transaction) -> TransactionState {
     }
 }
 
-/// Matches on a helper thread: the client chooses the pattern, and with it the time that this takes.
+/// Matches on a helper thread: the client chooses the pattern, and so how long matching takes.
 async fn matching(
     service: &Service<impl NodePlatform>,
     pattern: IdPattern,

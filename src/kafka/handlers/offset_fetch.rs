@@ -40,7 +40,7 @@ type Found = Vec<(String, Vec<(i32, Stored)>)>;
 /// Member id and member epoch of a request.
 type Member = (Option<String>, i32);
 
-/// A client that is no member, or does not say so.
+/// The member of a request that names none.
 const NO_MEMBER: Member = (None, -1);
 
 /// What a group has for a partition.
@@ -225,7 +225,7 @@ fn is_stable(group: &Group, wanted: &Wanted) -> bool {
     pending.is_empty() || wanted.as_ref().is_some_and(|topics| topics.iter().all(are_stable))
 }
 
-/// As in Kafka, "all" are the partitions that have a committed offset.
+/// As in Kafka, a request for all partitions gets those that have a committed offset.
 fn find(group: Option<&Group>, wanted: &Wanted, requires_stable: bool) -> Found {
     let stored = |topic: &str, partition| (partition, Stored::of(group, topic, partition, requires_stable));
     if let Some(topics) = wanted {

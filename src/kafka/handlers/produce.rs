@@ -91,7 +91,8 @@ pub async fn prepare(
     frame_len: usize,
     mut request: ProduceRequest,
 ) -> Prepared {
-    // Requests that wait for a partition would take the request memory of other clients.
+    // Wait for this connection's held-back batches. More waiting requests would take the request
+    // memory of other clients.
     peer.held_back.wait_none().await;
     let (_, correct) = access::guard(service, peer, version, &mut request).await.parts();
     if request.topic_data.len() > 1 || request.topic_data.iter().any(|t| t.partition_data.len() > 1) {
@@ -210,7 +211,7 @@ pub async fn prepare(
 struct Progress {
     user: Arc<str>,
     transactional_id: Option<Box<str>>,
-    /// Of the whole connection.
+    /// The held-back batches of the whole connection.
     held_back: Arc<Unappended>,
     unappended: Unappended,
 }

@@ -46,7 +46,7 @@ use crate::{
 /// Partitions that a session may have beyond the number in the cluster: deleted ones, and new ones
 /// that this node does not know yet.
 const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
-/// Longest wait before a session is refused. Java's consumer would ask again at once.
+/// Longest wait before a session is refused. Java's consumer would retry at once.
 const REFUSED_PAUSE: Duration = Duration::from_millis(500);
 
 /// What a response says of one partition.
@@ -145,10 +145,11 @@ async fn serve(
         }
         let fetched;
         (fetched, permit) = deliveries::acquire(service, fetch, &peer.hangup).await;
-        // While it waited, ACLs may have changed, or another connection may have closed the session.
+        // While the fetch waited, ACLs may have changed, or another connection may have closed the
+        // session.
         let sessions = &service.clients.share_sessions;
         if Owner::of(service, peer) != owner && !may_read_all(service, peer, &id.group, fetched.keys()) {
-            // The client opens another one, and is then told what it may not read.
+            // The client opens a new session, and then gets the authorization errors.
             _ = sessions.advance(&id, CLOSING, Change::default());
         }
         if !sessions.is_open(&id, session.holder) {

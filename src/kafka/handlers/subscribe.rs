@@ -32,11 +32,11 @@ use crate::{
 pub(crate) struct Subscription {
     /// One for each shard that has some of its partitions.
     pub feeds: Vec<Feed>,
-    /// Most bytes of records in one push, as the client wants it.
+    /// Most bytes of records in one push, as the client requested.
     pub max_bytes: usize,
     /// Bytes of records that may be pushed at first.
     pub credit_bytes: i32,
-    /// To be kept while it runs.
+    /// Must be kept while the subscription runs.
     pub admitted: Admitted,
 }
 

@@ -41,7 +41,8 @@ pub async fn handle(
     commits::respond(&request, own, shared)
 }
 
-/// The error code of each partition in the order of the request, and that of all which have none.
+/// Commits the offsets. Returns the error code of each partition in the order of the request, and
+/// the code for all partitions without an error of their own.
 async fn commit(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,

@@ -1,5 +1,5 @@
-//! WriteTxnMarkers, versions 1 and 2: an operator ends a hanging transaction on partitions that this
-//! node leads (KIP-664). Our coordinators send their markers by calls.
+//! WriteTxnMarkers, versions 1 and 2: an operator ends a hanging transaction on partitions that
+//! this node leads (KIP-664). Our coordinators send their markers through calls between nodes.
 
 use std::rc::Rc;
 

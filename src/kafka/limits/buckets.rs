@@ -64,7 +64,7 @@ const SWEEP_MIN: usize = 64;
 /// Debts of clients without a connection that a sweep keeps: the largest ones.
 const ABSENT_MAX: usize = 10_000;
 
-/// Buckets by what they limit, for whom, and to which rate.
+/// Buckets by quota type, entity and rate.
 type BucketMap = HashMap<(QuotaKey, QuotaEntity, u64), Arc<Bucket>>;
 
 /// The buckets, on the first shard: those in use, and those of clients that have left without having
@@ -95,7 +95,7 @@ impl Buckets {
     }
 }
 
-/// Keeps to [`ABSENT_MAX`]: under a default quota, each new client id may leave a debt behind.
+/// Enforces [`ABSENT_MAX`]: under a default quota, each new client id may leave a debt behind.
 fn forget_smallest_debts(all: &mut BucketMap, now: Duration) {
     let is_absent = |bucket: &Arc<Bucket>| Arc::strong_count(bucket) == 1;
     let mut debts: Vec<_> = all.values().filter(|b| is_absent(b)).map(|b| b.debt(now)).collect();

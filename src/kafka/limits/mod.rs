@@ -1,5 +1,5 @@
-//! What clients may use of a broker: memory for requests ([`request_memory`]), responses
-//! ([`response_memory`], [`long_responses`]) and decompression ([`unpacking_memory`]), connections
+//! Limits on clients: memory for requests ([`request_memory`]), responses ([`response_memory`],
+//! [`long_responses`]) and decompression ([`unpacking_memory`]), connections
 //! ([`connection_counts`]) and rates ([`buckets`]).
 
 pub mod buckets;

@@ -1,10 +1,11 @@
 //! Request memory: the part of `memory` for requests that are received or handled, on each shard.
 //!
 //! Memory is taken as bytes arrive, not for a length that is only stated, and returned when the
-//! request is answered or has been taken apart. Requests of different sizes have separate budgets,
-//! so that small ones do not wait for large ones. When a budget is used up, one request may exceed
-//! it until it is done; otherwise several incomplete requests could wait for each other for ever.
-//! The rest wait, and [`idle`](crate::kafka::service::idle) closes connections that send too slowly.
+//! request has its response or has been taken apart. Requests of different sizes have separate
+//! budgets, so that small ones do not wait for large ones. When a budget is used up, one request
+//! may exceed it until it is done; otherwise several incomplete requests could wait for each other
+//! for ever. The rest wait, and [`idle`](crate::kafka::service::idle) closes connections that send
+//! too slowly.
 
 use std::rc::Rc;
 

@@ -49,14 +49,15 @@ pub(crate) struct Stalled {
 }
 
 impl Stalled {
-    /// Whether to disconnect a silent producer that added offsets to its transaction at `added`. One
-    /// that is only slow must not be disconnected in every transaction, so this is true once for each
-    /// departure.
+    /// Whether to disconnect a silent producer that added offsets to its transaction at `added`. A
+    /// producer that is only slow must not be disconnected in every transaction, so this is true
+    /// once for each departure of a broker.
     pub(crate) fn claim(&self, producer: impl Hash, added: Instant, departed: Instant) -> bool {
         if self.departed.replace(Some(departed)) != Some(departed) {
             self.hashes.take();
         }
-        // These offsets may have reached the broker before it left, and then the next ones stall.
+        // These offsets may have reached the broker before it left. Then the next ones stall, so
+        // the producer is not counted yet.
         if added < departed {
             return true;
         }
@@ -114,7 +115,7 @@ pub struct Connections {
     crowded: LogRateLimiter,
     /// The round trip of each open connection that has librdkafka on a slow link.
     pub(crate) round_trips: RefCell<HashMap<SocketAddr, Duration>>,
-    /// Only the first shard's has producers.
+    /// Used only on the first shard.
     pub(crate) stalled: Stalled,
 }
 

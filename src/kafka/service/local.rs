@@ -1,4 +1,5 @@
-//! What a shard offers to clients on its own host, and the tickets that let them in.
+//! The local sockets that a shard advertises to clients on its host, and the tickets that admit
+//! those clients.
 //!
 //! A local connection continues one over TCP. Its ticket states that connection's listener and
 //! address, so the client has passed whatever guards the port, and SASL, host ACLs, limits and the
@@ -31,7 +32,7 @@ use crate::{node::services::NodePlatform, random, shard::context::Context};
 const TICKET_LIFE: Duration = Duration::from_secs(10);
 /// Bytes of a ticket before its signature.
 const CLAIM_BYTES: usize = size_of::<Ticket>() - size_of::<Proof>();
-/// Rings may take one part in so many of `memory`.
+/// Shared-memory rings may take `memory` divided by this.
 const RING_SHARE: u64 = 32;
 
 /// The TCP connection that a local one continues.
@@ -41,7 +42,7 @@ pub(crate) struct Origin {
     pub(crate) address: SocketAddr,
     /// Number of the listener.
     pub(crate) listener: usize,
-    /// It went to a core's own port (`core.endpoints`).
+    /// The client connected to a core's own port (`core.endpoints`).
     pub(crate) to_core: bool,
 }
 
@@ -94,7 +95,8 @@ impl Tickets {
         (ticket, proof)
     }
 
-    /// What a ticket states, and the proof that its client expects.
+    /// Verifies a ticket. Returns the TCP connection that it describes, and the proof that its
+    /// client expects.
     pub(crate) fn check(&self, ticket: &Ticket, now: Instant) -> Result<(Origin, Proof), TicketError> {
         let (mut claim, signature) = ticket.split_at(CLAIM_BYTES);
         if !bool::from(signature.ct_eq(&sign(&self.signing_key, claim))) {
@@ -134,9 +136,9 @@ impl Offer {
     }
 }
 
-/// One shard's part in serving local clients.
+/// One shard's state for serving local clients.
 pub struct Local {
-    /// Set once the sockets are accepted from; never without `local.socket.dir`.
+    /// Set once the sockets accept connections. Never set without `local.socket.dir`.
     pub(crate) offer: OnceCell<Arc<Offer>>,
     /// Memory for rings.
     pub(crate) rings: Rc<Budget>,

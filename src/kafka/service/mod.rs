@@ -57,7 +57,7 @@ use crate::{
 /// threads that others need, too.
 const HANDSHAKES_MAX: u64 = 2;
 
-/// Time between two checks for fetch sessions whose room other shards could use.
+/// Time between two checks for fetch sessions whose slots or memory other shards could use.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The clients of all shards.
@@ -108,7 +108,7 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     pub context: Rc<Context<P::Host>>,
     /// The replicas of this shard.
     pub replication: Rc<Replication<P>>,
-    /// This shard as the coordinator knows it.
+    /// This shard's layers below the Kafka protocol.
     pub node: Rc<Node<P>>,
     /// Runs work on other shards.
     pub router: Router<Self>,
@@ -132,11 +132,13 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     pub requests: RequestMemory,
     /// Memory for responses to fetches.
     pub answers: Rc<Budget>,
-    /// What share fetches that wait may add to that memory when they get records: half as much.
+    /// Memory that waiting share fetches may add to the response memory when they get records. It
+    /// is half as large.
     pub(crate) share_promises: Rc<Budget>,
     /// Memory for other responses, until clients have read them.
     pub unread: Rc<UnreadResponses>,
-    /// Settings of topics and brokers that one response may hold without borrowing from other shards.
+    /// Number of settings of topics and brokers that one response may hold without borrowing from
+    /// other shards.
     pub settings_told_max: usize,
     /// Builds long responses one at a time.
     pub long_responses: LongResponses,
@@ -148,7 +150,7 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     pub unpacking: UnpackingMemory,
     /// Held by whoever recompresses a large batch: another helper thread is left for others.
     pub repacking: Rc<Budget>,
-    /// Held by whoever lists transactional ids, so that the shard holds one copy of them.
+    /// Held while transactional ids are listed, so that the shard has at most one copy of them.
     pub listing: Rc<Budget>,
     /// The last times that this shard's thread did not run its tasks.
     pub pauses: Delays,
@@ -226,7 +228,8 @@ impl<P: NodePlatform> Service<P> {
         }
     }
 
-    /// Room for the settings of topics and brokers in one response, until that is built.
+    /// The allowance for the settings of topics and brokers in one response. Keep it until the
+    /// response is built.
     pub(crate) fn settings_room(&self) -> Allowance {
         let pool = &self.context.pools.settings;
         pool.allowance(self.settings_told_max as u64 * pool.shards())

@@ -1,4 +1,4 @@
-//! The client that a fetch session belongs to.
+//! The client that owns a fetch session.
 
 use std::sync::Arc;
 

@@ -18,7 +18,8 @@ pub struct Peer {
     pub is_first_contact: bool,
     /// The listener that it connected to.
     pub listener: usize,
-    /// It came over a local socket. Address and listener are those of the TCP connection before it.
+    /// The client connected over a local socket. Address and listener are those of the TCP
+    /// connection before it.
     pub is_local: bool,
     /// Set when the client hangs up.
     pub hangup: Arc<Hangup>,
@@ -26,6 +27,7 @@ pub struct Peer {
     pub access: Rc<Access>,
     /// How fast it may produce and fetch.
     pub quotas: Rc<ClientQuotas>,
-    /// Its batches that wait because their partition begins segments faster than the disk takes them.
+    /// The client's batches that wait because their partition rolls segments faster than the disk
+    /// takes them.
     pub held_back: Arc<Unappended>,
 }

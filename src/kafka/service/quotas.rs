@@ -1,10 +1,10 @@
 //! Quotas of clients: how fast they may produce, fetch and change partitions, and how much of the
-//! shards' time they may use. A client that is too fast is answered at once, with the time for which
-//! it should pause, and the broker does not read its connection for that time (KIP-219).
+//! shards' time they may use. A client that is too fast gets its response at once, with the time
+//! for which it should pause, and the broker does not read its connection for that time (KIP-219).
 //!
 //! A pause is capped, because clients do not wait for ever; the debt is not. A connection that owes
-//! more than one pause pays gets a *turn*: the time when its last request is paid for. Until then
-//! its fetches return no records, and other requests that count are held or refused.
+//! more than one pause can repay gets a *turn*: the time when its last request is paid for. Until
+//! then its fetches return no records, and other requests that count are held or refused.
 
 use std::{
     cell::{Cell, RefCell},
@@ -41,15 +41,15 @@ pub const TOO_MANY_CHANGES: &str = "The controller mutation quota is exceeded: t
 
 /// One percent of a second, µs.
 const PERCENT_US: u64 = 10_000;
-/// Longest pause that a client is told, and what the fetches of all who share a quota may return at
-/// once.
+/// Longest throttle time in a response. The fetches under one quota together return at most what
+/// the quota allows in this time.
 const TOLD_MAX: Duration = Duration::from_secs(10);
 /// Longest time for which a connection is not read.
 const PAUSE_MAX: Duration = Duration::from_secs(20);
 /// Longest time for which a request then waits for its turn. With [`PAUSE_MAX`] it is less than the
 /// 30 s after which clients send a request again, which would then be served twice.
 const HOLD_MAX: Duration = Duration::from_secs(8);
-/// How often a held request looks whether its quota has changed, or its memory is needed.
+/// How often a held request checks whether its quota has changed, or its memory is needed.
 const HOLD_STEP: Duration = Duration::from_millis(100);
 
 /// A request came long before its turn, and is not served.
@@ -66,15 +66,15 @@ pub struct OverQuota {
     wait_s: u64,
 }
 
-/// One connection's part in a limit that it shares with others. It has at most one request that is
-/// not paid for, so the debt of a bucket is bounded by the number of connections.
+/// One connection's state for a quota that it shares with others. A connection has at most one
+/// request that is not paid for, so a bucket's debt is bounded by the number of connections.
 #[derive(Clone, Debug)]
 struct Limit {
     bucket: Arc<Bucket>,
     /// What is allowed a second.
     rate: u64,
-    /// From when on the connection is served again, on the clock of the buckets. `None` before its
-    /// first request.
+    /// When the connection is served again, on the clock of the buckets. `None` before its first
+    /// request.
     turn: Cell<Option<Duration>>,
 }
 
@@ -84,8 +84,8 @@ impl Limit {
         Self { bucket, rate, turn }
     }
 
-    /// Time until the connection's turn. A new connection queues up behind what is owed beyond one
-    /// pause: to connect again gains nothing.
+    /// Time until the connection's turn. A new connection waits for the debt beyond one pause, so
+    /// reconnecting gains nothing.
     fn until_turn(&self, now: Duration) -> Duration {
         let behind_others = || now + self.bucket.debt(now).saturating_sub(PAUSE_MAX);
         let turn = self.turn.get().unwrap_or_else(behind_others);
@@ -124,8 +124,7 @@ struct Limits {
 }
 
 impl Limits {
-    /// The limit whose turn a request has to wait for longest, and that time; `None` if there is
-    /// none.
+    /// The quota for which a request must wait longest, and that time. `None` if it need not wait.
     fn awaited(&self, service: &Service<impl NodePlatform>, request: &ClientRequest) -> Option<(QuotaKey, Duration)> {
         let of_api = match (request.api, request.version) {
             (ApiKey::Produce, _) => Some((QuotaKey::ProducerByteRate, &self.produce)),
@@ -228,11 +227,12 @@ impl ClientQuotas {
             let Some((key, wait)) = self.limits.borrow().awaited(service, request) else {
                 return Ok(());
             };
-            // At random, or the same clients would come back at the right moment each time.
+            // The deadline is random, or the same clients would reconnect at the right moment each
+            // time.
             let latest = || now(service) + HOLD_MAX.mul_f64(0.5 + fastrand::f64() / 2.0);
             let deadline = *deadline.get_or_insert_with(latest);
             service.context.sleep(wait.min(HOLD_STEP)).await;
-            // Nobody waits for it, and nobody would send it again.
+            // A producer with `acks=0` waits for no response, and would not send the request again.
             let is_unanswered = matches!(&request.body, RequestBody::Produce(produce) if produce.acks == 0);
             let is_late = now(service) >= deadline && !is_unanswered;
             if wait > HOLD_STEP && (is_late || service.requests.is_waited_for() || service.context.is_stopping()) {
@@ -247,16 +247,16 @@ impl ClientQuotas {
         }
     }
 
-    /// If a fetch comes before the connection's turn, and must return no records: the pause that the
-    /// client is told, ms.
+    /// Returns the throttle time in ms if a fetch comes before the connection's turn. Such a fetch
+    /// must return no records.
     pub fn defer_fetch(&self, service: &Service<impl NodePlatform>) -> Option<i32> {
         let wait = self.limits.borrow().fetch.as_ref()?.until_turn(now(service));
-        // Clients know such a response by a pause above 0.
+        // Clients recognize such a response by a throttle time above 0.
         (!wait.is_zero()).then(|| self.pause(service, wait.min(PAUSE_MAX)).max(1))
     }
 
     /// Bytes that one fetch may return: the connection's share of what the quota allows in the
-    /// longest pause that clients are told. Many connections then get little and often.
+    /// longest throttle time. With many connections, each gets small and frequent responses.
     #[must_use]
     pub fn fetch_bytes_max(&self) -> usize {
         let most = self.limits.borrow().fetch.as_ref().map(|limit| {
@@ -341,8 +341,8 @@ impl ClientQuotas {
         self.pause(service, limit.take(now(service), amount, tolerance))
     }
 
-    /// Notes that the connection is not to be read for some time. Returns what the client is told,
-    /// ms.
+    /// Notes that the connection is not to be read for some time. Returns the throttle time for the
+    /// response, ms.
     fn pause(&self, service: &Service<impl NodePlatform>, pause: Duration) -> i32 {
         if pause.is_zero() {
             return 0;

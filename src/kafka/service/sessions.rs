@@ -161,8 +161,8 @@ impl Sessions {
         self.bytes_max.set_used(self.bytes as u64);
     }
 
-    /// Ends the sessions that are not in use, once the node has used half of a limit. A shard cannot
-    /// evict those of another, which would otherwise keep it from borrowing for ever.
+    /// Ends the sessions that are not in use, once the node has used half of a limit. A shard
+    /// cannot evict another shard's sessions, so unused ones would keep it from ever borrowing.
     pub(crate) fn release_unused(&mut self, now: Instant) {
         if self.slots.is_scarce() || self.bytes_max.is_scarce() {
             (self.by_id).retain(|_, session| now.saturating_duration_since(session.used_at) < IN_USE);

@@ -30,7 +30,8 @@ pub struct SessionKey {
     pub group: Arc<str>,
     /// The core, if clients see each as a broker (`core.endpoints`); else 0.
     pub endpoint: usize,
-    /// The user. Member ids are no secret, and whoever ends a session uses up deliveries of its records.
+    /// The user. Member ids are no secret, and a client that ends a session uses up deliveries of
+    /// its records.
     pub principal: Arc<str>,
     /// The member id.
     pub member: Arc<str>,
@@ -39,9 +40,9 @@ pub struct SessionKey {
 /// A session as one request finds it.
 #[derive(Clone, Debug)]
 pub struct Session {
-    /// Who holds its locks.
+    /// The holder of the session's locks.
     pub holder: Holder,
-    /// Ascending.
+    /// The session's partitions, in ascending order.
     pub partitions: Arc<[PartitionKey]>,
 }
 
@@ -52,11 +53,11 @@ pub struct Change<'a> {
     pub named: &'a [PartitionKey],
     /// Partitions to remove afterwards.
     pub forgotten: &'a [PartitionKey],
-    /// The session may not grow beyond so many partitions.
+    /// The session may not grow beyond this many partitions.
     pub partitions_max: usize,
 }
 
-/// How many sessions there may be.
+/// Limits on the number of sessions.
 #[derive(Clone, Copy, Debug)]
 pub struct CountsMax {
     /// Of all groups.
@@ -68,15 +69,15 @@ pub struct CountsMax {
 /// Why a request has no session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ShareSessionError {
-    /// It was never opened, or is closed.
+    /// The session was never opened, or is closed.
     #[error("this member has no share session here: open one with a ShareFetch of epoch 0")]
     NotFound,
     /// A request or its response was lost.
     #[error("the share session's next epoch is {expected}, not {got}: open it again with a ShareFetch of epoch 0")]
     InvalidEpoch {
-        /// The session's.
+        /// The session's next epoch.
         expected: i32,
-        /// The request's.
+        /// The request's epoch.
         got: i32,
     },
     /// The broker has too many sessions.
@@ -172,7 +173,7 @@ impl ShareSessions {
         self.table.lock().expect("a panic ends the process")
     }
 
-    /// The memory in use after one session's has changed.
+    /// The memory in use after one session's size changes from `before` to `after`.
     fn resized(&self, used: usize, before: usize, after: usize) -> Result<usize, ShareSessionError> {
         let used = used - before + after;
         (used <= self.bytes_max)
@@ -198,7 +199,7 @@ impl ShareSessions {
     /// on those records.
     ///
     /// # Errors
-    /// A limit is reached.
+    /// A limit on the sessions' number, partitions or memory is reached.
     pub fn open(
         &self,
         key: &SessionKey,
@@ -238,10 +239,11 @@ impl ShareSessions {
         Ok(session)
     }
 
-    /// Takes a session's next request. After [`CLOSING`] the caller releases its locks.
+    /// Applies a session's next request. After [`CLOSING`] the caller releases its locks.
     ///
     /// # Errors
-    /// [`ShareSessionError`]; the session stays as it is.
+    /// The session does not exist, the epoch is not the expected one, or a limit is reached. The
+    /// session is then unchanged.
     pub fn advance(&self, key: &SessionKey, epoch: i32, change: Change<'_>) -> Result<Session, ShareSessionError> {
         let table = &mut *self.table();
         if epoch == CLOSING {

@@ -11,8 +11,8 @@ use millrace_engine::{
 const SUBSCRIPTION_BYTES: u64 = 8 << 10;
 /// Memory for each of its partitions, bytes: the position, and the registration of a wait.
 const PARTITION_BYTES: u64 = 256;
-/// Subscriptions hold their memory for long, so they get at most this fraction of that for Fetch
-/// responses.
+/// Subscriptions hold their memory for long, so they get at most the memory for Fetch responses
+/// divided by this.
 const SHARE: u64 = 4;
 
 /// What the subscriptions of a shard hold, and have pushed since it started.
@@ -24,7 +24,7 @@ pub(crate) struct SubscriptionCounts {
     pub memory_bytes: u64,
     /// Responses that were pushed.
     pub pushes: u64,
-    /// Records in them.
+    /// Bytes of records in those responses.
     pub pushed_bytes: u64,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Subscriptions {
     memory_max: Allowance,
 }
 
-/// A subscription's place among those of its shard; given up on drop.
+/// A subscription's memory and its entry in the shard's counts. Both are released on drop.
 pub(crate) struct Admitted {
     all: Rc<Subscriptions>,
     memory: Permit,
@@ -49,8 +49,8 @@ impl Subscriptions {
         })
     }
 
-    /// Takes memory for a subscription of so many partitions from `responses`. `None` if that would
-    /// exceed the subscriptions' share.
+    /// Takes memory for a subscription of `partitions` partitions from `responses`. `None` if that
+    /// would exceed the subscriptions' share.
     pub(crate) fn admit(self: &Rc<Self>, responses: &Rc<Budget>, partitions: usize) -> Option<Admitted> {
         let bytes = SUBSCRIPTION_BYTES + PARTITION_BYTES * partitions as u64;
         if self.counts().memory_bytes + bytes > self.memory_max.limit() {
@@ -68,7 +68,7 @@ impl Subscriptions {
         })
     }
 
-    /// Counts a push with so many bytes of records.
+    /// Counts a push with `bytes` bytes of records.
     pub(crate) fn note_push(&self, bytes: usize) {
         self.change(|counts| {
             counts.pushes += 1;

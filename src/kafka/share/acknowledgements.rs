@@ -28,7 +28,7 @@ pub struct Acknowledgements {
 }
 
 impl Acknowledgements {
-    /// None yet, for a request that has set `IsRenewAck` or not.
+    /// An empty set. `may_renew` is the request's `IsRenewAck`.
     #[must_use]
     pub fn new(may_renew: bool) -> Self {
         let by_partition = BTreeMap::new();
@@ -54,8 +54,8 @@ impl Acknowledgements {
         self.by_partition.is_empty()
     }
 
-    /// Applies them, except in partitions for which `refusal` has an error, and waits until they are
-    /// committed.
+    /// Applies the acknowledgements, except in partitions for which `refusal` has an error, and
+    /// waits until they are committed.
     pub async fn confirm(
         self,
         service: &Rc<Service<impl NodePlatform>>,

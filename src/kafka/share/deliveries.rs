@@ -1,9 +1,9 @@
 //! The records of one ShareFetch, from all shards concerned.
 //!
-//! Records are acquired only if the response has room for them. A first pass takes response memory
-//! and visits one shard after the other, until the request's limits are reached. If it finds nothing,
-//! the fetch waits on all shards at once, with a smaller share of the memory, and the first shard that
-//! has records serves it.
+//! Records are acquired only if the response has room for them. The fetch first takes response
+//! memory and visits one shard after the other, until the request's limits are reached. If it finds
+//! nothing, the fetch waits on all shards at once, with a smaller share of the memory, and the
+//! first shard that has records serves it.
 
 use std::{collections::BTreeMap, future::poll_fn, rc::Rc, sync::Arc, task::Poll, time::Duration};
 
@@ -24,11 +24,13 @@ use crate::{
     share::partitions::{Deliveries, Delivery, Fetch, ShareError, Ticket},
 };
 
-/// Most bytes of a response, beyond its first batch. The first pass holds so much while it runs.
+/// Most bytes of a response, beyond its first batch. A fetch holds this much while it visits the
+/// shards.
 pub const RESPONSE_BYTES_MAX: usize = 8 << 20;
-/// A fetch that waits is promised this part of the memory that is not promised to others.
+/// A waiting fetch is promised the memory that is not promised to others, divided by this.
 const PROMISE_DIVISOR: u64 = 32;
-/// Longest wait of a fetch that has only errors which last. Java's consumer would repeat it at once.
+/// Longest wait of a fetch whose partitions all have lasting errors. Without a wait, Java's
+/// consumer would repeat the fetch at once.
 const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 
 /// Records or an error, for the partitions that have either.
@@ -44,17 +46,17 @@ pub async fn acquire(
     let deadline = context.host.uptime() + fetch.wait;
     let time_left = || deadline.saturating_sub(context.host.uptime());
     if fetch.partitions.len() > 1 {
-        // Each partition, and with it each shard, has its turn to be the first.
+        // Start at a random partition, so that no partition or shard starves.
         let first = fastrand::usize(..fetch.partitions.len());
         fetch.partitions.rotate_left(first);
     }
     let mut outcomes = Outcomes::new();
     let mut permit = service.answers.nothing();
     let (mut looks, mut has_looked) = (0, false);
-    // Records for a client that has gone would lose one of their deliveries.
+    // Records acquired for a disconnected client would lose one of their delivery attempts.
     while future::poll_once(hangup.wait()).await.is_none() {
         let parts = plan(service, &fetch, &mut outcomes);
-        // The client is told at once where else to ask.
+        // The client learns at once that it must ask another broker.
         let is_urgent = outcomes.values().flat_map(|o| o.as_ref().err()).any(|e| !is_lasting(e));
         if has_looked && (is_urgent || time_left().is_zero()) {
             break;
@@ -87,7 +89,8 @@ pub async fn acquire(
     (outcomes, permit)
 }
 
-/// Whether new metadata would not help the client, so that its other partitions are waited for.
+/// Whether refreshing its metadata would not help the client. The fetch then still waits for its
+/// other partitions.
 fn is_lasting(error: &ShareError) -> bool {
     use BrokerError::{UnknownPartition, UnknownTopicId};
     matches!(
@@ -99,7 +102,8 @@ fn is_lasting(error: &ShareError) -> bool {
     )
 }
 
-/// The partitions without an outcome, by shard. Those that this node does not lead get one.
+/// Groups the partitions without an outcome by shard. A partition that this node does not lead gets
+/// an error in `outcomes`.
 fn plan(service: &Service<impl NodePlatform>, fetch: &Fetch, outcomes: &mut Outcomes) -> Vec<Part<PartitionKey>> {
     let view = service.context.view();
     by_shard(fetch.partitions.iter().enumerate().filter_map(|(place, key)| {
@@ -118,7 +122,7 @@ async fn ask(service: &Rc<Service<impl NodePlatform>>, shard: usize, fetch: Fetc
     deliveries.unwrap_or_else(|_| vec![(first, Err(BrokerError::Stopping.into()))])
 }
 
-/// Takes what is there now, up to `room` bytes.
+/// Acquires the records that are available now, up to `room` bytes.
 async fn visit(
     service: &Rc<Service<impl NodePlatform>>,
     fetch: &Fetch,
@@ -158,7 +162,7 @@ async fn wait(
     time: Duration,
     hangup: &Hangup,
 ) -> Deliveries {
-    // Holding response memory while waiting would take it from fetches that have records.
+    // A waiting fetch holds no response memory, because fetches that have records need it.
     let mut promise = service.share_promises.nothing();
     let share = service.share_promises.free() / PROMISE_DIVISOR;
     promise.resize(share.min(service.answers.free()).min(fetch.max_bytes as u64));
@@ -188,7 +192,7 @@ async fn wait(
             is_cancelled = true;
             tickets.iter().for_each(|ticket| ticket.cancel());
         }
-        // Until one has records, any other may still return some that it has acquired.
+        // Until one shard has returned records, wait for all: any of them may have acquired some.
         match running.is_empty() || all.iter().any(|(_, outcome)| outcome.is_ok()) {
             true => Poll::Ready(()),
             false => Poll::Pending,

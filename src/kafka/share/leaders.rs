@@ -44,8 +44,8 @@ impl<'a, P: NodePlatform> Leaders<'a, P> {
         }
     }
 
-    /// The leader's id and epoch if one of the failures calls for another broker, and that is known.
-    /// Else -1 for both, after which clients back off and ask for metadata.
+    /// The leader's id and epoch if one of the failures is NOT_LEADER_OR_FOLLOWER and the leader is
+    /// known. Otherwise -1 for both, after which clients back off and refresh their metadata.
     pub fn name<'f>(&mut self, key: PartitionKey, failures: impl IntoIterator<Item = &'f Failure>) -> (i32, i32) {
         let is_elsewhere = (failures.into_iter()).any(|failure| failure.error == ResponseError::NotLeaderOrFollower);
         is_elsewhere.then(|| self.find(key)).flatten().unwrap_or((-1, -1))

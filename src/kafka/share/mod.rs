@@ -1,6 +1,6 @@
-//! What ShareFetch and ShareAcknowledge have in common: the member's session, its
-//! [`acknowledgements`], the [`deliveries`] of a fetch, and [`leaders`] for clients that asked the
-//! wrong broker. The share partitions are on the shards that lead them (`crate::share`).
+//! Common code of ShareFetch and ShareAcknowledge: the member's session, its [`acknowledgements`],
+//! the [`deliveries`] of a fetch, and [`leaders`] for clients that asked the wrong broker. The
+//! share partitions are on the shards that lead them (`crate::share`).
 
 pub mod acknowledgements;
 pub mod deliveries;
@@ -80,8 +80,8 @@ pub fn lock_duration_ms(service: &Service<impl NodePlatform>, group: &str) -> i3
     service.context.group_settings(group).share.record_lock_duration_ms
 }
 
-/// Releases the records of a session that has ended. It may hold some in partitions that it has
-/// forgotten, so every shard looks.
+/// Releases the records of a session that has ended. It may hold locks in partitions that it has
+/// forgotten, so every shard is asked.
 pub async fn release(service: &Rc<Service<impl NodePlatform>>, group: Arc<str>, holder: Holder) {
     let release = move |service: Rc<Service<_>>| {
         service.node.shares.release(&group, holder);
