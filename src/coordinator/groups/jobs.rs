@@ -1,8 +1,8 @@
-//! Runs what the state machine asks for and cannot do itself: large assignments and patterns on a
-//! helper thread, and the calls that create and delete the state of share partitions.
+//! Runs the state machine's jobs: large assignments and patterns on a helper thread, and the calls
+//! that create and delete the state of share partitions.
 //!
-//! A pattern is resolved with the rights of the member whose heartbeat finds it due. Those ACL
-//! decisions are neither audited nor cached, and principals are not stored.
+//! A pattern is resolved with the permissions of the member whose heartbeat triggers the job. Those
+//! ACL decisions are neither audited nor cached, and principals are not stored.
 
 use std::{
     cell::OnceCell,
@@ -45,8 +45,8 @@ pub(super) fn first_failure(failures: &Failures, topic: Uuid) -> Option<&StateEr
 
 /// The jobs of all groups of a shard. A group has one of each kind at a time.
 pub(super) struct Jobs<P: Platform> {
-    /// Each kind takes one of the shard's two helper threads at most, so that no number of patterns
-    /// delays an assignment.
+    /// Each kind of job takes one of the shard's two helper threads at most, so that patterns never
+    /// delay an assignment.
     assigning: Rc<Budget>,
     resolving: Rc<Budget>,
     pub(super) store: OnceCell<Rc<Store<P>>>,
@@ -93,8 +93,8 @@ impl<P: Platform> Jobs<P> {
         }
     }
 
-    /// Makes the calls of `work` once the log has its records, and then sets the start offsets in
-    /// `resets`. The caller must [`report`] the result.
+    /// Calls the share coordinators for `work` once its records are committed, and then sets the
+    /// start offsets in `resets`. The caller must [`report`] the result.
     pub(super) async fn call_store(
         &self,
         host: &P::Host,
@@ -115,15 +115,17 @@ impl<P: Platform> Jobs<P> {
                 .filter_map(|(key, result)| Some((*key, result.err()?)))
                 .collect()
         };
-        // The store repeats calls for seconds, and replaces the state of whichever epoch it then
-        // reads. That must not be one that the next coordinator has made.
+        // The store retries calls for seconds, and replaces the state of whichever epoch it then
+        // reads. The calls must stop before they can replace a state that the next coordinator has
+        // written.
         let mut failures: Failures = while_coordinator(host, groups, calls).await?;
         if let Some((partition, error)) = failures.first_key_value()
             && let Some(before) = self.failed.note()
         {
             tracing::warn!(group, %partition, %error, before, "cannot create or delete the state of a share partition");
         }
-        // After any failure in a topic its deletion is repeated, which undoes all its resets.
+        // If any partition of a topic fails, the topic's deletion is repeated, which undoes all its
+        // resets.
         let deleted: BTreeSet<Uuid> = work.delete.iter().map(|key| key.topic).collect();
         for (key, _) in resets.iter().filter(|(key, _)| deleted.contains(&key.topic)) {
             if let Some(error) = first_failure(&failures, key.topic).cloned() {
@@ -134,8 +136,8 @@ impl<P: Platform> Jobs<P> {
     }
 }
 
-/// Runs `task` as long as no other node can have taken over. That is checked before each of its
-/// steps, because after a pause a response may be ready before any timer.
+/// Runs `task` as long as no other node can have taken over. That is checked before each poll,
+/// because after a pause of the process a response may be ready before any timer.
 async fn while_coordinator<P: Platform, T>(
     host: &P::Host,
     groups: &Groups<P>,
@@ -155,7 +157,7 @@ async fn while_coordinator<P: Platform, T>(
     future::or(deposed, future::or(async { Ok(task.await) }, wake_for_checks)).await
 }
 
-/// Runs `job` on a helper thread when it has the `turn`, and hands the state its result.
+/// Runs `job` on a helper thread once it holds `turn`, and passes the result to the state machine.
 async fn compute<P: Platform, T: Send + 'static>(
     host: &P::Host,
     turn: &Rc<Budget>,
@@ -171,7 +173,7 @@ async fn compute<P: Platform, T: Send + 'static>(
     }
 }
 
-/// Tells the state machine how the calls of `work` have ended, and writes what follows.
+/// Tells the state machine how the calls of `work` have ended, and appends the resulting records.
 pub(super) async fn report<P: Platform>(groups: &Groups<P>, work: &ShareWork, called: &Result<Failures, GroupError>) {
     let mut failed: Vec<Uuid> = match called {
         Ok(failures) => failures.keys().map(|key| key.topic).collect(),

@@ -14,11 +14,11 @@ use crate::{
 
 /// The response to a request that may have to wait.
 pub enum Response {
-    /// After an error with the member id.
+    /// The response to JoinGroup. An error comes with the member id.
     Joined(Result<Joined, (GroupError, String)>),
-    /// With the member's assignment.
+    /// The response to SyncGroup, with the member's assignment.
     Synced(Result<Synced, GroupError>),
-    /// Of a consumer or share group.
+    /// The response to the heartbeat of a consumer or share group.
     Heartbeat(HeartbeatResult),
 }
 

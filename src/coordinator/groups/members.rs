@@ -22,7 +22,8 @@ impl<P: Platform> GroupsDriver<P> {
     /// Fails if the cluster's feature level is too low for groups of this type.
     ///
     /// # Errors
-    /// [`GroupError::ConsumerGroupsNotEnabled`] or [`GroupError::ShareGroupsNotEnabled`].
+    /// [`GroupError::ConsumerGroupsNotEnabled`] or [`GroupError::ShareGroupsNotEnabled`], if the
+    /// level is still too low after catching up with the quorum.
     pub async fn check_enabled(&self, replication: &Replication<P>, of_type: GroupType) -> Result<(), GroupError> {
         let (level, error) = match of_type {
             GroupType::Classic => return Ok(()),
@@ -35,11 +36,12 @@ impl<P: Platform> GroupsDriver<P> {
         is_enabled.then_some(()).ok_or(error)
     }
 
-    /// Handles ConsumerGroupHeartbeat and ShareGroupHeartbeat, within the share of memory of `user`.
-    /// It sets the heartbeat's `settings`, and returns once what the response shows is committed.
+    /// Handles ConsumerGroupHeartbeat and ShareGroupHeartbeat, within the memory share of `user`.
+    /// It sets the heartbeat's `settings`, and returns once the state in the response is committed.
     ///
     /// # Errors
-    /// [`HeartbeatError`].
+    /// The group type is not enabled, the coordinator is unavailable, the pattern is invalid, or
+    /// the group refuses the heartbeat.
     pub async fn member_heartbeat(
         &self,
         replication: &Rc<Replication<P>>,
@@ -68,7 +70,7 @@ impl<P: Platform> GroupsDriver<P> {
                 let act = |state: &mut Coordinator, reply, now| {
                     state.member_heartbeat(user, may_describe, reply, &heartbeat, now);
                 };
-                // It waits only for the log, so a client that hangs up changes nothing.
+                // The heartbeat waits only for the log, so a client that hangs up changes nothing.
                 match groups.request(&Hangup::default(), act, |_, _, _| ()).await {
                     Some(Response::Heartbeat(result)) => result,
                     _ => unreachable!("reply ids are given once"),

@@ -45,7 +45,7 @@ use crate::{
     share::store::Store,
 };
 
-/// Whose share of memory a call takes that names no user. No principal is empty.
+/// The user that is charged for the memory of a call without a user. No principal is empty.
 const NO_USER: &str = "";
 
 /// Bytes of all members of a group are one record at times, which must be far below 2 GiB.
@@ -57,7 +57,7 @@ type Groups<P> = Rc<Instance<Coordinator, P>>;
 /// What groups need of the controller.
 pub trait Metadata {
     /// Waits until this node has all metadata that was committed before the call. False if the
-    /// quorum does not answer in time.
+    /// quorum does not respond in time.
     fn catch_up(&self) -> BoxedLocal<bool>;
 
     /// Creates an internal topic unless it exists, with fewer replicas if there are fewer brokers.
@@ -67,9 +67,10 @@ pub trait Metadata {
 /// The group coordinator of a shard.
 pub struct GroupsDriver<P: Platform = LinuxQuic> {
     runtime: Runtime<Coordinator, P>,
-    /// Has no groups. The states of all partitions are its siblings, and share its memory.
+    /// An empty state. The states of all partitions are created as its siblings, and share its
+    /// memory limit.
     empty: Coordinator,
-    /// Memory of the groups while this node stands in for no other.
+    /// Memory limit of the groups while this node leads only its preferred partitions.
     memory_max: GroupMemory,
     metadata: OnceCell<Rc<dyn Metadata>>,
     jobs: Rc<Jobs<P>>,
@@ -153,7 +154,8 @@ impl<P: Platform> GroupsDriver<P> {
             offsets: of_shard(self.memory_max.offsets),
         });
         for groups in self.runtime.follow(replication, || self.empty.sibling()) {
-            // Topics as they are now: the log may have offsets of those that are deleted meanwhile.
+            // Keep the current view: the log may have offsets of topics that are deleted during the
+            // load.
             let (shard, metadata, before) = (Rc::clone(context), Rc::clone(self.metadata()), context.view());
             // The previous coordinator may not have removed the offsets of a deleted topic. No commit
             // is in flight that could bring them back: it would have been refused.
@@ -231,7 +233,7 @@ impl<P: Platform> GroupsDriver<P> {
         self.join_as(replication, &NO_USER.into(), join, hangup).await
     }
 
-    /// As [`join`](Self::join), within the share of memory of `user`.
+    /// As [`join`](Self::join), within the memory share of `user`.
     ///
     /// # Errors
     /// The error, and the member id for the response.
@@ -253,7 +255,8 @@ impl<P: Platform> GroupsDriver<P> {
             |state, reply, now| state.join_as(user, reply, join, now),
             |state, reply, now| state.hung_up(&group, reply, now),
         );
-        // A consumer group may ask for a job, and answers its classic members without waiting for it.
+        // A consumer group may ask for a job, and responds to its classic members without waiting
+        // for it.
         let response = response.await;
         self.jobs.start(replication, &groups);
         match response {

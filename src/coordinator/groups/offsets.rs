@@ -29,7 +29,7 @@ const EXPIRY_PAUSE: Duration = Duration::from_mins(1);
 /// Bytes of a commit's record without names and metadata.
 const RECORD_BYTES: usize = 64;
 
-/// An offset as a request states it.
+/// An offset from a commit request, before validation.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestedOffset<'a> {
     /// Name of the topic, unless the request has its id.
@@ -79,7 +79,8 @@ pub(super) fn records_of<H: Host>(
     Ok(records)
 }
 
-/// Fails if a topic was deleted since its offset was accepted. The client retries, and learns which.
+/// Fails if a topic was deleted since its offset was accepted. The client retries, and then gets
+/// that topic's error.
 pub(super) fn check_topics<H: Host>(
     context: &Context<H>,
     offsets: &[(String, i32, Committed)],
@@ -129,7 +130,8 @@ fn is_deleted(before: Option<Uuid>, now: Option<Uuid>, knows_all: bool) -> bool 
 }
 
 impl<P: Platform> GroupsDriver<P> {
-    /// Checks an offset of a request at the time `commit_ms`, and returns it as a commit takes it.
+    /// Checks an offset of a request at the time `commit_ms`, and returns it in the form that a
+    /// commit needs.
     ///
     /// # Errors
     /// The topic or partition is not in `image`, or [`GroupError::MetadataTooLarge`].
@@ -175,7 +177,7 @@ impl<P: Platform> GroupsDriver<P> {
             .await
     }
 
-    /// As [`commit`](Self::commit), within the share of memory of `user`.
+    /// As [`commit`](Self::commit), within the memory share of `user`.
     ///
     /// # Errors
     /// As [`commit`](Self::commit).
@@ -227,8 +229,8 @@ impl<P: Platform> GroupsDriver<P> {
         groups.change_exclusively(act).await?
     }
 
-    /// Removes the committed offsets of deleted topics. Groups that are being loaded see to it
-    /// themselves.
+    /// Removes the committed offsets of deleted topics. An instance that is still loading does so
+    /// at the end of its load.
     pub(super) fn topics_deleted(&self, context: &Context<P::Host>, removed: HashSet<(String, Uuid)>) {
         let with_ids = |(name, id)| (name, HashSet::from([None, Some(id)]));
         let removed: Rc<TopicIds> = Rc::new(removed.into_iter().map(with_ids).collect());
@@ -248,7 +250,7 @@ impl<P: Platform> GroupsDriver<P> {
         }
     }
 
-    /// Removes what expires, and repairs logs that nobody appends to, while the broker runs.
+    /// Runs expiry, and repairs idle logs, while the broker runs.
     pub async fn run_clock(&self, replication: &Rc<Replication<P>>) {
         let context = &replication.context;
         while !context.is_stopping() {

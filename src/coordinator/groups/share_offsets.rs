@@ -1,4 +1,4 @@
-//! What operators do to the state of a share group's partitions (KIP-932): list, reset and delete it.
+//! Lists, resets and deletes the state of a share group's partitions, for operators (KIP-932).
 
 use std::{collections::HashSet, rc::Rc, sync::Arc};
 
@@ -23,7 +23,8 @@ impl<P: Platform> GroupsDriver<P> {
     /// The partitions that a share group has state for, by the ids of topics that exist.
     ///
     /// # Errors
-    /// [`GroupError::GroupNotFound`] also for a group of another type; those of any read.
+    /// [`GroupError::GroupNotFound`] if the group is missing or has another type. The coordinator
+    /// may also be unavailable.
     pub async fn share_partitions(
         &self,
         replication: &Rc<Replication<P>>,
@@ -42,8 +43,8 @@ impl<P: Platform> GroupsDriver<P> {
     /// none. Returns a result for each partition.
     ///
     /// # Errors
-    /// [`GroupError::NonEmptyGroup`]; [`GroupError::GroupNotFound`] for a group of another type;
-    /// those of any change.
+    /// [`GroupError::NonEmptyGroup`] if the group has members, or [`GroupError::GroupNotFound`] for
+    /// a group of another type. The coordinator may also be unavailable or out of memory.
     pub async fn alter_share_offsets(
         &self,
         replication: &Rc<Replication<P>>,
@@ -65,8 +66,8 @@ impl<P: Platform> GroupsDriver<P> {
     /// for each: [`StateError::NotInitialized`] if there is none.
     ///
     /// # Errors
-    /// [`GroupError::NonEmptyGroup`]; [`GroupError::GroupNotFound`] also for a group of another
-    /// type; those of any change.
+    /// [`GroupError::NonEmptyGroup`] if the group has members, or [`GroupError::GroupNotFound`] if
+    /// it is missing or has another type. The coordinator may also be unavailable.
     pub async fn delete_share_offsets(
         &self,
         replication: &Rc<Replication<P>>,
@@ -102,8 +103,9 @@ impl<P: Platform> GroupsDriver<P> {
         }
     }
 
-    /// Commits a change, makes its calls and those for `resets`, and commits the outcome. The group
-    /// takes no member meanwhile, so this runs in a task that outlives the request.
+    /// Commits a change, calls the share coordinators for it and for `resets`, and commits the
+    /// outcome. The group accepts no members meanwhile, so this runs in a task that outlives the
+    /// request.
     async fn change_share_state(
         &self,
         replication: &Rc<Replication<P>>,
@@ -124,7 +126,8 @@ impl<P: Platform> GroupsDriver<P> {
                 let begin = |state: &mut Coordinator| {
                     begun = state.begin_share_change(&user, &group, &change, context.monotonic_ms());
                 };
-                // Work that was begun must be reported. `call_store` notices if the log lacks it.
+                // Work that was begun must be reported, even after an error. `call_store` notices
+                // if its records were not committed.
                 _ = groups.change_exclusively(begin).await;
                 let work = begun?;
                 let called = jobs.call_store(&context.host, &groups, &work, &resets).await;

@@ -20,7 +20,7 @@ use crate::{
 /// Offsets that a producer commits in its transaction.
 #[derive(Debug)]
 pub struct TransactionalCommit<'a> {
-    /// Whose share of memory they take.
+    /// The user whose memory share the offsets count against.
     pub user: &'a Arc<str>,
     /// Group id.
     pub group: &'a str,
@@ -36,11 +36,11 @@ impl<P: Platform> GroupsDriver<P> {
     /// Writes offsets durably. They are pending until the producer's [marker](Self::write_marker).
     ///
     /// `admit` asks the transaction's coordinator whether the producer may write to the group's
-    /// partition, and returns a check that fails once that answer is out of date.
+    /// partition, and returns a check that fails once that response is out of date.
     ///
     /// # Errors
-    /// What `admit` or its check says, the group's error, or the log's refusal of the producer.
-    /// [`GroupError::NotCoordinator`] or [`GroupError::Loading`] if the log takes no records.
+    /// `admit` or its check fails, the group refuses the commit, or the log refuses the producer.
+    /// [`GroupError::NotCoordinator`] or [`GroupError::Loading`] if the log accepts no records.
     pub async fn commit_in_transaction<C: FnOnce() -> Result<(), BrokerError>>(
         &self,
         replication: &Rc<Replication<P>>,
@@ -82,7 +82,8 @@ impl<P: Platform> GroupsDriver<P> {
     /// is committed and reads see its outcome. The caller must not drop the future.
     ///
     /// # Errors
-    /// Those of any partition, so [`BrokerError::NotLeader`] while its groups are being loaded.
+    /// The errors of an append to any partition. [`BrokerError::NotLeader`] while the groups are
+    /// being loaded.
     pub async fn write_marker(
         &self,
         replication: &Replication<P>,
@@ -116,7 +117,7 @@ impl<P: Platform> GroupsDriver<P> {
     }
 }
 
-/// Clients of a coordinator do not know the errors of its partition.
+/// Maps a log's error to a coordinator's error, which is what the client expects.
 fn for_client(error: BrokerError) -> BrokerError {
     Unavailable::of_log(&error).map_or(error, |unavailable| GroupError::from(unavailable).into())
 }

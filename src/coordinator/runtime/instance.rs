@@ -1,4 +1,4 @@
-//! The life of an instance, and the ways in which a request uses its state.
+//! The lifecycle of an instance, and how requests use its state.
 
 use std::{
     cell::{Cell, RefCell},
@@ -27,12 +27,13 @@ use crate::{
 
 /// Pause before a log that could not be read is loaded again.
 const LOAD_RETRY: Duration = Duration::from_secs(1);
-/// Pause between two looks whether a partition that the view gives this shard has taken its role.
+/// Interval of the checks whether a partition that the view assigns to this shard has become
+/// leader.
 const ROLE_POLL: Duration = Duration::from_millis(2);
 /// Longest sleep of the clock, ms.
 const TICK_MS_MAX: i64 = 60_000;
 
-/// It only moves forward.
+/// An instance goes through these phases in order, and never back.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Phase {
     Loading,
@@ -51,22 +52,22 @@ pub struct Instance<M: StateMachine, P: Platform> {
     pub(super) epoch: LeaderEpoch,
     pub(super) state: RefCell<M>,
     phase: Cell<Phase>,
-    /// The runtime's list for changes of `phase`.
+    /// Woken when `phase` changes. All instances of the runtime share it.
     phase_changed: Rc<WaitList>,
     pub(super) turn: Rc<Budget>,
     pub(super) applying: Rc<Budget>,
     /// The state has an [exclusive change](Self::change_exclusively) whose records are in flight.
     pub(super) is_ahead: Cell<bool>,
     pub(super) caught_up: WaitList,
-    /// Entries with an exclusive change that the log has refused, until a snapshot has them.
+    /// Entries with an exclusive change that the log has refused, until a snapshot writes them.
     pub(super) unwritten: RefCell<HashSet<String>>,
-    /// End offset of records that were not committed in time. Until the high watermark is there, the
-    /// log takes no more.
+    /// End offset of records that were not committed in time. Until the high watermark reaches it,
+    /// the log accepts no more records.
     pub(super) stuck_at: Cell<Option<Offset>>,
     pub(super) snapshot_due: Cell<SnapshotDue>,
     /// Calls of [`commit_transactional`](Self::commit_transactional) in progress.
     pub(super) transactional_commits: Cell<usize>,
-    /// Woken when the state has taken a marker.
+    /// Woken when the state has applied a marker.
     pub(super) marked: WaitList,
     pub(super) replies: Replies<M::Response>,
     is_tick_due: Signal,
@@ -91,7 +92,7 @@ impl Signal {
     }
 }
 
-/// The epoch under which this shard leads a partition, as its view says.
+/// The epoch under which this shard leads a partition, according to its view.
 pub(super) fn led_epoch<H: Host>(context: &Context<H>, key: &PartitionKey) -> Option<LeaderEpoch> {
     let view = context.view();
     let partition = view.image.partition(&key.topic, key.partition)?;
@@ -158,10 +159,11 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         led_epoch(self.context(), &self.key) == Some(self.epoch)
     }
 
-    /// Fails unless the state is whole and its leadership lasts.
+    /// Fails unless the state is loaded and this shard still leads the partition in this epoch.
     ///
     /// # Errors
-    /// [`Unavailable`].
+    /// [`Unavailable::Loading`] during the load, and [`Unavailable::NotCoordinator`] once the
+    /// leadership has ended.
     pub fn check_active(&self) -> Result<(), Unavailable> {
         match self.phase() {
             _ if !self.is_in_view() => Err(Unavailable::NotCoordinator),
@@ -174,7 +176,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// Fails if another node may have taken over without this one's knowledge.
     ///
     /// # Errors
-    /// [`Unavailable::NotCoordinator`].
+    /// [`Unavailable::NotCoordinator`] if this node cannot be sure that it still leads the
+    /// partition.
     pub fn check_not_deposed(&self) -> Result<(), Unavailable> {
         let slot = self.replication.slot(&self.key).ok_or(Unavailable::NotCoordinator)?;
         (slot.check_not_deposed(&self.replication)).map_err(|_| Unavailable::NotCoordinator)
@@ -187,13 +190,13 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         self.are_outputs_due.set();
     }
 
-    /// Whether it has nothing more to do.
+    /// Whether the leadership has ended or the broker is stopping.
     pub fn is_over(&self) -> bool {
         self.check_active() == Err(Unavailable::NotCoordinator) || self.context().is_stopping()
     }
 
-    /// Waits until the partition leads in this epoch, which it does only after the view has changed.
-    /// False if the leadership is over before.
+    /// Waits until the replica is leader in this epoch, which happens after the view has changed.
+    /// Returns false if the leadership ends first.
     pub async fn wait_for_role(&self) -> bool {
         let leads = || (self.replication.slot(&self.key)).is_some_and(|slot| slot.check_leads(self.epoch).is_ok());
         while !leads() {
@@ -205,8 +208,9 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         true
     }
 
-    /// Loads the log, then keeps the state machine's clock until it is unloaded. `prepare` sees the
-    /// loaded state before any request does, and returns a last change to it.
+    /// Loads the log, then runs the state machine's timers and outputs until the instance is
+    /// unloaded. `prepare` sees the loaded state before any request does, and returns a last change
+    /// to it.
     pub async fn run<F: FnOnce(&mut M)>(&self, prepare: impl AsyncFnOnce(&Self) -> F) {
         let is_wanted = || self.phase() == Phase::Loading && !self.context().is_stopping();
         while let Err(error) = self.load().await {
@@ -227,7 +231,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             last_change(state);
         });
         self.enter(Phase::Active);
-        // Deadlines pass, too, while records wait for a slow replica.
+        // Timers also run while records wait for a slow replica.
         future::zip(self.run_clock(), self.run_outputs()).await;
     }
 
@@ -251,8 +255,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         self.drain().await;
     }
 
-    /// Gives `act` the state as it is, and the time. It must not cause outputs or bring a deadline
-    /// forward.
+    /// Calls `act` with the current state and time. `act` must not cause outputs or move a deadline
+    /// earlier.
     pub fn with<T>(&self, act: impl FnOnce(&mut M, i64) -> T) -> T {
         act(&mut self.state.borrow_mut(), self.context().monotonic_ms())
     }
@@ -266,7 +270,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// [exclusive change](Self::change_exclusively) before its records are committed.
     ///
     /// # Errors
-    /// [`Unavailable`].
+    /// The instance is not active, or an exclusive change is not committed in time.
     pub async fn read<T>(&self, entry: &str, look: impl FnOnce(&M) -> T) -> Result<T, Unavailable> {
         let caught_up = async {
             if self.unwritten.borrow().contains(entry) {
@@ -305,15 +309,15 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         let awaited = self.replies.expect();
         self.with(|state, now| act(state, awaited.id, now));
         self.wake_clock();
-        // The instance's own task writes. A request that queued for the turn would wait for the
-        // flushes of later ones, with its response already there.
+        // The instance's own task appends. If the request queued for `turn`, it would wait for the
+        // flushes of later requests even though its response is ready.
         self.are_outputs_due.set();
         if self.phase() == Phase::Active
             && let Some(response) = awaited.response(hangup).await
         {
             return Some(response);
         }
-        // A client that has only stopped sending still gets a response that waits for nothing else.
+        // A client that has closed only its sending side still gets a response that is ready.
         self.drain().await;
         let response = awaited.response(hangup).await;
         if response.is_none() {

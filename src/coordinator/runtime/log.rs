@@ -1,5 +1,5 @@
-//! Reads and appends of an instance's log, and commits: changes that the state makes once the log
-//! has them.
+//! Reads and appends of an instance's log. A *commit* is a change that is applied to the state only
+//! after its records are committed.
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ pub(super) fn is_refusal(error: &BrokerError) -> bool {
     unavailable(error) == Unavailable::Loading || matches!(error, BrokerError::Append(AppendError::DiskFull { .. }))
 }
 
-/// What the client of a failed commit is told. Java's clients give up on the errors of a log; after
-/// these they try again, if need be at another coordinator.
+/// Maps the error of a failed commit for the client. Java's clients give up on a log's errors, but
+/// retry after these, at another coordinator if necessary.
 fn unavailable(error: &BrokerError) -> Unavailable {
     match error {
         BrokerError::NotEnoughReplicas { .. }
@@ -45,7 +45,7 @@ fn unavailable(error: &BrokerError) -> Unavailable {
 }
 
 impl Unavailable {
-    /// What a client is told of an error, if it is one of the log and not one of its request.
+    /// Maps an error of the log for the client. `None` if the request caused the error.
     #[must_use]
     pub fn of_log(error: &BrokerError) -> Option<Self> {
         let has_failed = matches!(
@@ -57,7 +57,7 @@ impl Unavailable {
 }
 
 impl<M: StateMachine, P: Platform> Instance<M, P> {
-    /// Hands the state all records, once the end of the log is known.
+    /// Loads all records into the state, once the end of the log is known.
     pub(super) async fn load(&self) -> Result<(), BrokerError> {
         let slot = self.replication.slot(&self.key).ok_or(BrokerError::NotLeader)?;
         slot.wait_end_known(self.epoch).await?;
@@ -88,7 +88,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         Ok(())
     }
 
-    /// Returns how many records the state has not taken.
+    /// Loads one batch. Returns the number of records that were skipped.
     fn load_batch(&self, payload: &[u8], now: i64) -> Result<usize, BatchError> {
         let mut state = self.state.borrow_mut();
         let (info, len) = stored::parse(payload)?;
@@ -117,7 +117,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// lets `apply` change the state.
     ///
     /// # Errors
-    /// What `check` says, or [`Unavailable`]. After that the records may still be committed.
+    /// `check` fails, or the append fails with [`Unavailable`]. After the latter, the records may
+    /// still be committed.
     pub async fn commit<E: From<Unavailable>>(
         &self,
         records: &[NewRecord],
@@ -128,8 +129,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             .await
     }
 
-    /// As [`commit`](Self::commit), in the transaction of a `producer` if there is one. `told` gives
-    /// the result for an error of the log.
+    /// As [`commit`](Self::commit), in the transaction of a `producer` if there is one. `told` maps
+    /// an error of the log.
     pub(super) async fn commit_batch<E>(
         &self,
         producer: Option<Producer>,
@@ -139,7 +140,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         told: impl Fn(BrokerError) -> E,
     ) -> Result<(), E> {
         let turn = self.turn.acquire(1).await;
-        // Changes that the state has go to the log first.
+        // Changes that the state already has are appended first.
         self.carry_out_and_trim().await;
         let mut refusal = None;
         let is_allowed = || {
@@ -152,12 +153,12 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         let applying = self.applying.acquire(1).await;
         if let Err(error) = self.committed(&in_flight).await {
             if is_refusal(&error) {
-                // They stay in the log, and the state lacks them.
+                // The records stay in the log, but the state lacks them.
                 self.snapshot_due.set(SnapshotDue::Now);
             }
             return Err(told(error));
         }
-        // Otherwise the next instance loads them from the log.
+        // An inactive instance leaves the records to the next one, which loads them.
         if self.check_active().is_ok() {
             self.with(apply);
         }
@@ -166,10 +167,11 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         Ok(())
     }
 
-    /// Whether the log takes records now, and has all that the state has.
+    /// Fails unless the log accepts records now and matches the state.
     ///
     /// # Errors
-    /// [`Unavailable`].
+    /// The leadership has ended, too few replicas are in sync, the disk is full, a repair is due,
+    /// or earlier records have timed out.
     pub async fn check_takes_records(&self) -> Result<(), Unavailable> {
         self.repair().await;
         let context = self.context();
@@ -207,8 +209,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         self.append_if(producer, &records, || true).await
     }
 
-    /// Appends records once there is room in the queue, if that `is_allowed` then. Too few replicas in
-    /// sync are an error at once.
+    /// Appends records once there is room in the queue, if `is_allowed` returns true at that
+    /// moment. Fails at once if too few replicas are in sync.
     async fn append_if(
         &self,
         producer: Option<Producer>,
@@ -251,12 +253,13 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         InFlight { appended, since }
     }
 
-    /// Waits until records are durable on the in-sync replicas. There is a limit, since without a
-    /// metadata quorum a dead replica stays in the ISR.
+    /// Waits until records are durable on the in-sync replicas. The wait has a timeout, since
+    /// without a metadata quorum a dead replica stays in the ISR.
     ///
     /// # Errors
-    /// [`BrokerError`]. After [`BrokerError::AcknowledgementTimeout`] the records may still be
-    /// committed, and the log takes no more until then.
+    /// The leadership ends, too few replicas are in sync, or the wait times out. After
+    /// [`BrokerError::AcknowledgementTimeout`] the records may still be committed, and the log
+    /// accepts no more until then.
     pub(super) async fn committed(&self, in_flight: &InFlight) -> Result<(), BrokerError> {
         let context = self.context();
         let until = in_flight.since + context.settings().replica_lag_time_max + ISR_CHANGE;
@@ -268,7 +271,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         committed
     }
 
-    /// Whether earlier records still wait for a replica that was waited for in vain.
+    /// Whether records that timed out are still uncommitted.
     fn is_stuck(&self) -> bool {
         let high_watermark = || Some(self.context().engine.partition(&self.key)?.status().high_watermark);
         (self.stuck_at.get()).is_some_and(|end| high_watermark().is_some_and(|reached| reached < end))

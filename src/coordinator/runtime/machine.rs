@@ -30,7 +30,7 @@ pub enum Output<R> {
         entry: String,
         /// The request.
         reply: ReplyId,
-        /// What it is told.
+        /// The response itself.
         response: R,
     },
 }
@@ -47,15 +47,15 @@ pub trait StateMachine: 'static {
     /// A response that a request waits for.
     type Response: 'static;
 
-    /// Takes in a record of the log. After a failed read the log is loaded again from its start.
+    /// Loads a record of the log. After a failed read the log is loaded again from its start.
     fn load(&mut self, key: &[u8], value: Option<&[u8]>, now: i64);
 
-    /// Takes in a record of a transactional batch. False if it has no meaning for this state.
+    /// Loads a record of a transactional batch. Returns false if the state skips it.
     fn load_transactional(&mut self, _producer: Producer, _key: &[u8], _value: Option<&[u8]>, _now: i64) -> bool {
         false
     }
 
-    /// Takes in a marker of the log.
+    /// Loads a marker of the log.
     fn load_marker(&mut self, _marker: Marker) {}
 
     /// Notes that the log is loaded again from its start. A state with transactions must forget what it
@@ -65,10 +65,10 @@ pub trait StateMachine: 'static {
     /// Ends loading.
     fn loaded(&mut self, now: i64);
 
-    /// Drops the state, since another instance has it now, and answers the requests that wait.
+    /// Drops the state, since another instance has it now, and responds to the waiting requests.
     fn unload(&mut self);
 
-    /// The next thing to do.
+    /// Returns the next output, if there is one.
     fn poll_output(&mut self) -> Option<Output<Self::Response>>;
 
     /// Turns a response that grants something into a refusal: the next instance may not know of it.
@@ -77,7 +77,7 @@ pub trait StateMachine: 'static {
     /// Notes that the log has refused essential records of an entry.
     fn refused(&mut self, entry: &str);
 
-    /// Ends what is due.
+    /// Handles the deadlines that have passed.
     fn tick(&mut self, now: i64);
 
     /// When [`tick`](Self::tick) has to be called next.

@@ -6,15 +6,15 @@ use millrace_cluster::metadata::NodeId;
 
 use crate::shard::view::View;
 
-/// Most nodes whose entries one node makes room for, beside its own. With three replicas, a partition
+/// Most other nodes whose entries one node makes room for. With three replicas, a partition
 /// survives the loss of two.
 const STOOD_IN_FOR_MAX: usize = 2;
 
 /// A shard's part of `of_node` bytes, which are a node's memory for the entries of `topic`.
 ///
-/// A node that leads partitions in place of their preferred leader has that node's memory, too, so
-/// that a failover refuses nothing that either had admitted. Entries are spread evenly over the
-/// partitions, so each shard gets memory for those that it leads.
+/// A node that leads partitions in place of their preferred leader also gets that node's memory
+/// limit, so that a failover refuses no entry that either node had admitted. Entries are spread
+/// evenly over the partitions, so each shard gets memory for those that it leads.
 pub(crate) fn memory_of_shard(view: &View, shard: usize, topic: &str, of_node: usize) -> usize {
     let Some(topic) = view.image.topic(topic) else {
         return of_node;

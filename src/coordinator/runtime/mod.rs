@@ -31,13 +31,13 @@ use crate::replication::{Replication, services::Platform};
 /// Time that a request waits for a load, or for a change that it must not see before it is committed.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Why a request cannot be handled here now. Clients retry after either.
+/// Why a request cannot be handled here now. Clients retry after both errors.
 #[derive(Debug, Error, Clone, Copy, PartialEq, Eq)]
 pub enum Unavailable {
     /// Another node leads the partition or may do so, or its log has failed here.
     #[error("another broker is the coordinator")]
     NotCoordinator,
-    /// The log is being loaded, or takes no records for now.
+    /// The log is being loaded, or accepts no records for now.
     #[error("the coordinator is loading")]
     Loading,
 }

@@ -9,7 +9,7 @@ use crate::{error::BrokerError, replication::services::Platform};
 /// Most outputs that are carried out together: their records share flushes.
 const OUTPUTS_MAX: usize = 1024;
 
-/// An output whose records were handed to the log.
+/// An output whose records have been passed to the log.
 enum Step<R> {
     Write {
         entry: String,
@@ -37,8 +37,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// [Reads](Self::read) wait meanwhile.
     ///
     /// # Errors
-    /// [`Unavailable`]. If `act` was called, the next instance may lack the change, and so may the
-    /// log until a snapshot has repaired it.
+    /// The instance is not active, or the log refuses the records. If `act` was called, the next
+    /// instance may lack the change, and the log may lack it until a snapshot repairs the log.
     pub async fn change_exclusively<T>(&self, act: impl FnOnce(&mut M) -> T) -> Result<T, Unavailable> {
         self.change_alone(true, act).await
     }
@@ -46,12 +46,12 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// As [`change_exclusively`](Self::change_exclusively), for a change that the next instance would
     /// make, too, when it loads. Reads may therefore see it at once.
     pub async fn change_as_on_load(&self, act: impl FnOnce(&mut M)) {
-        // After an error a snapshot has it, or the next load makes it.
+        // After an error, a snapshot writes the change, or the next load repeats it.
         _ = self.change_alone(false, act).await;
     }
 
     async fn change_alone<T>(&self, is_hidden: bool, act: impl FnOnce(&mut M) -> T) -> Result<T, Unavailable> {
-        /// Lets reads go on also if the caller is dropped.
+        /// Unblocks reads even if the caller's future is dropped.
         struct Ahead<'a, M: StateMachine, P: Platform>(&'a Instance<M, P>);
         impl<M: StateMachine, P: Platform> Drop for Ahead<'_, M, P> {
             fn drop(&mut self) {
@@ -61,7 +61,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         }
 
         let _turn = self.turn.acquire(1).await;
-        // No commit is appended without the turn.
+        // Wait for the commits in flight. No new one is appended while `turn` is held.
         drop(self.applying.acquire(1).await);
         self.check_active()?;
         let result = self.with(|state, _| act(state));
@@ -80,7 +80,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         }
     }
 
-    /// Returns whether the log has taken records. The caller holds `turn`.
+    /// Returns whether the log has accepted records. The caller holds `turn`.
     async fn carry_out(&self) -> bool {
         let mut has_written = false;
         loop {
@@ -144,7 +144,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             Err(error) => Err(error),
         };
         let Err(error) = written else { return true };
-        // Otherwise the next instance loads the entry from the log.
+        // An inactive instance leaves the entry to the next one, which loads it from the log.
         if self.check_active().is_ok() {
             self.snapshot_due.set(SnapshotDue::Now);
             if self.is_ahead.get() {

@@ -38,7 +38,7 @@ impl<R> Replies<R> {
         Awaited { replies: self, id }
     }
 
-    /// Hands a request its response, unless it has stopped waiting.
+    /// Passes a response to its request, unless that has stopped waiting.
     pub(super) fn respond(&self, id: ReplyId, response: R) {
         if let Some(pending) = self.pending.borrow_mut().get_mut(&id)
             && let Pending::Waits(Some(waker)) = std::mem::replace(pending, Pending::Answered(response))

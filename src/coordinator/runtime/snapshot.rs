@@ -21,14 +21,14 @@ const ENTRIES_AT_ONCE: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SnapshotDue {
-    /// When the log is so long.
+    /// When the log reaches this size.
     AtBytes(u64),
-    /// The log has refused records, and lacks what the state has, or the reverse.
+    /// An append has failed, so the log and the state differ.
     Now,
 }
 
 impl<M: StateMachine, P: Platform> Instance<M, P> {
-    /// Replaces the log by a snapshot now, unless it takes no records.
+    /// Replaces the log by a snapshot now, unless it accepts no records.
     pub async fn snapshot(&self) {
         let _turn = self.turn.acquire(1).await;
         if self.snapshot_due.get() != SnapshotDue::Now {
@@ -37,7 +37,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         self.snapshot_if_due().await;
     }
 
-    /// Replaces a log that differs from the state. The next append does so, too.
+    /// Replaces the log by a snapshot if it differs from the state. The next append would also do
+    /// so.
     pub async fn repair(&self) {
         if self.snapshot_due.get() == SnapshotDue::Now {
             let _turn = self.turn.acquire(1).await;
@@ -89,7 +90,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
 
     /// Appends the state, and deletes the log before it.
     async fn replace(&self, log: &Rc<Partition>) -> Result<(), BrokerError> {
-        // A state that is not loaded yet, or not any more, would look like an empty one.
+        // A state that is still loading, or is unloaded, would be written as an empty snapshot.
         let check_whole = || self.check_active().map_err(|_| BrokerError::NotLeader);
         check_whole()?;
         let (mut first, mut last) = (None, None);

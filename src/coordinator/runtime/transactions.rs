@@ -11,7 +11,7 @@ use crate::{
     replication::{partition_operations::AppendRequest, services::Platform},
 };
 
-/// Counts something for as long as it lives.
+/// Increments a counter, and decrements it on drop.
 struct Counted<'a>(&'a Cell<usize>);
 
 impl Drop for Counted<'_> {
@@ -24,7 +24,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// As [`commit`](Self::commit), for records in a producer's transaction.
     ///
     /// # Errors
-    /// What `check` says, or why the log does not have them. They may still be committed.
+    /// `check` fails, or the records cannot be appended or committed. They may still be committed.
     pub async fn commit_transactional(
         &self,
         producer: Producer,
@@ -42,7 +42,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// state. The caller must not drop the future, or the state lacks a marker that the log has.
     ///
     /// # Errors
-    /// [`BrokerError`]. The marker may still be committed, and is to be sent again.
+    /// The marker cannot be appended or committed. It may still be committed, and must be sent
+    /// again.
     pub async fn commit_marker(&self, marker: Marker, apply: impl FnOnce(&mut M)) -> Result<(), BrokerError> {
         let turn = self.turn.acquire(1).await;
         self.carry_out_and_trim().await;
@@ -53,8 +54,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         drop(turn);
         let applying = self.applying.acquire(1).await;
         let committed = self.committed(&in_flight).await;
-        // Also after an error, since the outcome is final: a snapshot of a state without the marker
-        // would open the transaction again behind it.
+        // Apply the marker even after an error, since the outcome is final. A snapshot of a state
+        // without the marker would reopen the transaction after it.
         if self.check_active().is_ok() {
             self.with(|state, _| apply(state));
         }
@@ -65,11 +66,11 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         Ok(())
     }
 
-    /// As [`read`](Self::read), once the state has all transactional records that were appended before
-    /// the call. If it is not `is_stable` then, markers have up to `patience` to make it so.
+    /// As [`read`](Self::read), once the state has all transactional records that were appended
+    /// before the call. It then waits up to `patience` for markers, until `is_stable` returns true.
     ///
     /// # Errors
-    /// [`Unavailable`].
+    /// As [`read`](Self::read), or the earlier records are not committed in time.
     pub async fn read_stable<T>(
         &self,
         entry: &str,

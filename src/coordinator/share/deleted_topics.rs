@@ -10,13 +10,13 @@ use uuid::Uuid;
 use super::{ShareCoordinator, States};
 use crate::replication::services::Platform;
 
-/// Time in which changes of the metadata are gathered for one look at all topics with state.
+/// Delay that lets one scan of all topics with state cover several metadata changes.
 const DELAY: Duration = Duration::from_secs(1);
 /// States that one append removes. With the longest group ids that is 2 MiB.
 const REMOVED_AT_ONCE: usize = 64;
 
 impl<P: Platform> ShareCoordinator<P> {
-    /// Has a task look for deleted topics.
+    /// Schedules a scan for deleted topics.
     pub(super) fn sweep_soon(self: &Rc<Self>) {
         if self.bytes() == 0 || self.is_sweep_due.replace(true) {
             return;
@@ -31,7 +31,7 @@ impl<P: Platform> ShareCoordinator<P> {
         });
     }
 
-    /// False if something is left to do.
+    /// Removes the state of deleted topics. Returns false if some work remains.
     async fn sweep(&self) -> bool {
         let context = &self.replication.context;
         let is_missing = |topic: &Uuid| context.view().image.topic_by_id(topic).is_none();

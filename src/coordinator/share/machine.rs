@@ -21,9 +21,9 @@ pub(super) type Decided = (ShareKey, Operation, Change);
 #[derive(Default)]
 pub(super) struct Gathered {
     pub(super) records: Vec<NewRecord>,
-    /// Their keys and values.
+    /// Bytes of the records' keys and values.
     pub(super) bytes: usize,
-    /// For each call its operations, and where their answers go.
+    /// The operations of each call, and the channel for its response.
     pub(super) calls: Vec<(Vec<Decided>, flume::Sender<Response>)>,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Machine {
     pub(super) gathered: Gathered,
     /// Held from the decision on [exclusive](Operation::is_exclusive) operations to their commit.
     pub(super) exclusive: Rc<Budget>,
-    /// Time of the latest load or record, ms since 1970: what a snapshot says of its own.
+    /// Time of the latest load or record, ms since 1970. Snapshots use it as their own time.
     pub(super) latest_ms: i64,
 }
 

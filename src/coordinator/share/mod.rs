@@ -36,7 +36,7 @@ use crate::{
     share::store::check_enabled,
 };
 
-/// The state of share partitions may take this part of a node's memory.
+/// The state of share partitions may take a node's memory divided by this.
 const MEMORY_DIVISOR: usize = 16;
 
 /// The states of one partition.
@@ -46,10 +46,11 @@ type States<P> = Rc<Instance<Machine, P>>;
 pub struct ShareCoordinator<P: Platform = LinuxQuic> {
     replication: Rc<Replication<P>>,
     runtime: Runtime<Machine, P>,
-    /// Has no states. Those of all partitions are its siblings, and share its memory.
+    /// An empty state. The states of all partitions are created as its siblings, and share its
+    /// memory limit.
     empty: Coordinator,
     metadata: Box<dyn Metadata>,
-    /// A task will look for deleted topics.
+    /// A scan for deleted topics is scheduled.
     is_sweep_due: Cell<bool>,
     no_room: LogRateLimiter,
 }
@@ -151,7 +152,7 @@ impl<P: Platform> ShareCoordinator<P> {
         self.empty.bytes()
     }
 
-    /// The same memory, and the amount of it from which new states are refused.
+    /// The memory of the states, and the limit at which new states are refused.
     pub(crate) fn usage(&self) -> Usage {
         self.empty.usage()
     }

@@ -17,14 +17,14 @@ use super::{
 };
 use crate::{coordinator::runtime::Unavailable, replication::services::Platform};
 
-/// Bytes of records at which an append waits for no further call.
+/// Bytes of records at which an append stops waiting for more calls.
 const GATHERED_BYTES: usize = 256 << 10;
 /// Longest wait for other exclusive operations. It is below the timeout of a call, so that a reset does
 /// not begin after its caller has given up.
 const EXCLUSIVE_PATIENCE: Duration = Duration::from_secs(3);
 
 impl<P: Platform> ShareCoordinator<P> {
-    /// Returns once all records are committed. It must be run to its end.
+    /// Returns once all records are committed. The caller must not drop the future.
     pub(super) async fn carry_out(&self, states: &States<P>, operations: Vec<(ShareKey, Operation)>) -> Response {
         let _exclusive = match operations.iter().any(|(_, operation)| operation.is_exclusive()) {
             true => Some(self.exclude_others(states).await?),
@@ -105,7 +105,7 @@ impl<P: Platform> ShareCoordinator<P> {
         if is_first || is_full {
             commit(states, states.with(|machine, _| std::mem::take(&mut machine.gathered))).await;
         }
-        // There is none if the leadership has ended before the records were applied.
+        // No response comes if the leadership has ended before the records were applied.
         let response = response.into_recv_async().await;
         response.unwrap_or_else(|_| Err(Unavailable::NotCoordinator.into()))
     }

@@ -1,7 +1,7 @@
 //! Lets a transactional batch into a partition only if its marker will follow (KIP-890).
 //!
-//! If the producer's transaction is open in the partition, it will. Otherwise the leader asks the
-//! coordinator, whose answer holds until a marker of the producer arrives here.
+//! A marker follows if the producer's transaction is already open in the partition. Otherwise the
+//! leader asks the coordinator, whose response holds until a marker of the producer arrives here.
 
 use std::{
     cell::{Cell, RefCell},
@@ -46,7 +46,8 @@ pub struct Writer<'a> {
     pub producer_id: ProducerId,
     /// Its epoch.
     pub producer_epoch: ProducerEpoch,
-    /// It speaks version 2 of the protocol, in which a write adds its partition to the transaction.
+    /// The producer uses version 2 of the protocol, in which a write adds its partition to the
+    /// transaction.
     pub enlists: bool,
 }
 
@@ -60,8 +61,8 @@ struct Gate {
     place: (PartitionKey, ProducerId),
     /// Keeps batches in order while the first of them waits for the coordinator.
     turn: Rc<Budget>,
-    /// How often the coordinator has not admitted a batch. Those that waited behind it fail at once,
-    /// or each would hold its request's memory for another timeout.
+    /// How often the coordinator has refused a batch. Batches that waited behind a refused one fail
+    /// at once, or each would hold its request's memory for another timeout.
     refusals: Cell<u64>,
     /// Markers of version 1 that have arrived. Each may have ended any transaction.
     markers: Cell<u64>,
@@ -106,12 +107,12 @@ impl Gates {
     }
 }
 
-/// The coordinator's word that a partition is in a producer's open transaction.
+/// The coordinator's confirmation that a partition is in a producer's open transaction.
 pub struct Admission<P: Platform = LinuxQuic> {
     replication: Rc<Replication<P>>,
     gate: Rc<Gate>,
     producer_epoch: ProducerEpoch,
-    /// What the gate and the view said before the coordinator was asked.
+    /// The gate's count of markers, and the leader epoch, before the coordinator was asked.
     markers: u64,
     leader_epoch: LeaderEpoch,
 }
@@ -132,7 +133,7 @@ impl<P: Platform> Admission<P> {
     }
 }
 
-/// Answers a leader's call on the shard that coordinates the transactional id.
+/// Serves a leader's call on the shard that coordinates the transactional id.
 pub(super) async fn serve<P: Platform>(this: Option<Rc<Transactions<P>>>, call: Bytes) -> Bytes {
     let enlisted: Enlisted = match (this, decode::<Enlist>(&call)) {
         (Some(this), Ok(call)) => this.handle(&call.transactional_id, &call.request()).await.map(drop),
@@ -237,7 +238,7 @@ impl<P: Platform> Transactions<P> {
             request.submit(replication).await
         };
         appended.await.inspect_err(|error| {
-            // The producer's next batch must not be taken for its first.
+            // The producer's next batch must not be mistaken for its first.
             if matches!(error, BrokerError::Transaction(error) if error.is_retriable()) {
                 slot.refused(replication.context.monotonic_ms());
             }

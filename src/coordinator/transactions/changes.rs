@@ -15,12 +15,13 @@ use crate::replication::services::Platform;
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// Ids whose deadlines are handled together: their records share flushes.
 const DUE_AT_ONCE: usize = 256;
-/// Pause after the log has refused what is due.
+/// Pause after the log has refused the records for a deadline.
 const DUE_RETRY: Duration = Duration::from_millis(500);
 /// Longest sleep of the clock, ms.
 const SLEEP_MS_MAX: i64 = 60_000;
 
-/// A record in flight. Unless it is committed the state is told so, also if the request is dropped.
+/// A record in flight. If it is not committed, dropping this tells the state, even if the request
+/// itself was dropped.
 pub(super) struct Writing<'a, P: Platform> {
     pub(super) ids: &'a Ids<P>,
     pub(super) id: &'a str,
@@ -108,7 +109,7 @@ impl<P: Platform> Transactions<P> {
         ids.commit(&[record], |_, _| Ok(()), apply).await
     }
 
-    /// Goes on where the previous coordinator has stopped: writes the markers of decided
+    /// Resumes where the previous coordinator has stopped: writes the markers of decided
     /// transactions, and starts the clock.
     pub(super) fn resume(self: &Rc<Self>, ids: &Ids<P>, machine: &Machine) {
         for (id, transaction) in machine.state.starting_at("") {

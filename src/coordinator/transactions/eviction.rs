@@ -1,4 +1,5 @@
-//! Removes finished transactional ids when a new one has no room. `cluster::transaction` chooses them.
+//! Removes finished transactional ids when a new one does not fit in memory. `cluster::transaction`
+//! chooses them.
 
 use std::{
     cell::Cell,
@@ -45,12 +46,13 @@ impl Default for Evictions {
 }
 
 impl<P: Platform> Transactions<P> {
-    /// An older coordinator would not fence the producers of evicted ids.
+    /// Whether the feature level allows evictions. An older coordinator would not fence the
+    /// producers of evicted ids.
     fn may_evict(&self) -> bool {
         self.replication.context.view().image.feature_level >= RECOVERY_LEVEL
     }
 
-    /// Evicts ids until a new `id` of `user` has room, at most until the uptime `until`.
+    /// Evicts ids until the new `id` of `user` fits in memory. Gives up at the uptime `until`.
     pub(super) async fn make_room(&self, id: &str, user: &Arc<str>, until: Duration) -> Result<(), TransactionError> {
         if !self.may_evict() {
             return Err(TransactionError::NoRoom);
@@ -129,8 +131,8 @@ impl<P: Platform> Transactions<P> {
         self.evictions.count.get()
     }
 
-    /// The memory of the ids that cannot be evicted and that of the partitions in transactions, each
-    /// with the amount from which requests may be refused.
+    /// The memory of the ids that cannot be evicted and that of the partitions in transactions,
+    /// each with the limit at which requests may be refused.
     pub(crate) fn usage(&self) -> [Usage; 2] {
         let mut ids = self.empty.id_usage(self.replication.context.monotonic_ms());
         if !self.may_evict() {

@@ -11,8 +11,8 @@ use crate::{
     shard::topics::TRANSACTIONS_TOPIC,
 };
 
-/// Every change is a [commit](crate::coordinator::runtime::Instance::commit), so the machine has
-/// no outputs, and `changes.rs` keeps its clock.
+/// Every change is a [commit](crate::coordinator::runtime::Instance::commit), so the machine has no
+/// outputs, and `changes.rs` runs its timers.
 pub(super) struct Machine {
     pub(super) state: Coordinator,
     /// Requests that wait until an id is idle. A list for each id keeps producers from waking each
@@ -36,7 +36,7 @@ impl Machine {
         Rc::clone(self.waiting.entry(id.to_owned()).or_default())
     }
 
-    /// Changes an id, and wakes those who wait for it.
+    /// Changes an id, and wakes the requests that wait for it.
     pub(super) fn change(&mut self, id: &str, change: impl FnOnce(&mut Coordinator)) {
         change(&mut self.state);
         if let Some(waiting) = self.waiting.get(id) {

@@ -32,7 +32,7 @@ const LATE: Duration = Duration::from_secs(30);
 /// Longest wait of a leader for its followers. It is below the timeout of a call.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(4);
 
-/// Answers a coordinator's call on the shard that leads the partition.
+/// Serves a coordinator's call on the shard that leads the partition.
 pub(super) async fn serve<P: Platform>(this: Option<Rc<Transactions<P>>>, key: PartitionKey, call: Bytes) -> Bytes {
     let failed = |error: &dyn std::error::Error| Marked::Failed(error.to_string());
     let marked = match (this, decode::<Mark>(&call)) {
@@ -51,7 +51,7 @@ impl<P: Platform> Transactions<P> {
     /// Appends a marker to a partition that this shard leads, and waits until it is committed.
     ///
     /// # Errors
-    /// [`BrokerError`]. The marker may still be committed.
+    /// The marker cannot be appended, or is not committed in time. It may still be committed.
     pub async fn write_marker(&self, key: PartitionKey, marker: Marker) -> Result<(), BrokerError> {
         let (replication, view) = (&self.replication, self.replication.context.view());
         check_enabled(&view.image)?;

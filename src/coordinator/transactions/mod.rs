@@ -39,7 +39,7 @@ use crate::{
     shard::topics::TRANSACTIONS_TOPIC,
 };
 
-/// Transactional ids may take this part of a node's memory.
+/// Transactional ids may take a node's memory divided by this.
 const MEMORY_DIVISOR: usize = 8;
 /// Ids that are listed before other tasks run: each takes some 100 ns.
 const LISTED_AT_ONCE: usize = 256;
@@ -53,7 +53,7 @@ pub trait FirstShard {
     fn unused_producer_id(&self) -> BoxedLocal<Option<ProducerId>>;
 
     /// Waits until this node has all metadata that was committed before the call. False if the
-    /// quorum does not answer in time.
+    /// quorum does not respond in time.
     fn catch_up(&self) -> BoxedLocal<bool>;
 
     /// Has the group coordinator end a transaction on a partition of `__consumer_offsets`.
@@ -64,7 +64,8 @@ pub trait FirstShard {
 pub struct Transactions<P: Platform = LinuxQuic> {
     replication: Rc<Replication<P>>,
     runtime: Runtime<Machine, P>,
-    /// Has no ids. The states of all partitions are its siblings, and share its memory.
+    /// An empty state. The states of all partitions are created as its siblings, and share its
+    /// memory limit.
     empty: Coordinator,
     first_shard: OnceCell<Box<dyn FirstShard>>,
     gates: Rc<Gates>,
@@ -76,7 +77,7 @@ pub struct Transactions<P: Platform = LinuxQuic> {
 /// Fails below the feature level of transactions.
 ///
 /// # Errors
-/// [`TransactionError::NotEnabled`].
+/// [`TransactionError::NotEnabled`] if the level in `image` is too low.
 pub fn check_enabled(image: &Image) -> Result<(), TransactionError> {
     (image.feature_level >= TRANSACTIONS_LEVEL)
         .then_some(())
@@ -161,11 +162,13 @@ impl<P: Platform> Transactions<P> {
         Ok(self.runtime.get(&self.replication, key.partition).await?)
     }
 
-    /// Handles a request about an id that this shard coordinates, and returns the producer that its
-    /// client goes on as. A request that meets the previous transaction waits for its markers.
+    /// Handles a request about an id that this shard coordinates, and returns the producer id and
+    /// epoch that the client must use next. A request that arrives while the previous transaction
+    /// is ending waits for its markers.
     ///
     /// # Errors
-    /// [`TransactionError`].
+    /// The coordinator is unavailable, the producer is fenced, the id's state does not allow the
+    /// request, or a limit is reached.
     pub async fn handle(self: &Rc<Self>, id: &str, request: &Request) -> Result<Producer, TransactionError> {
         let handled = self.carry_out(id, request).await;
         if let Err(error @ (TransactionError::NoRoom | TransactionError::TooManyPartitions)) = handled

@@ -10,7 +10,8 @@ use millrace_cluster::{
 };
 use millrace_engine::{PartitionKey, kafka_batch::Outcome};
 
-/// A request that adds partitions, with their last unclean elections. `None` if it needs no change.
+/// Adds each partition's last unclean election to a request that enlists partitions. `None` if the
+/// request needs no change.
 pub(super) fn with_elections(request: &Request, image: &Image) -> Option<Request> {
     let Request::Enlist {
         producer,
@@ -27,7 +28,7 @@ pub(super) fn with_elections(request: &Request, image: &Image) -> Option<Request
     })
 }
 
-/// An abort that precedes a commit, which then fails as it does after a timeout.
+/// An abort that runs before a requested commit. The commit then fails as it does after a timeout.
 pub(super) struct Abort {
     pub(super) request: Request,
     partition: PartitionKey,
