@@ -1,4 +1,4 @@
-//! Registers this node as a broker, and on the quorum's leader fences brokers that do not answer.
+//! Registers this node as a broker, and on the quorum's leader fences brokers that do not respond.
 //!
 //! Invariant: a new quorum leader waits for one lease before it fences a silent node. Leases run on
 //! a clock that counts suspends.
@@ -149,7 +149,7 @@ async fn answering<P: NodePlatform>(node: &Rc<Node<P>>) -> BTreeSet<NodeId> {
 enum Progress {
     /// The node is not trusted with topics of which it may lack records.
     Doubted,
-    /// Nothing: others may have these records, and cannot lead yet.
+    /// No change: other replicas may have the missing records, but cannot lead yet.
     Waits,
     /// It is registered; `is_part` says that more follows from that.
     Registered { is_part: bool },
@@ -262,11 +262,13 @@ pub async fn register<P: NodePlatform>(
     }
 }
 
-/// Makes the next change that the registration of this node needs. `answering`: the node may
-/// lack records, and these nodes can be reached. `is_patient`: it is worth waiting for others.
+/// Makes the next change that the registration of this node needs. If the node may lack records,
+/// `answering` has the reason and the reachable nodes. With `is_patient`, the node waits for
+/// replicas that may have more records.
 ///
 /// # Errors
-/// [`MetadataError`], and [`ControllerError`] if the registration is refused.
+/// [`MetadataError`] if the change cannot be committed, and [`ControllerError`] if the registration
+/// is refused.
 async fn register_once<P: NodePlatform>(
     node: &Rc<Node<P>>,
     registration: &Registration,
@@ -522,7 +524,8 @@ pub async fn alter_isr<P: NodePlatform>(node: &Rc<Node<P>>, changes: Vec<IsrChan
     change(node, move |image| brokers::alter_isr(image, me, &changes)).await
 }
 
-/// Has replicas with more records lead partitions that this node leads. May be called on any shard.
+/// Hands the leadership of partitions to replicas that have more records. May be called on any
+/// shard.
 pub(super) async fn yield_leaderships<P: NodePlatform>(
     node: &Rc<Node<P>>,
     yields: Vec<Yield>,

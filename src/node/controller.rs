@@ -61,9 +61,9 @@ pub struct ControllerDriver {
     turn: Rc<Budget>,
     /// One question for the commit index at a time; callers that come meanwhile share the next one.
     looking: Rc<Budget>,
-    /// Questions that have begun.
+    /// Number of queries for the commit index that have begun.
     looks: Cell<u64>,
-    /// The last question that has ended: its number, the uptime at its start, and its result.
+    /// The last query that has ended: its number, the uptime at its start, and its result.
     looked: Cell<Option<(u64, Duration, CaughtUp)>>,
     installed: Cell<u64>,
     /// Wakes when all shards have installed an image.
@@ -306,11 +306,11 @@ pub(crate) async fn propose_on<P: NodePlatform, E: From<BrokerError> + Send + 's
     decided.map_err(E::from)?
 }
 
-/// Creates an internal topic unless it exists, from any shard. A cluster may have fewer brokers than
-/// the topic is to have replicas.
+/// Creates an internal topic unless it exists, from any shard. The replication factor is capped at
+/// the number of brokers.
 ///
 /// # Errors
-/// [`BrokerError`].
+/// The controller refuses the topic, or the metadata cannot be changed.
 pub async fn create_internal<P: NodePlatform>(node: &Rc<Node<P>>, topic: NewTopic) -> Result<(), BrokerError> {
     let created = node.router.call(node, 0, move |n| async move {
         let create = |image: &Image| {

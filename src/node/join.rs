@@ -180,7 +180,7 @@ pub async fn register(
 }
 
 /// Notes in the data folder whether this node acknowledges records before their flush by default,
-/// now or after a later change. The default may be another one by the time that it starts again.
+/// now or after a later change. The default may have changed by the next start.
 fn note_flush_policy(node: &Rc<Node>) -> io::Result<()> {
     let shared = &node.context.shared;
     let image = node.coordinator().controller.quorum.image();
@@ -208,7 +208,8 @@ fn note_flush_policy(node: &Rc<Node>) -> io::Result<()> {
     Ok(())
 }
 
-/// Repeats a failed write of that note until it succeeds. No further view may come to prompt it.
+/// Retries a failed write of the flush policy until it succeeds, because no new view may come to
+/// trigger it.
 async fn retry_flush_note(context: Rc<Context>) {
     loop {
         context.sleep(NOTE_RETRY).await;

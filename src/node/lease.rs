@@ -18,8 +18,8 @@ use super::{
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::coordinator::lease";
 
-/// Renewals in the length of a lease. With the default settings 1.6 s are left at each, which is
-/// more than an election of the quorum's leader takes.
+/// Renewals per lease duration. With the default settings, 1.6 s of the lease remain at each
+/// renewal, which is more than an election of the quorum's leader takes.
 const RENEWALS: u32 = 6;
 /// Election timeouts that a session should last, so that a lease outlasts an election.
 const ELECTIONS_MIN: u32 = 4;
@@ -96,8 +96,8 @@ async fn renew<P: NodePlatform>(node: &Rc<Node<P>>, holds: bool, length: Duratio
     }
 }
 
-/// Whether the quorum answers and has not fenced this node. Its shards may still be installing a
-/// large change.
+/// Whether the quorum responds and has not fenced this node. This node's shards may still be
+/// installing a large change.
 async fn is_registered<P: NodePlatform>(node: &Rc<Node<P>>) -> bool {
     let quorum = Rc::clone(&node.coordinator().controller.quorum);
     !quorum.is_lost()
@@ -105,8 +105,8 @@ async fn is_registered<P: NodePlatform>(node: &Rc<Node<P>>) -> bool {
         && quorum.with(|q| q.image().is_active(q.node()))
 }
 
-/// Whether the voters that may be running are no majority without this node. One counts as dead if
-/// its liveness connection was closed and its address refuses a new one now.
+/// Whether the other voters that may be running lack a majority without this node. A voter counts
+/// as dead if its liveness connection was closed and its address now refuses connections.
 async fn is_indispensable<P: NodePlatform>(node: &Rc<Node<P>>) -> bool {
     let (voters, _) = node.coordinator().controller.quorum.with(Quorum::members);
     let suspects: Vec<NodeId> = node.suspects.borrow().iter().copied().collect();

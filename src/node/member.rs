@@ -1,5 +1,5 @@
 //! Starts the tasks that make a node a member of its cluster, on any platform: first those of the
-//! metadata quorum, and once it is registered those of the coordinator.
+//! metadata quorum, and after its registration the others.
 
 use std::{
     collections::{BTreeSet, HashSet},

@@ -1,5 +1,5 @@
-//! What the coordinator's drivers need beyond a shard: other nodes and the data folder. Brokers have
-//! them in `linux.rs`, and `tests/simulation` has models.
+//! What a node's drivers need beyond a shard: other nodes and the data folder. Brokers have them in
+//! `linux.rs`, and `tests/simulation` has models.
 
 use std::{io, rc::Rc};
 
@@ -17,11 +17,11 @@ use crate::{
 
 /// A platform on which a whole node runs.
 pub trait NodePlatform: Platform {
-    /// A shard's way to other nodes.
+    /// A shard's access to other nodes.
     type Peers: Surroundings<Self>;
 }
 
-/// A shard's way to other nodes, and to what its data folder knows of the cluster.
+/// A shard's access to other nodes, and to the cluster's state in the data folder.
 pub trait Surroundings<P: NodePlatform>: 'static {
     /// The replicas of the shard.
     fn replication(&self) -> &Rc<Replication<P>>;
@@ -38,15 +38,15 @@ pub trait Surroundings<P: NodePlatform>: 'static {
     /// The node cannot be reached, or refuses this one.
     fn open_quorum_stream(self: &Rc<Self>, to: NodeId) -> impl Future<Output = Result<Stream<P>, LinkError>>;
 
-    /// Whether a node's host says that no process listens at its address.
+    /// Whether a connection to a node is refused, so that no process listens at its address.
     fn is_refused(self: &Rc<Self>, peer: NodeId) -> impl Future<Output = bool>;
 
-    /// Reports to [`suspicion`](super::suspicion) when a member's process ends or is there, until
-    /// its link ends.
+    /// Reports to [`suspicion`](super::suspicion) when a member's process dies or is found alive,
+    /// until its link ends.
     fn watch(node: Rc<Node<P>>, peer: NodeId, link: Rc<QuorumLink>) -> impl Future<Output = ()>;
 
-    /// Notes in the data folder that it registers now. Returns the ids of its earlier registrations,
-    /// if it knows them.
+    /// Records this registration in the data folder. Returns the ids of the folder's earlier
+    /// registrations, if they are known.
     ///
     /// # Errors
     /// The folder cannot be written.

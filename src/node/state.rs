@@ -39,9 +39,9 @@ pub struct Node<P: NodePlatform = LinuxQuic> {
     pub transactions: Rc<Transactions<P>>,
     /// The share coordinator of this shard.
     pub share_coordinator: Rc<ShareCoordinator<P>>,
-    /// The way to all share coordinators.
+    /// The client of all share coordinators.
     pub share_store: Rc<Store<P>>,
-    /// Writes and takes dead letters.
+    /// Sends and receives dead letters.
     pub dead_letters: Rc<DeadLetters<P>>,
     /// The share partitions of the partitions that this shard leads.
     pub shares: Rc<SharePartitions<P>>,

@@ -12,7 +12,7 @@ use super::{services::NodePlatform, state::Node};
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::coordinator::suspicion";
 
-/// Tells all shards and the quorum that a member's process is there.
+/// Tells all shards and the quorum that a member's process is alive.
 pub async fn trust<P: NodePlatform>(node: &Rc<Node<P>>, peer: NodeId) {
     mark(node, peer, false).await;
     node.coordinator().controller.quorum.trust(peer);

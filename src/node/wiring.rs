@@ -78,7 +78,7 @@ impl<P: NodePlatform> Controller for Rc<Node<P>> {
     }
 }
 
-/// A node as the layers below hold it, which it owns.
+/// A lower layer's reference to its node. It is weak, because the node owns the layers.
 pub(super) struct Handle<P: NodePlatform>(pub(super) Weak<Node<P>>);
 
 impl<P: NodePlatform> Handle<P> {

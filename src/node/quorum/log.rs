@@ -36,7 +36,7 @@ pub async fn read_log<H: Host>(
     };
     engine.add_partition(recovered.unwrap_or_else(|| LogState::new(METADATA_KEY)), config);
     let log = engine.partition(&METADATA_KEY).expect("it was just added");
-    // Damage takes a log offline unless it has other replicas and somebody repairs it.
+    // Damage takes a log offline unless the log is replicated and repairs are enabled.
     let set_repairable = |is_repairable| {
         engine.set_repairing(is_repairable);
         engine.set_replicated(&log, is_repairable);

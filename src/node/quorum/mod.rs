@@ -60,7 +60,7 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct QuorumDriver {
     quorum: RefCell<Quorum>,
     node_id: NodeId,
-    /// Time since this driver was made. All times below are of it.
+    /// Time since this driver was created. All times below use this clock.
     clock: Box<dyn Fn() -> Duration>,
     /// The latest round of the clock.
     ticked: Cell<Duration>,
@@ -113,7 +113,7 @@ impl QuorumDriver {
     /// As [`new`](Self::new), with the clock and the randomness of a host.
     ///
     /// # Errors
-    /// [`MetadataError`].
+    /// The stored records cannot be decoded.
     pub fn on_host<H: Host>(
         host: &H,
         stored: &[Bytes],

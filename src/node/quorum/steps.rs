@@ -68,7 +68,8 @@ impl QuorumDriver {
         }
     }
 
-    /// Has the metadata log replaced by what this member has in memory. That deletes damaged segments.
+    /// Requests a snapshot, which replaces the metadata log by this member's state in memory. That
+    /// deletes damaged segments.
     pub(crate) fn rewrite_log(&self) {
         self.quorum.borrow_mut().request_snapshot();
         self.wake();
