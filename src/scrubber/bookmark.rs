@@ -1,7 +1,7 @@
-//! Where a shard's scrubber stands, kept in `scrubber-SHARD.json` in the data folder.
+//! The position of a shard's scrubber, stored in `scrubber-SHARD.json` in the data folder.
 //!
-//! The file is only advice, so it is not flushed. Without it a new pass begins, and finds known damage
-//! again.
+//! The file is only a hint, so it is not flushed. Without it a new pass begins, and finds known
+//! damage again.
 
 use std::{
     cell::RefCell,
@@ -18,10 +18,10 @@ use crate::shard::context::Context;
 
 /// Damaged segments that the file lists. The next pass finds the others again.
 pub(super) const DAMAGED_MAX: usize = 1_000;
-/// A larger file is not ours.
+/// A larger file cannot be a bookmark.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// An offset of a partition. Passes take places in their order.
+/// An offset in a partition. A pass visits positions in ascending order.
 #[derive(Serialize, Deserialize, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Place {
     topic: [u8; 16],
@@ -57,14 +57,14 @@ pub(super) struct Bookmark {
     pub pass_began_ms: Option<i64>,
     /// As [`ScrubberStats::pass_ended_ms`](crate::shard::scrubber_stats::ScrubberStats::pass_ended_ms).
     pub pass_ended_ms: Option<i64>,
-    /// Where the current pass goes on; `None` between passes.
+    /// Where the current pass resumes; `None` between passes.
     pub next: Option<Place>,
     /// The first offsets of damaged segments.
     pub damaged: Vec<Place>,
 }
 
 impl Bookmark {
-    /// An empty bookmark if there is no file.
+    /// Reads a bookmark. Returns an empty one if there is no file.
     pub(super) async fn read(host: &impl Host, path: &Path) -> io::Result<Self> {
         match host.read_unflushed(path, FILE_BYTES_MAX).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
@@ -77,7 +77,7 @@ pub(super) fn path_of(data_dir: &Path, shard: usize) -> PathBuf {
     data_dir.join(format!("scrubber-{shard}.json"))
 }
 
-/// The shard whose file this is.
+/// The shard that a bookmark file belongs to, by its name.
 pub(super) fn shard_of(path: &Path) -> Option<usize> {
     let name = path.file_name()?.to_str()?;
     name.strip_prefix("scrubber-")?.strip_suffix(".json")?.parse().ok()

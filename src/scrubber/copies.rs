@@ -1,4 +1,5 @@
-//! Gets sound batches from the other replicas of a partition, and serves theirs.
+//! Gets sound batches from the other replicas of a partition, and serves their requests for sound
+//! batches.
 
 use std::{cell::RefCell, ops::Range, rc::Rc};
 
@@ -32,7 +33,8 @@ pub(super) fn serve(node: &Rc<Node<impl NodePlatform>>) {
     node.replication.calls.serve_node(CallKind::Scrub, handler);
 }
 
-/// `None` if this node has no such replica, or cannot tell yet.
+/// The response to another node's request. `None` if the request is invalid, or this node has no
+/// such replica or cannot tell yet.
 async fn respond(node: &Rc<Node<impl NodePlatform>>, proofs: &Rc<RefCell<Proofs>>, request: &[u8]) -> Option<Vec<u8>> {
     let request: RepairRequest = record::decode(request)
         .inspect_err(|error| tracing::warn!(%error, "another node's request for sound batches is invalid"))
@@ -98,7 +100,8 @@ impl<'a, P: Platform> OtherNodes<'a, P> {
         let mut nodes = Vec::new();
         if let Some(image) = view.image.partition(&key.topic, key.partition) {
             nodes.extend(image.replicas.iter().filter(|node| **node != view.me));
-            // A node that hangs leaves the ISR, and would cost a timeout for each response.
+            // Ask in-sync replicas first: a node that hangs leaves the ISR, and would cost a
+            // timeout for each request.
             nodes.sort_by_key(|node| !image.isr.contains(node));
         }
         Self {

@@ -1,4 +1,4 @@
-//! Verifies the metadata log on the first shard, and has it rewritten if it is damaged.
+//! Verifies the metadata log on the first shard, and triggers a rewrite if it is damaged.
 //!
 //! The node's member of the quorum has the whole log in memory, including its own vote, which no other
 //! node could restore. The log is read only at a start, so no reader would find the damage in time.
@@ -42,7 +42,7 @@ pub(super) async fn run(node: &Node<impl NodePlatform>, views: &WaitList) {
             continue;
         }
         match verify(context, &log).await {
-            // A snapshot has replaced the segment.
+            // `Interrupted` means that a snapshot has replaced the segment.
             Ok(()) | Err(ScrubError::Interrupted) => {}
             Err(error) => tracing::warn!(%error, "cannot verify the metadata log; trying again later"),
         }

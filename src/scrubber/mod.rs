@@ -1,11 +1,11 @@
-//! The scrubber of one shard. The engine verifies and repairs a segment; this module says which, when,
-//! and where sound batches come from.
+//! The scrubber of one shard. The engine verifies and repairs a segment; this module decides which
+//! segment and when, and supplies sound batches.
 //!
-//! `passes.rs` verifies all replicas at the set rate. `repairs.rs` repairs what passes and readers have
-//! found, with batches that `copies.rs` gets from other nodes. `bookmark.rs` keeps the place of both
-//! over a restart, after which `recall.rs` marks the damaged segments again. Nothing is repaired below
-//! the scrubber's feature level. `proofs.rs` verifies a leader's log before a failed follower is emptied,
-//! and `metadata_log.rs` looks after the metadata log.
+//! `passes.rs` verifies all replicas at the set rate. `repairs.rs` repairs what passes and readers
+//! have found, with batches that `copies.rs` gets from other nodes. `bookmark.rs` keeps the
+//! position of both across a restart, after which `recall.rs` marks the damaged segments again.
+//! Nothing is repaired below the scrubber's feature level. `proofs.rs` verifies a leader's log
+//! before a failed follower is emptied, and `metadata_log.rs` verifies the metadata log.
 
 mod bookmark;
 mod copies;
@@ -47,7 +47,7 @@ pub fn start(node: &Rc<Node<impl NodePlatform>>) {
     context.host.spawn_background(async move {
         let bookmark_file = BookmarkFile::load(Rc::clone(&node.context)).await;
         recall::run(&node, &bookmark_file).await;
-        // Side by side, because a pass can take days.
+        // Run concurrently, because a pass can take days.
         futures_lite::future::zip(
             passes::run(&node.context, &bookmark_file, &views),
             repairs::run(&node, &bookmark_file),

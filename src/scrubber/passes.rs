@@ -15,15 +15,15 @@ use crate::{
     shard::{context::Context, topics::METADATA_KEY},
 };
 
-/// The longest wait after a start, which has enough to read without the scrubber.
+/// Longest delay of the first pass after a start, when the disk is already busy.
 const FIRST_WAIT: Duration = Duration::from_secs(60);
 /// Time between two saves of the bookmark during a pass.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest sleep before the wall clock is read again.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
-/// Bytes that a read counts at least, so that many small files cost no more I/O than a large one.
+/// Least size charged for a read, so that many small files cost no more I/O than a large one.
 const READ_BYTES_MIN: u64 = 64 << 10;
-/// Unused time is saved up for so long at most.
+/// Most unused time that the pacer saves up.
 const BURST: Duration = Duration::from_millis(10);
 /// Attempts at a segment that keeps changing, before it is left to the next pass.
 const ATTEMPTS_MAX: u32 = 3;
@@ -59,7 +59,8 @@ pub(super) async fn run<H: Host>(context: &Context<H>, bookmark_file: &BookmarkF
 }
 
 impl<H: Host> Passes<'_, H> {
-    /// Bytes per second of all shards together; `None` while this one is to verify nothing.
+    /// Bytes per second of all shards together; `None` while scrubbing is off or the broker is
+    /// stopping.
     fn rate(&self) -> Option<u64> {
         let of_node = self.context.settings().log_scrubber_io_max_bytes_per_second.0;
         (of_node > 0 && !self.context.is_stopping()).then_some(of_node)
@@ -73,7 +74,7 @@ impl<H: Host> Passes<'_, H> {
             self.bookmark_file.bookmark.borrow(),
             self.context.settings().log_scrubber_interval,
         );
-        // A pass that began while the clock was ahead is as old as the clock has gone back.
+        // If the clock has gone back since a pass began, the difference counts as the pass's age.
         let age = |began_ms: i64| Duration::from_millis(self.context.wall_ms().abs_diff(began_ms));
         let last = bookmark.pass_began_ms.filter(|_| bookmark.next.is_none());
         let left = last.map_or(Duration::ZERO, |began_ms| interval.saturating_sub(age(began_ms)));
@@ -88,7 +89,7 @@ impl<H: Host> Passes<'_, H> {
         have_changed()
     }
 
-    /// Begins a pass, or goes on with the one of the bookmark. `None` if it was stopped.
+    /// Begins a pass, or resumes the one in the bookmark. `None` if it was stopped.
     async fn pass(&self) -> Option<()> {
         let context = self.context;
         let from = {
@@ -118,7 +119,8 @@ impl<H: Host> Passes<'_, H> {
         Some(())
     }
 
-    /// Verifies a log from `offset` to where it ends now, for it may grow faster than it is read.
+    /// Verifies a log from `offset` to its current end, because the log may grow faster than it is
+    /// read.
     async fn verify_log(&self, partition: &Partition, mut offset: Offset) -> Option<()> {
         let (context, log_end) = (self.context, partition.status().log_end);
         let mut attempts = 0;
@@ -162,7 +164,8 @@ impl<H: Host> Passes<'_, H> {
         }
     }
 
-    /// Waits until the rate allows bytes that were just read. False if the pass is to stop.
+    /// Charges `bytes` that were just read, and waits until the rate allows more. Returns false if
+    /// the pass must stop.
     async fn pace(&self, bytes: u64) -> bool {
         count(self.context, |stats| stats.verified_bytes += bytes);
         let Some(rate) = self.rate() else { return false };

@@ -15,10 +15,10 @@ use crate::{
 
 /// Logs that a node verifies at once. The followers of other logs ask again.
 const RUNNING_MAX: usize = 4;
-/// Time for which a proof counts, unless it took longer to make. A follower that waits for another
-/// reason then has the leader read for at most half of the time.
+/// Least time for which a proof is valid. One that took longer to make is valid for that long. So a
+/// follower that waits for another reason keeps the leader reading at most half of the time.
 const VALID_MIN: Duration = Duration::from_secs(60);
-/// Pause before a segment is read again that changed while it was read.
+/// Pause before rereading a segment that changed during the read.
 const CHANGED_PAUSE: Duration = Duration::from_millis(20);
 /// Pause before a segment is read again after an error.
 const ERROR_PAUSE: Duration = Duration::from_secs(5);

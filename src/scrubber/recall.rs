@@ -1,8 +1,8 @@
 //! Marks the segments that were damaged before this start.
 //!
-//! A partition may be on another shard now, so each shard reads all bookmarks and saves its share in
-//! its own. Only when all have done so is anything dropped from a file, so that neither a slow shard
-//! nor a crash loses a segment.
+//! A partition may be on another shard now, so each shard reads all bookmarks and saves the entries
+//! of its partitions in its own. Entries are dropped from a file only after all shards have saved,
+//! so that neither a slow shard nor a crash loses one.
 
 use std::{collections::BTreeSet, path::PathBuf, rc::Rc, time::Duration};
 
@@ -17,7 +17,7 @@ use crate::{
     shard::context::Shared,
 };
 
-/// Time between two looks at a shard that is not done yet.
+/// Interval of the checks whether another shard is done.
 const POLL: Duration = Duration::from_millis(20);
 
 /// Returns when all shards have their marks, or the broker stops.
@@ -54,7 +54,7 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>, bookmark_file: &Book
         }
     }
     if shard == 0 {
-        // A file that stays only has its segments verified again at the next start.
+        // If a file cannot be removed, the next start only verifies its segments again.
         for path in surplus {
             _ = context.host.remove_file(&path).await;
         }

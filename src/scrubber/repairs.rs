@@ -17,20 +17,21 @@ use crate::{
     shard::topics::METADATA_KEY,
 };
 
-/// The pause after a failed repair doubles from the first of these to the second.
+/// Least and greatest pause after a failed repair. The pause doubles in between.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// The pause after a repair could not write its file.
 const RETRY_WRITE: Duration = Duration::from_secs(60);
-/// How long readers fail on a leader before another replica takes over, if that has the records.
+/// How long readers fail on a leader before another replica takes over, if that replica has the
+/// records.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Readers count as failing for so long after the last one did.
+/// Readers count as failing for this long after the last failed read.
 const FAILING: Duration = Duration::from_secs(15);
 /// Least time between two handovers of a partition: the next leader may be damaged, too.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(600);
-/// A segment that is not repaired is read again after this time, and then at growing intervals: a
-/// read error may pass.
+/// A segment that is not repaired is read again after this time, and then at growing intervals,
+/// because a read error may be transient.
 const FIRST_REREAD: Duration = Duration::from_secs(1);
-/// By how much such a segment's time as damaged must grow before the next read.
+/// Factor by which the time since the damage was found must grow before the next reread.
 const REREAD_FACTOR: u32 = 4;
 /// Time until the same failure is logged again.
 const REMINDER: Duration = Duration::from_secs(3_600);
@@ -117,15 +118,15 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>, bookmark_file: &Book
     }
 }
 
-/// Has the damaged offsets of a segment found, at full speed: readers may be waiting. A sound
-/// segment loses its mark. After an error the mark is as it was.
+/// Finds the damaged offsets of a segment, without a rate limit, because readers may be waiting. A
+/// sound segment loses its mark. An error leaves the mark unchanged.
 async fn locate(node: &Node<impl NodePlatform>, partition: &Partition, base: Offset) -> Result<(), ScrubError> {
     let context = &node.context;
     let verify = context.engine.verify(partition, base, async |_| !context.is_stopping());
     verify.await.map(drop)
 }
 
-/// Puts off a segment that was damaged before this start, and could not be verified.
+/// Postpones a segment that was damaged before this start, and could not be verified.
 fn put_off(partition: &Partition, base: Offset, error: Option<ScrubError>, attempts: &mut Attempts, now: Duration) {
     attempts.back_off(now);
     let failure = error.map_or_else(
@@ -162,7 +163,7 @@ async fn attempt(
     handovers: &mut BTreeMap<PartitionKey, Duration>,
 ) -> bool {
     let (context, key) = (&node.context, partition.key);
-    // They are unknown after a start, a reader's failure or a truncation.
+    // The damaged offsets are unknown after a start, a reader's failure or a truncation.
     let located = match partition.damaged_segment(base) {
         Some(damaged) if damaged.offsets.is_none() => locate(node, partition, base).await,
         _ => Ok(()),
@@ -235,7 +236,8 @@ async fn attempt(
     false
 }
 
-/// Why a repair has failed, and what to do. `None` if the feature level allows none.
+/// Why a repair has failed, and what to do. `error` is `None` if the feature level allows no
+/// repairs.
 fn describe(error: Option<&ScrubError>) -> String {
     let Some(error) = error else {
         return format!("repairs need feature level {CLUSTER_WIDE_LEVEL}. Run `millrace cluster upgrade`");
