@@ -1,6 +1,6 @@
 //! What a shard's cleaner has done and what it has left to do, for metrics.
 
-/// Totals since the start, and the state at the cleaner's last look at its partitions.
+/// Totals since the start, and the state at the cleaner's last scan of its partitions.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct CleanerStats {
@@ -10,11 +10,11 @@ pub struct CleanerStats {
     pub failed_passes: u64,
     /// Bytes that complete passes have read.
     pub read_bytes: u64,
-    /// Bytes that they have written.
+    /// Bytes that complete passes have written.
     pub written_bytes: u64,
-    /// Records that they have removed.
+    /// Records that complete passes have removed.
     pub removed_records: u64,
-    /// Records without a key that they have kept, counted in each pass that meets them.
+    /// Records without a key that were kept. Each pass counts them again.
     pub keyless_records: u64,
     /// Replicas that need a pass, and whose last passes all ended early or changed nothing.
     pub stalled_partitions: u64,

@@ -60,8 +60,8 @@ pub struct Shared {
     pub is_offline: Box<[AtomicBool]>,
 }
 
-/// The pools of the node that `shared` belongs to. They are no field of [`Shared`], which other crates
-/// construct.
+/// The pools of the node that `shared` belongs to. They are not a field of [`Shared`], which other
+/// crates construct.
 fn pools_of(shared: &Arc<Shared>) -> Pools {
     static OF_NODES: Mutex<Vec<(Weak<Shared>, Pools)>> = Mutex::new(Vec::new());
     let mut of_nodes = OF_NODES.lock().unwrap_or_else(PoisonError::into_inner);

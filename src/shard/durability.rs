@@ -5,9 +5,10 @@ use millrace_engine::{format::layout::BLOCK, memory_journal::MemoryJournalConfig
 use super::topics::InternalTopic;
 use crate::config::{BrokerSettings, Durability, TopicSettings};
 
-/// A memory journal takes one part in so many of its shard's memory.
+/// A memory journal takes its shard's memory divided by this.
 const MEMORY_JOURNAL_SHARE: u64 = 128;
-/// Bounds of its size. The largest holds 0.8 s of records at 5 MB/s, and 16 fit a container's /dev/shm.
+/// Bounds of a memory journal's size. The largest holds 0.8 s of records at 5 MB/s, and 16 fit a
+/// container's /dev/shm.
 const MEMORY_JOURNAL_BYTES: (u64, u64) = (4 * BLOCK, 4 << 20);
 
 /// The durability in force.
@@ -34,7 +35,7 @@ impl Level {
         }
     }
 
-    /// Its value of the setting `durability`.
+    /// The level's value of the setting `durability`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -45,7 +46,7 @@ impl Level {
         .name()
     }
 
-    /// What it promises, for users.
+    /// What the level guarantees, in words for users.
     #[must_use]
     pub fn promise(self) -> &'static str {
         match self {
@@ -67,7 +68,7 @@ pub(super) fn flush_messages(settings: &TopicSettings) -> i64 {
     }
 }
 
-/// The memory journal of one of so many shards; `None` if the settings name no folder.
+/// The memory journal of one of `shards` shards; `None` if the settings name no folder.
 pub(super) fn memory_journal(settings: &BrokerSettings, shards: usize) -> Option<MemoryJournalConfig> {
     let (least, most) = MEMORY_JOURNAL_BYTES;
     let file_bytes = (settings.memory.0 / shards as u64 / MEMORY_JOURNAL_SHARE).clamp(least, most);

@@ -93,9 +93,10 @@ impl<H: Host> Context<H> {
         }
     }
 
-    /// Whether a log that this node still has of a compacted partition must be copied again: the node
-    /// is being added, and may have been removed without its knowledge. Tombstones and markers did not
-    /// wait for it then. Only a leader of an older build leaves this to the follower.
+    /// Whether this node's old log of a compacted partition must be copied again. The node is being
+    /// added as a replica, and may have been removed earlier without its knowledge. The cleaner may
+    /// then have dropped tombstones and markers that it never got. Only a leader of an older build
+    /// leaves this check to the follower.
     fn may_lack_removals(
         &self,
         key: &PartitionKey,

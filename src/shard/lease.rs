@@ -12,7 +12,7 @@ use super::context::Context;
 const RENEWAL_PATIENCE: Duration = Duration::from_secs(1);
 
 impl<H: Host> Context<H> {
-    /// Replaces the lease. The shard has installed the metadata that it is for.
+    /// Replaces the lease. The shard must have installed the metadata that the lease covers.
     pub fn set_lease(&self, lease: Lease) {
         self.lease.set(lease);
         self.lease_changed.wake_all();

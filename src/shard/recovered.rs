@@ -1,4 +1,4 @@
-//! What a start does with recovered logs that the metadata no longer assigns to this node.
+//! Removes the recovered logs that the metadata no longer assigns to this node.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ impl<H: Host> Context<H> {
     /// `config` is that of the first shard, and `metadata` the recovered metadata log.
     ///
     /// # Errors
-    /// The checkpoint that forgets the others cannot be written.
+    /// The checkpoint that drops the other logs cannot be written.
     pub async fn keep_assigned(
         &self,
         config: &ShardConfig,

@@ -20,8 +20,8 @@ use super::{
 };
 use crate::config::{BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, dynamic_value};
 
-/// Typed settings of groups. Only groups with settings in the metadata have an entry, so its limit
-/// bounds this too.
+/// Typed settings of groups. Only groups with settings in the metadata have an entry, so the
+/// metadata's limit also bounds this map.
 #[derive(Default)]
 pub(super) struct KnownGroups {
     defaults: Option<Arc<GroupSettings>>,
@@ -86,7 +86,7 @@ impl<H: Host> Context<H> {
         settings
     }
 
-    /// Whether a topic is for the cleaner, once the feature level allows compaction.
+    /// Whether a topic is compacted, once the feature level allows compaction.
     #[must_use]
     pub fn is_compact(&self, topic: &TopicImage) -> bool {
         !is_internal(&topic.name)

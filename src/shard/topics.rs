@@ -30,7 +30,7 @@ pub struct InternalTopic {
     shape: fn(&BrokerSettings) -> Shape,
 }
 
-/// What the broker's settings ask of an internal topic.
+/// The configuration of an internal topic that follows from the broker's settings.
 struct Shape {
     partitions: i32,
     replication_factor: i16,
