@@ -127,7 +127,7 @@ pub(super) fn io(path: &Path) -> impl FnOnce(std::io::Error) -> CredentialsError
     }
 }
 
-/// Takes certificates or a key from what was read at `path`.
+/// Extracts certificates or a key from `bytes`, which were read from `path`.
 pub(super) fn part<T>(
     path: &Path,
     bytes: &[u8],
@@ -140,7 +140,7 @@ pub(super) fn part<T>(
     })
 }
 
-/// Takes certificates or a key from a file.
+/// Reads certificates or a key from a file.
 pub(crate) fn read_part<T>(path: &Path, take: fn(&Contents) -> Result<T, Problem>) -> Result<T, CredentialsError> {
     part(path, &text::read_file(path).map_err(io(path))?, take)
 }
@@ -340,18 +340,18 @@ fn expiry_of_store(store: &KeyStore) -> Result<Expiry, Box<dyn std::error::Error
     )?)
 }
 
-/// When the certificate at the end of a file's chain expires.
+/// The expiry of a file's leaf certificate.
 ///
 /// # Errors
-/// It is no certificate, or not valid now.
+/// The file has no certificate, or the certificate is not valid now.
 fn check_validity(path: &Path, pem: &[u8], advice: &'static str) -> Result<Expiry, CredentialsError> {
     expiry(path, &part(path, pem, Contents::leaf)?, advice)
 }
 
-/// When the last CA of a file expires.
+/// The latest expiry among a file's CAs.
 ///
 /// # Errors
-/// None of them is valid now.
+/// The file has no CA that is valid now.
 fn check_cas(path: &Path, pem: &[u8], advice: &'static str) -> Result<Expiry, CredentialsError> {
     let cas = part(path, pem, Contents::certificates)?;
     let each = cas.iter().map(|ca| expiry(path, ca, advice));

@@ -137,8 +137,8 @@ pub(super) async fn ask(peers: &Rc<Peers>, peer: NodeId) -> Result<Introduction,
 }
 
 /// Whether a connection to this address is refused, which proves that the process there has ended
-/// ([`liveness`](crate::node::liveness)): a paused process still accepts connections, and
-/// one that is cut off does not answer.
+/// ([`liveness`](crate::node::liveness)): a paused process still accepts connections, and one that
+/// is cut off does not respond.
 pub async fn is_refused(peers: &Peers, address: &str) -> bool {
     let connecting = async {
         let address = dial::resolve(peers, address).await.ok()?;

@@ -1,7 +1,7 @@
 //! A node whose metadata log is damaged asks its cluster to take it back as a new member of the quorum.
 //!
-//! It no longer knows how it voted or which entries it acknowledged, so it must not go on as the same
-//! member. It sends the introduction of a new data folder, but names its cluster.
+//! The node no longer knows how it voted or which entries it acknowledged, so it must not continue
+//! as the same member. It sends the introduction of a new data folder, but names its cluster.
 
 use std::{rc::Rc, time::Duration};
 
