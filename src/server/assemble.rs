@@ -189,8 +189,8 @@ pub fn shards<P: NodePlatform>(
 }
 
 impl<P: NodePlatform> Setup<P> {
-    /// After all shards have stopped: whether the next start must compare its logs with other replicas',
-    /// because this one did not finish that.
+    /// Whether the next start must compare its logs with other replicas, because this process did
+    /// not finish the comparison. Call it after all shards have stopped.
     #[must_use]
     pub fn has_unchecked_logs(&self) -> bool {
         self.has_unchecked_logs.load(Ordering::Acquire)

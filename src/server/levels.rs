@@ -1,4 +1,4 @@
-//! Logs what waits for a higher feature level, and when the level is raised. Marks the data
+//! Logs the features that need a higher feature level, and each rise of the level. Marks the data
 //! folder once older builds cannot read it.
 
 use std::cell::Cell;
@@ -35,8 +35,9 @@ pub(super) fn announce(context: &Context) {
     }
 }
 
-/// The mark only gives a clear message. An older build never serves such a folder: it cannot register
-/// at the cluster's feature level.
+/// Marks the data folder once a group has settings. The mark only gives older builds a clear
+/// message: they never serve such a folder, because they cannot register at the cluster's feature
+/// level.
 fn mark_folder(context: &Context) {
     let (dir, is_tried) = (context.shared.data_dir.clone(), Cell::new(false));
     let mark = move |image: &Image| {

@@ -88,7 +88,7 @@ pub(super) struct LinuxStartup {
     /// Makes the first user of a new cluster.
     pub(super) first_user: Vec<MetadataRecord>,
     pub(super) started: Instant,
-    /// The line that says that the broker is ready, made of the addresses for clients.
+    /// Builds the line that says that the broker is ready, from the client addresses.
     pub(super) announcement: fn(&[String]) -> String,
 }
 

@@ -85,7 +85,7 @@ pub fn serve(static_settings: StaticSettings) -> Result<(), ServeError> {
 /// addresses for clients.
 ///
 /// # Errors
-/// [`ServeError`].
+/// The broker cannot start, or does not stop in order.
 pub fn serve_announcing(
     mut static_settings: StaticSettings,
     announcement: fn(&[String]) -> String,
