@@ -14,8 +14,8 @@ use super::{
 
 /// Most bytes of one batch after decompression.
 pub const DECOMPRESSED_MAX: usize = 16 << 20;
-/// What nearly all batches stay below: clients send up to 1 MiB unless told otherwise. A walk ends
-/// after the batch with which it has seen as many bytes.
+/// A size that nearly all batches stay below, since clients send up to 1 MiB by default. A walk
+/// ends after the batch that brings it to this many bytes.
 pub const DECOMPRESSED_USUAL: usize = 2 << 20;
 
 /// Whole batches of one partition.
@@ -25,11 +25,11 @@ pub struct Batches {
     pub partition: u32,
     /// As a consumer gets them.
     pub bytes: Bytes,
-    /// The transactions among them that are left out.
+    /// The aborted transactions in these batches, whose records are left out.
     pub aborted: Vec<Aborted>,
 }
 
-/// An [`Entry`] before its text is made.
+/// An [`Entry`] before it is converted to text.
 #[derive(Debug)]
 pub struct Item {
     /// Where it is.
@@ -48,7 +48,7 @@ impl From<Item> for Entry {
     }
 }
 
-/// What a walk gives its items to.
+/// Receives the items of a walk.
 pub trait Sink {
     /// Takes the next item, or refuses it and thereby ends the walk.
     fn take(&mut self, item: Item) -> bool;
@@ -64,7 +64,7 @@ pub enum Stop {
     Refused,
     /// The next batch needs a limit of [`DECOMPRESSED_MAX`].
     Large {
-        /// What its decompressor takes beside that, bytes.
+        /// Additional memory that the batch's decompressor needs, bytes.
         codec_memory: u64,
     },
 }
@@ -74,11 +74,11 @@ pub enum Stop {
 pub struct Walked {
     /// Base offset of the first batch; `None` if there was none.
     pub base_offset: Option<i64>,
-    /// The first offset that it has not covered.
+    /// The first offset that the walk has not covered.
     pub next: i64,
     /// Bytes of the batches, counted after decompression.
     pub bytes: u64,
-    /// `None` if the next walk may go on at `next`.
+    /// `None` if the next walk may resume at `next`.
     pub stop: Option<Stop>,
 }
 
@@ -162,7 +162,7 @@ struct Batch {
     partition: u32,
     base_offset: i64,
     info: BatchInfo,
-    /// Those of its offsets that are wanted.
+    /// The batch's offsets that are wanted.
     offsets: Range<i64>,
 }
 

@@ -1,11 +1,11 @@
-//! Cursors: all that the next request needs to know, so that no node keeps anything for a viewer.
+//! Cursors: all the state that the next request needs, so that no node keeps any for a viewer.
 //!
 //! ```text
 //! base64url( version │ start │ progress │ offset + 1 of each partition, or 0 │ CRC-32C, 4 B )
 //! ```
 //!
 //! Numbers are varints. The checksum also covers the topic's id and the first partition. It catches
-//! mistakes, not forgeries: a cursor gives no right, and any offset may be asked for.
+//! mistakes, not forgeries: a cursor grants no access, and any offset may be asked for.
 
 use std::ops::Range;
 
@@ -30,13 +30,13 @@ pub struct Progress {
     pub bytes: u64,
     /// Records that were searched.
     pub records: u64,
-    /// Records that have the text.
+    /// Records that contain the text.
     pub matches: u64,
     /// Batches that could not be searched.
     pub unreadable_batches: u64,
     /// Offsets that were passed, with or without a record.
     pub offsets: u64,
-    /// Those of them that were deleted before the search came to them.
+    /// Offsets that were deleted before the search reached them.
     pub deleted_offsets: u64,
     /// Bytes since the search began, or last reached its bound.
     pub spent_bytes: u64,
@@ -66,15 +66,16 @@ impl Progress {
     }
 }
 
-/// A place in each of some consecutive partitions.
+/// A position in each of some consecutive partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cursor {
     topic: Uuid,
     first: u32,
-    /// For partitions without an offset: their leaders have not answered yet.
+    /// The start of the partitions that have no offset, because their leaders have not responded
+    /// yet.
     start: Start,
     offsets: Vec<Option<i64>>,
-    /// All zeros unless it is of a search.
+    /// All zeros unless the cursor belongs to a search.
     pub progress: Progress,
 }
 
@@ -150,15 +151,15 @@ impl Cursor {
         starts.zip(self.first..).map(|(start, partition)| (partition, start))
     }
 
-    /// The offsets between its place in a partition and `start`, where reading had to begin because
-    /// they are deleted.
+    /// The deleted offsets between the cursor's position in a partition and `start`, where reading
+    /// had to begin.
     #[must_use]
     pub fn deleted(&self, partition: u32, start: i64) -> Option<Range<i64>> {
         let offset = (*self.offsets.get(partition.checked_sub(self.first)? as usize)?)?;
         (offset < start).then_some(offset..start)
     }
 
-    /// Moves the place in one of its partitions.
+    /// Sets the position in one of the cursor's partitions.
     pub fn set(&mut self, partition: u32, offset: i64) {
         let index = partition.checked_sub(self.first);
         if let Some(place) = index.and_then(|index| self.offsets.get_mut(index as usize)) {

@@ -17,7 +17,7 @@ use super::{
     record::{self, Match, Part},
 };
 
-/// Bytes of the JSON of one key or value. All of it is searched, and its start is shown.
+/// Most bytes of the JSON of one key or value. All of it is searched, but only its start is shown.
 const JSON_BYTES_MAX: usize = 4 << 20;
 /// Missing types that one pass through the records notes.
 const MISSING_MAX: usize = 32;
@@ -49,11 +49,11 @@ pub(crate) struct DecodingQuestion {
     pub(crate) decode: Option<Decode>,
 }
 
-/// What is wanted beside the records, or in their place.
+/// What to decode in addition to the records, or instead of them.
 #[derive(Serialize, Deserialize, Clone, Debug)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Decode {
-    /// Their JSON. The asking node says whether its ACLs let the reader see descriptions.
+    /// The records' JSON. The asking node says whether its ACLs let the reader see descriptions.
     Records { may_read_layouts: bool },
     /// Only the rkyv description with this key.
     Description(String),
@@ -148,7 +148,7 @@ impl DecodedEntry {
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Undecoded {
     pub(crate) records: u64,
-    /// That of the first one.
+    /// Why the first such record was not decoded.
     pub(crate) reason: String,
 }
 
@@ -169,8 +169,8 @@ pub(crate) struct Decoding {
     types: Arc<Types>,
     has_registry: bool,
     may_read_layouts: bool,
-    /// No record of a page is decoded later. It bounds the time for a batch of values that each
-    /// expand to the limit.
+    /// No record of a page is decoded after this time. That bounds the time for a batch whose
+    /// values each expand to the limit.
     deadline: Instant,
     missing: Mutex<Vec<TypeId>>,
 }
@@ -271,7 +271,7 @@ impl Decoding {
         Searched::Done { found, failure }
     }
 
-    /// The decoded parts of a record that a search has found, however late it is.
+    /// The decoded parts of a record that a search has found, even after the deadline.
     pub(super) fn of_match(&self, fields: &[u8], match_decoded: bool) -> Option<Box<Decoded>> {
         let mut decoded = self.decode(fields, || false)?;
         decoded.match_decoded = match_decoded;

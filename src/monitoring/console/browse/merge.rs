@@ -1,8 +1,8 @@
 //! Merges partitions by time into one page.
 //!
-//! Timestamps need not grow with offsets, but a page must hold an unbroken run of each partition, or
-//! its cursor would lose records. So an entry is ranked by the furthest time of its run so far. That
-//! gives the order of a k-way merge, yet partitions can be read one after another.
+//! Timestamps need not grow with offsets, but a page must hold an unbroken run of each partition,
+//! or its cursor would lose records. So an entry is ranked by the furthest timestamp in its run so
+//! far. That gives the order of a k-way merge, yet partitions can be read one after another.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -20,7 +20,7 @@ use super::{
 /// Most bytes of the entries of a page, unless it has only one.
 pub const PAGE_BYTES: usize = 1 << 20;
 
-/// The way that a page is read.
+/// The direction in which a page is read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Direction {
     /// The oldest entries are kept.
@@ -53,7 +53,7 @@ pub struct Merge {
     /// The lowest rank that was left out. All entries are below it.
     cutoff: Option<Rank>,
     runs: HashMap<u32, Run>,
-    /// What decodes the items that the page takes.
+    /// Decodes the items that the page accepts.
     pub(super) decoding: Option<Arc<Decoding>>,
 }
 
@@ -62,7 +62,7 @@ pub struct Merge {
 struct Run {
     /// The time in the rank of its latest entry.
     time: i64,
-    /// Where its entries that were left out begin.
+    /// The offset at which the partition's omitted entries begin.
     resume: Option<i64>,
 }
 
@@ -97,8 +97,8 @@ impl Merge {
         self.cutoff
     }
 
-    /// Whether a page that is read backward may still want a record of a partition that has none after
-    /// `max_timestamp`.
+    /// Whether a page that is read backward may still want a record of a partition whose timestamps
+    /// are at most `max_timestamp`.
     #[must_use]
     pub fn may_want(&self, partition: u32, max_timestamp: i64) -> bool {
         let best = Rank(!max_timestamp, !partition, i64::MIN);
@@ -154,7 +154,7 @@ impl Merge {
         (self.runs.entry(place.partition)).and_modify(|run| run.resume = Some(resume));
     }
 
-    /// Where the next page goes on in a partition that was read as far as `reached`.
+    /// Where the next page resumes in a partition that was read as far as `reached`.
     fn resume(&self, partition: u32, reached: i64) -> i64 {
         match (self.runs.get(&partition).and_then(|run| run.resume), self.direction) {
             (None, _) => reached,
@@ -163,7 +163,7 @@ impl Merge {
         }
     }
 
-    /// Takes the partitions back to where their entries that were left out begin.
+    /// Rewinds each span to the offset at which its omitted entries begin.
     pub fn rewind(&self, spans: &mut [Span]) {
         for span in spans {
             if let Some(walk) = &mut span.walk {

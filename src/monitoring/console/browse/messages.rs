@@ -1,5 +1,5 @@
-//! What the node that serves a page asks of a leader's node, and the answer. Both travel as JSON, so
-//! a later build may add fields that have a default.
+//! The request from the node that serves a page to a leader's node, and its response. Both travel
+//! as JSON, so a later build may add fields that have a default.
 
 use std::net::IpAddr;
 
@@ -9,13 +9,13 @@ use super::{Start, merge::Rank, record::Record};
 
 /// Most partitions in one request. Their cursor has up to 60,000 characters, and a URL 65,534.
 pub const PARTITIONS_MAX: usize = 5_000;
-/// Most records in one answer.
+/// Most records in one response.
 pub const RECORDS_MAX: usize = 200;
 
 /// A request for records of the partitions that one node leads.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Question {
-    /// Who wants them.
+    /// The user who requests the records.
     pub reader: Reader,
     /// The topic's id.
     pub topic: [u8; 16],
@@ -29,7 +29,7 @@ pub struct Question {
     pub partitions: Vec<(u32, Start)>,
 }
 
-/// Somebody who looks at the console.
+/// A user of the console.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Reader {
     /// `None` if they have not logged in.
@@ -109,12 +109,12 @@ pub struct Span {
     pub walk: Option<Walk>,
 }
 
-/// Two places in a partition, each of them just before the record with that offset.
+/// Two positions in a partition, each of them just before the record with that offset.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Walk {
-    /// What the question's [`Start`] came to.
+    /// The offset that the request's [`Start`] resolved to.
     pub start: i64,
-    /// Where reading goes on. [`Task::Tail`] moves it from the end towards `start`.
+    /// Where reading resumes. [`Task::Tail`] moves it from the end towards `start`.
     pub reached: i64,
 }
 

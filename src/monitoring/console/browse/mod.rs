@@ -1,9 +1,9 @@
-//! Records for somebody who looks at them in the console. `../records/` drives
-//! these parts, of which only [`partitions`] runs on a shard.
+//! Reads records for the console. `../records/` drives these parts, of which only [`partitions`]
+//! runs on a shard.
 //!
 //! [`partitions`] reads batches, and [`batches`] walks their records. [`sinks`] and [`merge`] keep
 //! some, each as a [`record`] of text. [`messages`] carry them between nodes, and a [`cursor`] says
-//! where the next request goes on. [`outcomes`] tells which records are not committed, and
+//! where the next request resumes. [`outcomes`] tells which records are not committed, and
 //! [`decoding`] adds the JSON of keys and values that name their type.
 //!
 //! [`read`] and [`read_isolated`] are for other crates: they return the batches of a local partition.

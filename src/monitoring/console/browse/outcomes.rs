@@ -45,7 +45,8 @@ impl Uncommitted {
         self.open.is_empty() && self.aborted.as_ref().is_some_and(Vec::is_empty)
     }
 
-    /// The offsets of their records in `batches`. It checks checksums, so it never runs on a shard.
+    /// The offsets of these transactions' records in `batches`. It verifies checksums, so it never
+    /// runs on a shard.
     pub(crate) fn runs(&self, partition: u32, mut batches: Bytes) -> Vec<Run> {
         let mut runs: Vec<Run> = Vec::new();
         // The walk through the same batches reports a damaged one.

@@ -1,4 +1,5 @@
-//! What runs on the shard that leads a partition. It copies batches, and never decompresses one.
+//! The part of browsing that runs on the shard that leads a partition. It copies batches, and never
+//! decompresses one.
 
 use std::rc::Rc;
 
@@ -14,7 +15,7 @@ use crate::{
     replication::partition_operations::{self, Lookup},
 };
 
-/// Partitions and segments that are looked at before other tasks have their turn.
+/// Partitions and segments that are visited before other tasks run.
 const TURN: usize = 256;
 
 /// A partition that this node leads.
@@ -69,7 +70,7 @@ pub async fn outlines(service: Rc<Service>, partitions: Vec<Led>) -> Vec<Result<
     outlines
 }
 
-/// Takes a compressed batch for its last offset with its largest timestamp.
+/// Avoids decompressing a batch: the result is its last offset and its largest timestamp.
 struct Unopened;
 
 impl RecordTimes for Unopened {
@@ -87,7 +88,7 @@ impl RecordTimes for Unopened {
 /// An offset in the first batch with a record at or after a time, if there is one.
 ///
 /// # Errors
-/// [`BrokerError`].
+/// This node no longer leads the partition in this epoch, or the log cannot be read.
 pub async fn batch_at(service: Rc<Service>, led: Led, time_ms: i64) -> Result<Option<i64>, BrokerError> {
     let lookup = Lookup::Time(time_ms);
     let found = partition_operations::lookup(&service.replication, led.key, led.epoch, lookup, &Unopened).await?;
@@ -97,7 +98,8 @@ pub async fn batch_at(service: Rc<Service>, led: Led, time_ms: i64) -> Result<Op
 /// Batches from the one that holds `offset` on: up to `max_bytes`, but at least one.
 ///
 /// # Errors
-/// [`BrokerError`].
+/// This node no longer leads the partition in this epoch, the offset is out of range, or the log
+/// cannot be read.
 pub async fn read(
     service: Rc<Service>,
     led: Led,
@@ -136,7 +138,8 @@ pub(crate) async fn read_uncommitted(
             (records, Some(aborted), Vec::new())
         } else {
             let (records, _) = engine.inspect(led.key, from, max_bytes, false).await?;
-            // The open transactions come first, so that one that is aborted meanwhile is in a list.
+            // Get the open transactions first, so that one that is aborted meanwhile is in at least
+            // one list.
             let open = partition.open_transactions();
             let aborted = match is_stable {
                 true => None,

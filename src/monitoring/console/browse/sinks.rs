@@ -1,5 +1,5 @@
-//! What is kept of a walk through batches: the newest records, the matches of a search, a description,
-//! or nothing up to a time.
+//! Sinks, which select what a walk through batches keeps: the newest records, the matches of a
+//! search, a description, or nothing up to a time.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -24,8 +24,8 @@ impl Sink for Before {
     }
 }
 
-/// Keeps the first description that has the hash of its key, and then refuses. Anybody who may write
-/// the topic can add others.
+/// Keeps the first description whose hash matches its key, and then refuses further items. Any
+/// client that may write to the topic can add others under that key.
 #[derive(Debug)]
 pub(crate) struct Described {
     pub(crate) key: String,
@@ -74,8 +74,8 @@ impl Newest {
         }
     }
 
-    /// Offers the entries to the page. If it wants nothing older of this partition, returns the
-    /// offset from which on it was offered everything.
+    /// Offers the entries to the page. If the page wants nothing older from this partition, returns
+    /// the offset from which it was offered all entries.
     pub fn offer_to(self, page: &mut Merge) -> Option<i64> {
         for entry in self.entries.into_iter().rev() {
             let place = entry.entry.place;
@@ -94,7 +94,7 @@ impl Newest {
 impl Sink for Newest {
     fn take(&mut self, item: Item) -> bool {
         if (self.cutoff).is_some_and(|cutoff| Direction::Backward.rank(item.place) >= cutoff) {
-            // What precedes it in the log ranks even higher.
+            // Earlier entries of the log rank even higher.
             self.entries.clear();
             self.items.clear();
             self.note_dropped(item.place);
@@ -173,8 +173,8 @@ impl Matches {
         self.entries.len() >= self.limit || self.bytes >= PAGE_BYTES || self.is_stopped
     }
 
-    /// Looks in the JSON of a record. It stops the search before a record whose type is not loaded
-    /// yet, or for which there is no time, so that the next step misses nothing.
+    /// Searches the JSON of a record. The search stops before a record whose type is not loaded
+    /// yet, or once the deadline has passed, so that the next step misses nothing.
     fn find_decoded(&mut self, fields: &[u8]) -> Option<Match> {
         let decoding = self.decoding.as_deref()?;
         let mut parts = decoding.framed(fields).peekable();
