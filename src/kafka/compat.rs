@@ -1,6 +1,6 @@
-//! Other paths of this folder's modules, and methods that read the real clock, which programs outside
-//! this crate rely on. The unit tests are built without this module, so code of the library that uses
-//! it fails to compile there.
+//! Other paths of this folder's modules, and methods that read the real clock, which programs
+//! outside this crate rely on. The unit tests are built without this module, so code of the library
+//! that uses it fails to compile there.
 
 use std::{
     net::SocketAddr,

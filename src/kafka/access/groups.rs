@@ -77,8 +77,8 @@ impl Guarded for OffsetCommitRequest {
     }
 }
 
-/// Refuses all partitions of a commit with `denial`, or else those of topics that the client may not
-/// read.
+/// Refuses all partitions of a commit with `denial`, or else those of topics that the client may
+/// not read.
 pub(super) fn guard_commit<Q: Commit + 'static>(
     request: &mut Q,
     denial: Option<ResponseError>,

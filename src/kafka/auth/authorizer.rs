@@ -26,7 +26,7 @@ const LOGIN: &str = "LOGIN";
 /// Decisions that a connection remembers. With more it forgets all of them.
 const REMEMBERED_MAX: usize = 10_000;
 /// Longest name of which a decision is remembered, bytes: that of a topic. Longer names of groups
-/// are judged, and audited, each time.
+/// are authorized, and audited, each time.
 const REMEMBERED_NAME_MAX: usize = 249;
 /// Decisions that all connections of a shard remember together. Further ones are made each time.
 const REMEMBERED_BY_ALL_MAX: usize = 100_000;
@@ -58,7 +58,7 @@ fn is_change(operation: Operation) -> bool {
     matches!(operation, Alter | AlterConfigs | ClusterAction | Create | Delete)
 }
 
-/// The rules by which all clients are judged.
+/// The rules by which all clients are authorized.
 #[derive(Clone, Default, Debug)]
 pub struct Authorizer {
     /// Whether access is restricted at all.

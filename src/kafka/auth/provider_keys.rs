@@ -22,7 +22,7 @@ const LOG_TARGET: &str = "millrace::kafka::provider_keys";
 const REQUEST: Duration = Duration::from_secs(5);
 /// Time between two requests. Tokens with invented keys cause no more.
 const PAUSE: Duration = Duration::from_secs(10);
-/// Longest answer, bytes.
+/// Longest response, bytes.
 const ANSWER_MAX: u64 = 1 << 20;
 /// Log-ins that may wait for new keys. Further ones are refused.
 const WAITING_MAX: usize = 1_000;
@@ -62,8 +62,8 @@ impl ProviderKeys {
         Arc::clone(&self.known.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Waits until the keys were fetched again, unless that was just done. Returns false if too many
-    /// wait.
+    /// Waits until the keys were fetched again, unless that was just done. Returns false if too
+    /// many wait.
     pub async fn fetch_again(&self) -> bool {
         let (done, fetched) = flume::bounded(0);
         if self.waiting.try_send(done).is_err() {
@@ -136,7 +136,7 @@ impl Fetcher {
                     at + PAUSE
                 }
             };
-            // Whoever has waited until here has the newest keys.
+            // Logins that have waited until here get the newest keys.
             drop(first.take());
             asked.drain().for_each(drop);
             while first.is_none() {

@@ -101,7 +101,7 @@ impl TokenKeys {
     /// helper threads.
     ///
     /// # Errors
-    /// [`TokenError`].
+    /// The token is malformed, its signature matches no known key, or a claim is not accepted.
     pub fn check(&self, token: &str, now_s: i64) -> Result<Bearer, TokenError> {
         let keys = match &self.source {
             Source::File(path, keys) => keys.current(|| read(path)),

@@ -34,8 +34,8 @@ pub(in crate::kafka) const TURN: usize = 256 << 10;
 const REPACKED_HERE: usize = 64 << 10;
 /// The same for gzip and the high levels of others, which take up to a hundred times as long.
 const REPACKED_HERE_SLOWLY: usize = 4 << 10;
-/// Most invalid records of a batch that are named: librdkafka's default `batch.num.messages`. Clients
-/// report the records that are not named as valid.
+/// Most invalid records of a batch that are named: librdkafka's default `batch.num.messages`.
+/// Clients report the records that are not named as valid.
 pub(in crate::kafka) const NAMED_MAX: usize = 10_000;
 /// Largest batch for a partition with followers, bytes. It must fit one frame between nodes, also
 /// after the cleaner has compressed it less well.

@@ -99,8 +99,8 @@ commit!(
     TxnOffsetCommitResponsePartition, ids from 6
 );
 
-/// Checks each offset, on the first shard. Returns the error codes of all partitions in the order of
-/// the request, and the offsets of those without an error.
+/// Checks each offset, on the first shard. Returns the error codes of all partitions in the order
+/// of the request, and the offsets of those without an error.
 pub(in crate::kafka) async fn accept<Q: Commit>(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,

@@ -28,8 +28,8 @@ use crate::{
 /// Most bytes of subscribed topic names in one response. A copy of a short name takes many times
 /// the memory that the coordinator accounts for it.
 const SUBSCRIPTION_BYTES_MAX: usize = 64 << 20;
-/// Round trips that must fit in librdkafka's heartbeat interval, which is also its timeout. The rest
-/// is for jitter and the coordinator's flush.
+/// Round trips that must fit in librdkafka's heartbeat interval, which is also its timeout. The
+/// rest is for jitter and the coordinator's flush.
 const ROUND_TRIPS_PER_INTERVAL: u32 = 3;
 
 /// Adds the client's id and host to a heartbeat, and sends it to the coordinator.

@@ -97,7 +97,8 @@ pub fn added(
     }
 }
 
-/// The response to WriteTxnMarkers. `errors` has one item for each partition, in the request's order.
+/// The response to WriteTxnMarkers. `errors` has one item for each partition, in the request's
+/// order.
 pub fn marked(
     markers: &[WritableTxnMarker],
     mut errors: impl Iterator<Item = Option<ResponseError>>,

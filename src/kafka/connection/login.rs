@@ -1,5 +1,5 @@
-//! Log-in of a connection by SASL. Until it is done, the client may only ask for the versions served
-//! and log in. Afterwards it may log in again, as the same user (KIP-368).
+//! Log-in of a connection by SASL. Until it is done, the client may only ask for the versions
+//! served and log in. Afterwards it may log in again, as the same user (KIP-368).
 
 use std::{
     fmt::{self, Display, Formatter},
@@ -65,7 +65,8 @@ pub struct Login {
     has_bare_tokens: bool,
     /// Checks tokens, if the listener offers that.
     token_keys: Option<Arc<TokenKeys>>,
-    /// Time after which the client must log in again, by the mechanism that it chose; zero for never.
+    /// Time after which the client must log in again, by the mechanism that it chose; zero for
+    /// never.
     max_reauth: Duration,
     /// That time for each of `offered`.
     max_reauth_of_offered: Vec<Duration>,
@@ -211,7 +212,7 @@ impl Login {
         self.has_bare_tokens && !matches!(self.state, State::Begin)
     }
 
-    /// Handles such a token. Returns the frame that answers it.
+    /// Handles such a token. Returns the response frame.
     ///
     /// # Errors
     /// Why the log-in failed. The client can only be told by closing the connection.
@@ -262,7 +263,7 @@ impl Login {
     ) -> Result<Bytes, Refused> {
         let result = self.check(service, token, access).await;
         if result.is_err() {
-            // Slows down whoever tries passwords.
+            // Slows down clients that guess passwords.
             service
                 .context
                 .host
@@ -319,8 +320,8 @@ impl Login {
         Ok(answer)
     }
 
-    /// Checks the token in a message of OAUTHBEARER. Returns the user, and for how long the token is
-    /// valid.
+    /// Checks the token in a message of OAUTHBEARER. Returns the user, and for how long the token
+    /// is valid.
     async fn check_token(
         &self,
         service: &Rc<Service<impl NodePlatform>>,

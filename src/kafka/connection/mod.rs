@@ -4,8 +4,8 @@
 //! for the disk together. Any other request waits until those before it have their responses, as in
 //! a Kafka broker.
 //!
-//! [`login`] handles SASL, `pushes` the connection's subscription, [`dispatch`] calls the handler of
-//! every other request, and [`slow_requests`] logs where their time went. `local` begins a
+//! [`login`] handles SASL, `pushes` the connection's subscription, [`dispatch`] calls the handler
+//! of every other request, and [`slow_requests`] logs where their time went. `local` begins a
 //! connection over a local socket, and `workarounds` avoids two bugs of librdkafka.
 //!
 //! Invariant: a response is never sent partly encoded. If its API version cannot express it, the
@@ -70,7 +70,7 @@ use crate::node::services::NodePlatform;
 /// read.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// Requests that arrive this soon after the first answer about leaders were probably sent before
+/// Requests that arrive this soon after the first response about leaders were probably sent before
 /// the client had it: librdkafka sends two Metadata requests at once.
 const FIRST_CONTACT: Duration = Duration::from_millis(100);
 
@@ -244,7 +244,7 @@ async fn admit(
                     service,
                     &format!("too many from {} a second, by its quota", address.ip()),
                 );
-                // Whoever is closed at once tries again at once.
+                // A client that is disconnected at once would reconnect at once.
                 service.context.sleep(held).await;
             } else if let Err(error) = serving().await {
                 log_end(service, address, &error);
@@ -316,8 +316,8 @@ async fn run(service: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, 
     converse(service, reader, writer, new_peer(access, address, at)).await
 }
 
-/// As [`serve`], for a connection without a socket or TLS. `hung_up` ends when the client has closed
-/// the connection, even if some of its bytes are unread.
+/// As [`serve`], for a connection without a socket or TLS. `hung_up` ends when the client has
+/// closed the connection, even if some of its bytes are unread.
 #[doc(hidden)]
 pub async fn serve_stream(
     service: Rc<Service<impl NodePlatform>>,
@@ -427,7 +427,8 @@ async fn read_requests<R: AsyncRead + Unpin>(
             return Ok(());
         };
         if service.context.is_stopping() {
-            // What is in progress is answered. The client sends this again, elsewhere or later.
+            // Requests in progress get their responses. The client retries this one, elsewhere or
+            // later.
             return Ok(());
         }
         login.check_length(length)?;

@@ -2,8 +2,8 @@
 //!
 //! It is a future that the connection's sending task polls, so records of this shard go from the
 //! move of the high watermark to the socket with one wake-up. A push is read only when all earlier
-//! responses are written. So a subscription holds one push at most, whatever its credit, and records
-//! that arrive meanwhile leave together.
+//! responses are written. So a subscription holds one push at most, whatever its credit, and
+//! records that arrive meanwhile leave together.
 
 use std::{
     cell::{Cell, RefCell},
@@ -102,8 +102,9 @@ impl Pushes {
 }
 
 impl Responses {
-    /// Ends the subscription, if there is one. A push that is being read is finished and queued first:
-    /// a read on another shard would go on anyway, outside the response memory and the quota.
+    /// Ends the subscription, if there is one. A push that is being read is finished and queued
+    /// first: a read on another shard would go on anyway, outside the response memory and the
+    /// quota.
     pub(super) async fn end_subscription(&self) {
         let pushes = &self.pushes;
         pushes.credit_bytes.set(0);
@@ -249,7 +250,8 @@ impl<P: NodePlatform> Pusher<P> {
             .min(service.context.settings().fetch_max_bytes.as_usize())
             .min(quotas.fetch_bytes_max());
         let mut permit = response_memory::take(&service.answers, wanted, |time| service.context.sleep(time)).await;
-        // The subscription was audited when it began. Without an authorizer nothing can change that.
+        // The subscription was audited when it began. Without an authorizer nothing can change
+        // that.
         let may_read = |topic_id| {
             !service.clients.authorizer.is_on
                 || Ask::new(service, &self.peer).topic_or_id(Operation::Read, "", topic_id)

@@ -23,7 +23,7 @@ pub struct Stages {
     began: Instant,
     /// All of it was there, and there was memory for it.
     received: Instant,
-    /// The requests before it on the connection were answered, or do not matter to it.
+    /// The requests before it on the connection had their responses, or do not hold it up.
     admitted: Instant,
     /// The batches of a Produce request were found valid.
     checked: Option<Instant>,
@@ -55,8 +55,8 @@ impl Stages {
         self.checked = Some(now);
     }
 
-    /// The response is ready: notes its latency, and writes a line if the request was slow. Requests
-    /// that wait for records or for members of a group are as slow as their clients want.
+    /// The response is ready: notes its latency, and writes a line if the request was slow.
+    /// Requests that wait for records or for members of a group are as slow as their clients want.
     pub fn end(self, service: &Service<impl NodePlatform>, api: ApiKey, peer: SocketAddr) {
         let now = service.context.now();
         service.stats.note(api, now - self.admitted);
@@ -91,8 +91,8 @@ impl Stages {
     }
 }
 
-/// Notes when the shard's thread did not run its tasks for a while: one of them held it, or the host
-/// ran something else.
+/// Notes when the shard's thread did not run its tasks for a while: one of them held it, or the
+/// host ran something else.
 pub async fn watch_pauses(service: &Service<impl NodePlatform>) {
     let context = &service.context;
     while !context.is_stopping() {

@@ -1,9 +1,10 @@
-//! Avoids two bugs of librdkafka (kernel-notes.md#librdkafkas-coordinators). Clients that name other
-//! software in ApiVersions are not affected.
+//! Avoids two bugs of librdkafka (kernel-notes.md#librdkafkas-coordinators). Clients that name
+//! other software in ApiVersions are not affected.
 //!
-//! **Heartbeats.** librdkafka takes a response's interval as the timeout of its next heartbeat. After
-//! an interval below the round trip it sees no response again, and so no longer interval. The round
-//! trip is therefore measured before the first heartbeat, from ApiVersions to the next request.
+//! **Heartbeats.** librdkafka takes a response's interval as the timeout of its next heartbeat.
+//! After an interval below the round trip it sees no response again, and so no longer interval. The
+//! round trip is therefore measured before the first heartbeat, from ApiVersions to the next
+//! request.
 //!
 //! **Offsets in a transaction.** After AddOffsetsToTxn, librdkafka waits for a connection to the
 //! group's cached coordinator, even if it has dropped that broker because Metadata left it out. It

@@ -1,10 +1,10 @@
 //! The partitions of a subscription that one shard owns, and how far each has been pushed.
 //!
-//! A partition stays in the leader epoch in which it was subscribed, so the records that were pushed
-//! are never truncated under it. It leaves the feed with its first error.
+//! A partition stays in the leader epoch in which it was subscribed, so the records that were
+//! pushed are never truncated under it. It leaves the feed with its first error.
 //!
-//! Access to a subscription's topics is checked again whenever the metadata changes, before the next
-//! read.
+//! Access to a subscription's topics is checked again whenever the metadata changes, before the
+//! next read.
 
 use std::{
     rc::Rc,
@@ -97,8 +97,8 @@ impl Feed {
         self.reads.is_empty()
     }
 
-    /// Waits until there is something to read. Dropping the future ends the wait on the other shard,
-    /// too.
+    /// Waits until there is something to read. Dropping the future ends the wait on the other
+    /// shard, too.
     pub(crate) async fn wait(&self, service: &Rc<Service<impl NodePlatform>>) -> Due {
         let isolation = self.isolation;
         if self.is_stalled {
@@ -156,7 +156,8 @@ impl Feed {
             // The metadata names the cause more exactly than a shard that has lost the partition.
             match self.resolve(&service.context.view(), place) {
                 Err(cause) => self.end(place, Failure::from(cause).code(), &mut push),
-                // As for a Fetch: a transfer or a new leadership takes less time than a client's retry.
+                // As for a Fetch: a transfer or a new leadership takes less time than a client's
+                // retry.
                 Ok(()) if error.is_elsewhere() && self.misses < MOVING_LOOKS => has_missed = true,
                 Ok(()) => self.end(place, Failure::from(error).code(), &mut push),
             }

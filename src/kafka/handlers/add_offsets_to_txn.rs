@@ -1,5 +1,5 @@
-//! AddOffsetsToTxn, versions 0 to 4: adds a group's partition of the offsets topic to a transaction.
-//! Clients of version 2 of the transaction protocol do not send it.
+//! AddOffsetsToTxn, versions 0 to 4: adds a group's partition of the offsets topic to a
+//! transaction. Clients of version 2 of the transaction protocol do not send it.
 
 use std::rc::Rc;
 

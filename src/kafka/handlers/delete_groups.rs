@@ -1,5 +1,5 @@
-//! DeleteGroups, versions 0 to 3: deletes groups without members, with their offsets or the state of
-//! their share partitions.
+//! DeleteGroups, versions 0 to 3: deletes groups without members, with their offsets or the state
+//! of their share partitions.
 
 use std::rc::Rc;
 

@@ -1,5 +1,5 @@
-//! DeleteShareGroupOffsets, version 0 (KIP-932). Removes all state that a share group without members
-//! has for some topics.
+//! DeleteShareGroupOffsets, version 0 (KIP-932). Removes all state that a share group without
+//! members has for some topics.
 
 use std::rc::Rc;
 

@@ -1,5 +1,6 @@
 //! DescribeConfigs, versions 1 to 4, for topics, brokers and groups. A group need not exist.
-//! A request for this broker that names the key `millrace.limits` also gets how full its limits are.
+//! A request for this broker that names the key `millrace.limits` also gets how full its limits
+//! are.
 
 use std::{collections::HashSet, rc::Rc};
 

@@ -1,5 +1,5 @@
-//! DescribeGroups, versions 0 to 6. A group that is unknown or not classic is `Dead`, from version 6
-//! with GROUP_ID_NOT_FOUND (KIP-1043).
+//! DescribeGroups, versions 0 to 6. A group that is unknown or not classic is `Dead`, from version
+//! 6 with GROUP_ID_NOT_FOUND (KIP-1043).
 
 use std::rc::Rc;
 

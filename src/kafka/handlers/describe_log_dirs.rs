@@ -27,7 +27,8 @@ use crate::{
     node::services::NodePlatform,
 };
 
-/// Ranges of damaged offsets that are listed for one replica. The last reaches to the end of all others.
+/// Ranges of damaged offsets that are listed for one replica. The last reaches to the end of all
+/// others.
 const RANGES_MAX: usize = 16;
 
 type Topics = BTreeMap<String, Vec<DescribeLogDirsPartition>>;

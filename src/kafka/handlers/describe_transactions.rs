@@ -1,5 +1,5 @@
-//! DescribeTransactions, version 0 (KIP-664). An id that is named twice is described once. A decided
-//! transaction lists all its partitions until the last one has its marker.
+//! DescribeTransactions, version 0 (KIP-664). An id that is named twice is described once. A
+//! decided transaction lists all its partitions until the last one has its marker.
 
 use std::rc::Rc;
 

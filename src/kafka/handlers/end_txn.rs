@@ -1,5 +1,5 @@
-//! EndTxn, versions 0 to 5. Version 5 ends each transaction with a new epoch (KIP-890). The response
-//! comes once the decision is committed, and the markers follow.
+//! EndTxn, versions 0 to 5. Version 5 ends each transaction with a new epoch (KIP-890). The
+//! response comes once the decision is committed, and the markers follow.
 
 use std::rc::Rc;
 

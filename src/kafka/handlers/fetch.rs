@@ -234,8 +234,8 @@ fn respond(
                     log_start: given.log_start,
                     gave,
                 });
-                // Responses of a session leave out partitions without changes. The last stable offset
-                // moves only together with one of the two offsets that are compared.
+                // Responses of a session leave out partitions without changes. The last stable
+                // offset moves only together with one of the two offsets that are compared.
                 if incremental
                     && !gave
                     && given.diverging.is_none()

@@ -21,8 +21,8 @@ pub async fn handle(
     request: ListGroupsRequest,
     peer: &Peer,
 ) -> ListGroupsResponse {
-    // Tools ask every broker and may not expect a group twice: only the core that coordinates answers
-    // for its node.
+    // Tools ask every broker and may not expect a group twice: only the core that coordinates
+    // answers for its node.
     if peer.to_core && !service.node.is_coordinator() {
         return ListGroupsResponse::default();
     }

@@ -262,7 +262,8 @@ fn one(
     }
     let code = match refused.get(name.as_str()) {
         Some(failure) if failure.error == ResponseError::InvalidTopicException => failure.code(),
-        // The controller cannot create it now. Java's consumers ask again soon only after this code.
+        // The controller cannot create it now. Java's consumers ask again soon only after this
+        // code.
         Some(_) => ResponseError::UnknownTopicOrPartition.code(),
         None => match topics::check_name(&name) {
             Err(ControllerError::InvalidTopic { .. }) => ResponseError::InvalidTopicException.code(),

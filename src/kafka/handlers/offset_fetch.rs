@@ -1,6 +1,6 @@
 //! OffsetFetch, versions 1 to 10; several groups from version 8 (KIP-709). Null topics mean all.
-//! From version 9 a member of a consumer group states its epoch (KIP-848). From version 10 topics are
-//! named by id.
+//! From version 9 a member of a consumer group states its epoch (KIP-848). From version 10 topics
+//! are named by id.
 //!
 //! With `require_stable` (version 7, KIP-447) a partition that has an offset in an open transaction
 //! gets UNSTABLE_OFFSET_COMMIT. The request first waits a moment for that transaction's marker.
@@ -28,8 +28,8 @@ use crate::{
     shard::context::Context,
 };
 
-/// Longest wait of a request for markers. They follow EndTxn within milliseconds, while a client that
-/// is refused backs off for 100 ms or more. Heartbeats on the same connection wait, too.
+/// Longest wait of a request for markers. They follow EndTxn within milliseconds, while a client
+/// that is refused backs off for 100 ms or more. Heartbeats on the same connection wait, too.
 const MARKER_WAIT: Duration = Duration::from_millis(250);
 
 /// Topics and partitions; `None` for all.

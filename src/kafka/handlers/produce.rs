@@ -239,8 +239,8 @@ const MOSTLY_ANSWERED: Duration = Duration::from_millis(20);
 /// Partitions in a response that takes little memory.
 const FEW_PARTITIONS: usize = 128;
 
-/// Appends the batches, and waits until they are acknowledged. A slow replica must not keep the memory
-/// of the request, `held`, from the requests of others.
+/// Appends the batches, and waits until they are acknowledged. A slow replica must not keep the
+/// memory of the request, `held`, from the requests of others.
 pub async fn append(service: &Rc<Service<impl NodePlatform>>, prepared: Prepared, held: RequestPermit) -> Outcome {
     let Prepared {
         version,

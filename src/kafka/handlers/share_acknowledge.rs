@@ -1,5 +1,5 @@
-//! ShareAcknowledge, versions 1 and 2 (KIP-932); version 2 has renewals (KIP-1222). A partition without
-//! an error has its acknowledgements committed in `__share_group_state`.
+//! ShareAcknowledge, versions 1 and 2 (KIP-932); version 2 has renewals (KIP-1222). A partition
+//! without an error has its acknowledgements committed in `__share_group_state`.
 
 use std::{rc::Rc, sync::Arc};
 

@@ -1,5 +1,5 @@
-//! ShareFetch, versions 1 and 2 (KIP-932): acknowledges records, then acquires more. Version 2 has the
-//! exact record limit (KIP-1206) and renewals (KIP-1222).
+//! ShareFetch, versions 1 and 2 (KIP-932): acknowledges records, then acquires more. Version 2 has
+//! the exact record limit (KIP-1206) and renewals (KIP-1222).
 //!
 //! A request with acknowledgements does not wait for records, so that it confirms them at once.
 //! `MinBytes` and `BatchSize` are ignored: the first record ends the wait, and neighbouring records

@@ -67,9 +67,9 @@ const ABSENT_MAX: usize = 10_000;
 /// Buckets by quota type, entity and rate.
 type BucketMap = HashMap<(QuotaKey, QuotaEntity, u64), Arc<Bucket>>;
 
-/// The buckets, on the first shard: those in use, and those of clients that have left without having
-/// kept to their rates. Another rate has another bucket: what a client owes at the old one does not
-/// count there.
+/// The buckets, on the first shard: those in use, and those of clients that have left without
+/// having kept to their rates. Another rate has another bucket: what a client owes at the old one
+/// does not count there.
 #[derive(Default, Debug)]
 pub struct Buckets {
     all: RefCell<BucketMap>,

@@ -44,8 +44,8 @@ impl LongResponses {
         }
     }
 
-    /// Waits until clients have read enough. If one has waited in vain, the next ones do not wait for
-    /// a while: they would wait one after the other.
+    /// Waits until clients have read enough. If one has waited in vain, the next ones do not wait
+    /// for a while: they would wait one after the other.
     async fn wait_for_readers(&self) {
         if self.gave_up.get().is_some_and(|at| at.elapsed() < TRUCE) {
             return;

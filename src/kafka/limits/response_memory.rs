@@ -16,7 +16,8 @@ const LEAST: u64 = 64 << 10;
 /// Longest wait. Clients that read at all have taken their responses by then.
 const PATIENCE: Duration = Duration::from_millis(200);
 
-/// From so many times the limit of unread responses on, long ones wait until clients have read some.
+/// From so many times the limit of unread responses on, long ones wait until clients have read
+/// some.
 const CROWDED: u64 = 3;
 
 /// Takes memory for a response of up to `wanted` bytes. `pause` sleeps.
@@ -34,8 +35,8 @@ pub async fn take<F: Future<Output = ()>>(
 }
 
 /// Memory of all responses but those to fetches, until clients have read them. When it is exceeded,
-/// clients that do not read are disconnected ([`idle`](crate::kafka::service::idle)). Only long responses wait for
-/// that ([`long_responses`](super::long_responses)).
+/// clients that do not read are disconnected ([`idle`](crate::kafka::service::idle)). Only long
+/// responses wait for that ([`long_responses`](super::long_responses)).
 pub struct UnreadResponses {
     bytes: Cell<usize>,
     bytes_max: Allowance,

@@ -1,8 +1,8 @@
 //! Decompressors of a shard, and the memory that batches take in them.
 //!
 //! It is taken by what a batch states: the window of zstd, blocks of LZ4, pieces of snappy. A batch
-//! of some kilobytes can state 128 MiB. Those that state more than usual clients do have a budget of
-//! their own, so that others do not wait for them.
+//! of some kilobytes can state 128 MiB. Those that state more than usual clients do have a budget
+//! of their own, so that others do not wait for them.
 
 use std::{
     mem,

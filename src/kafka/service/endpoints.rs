@@ -139,8 +139,8 @@ impl Endpoints {
         self.registered(broker).next()
     }
 
-    /// Endpoints of another node for clients of this listener. A node without a listener of this name
-    /// has none.
+    /// Endpoints of another node for clients of this listener. A node without a listener of this
+    /// name has none.
     fn registered(&self, broker: &Broker) -> impl Iterator<Item = Endpoint> {
         let registration = &broker.registration;
         let named = broker.listeners.iter().find(|l| l.name == self.listener);

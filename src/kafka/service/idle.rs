@@ -38,8 +38,8 @@ const READING_PAUSE: Duration = Duration::from_millis(200);
 /// Most producers that [`Stalled`] remembers. Others may be disconnected repeatedly.
 const STALLED_MAX: usize = 10_000;
 
-/// The producers that were disconnected since a broker last left, because they seemed to wait for it
-/// (`src/kafka/connection/workarounds.rs`).
+/// The producers that were disconnected since a broker last left, because they seemed to wait for
+/// it (`src/kafka/connection/workarounds.rs`).
 #[derive(Default)]
 pub(crate) struct Stalled {
     departed: Cell<Option<Instant>>,

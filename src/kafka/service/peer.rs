@@ -13,8 +13,8 @@ pub struct Peer {
     /// It connected to this core's own port (`core.endpoints`), where it sees only this core's
     /// partitions.
     pub to_core: bool,
-    /// The client has not been told who leads yet: neither a Metadata nor a Produce request was
-    /// answered before this one was sent.
+    /// The client has not been told who leads yet: neither a Metadata nor a Produce request had
+    /// its response before this one was sent.
     pub is_first_contact: bool,
     /// The listener that it connected to.
     pub listener: usize,

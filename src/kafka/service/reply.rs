@@ -27,7 +27,7 @@ pub enum Reply {
 
 impl Reply {
     /// An encoded response to a request of `api`, whose errors are counted. An encoding error
-    /// closes the connection, since it cannot be answered.
+    /// closes the connection, since the request cannot get a response.
     pub fn of<T>(
         service: &Service<impl NodePlatform>,
         api: ApiKey,

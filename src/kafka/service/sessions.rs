@@ -96,7 +96,8 @@ pub struct Sessions {
     by_id: HashMap<i32, Session>,
 }
 
-// Part of the released API. An allowance's cell holds one number, which a panic cannot leave half set.
+// Part of the released API. An allowance's cell holds one number, which a panic cannot leave half
+// set.
 impl std::panic::RefUnwindSafe for Sessions {}
 
 impl Sessions {
@@ -118,8 +119,8 @@ impl Sessions {
         }
     }
 
-    /// Stores a session and returns its id. 0 if there is no room for it; the client then sends full
-    /// requests.
+    /// Stores a session and returns its id. 0 if there is no room for it; the client then sends
+    /// full requests.
     pub fn create(&mut self, owner: Owner, partitions: Partitions, now: Instant) -> i32 {
         let bytes = bytes_of(&partitions);
         let (slots, bytes_max) = (self.slots.limit() as usize, self.bytes_max.limit() as usize);

@@ -195,8 +195,8 @@ impl ShareSessions {
         }
     }
 
-    /// Opens a session. If it replaces one, it takes over its locks: the member may still be working
-    /// on those records.
+    /// Opens a session. If it replaces one, it takes over its locks: the member may still be
+    /// working on those records.
     ///
     /// # Errors
     /// A limit on the sessions' number, partitions or memory is reached.

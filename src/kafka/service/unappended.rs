@@ -8,8 +8,8 @@ use std::{
 
 use atomic_waker::AtomicWaker;
 
-/// A count of batches that are not in their logs yet, on all shards. One task at a time may wait for
-/// it.
+/// A count of batches that are not in their logs yet, on all shards. One task at a time may wait
+/// for it.
 #[derive(Default, Debug)]
 pub struct Unappended {
     count: AtomicUsize,

@@ -1,5 +1,5 @@
-//! The acknowledgements of one request: they are checked here, and applied on all shards concerned at
-//! the same time.
+//! The acknowledgements of one request: they are checked here, and applied on all shards concerned
+//! at the same time.
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 

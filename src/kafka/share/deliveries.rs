@@ -154,7 +154,8 @@ async fn visit(
     all
 }
 
-/// Waits until one shard has records or an error, until `time` is over, or until the client hangs up.
+/// Waits until one shard has records or an error, until `time` is over, or until the client hangs
+/// up.
 async fn wait(
     service: &Rc<Service<impl NodePlatform>>,
     fetch: &Fetch,
