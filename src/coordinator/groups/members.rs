@@ -87,8 +87,8 @@ impl<P: Platform> GroupsDriver<P> {
     /// Reads a consumer or share group for a client, and returns once what `look` saw is committed.
     ///
     /// # Errors
-    /// [`GroupError::GroupNotFound`] also for a group of another type; [`GroupError::NotCoordinator`]
-    /// or [`GroupError::Loading`].
+    /// [`GroupError::GroupNotFound`] also for a group of another type;
+    /// [`GroupError::NotCoordinator`] or [`GroupError::Loading`].
     pub async fn read_modern<T>(
         &self,
         replication: &Rc<Replication<P>>,

@@ -1,9 +1,9 @@
-//! Groups of all types on the coordinator [`runtime`](super::runtime): finds the instance that has a
-//! group, and turns requests into calls of its state machine, `cluster::group`.
+//! Groups of all types on the coordinator [`runtime`](super::runtime): finds the instance that has
+//! a group, and turns requests into calls of its state machine, `cluster::group`.
 //!
-//! This file has the classic protocol, and `members.rs` the heartbeats of consumer and share groups.
-//! `machine.rs` adapts the state machine to the runtime, and `jobs.rs` runs what it asks for.
-//! `offsets.rs` commits and removes offsets, `transactions.rs` has those of transactions, and
+//! This file has the classic protocol, and `members.rs` the heartbeats of consumer and share
+//! groups. `machine.rs` adapts the state machine to the runtime, and `jobs.rs` runs what it asks
+//! for. `offsets.rs` commits and removes offsets, `transactions.rs` has those of transactions, and
 //! `share_offsets.rs` those of share groups.
 
 mod jobs;
@@ -157,8 +157,8 @@ impl<P: Platform> GroupsDriver<P> {
             // Keep the current view: the log may have offsets of topics that are deleted during the
             // load.
             let (shard, metadata, before) = (Rc::clone(context), Rc::clone(self.metadata()), context.view());
-            // The previous coordinator may not have removed the offsets of a deleted topic. No commit
-            // is in flight that could bring them back: it would have been refused.
+            // The previous coordinator may not have removed the offsets of a deleted topic. No
+            // commit is in flight that could bring them back: it would have been refused.
             let prepare = async move |groups: &Instance<Coordinator, P>| {
                 let topics = groups.look(|state| state.committed_topics(|_| true));
                 let deleted = offsets::deleted_among(&shard, &*metadata, topics, &before).await;
@@ -365,7 +365,8 @@ impl<P: Platform> GroupsDriver<P> {
         }
     }
 
-    /// The groups of each partition that this shard serves now, for a reader that yields as it goes.
+    /// The groups of each partition that this shard serves now, for a reader that yields as it
+    /// goes.
     #[must_use]
     pub fn serving(&self) -> Vec<Rc<Instance<Coordinator, P>>> {
         self.runtime.serving()

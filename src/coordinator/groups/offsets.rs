@@ -241,7 +241,8 @@ impl<P: Platform> GroupsDriver<P> {
             .filter(|groups| groups.check_active().is_ok())
         {
             let removed = Rc::clone(&removed);
-            // In a task of its own: the groups may themselves be waiting for a change of the metadata.
+            // In a task of its own: the groups may themselves be waiting for a change of the
+            // metadata.
             context.host.spawn(async move {
                 groups
                     .change_as_on_load(|state| state.topics_deleted(|_| true, &removed))

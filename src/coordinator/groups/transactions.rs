@@ -78,8 +78,8 @@ impl<P: Platform> GroupsDriver<P> {
         (groups.commit_transactional(producer, &records, check, apply).await).map_err(for_client)
     }
 
-    /// Ends a producer's transaction on a partition of `__consumer_offsets`, and returns once the marker
-    /// is committed and reads see its outcome. The caller must not drop the future.
+    /// Ends a producer's transaction on a partition of `__consumer_offsets`, and returns once the
+    /// marker is committed and reads see its outcome. The caller must not drop the future.
     ///
     /// # Errors
     /// The errors of an append to any partition. [`BrokerError::NotLeader`] while the groups are
@@ -95,8 +95,9 @@ impl<P: Platform> GroupsDriver<P> {
         groups.commit_marker(marker, end).await
     }
 
-    /// As [`read`](Self::read), for a client that must not get an offset which an open transaction may
-    /// change. Waits up to `patience` until the group `is_stable`; `look` has to check that again.
+    /// As [`read`](Self::read), for a client that must not get an offset which an open transaction
+    /// may change. Waits up to `patience` until the group `is_stable`; `look` has to check that
+    /// again.
     ///
     /// # Errors
     /// [`GroupError::NotCoordinator`] or [`GroupError::Loading`].

@@ -45,7 +45,7 @@ pub(super) enum Phase {
 ///
 /// Invariant: the state changes in the order of the log, since the next instance has only the log.
 /// So records are appended only under `turn`, and commits are applied in the order in which they
-/// take `applying`. Whoever needs both takes `turn` first.
+/// take `applying`. A task that needs both takes `turn` first.
 pub struct Instance<M: StateMachine, P: Platform> {
     pub(super) replication: Rc<Replication<P>>,
     pub(super) key: PartitionKey,

@@ -113,8 +113,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         Ok(skipped)
     }
 
-    /// Appends records if `check` allows it at that moment, waits until they are committed, and then
-    /// lets `apply` change the state.
+    /// Appends records if `check` allows it at that moment, waits until they are committed, and
+    /// then lets `apply` change the state.
     ///
     /// # Errors
     /// `check` fails, or the append fails with [`Unavailable`]. After the latter, the records may
@@ -192,8 +192,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         ))
     }
 
-    /// Appends records of the state machine, in the transaction of a `producer` if there is one. The
-    /// caller holds `turn`.
+    /// Appends records of the state machine, in the transaction of a `producer` if there is one.
+    /// The caller holds `turn`.
     pub(super) async fn append(
         &self,
         producer: Option<Producer>,

@@ -14,7 +14,8 @@ pub type Producer = (i64, i16);
 
 /// What a state machine has decided. `entry` names the group or transaction that it concerns.
 pub enum Output<R> {
-    /// Records of a change that the state already has. Later responses wait until they are committed.
+    /// Records of a change that the state already has. Later responses wait until they are
+    /// committed.
     Records {
         /// The entry that has changed.
         entry: String,
@@ -58,8 +59,8 @@ pub trait StateMachine: 'static {
     /// Loads a marker of the log.
     fn load_marker(&mut self, _marker: Marker) {}
 
-    /// Notes that the log is loaded again from its start. A state with transactions must forget what it
-    /// has loaded, or an early marker would end a later transaction.
+    /// Notes that the log is loaded again from its start. A state with transactions must forget
+    /// what it has loaded, or an early marker would end a later transaction.
     fn load_again(&mut self) {}
 
     /// Ends loading.
@@ -89,8 +90,8 @@ pub trait StateMachine: 'static {
     /// Records from which [`load`](Self::load) restores these entries.
     fn snapshot(&self, entries: &[String]) -> Vec<Record>;
 
-    /// Records that open transactions have written for these entries. They are appended in this order
-    /// after the entries' [`snapshot`](Self::snapshot), as transactional batches.
+    /// Records that open transactions have written for these entries. They are appended in this
+    /// order after the entries' [`snapshot`](Self::snapshot), as transactional batches.
     fn snapshot_transactions(&self, _entries: &[String]) -> Vec<(Producer, Vec<Record>)> {
         Vec::new()
     }

@@ -29,7 +29,8 @@ pub(crate) fn memory_of_shard(view: &View, shard: usize, topic: &str, of_node: u
     divide(view.me, &led, of_node)
 }
 
-/// `led` has the preferred leader of each partition that the node leads, and whether it is on the shard.
+/// `led` has the preferred leader of each partition that the node leads, and whether it is on the
+/// shard.
 fn divide(me: NodeId, led: &[(NodeId, bool)], of_node: usize) -> usize {
     let others: BTreeSet<_> = led.iter().map(|(node, _)| *node).filter(|node| *node != me).collect();
     let all = of_node.saturating_mul(1 + others.len().min(STOOD_IN_FOR_MAX));

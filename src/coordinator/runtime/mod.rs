@@ -28,7 +28,8 @@ pub use self::{
 };
 use crate::replication::{Replication, services::Platform};
 
-/// Time that a request waits for a load, or for a change that it must not see before it is committed.
+/// Time that a request waits for a load, or for a change that it must not see before it is
+/// committed.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Why a request cannot be handled here now. Clients retry after both errors.
@@ -109,7 +110,7 @@ impl<M: StateMachine, P: Platform> Runtime<M, P> {
     /// The instance that serves the requests of a partition. Waits a while until it is loaded.
     ///
     /// # Errors
-    /// [`Unavailable`].
+    /// This shard does not lead the partition or may be deposed, or the load takes too long.
     pub async fn get(&self, replication: &Replication<P>, index: u32) -> Result<Rc<Instance<M, P>>, Unavailable> {
         replication.context.wait_for_lease().await;
         let instance = self.wait(replication, || self.loaded(replication, index)).await?;
@@ -120,7 +121,7 @@ impl<M: StateMachine, P: Platform> Runtime<M, P> {
     /// The instances of all partitions that this shard leads. Waits a while until they are loaded.
     ///
     /// # Errors
-    /// [`Unavailable`].
+    /// This node may be deposed, or a load takes too long.
     pub async fn get_all(&self, replication: &Replication<P>) -> Result<Vec<Rc<Instance<M, P>>>, Unavailable> {
         replication.context.wait_for_lease().await;
         let all = || {

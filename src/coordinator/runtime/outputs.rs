@@ -43,8 +43,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         self.change_alone(true, act).await
     }
 
-    /// As [`change_exclusively`](Self::change_exclusively), for a change that the next instance would
-    /// make, too, when it loads. Reads may therefore see it at once.
+    /// As [`change_exclusively`](Self::change_exclusively), for a change that the next instance
+    /// would make, too, when it loads. Reads may therefore see it at once.
     pub async fn change_as_on_load(&self, act: impl FnOnce(&mut M)) {
         // After an error, a snapshot writes the change, or the next load repeats it.
         _ = self.change_alone(false, act).await;

@@ -1,6 +1,6 @@
-//! Snapshots bound an instance's log, and repair one that differs from the state: the whole state is
-//! appended, and the log start moves to it. Records of open transactions are written again in these
-//! transactions, so that their markers still end them.
+//! Snapshots bound an instance's log, and repair one that differs from the state: the whole state
+//! is appended, and the log start moves to it. Records of open transactions are written again in
+//! these transactions, so that their markers still end them.
 
 use std::rc::Rc;
 
@@ -96,7 +96,8 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         let (mut first, mut last) = (None, None);
         for entries in self.look(M::entries).chunks(ENTRIES_AT_ONCE) {
             let (plain, open) = self.look(|state| (state.snapshot(entries), state.snapshot_transactions(entries)));
-            // The log refuses an epoch below that of the producer's latest batch, which the state may lack.
+            // The log refuses an epoch below that of the producer's latest batch, which the state
+            // may lack.
             let open = open.into_iter().map(|((id, epoch), records)| {
                 let epoch = log.producer_epoch(id).map_or(epoch, |latest| latest.max(epoch));
                 (Some((id, epoch)), records)

@@ -1,5 +1,6 @@
 //! The share coordinator on one shard: keeps the state of share partitions in the partitions of
-//! `__share_group_state` that the shard leads, and serves the calls of [`share::store`](crate::share::store).
+//! `__share_group_state` that the shard leads, and serves the calls of
+//! [`share::store`](crate::share::store).
 //!
 //! `machine.rs` adapts `cluster::share::state` to the [`runtime`](super::runtime), `operations.rs`
 //! commits what calls ask for, and `deleted_topics.rs` removes the state of deleted topics.

@@ -19,8 +19,8 @@ use crate::{coordinator::runtime::Unavailable, replication::services::Platform};
 
 /// Bytes of records at which an append stops waiting for more calls.
 const GATHERED_BYTES: usize = 256 << 10;
-/// Longest wait for other exclusive operations. It is below the timeout of a call, so that a reset does
-/// not begin after its caller has given up.
+/// Longest wait for other exclusive operations. It is below the timeout of a call, so that a reset
+/// does not begin after its caller has given up.
 const EXCLUSIVE_PATIENCE: Duration = Duration::from_secs(3);
 
 impl<P: Platform> ShareCoordinator<P> {
@@ -68,8 +68,9 @@ impl<P: Platform> ShareCoordinator<P> {
         Ok(answers.into_iter().map(answer).collect())
     }
 
-    /// The current leader epoch of a consumed partition, or -1. A reset stores it, because the new start
-    /// offset may be among its records, and a leader moves back a state that is beyond its epoch's end.
+    /// The current leader epoch of a consumed partition, or -1. A reset stores it, because the new
+    /// start offset may be among its records, and a leader moves back a state that is beyond its
+    /// epoch's end.
     fn leader_epoch_of(&self, key: &ShareKey) -> i32 {
         let view = self.replication.context.view();
         let partition = view.image.partition(&key.partition.topic, key.partition.partition);

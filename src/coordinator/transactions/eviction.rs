@@ -24,7 +24,8 @@ use crate::{log_rate_limiter::LogRateLimiter, replication::services::Platform};
 
 /// Memory that a request frees in its first round: some 30 ids, which share the flushes.
 const ROUND_BYTES_MIN: usize = 16 << 10;
-/// Rounds double up to this size, since a failover can bring many ids. Their records fit into a batch.
+/// Rounds double up to this size, since a failover can bring many ids. Their records fit into a
+/// batch.
 const ROUND_BYTES_MAX: usize = 512 << 10;
 
 /// The evictions of a shard.

@@ -2,9 +2,10 @@
 //! shard leads, and the checks of transactional writes to the other partitions that it leads.
 //!
 //! `machine.rs` adapts `cluster::transaction` to the [`runtime`](super::runtime), and `changes.rs`
-//! carries out its steps for requests and deadlines. `eviction.rs` removes finished ids for new ones.
-//! `markers.rs` has both ends of the call that writes a marker, and `admission.rs` both ends of the
-//! call that enlists a partition. `unclean.rs` aborts transactions that may have lost records.
+//! carries out its steps for requests and deadlines. `eviction.rs` removes finished ids for new
+//! ones. `markers.rs` has both ends of the call that writes a marker, and `admission.rs` both ends
+//! of the call that enlists a partition. `unclean.rs` aborts transactions that may have lost
+//! records.
 
 mod admission;
 mod changes;
@@ -190,8 +191,8 @@ impl<P: Platform> Transactions<P> {
     /// Describes the ids of this shard whose state matches the filter.
     ///
     /// # Errors
-    /// [`TransactionError::Loading`]. ListTransactions has no other error for a coordinator that may
-    /// have been deposed.
+    /// [`TransactionError::Loading`]. ListTransactions has no other error for a coordinator that
+    /// may have been deposed.
     pub async fn list<T>(
         &self,
         filter: &Filter,

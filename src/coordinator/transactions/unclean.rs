@@ -1,8 +1,8 @@
-//! Keeps a transaction from committing if one of its partitions has had an unclean election since it
-//! was added. Transactional batches are flushed, so no other election loses them.
+//! Keeps a transaction from committing if one of its partitions has had an unclean election since
+//! it was added. Transactional batches are flushed, so no other election loses them.
 //!
-//! The transaction's record and the metadata both store the last such election, and a commit compares
-//! them. So it does not matter which coordinator was running at the time.
+//! The transaction's record and the metadata both store the last such election, and a commit
+//! compares them. So it does not matter which coordinator was running at the time.
 
 use millrace_cluster::{
     metadata::Image,
