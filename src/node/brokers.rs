@@ -113,8 +113,8 @@ fn may_lack(defaults: &TopicSettings, loss: &Loss, image: &Image, topic: &TopicI
     loss.power.is_some_and(by_power) || loss.memory.as_ref().is_some_and(by_memory)
 }
 
-/// Waits until the quorum answers and this node has all metadata. What its data folder held may lack
-/// the node's last registration.
+/// Waits until the quorum answers and this node has all metadata. What its data folder held may
+/// lack the node's last registration.
 ///
 /// # Errors
 /// [`MetadataError`]: there is no quorum, or this node's member of it has failed.
@@ -355,7 +355,8 @@ async fn ask_why<P: NodePlatform>(node: &Rc<Node<P>>, log: bool) -> Result<(), L
     Ok(())
 }
 
-/// Adds replicas to an internal topic that was created when there were fewer brokers, or by a client.
+/// Adds replicas to an internal topic that was created when there were fewer brokers, or by a
+/// client.
 async fn widen<P: NodePlatform>(node: &Rc<Node<P>>, internal: &InternalTopic) {
     let records = |image: &Image| match image.topic(internal.name) {
         Some(topic) if image.feature_level >= internal.level => {
@@ -420,7 +421,8 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
             }
         }
         if !controller.quorum.is_leader() {
-            // Nobody tells a node that was removed while it was cut off, and it would go on as a leader.
+            // Nobody tells a node that was removed while it was cut off, and it would go on as a
+            // leader.
             if controller.quorum.is_lost() && elapsed(&node.context, asked_why) >= ASK_WHY {
                 asked_why = node.context.host.uptime();
                 let n = Rc::clone(node);
@@ -545,9 +547,9 @@ async fn change<P: NodePlatform>(
     Ok(changed.await.map_err(MetadataError::from)??)
 }
 
-/// Makes sure that this node's replica of a partition is neither in sync nor eligible, that `leader`
-/// leads, and that no ISR proposed before takes the replica in. False if that is not so or not known.
-/// May be called on any shard.
+/// Makes sure that this node's replica of a partition is neither in sync nor eligible, that
+/// `leader` leads, and that no ISR proposed before takes the replica in. False if that is not so or
+/// not known. May be called on any shard.
 pub async fn is_spare<P: NodePlatform>(node: &Rc<Node<P>>, topic: uuid::Uuid, partition: u32, leader: NodeId) -> bool {
     let me = node.context.shared.node_id;
     let spare = node.router.call(node, 0, move |n| async move {

@@ -66,7 +66,8 @@ pub enum JoinError {
          and --peers, so that the others send it"
     )]
     NoMetadata(String),
-    /// The data folder is new or its metadata log is damaged, and no other node of its cluster is known.
+    /// The data folder is new or its metadata log is damaged, and no other node of its cluster is
+    /// known.
     #[error("{0}")]
     MustNotFound(String),
     /// The cluster refuses the registration.
@@ -220,10 +221,10 @@ async fn retry_flush_note(context: Rc<Context>) {
     }
 }
 
-/// Addresses of members, the latest last, and the last registration of each broker, in the records of
-/// the metadata log, whether they are committed or not. The metadata itself lacks the last records
-/// until a leader has said that they are committed, and to find a leader this node needs the addresses
-/// if others have moved.
+/// Addresses of members, the latest last, and the last registration of each broker, in the records
+/// of the metadata log, whether they are committed or not. The metadata itself lacks the last
+/// records until a leader has said that they are committed, and to find a leader this node needs
+/// the addresses if others have moved.
 fn nodes_in(stored: &[Bytes]) -> (Vec<(NodeId, String)>, BTreeMap<NodeId, Registration>) {
     let (mut addresses, mut registrations) = (Vec::new(), BTreeMap::new());
     for record in stored.iter().filter_map(|bytes| raft::records_in(bytes).ok()).flatten() {
@@ -238,8 +239,8 @@ fn nodes_in(stored: &[Bytes]) -> (Vec<(NodeId, String)>, BTreeMap<NodeId, Regist
     (addresses, registrations)
 }
 
-/// Gives up a damaged metadata log, once the other voters have made this node a new member. Their leader
-/// then sends the metadata. False if the broker is told to stop.
+/// Gives up a damaged metadata log, once the other voters have made this node a new member. Their
+/// leader then sends the metadata. False if the broker is told to stop.
 async fn replace_member(node: &Rc<Node>, identity: &mut Identity, damage: &ReadError) -> Result<bool, JoinError> {
     const REMEDY: &str = "save the records with `millrace log export`, and start with an empty data folder";
     let me = node.context.shared.node_id;
@@ -255,7 +256,8 @@ async fn replace_member(node: &Rc<Node>, identity: &mut Identity, damage: &ReadE
     let Some(generation) = generation.map_err(|error| JoinError::Refused(error.to_string()))? else {
         return Ok(false);
     };
-    // In this order, because the old member must never start with an empty log: it could vote twice.
+    // In this order, because the old member must never start with an empty log: it could vote
+    // twice.
     identity.join(&identity.cluster_id.clone(), generation)?;
     quorum::clear_log(&node.context.engine).await?;
     tracing::info!(

@@ -20,8 +20,8 @@ use crate::{
     shard::context::Context,
 };
 
-/// Longest connection attempt. By itself the kernel tries again after up to a minute, and would find
-/// a host late that is back.
+/// Longest connection attempt. By itself the kernel tries again after up to a minute, and would
+/// find a host late that is back.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Silence after which the kernel asks whether the other host still has the connection.
 const KEEPALIVE: Duration = Duration::from_secs(10);

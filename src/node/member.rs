@@ -78,8 +78,8 @@ pub fn start<P: NodePlatform>(
     Ok(())
 }
 
-/// Registers the node as a broker with these addresses for clients and for other nodes. `None` if the
-/// node is told to stop first.
+/// Registers the node as a broker with these addresses for clients and for other nodes. `None` if
+/// the node is told to stop first.
 ///
 /// # Errors
 /// The cluster refuses the broker, or the data folder cannot be written.

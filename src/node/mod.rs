@@ -1,11 +1,12 @@
 //! A node as a member of its cluster. Decisions are made in the `cluster` crate.
 //!
-//! [`Node`] has one shard's layers, and `wiring.rs` lets the lower ones call the higher ones. The rest
-//! runs on the first shard, where [`member`] starts it. [`quorum`] is the node's member of the metadata
-//! quorum, and [`controller`] makes changes through it. [`brokers`] registers and fences brokers,
-//! [`lease`] bounds how long this node trusts its metadata, and [`liveness`] and [`suspicion`] notice
-//! dead processes. [`join`] and [`admission`] bring nodes into a cluster, [`core_transfer`] and
-//! [`balance`] move partitions between cores, and [`producer_ids`] hands out ids for producers.
+//! [`Node`] has one shard's layers, and `wiring.rs` lets the lower ones call the higher ones. The
+//! rest runs on the first shard, where [`member`] starts it. [`quorum`] is the node's member of the
+//! metadata quorum, and [`controller`] makes changes through it. [`brokers`] registers and fences
+//! brokers, [`lease`] bounds how long this node trusts its metadata, and [`liveness`] and
+//! [`suspicion`] notice dead processes. [`join`] and [`admission`] bring nodes into a cluster,
+//! [`core_transfer`] and [`balance`] move partitions between cores, and [`producer_ids`] hands out
+//! ids for producers.
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
 

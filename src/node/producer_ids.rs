@@ -16,9 +16,10 @@ pub struct ProducerIds {
 /// Ids in a block, as in Kafka: one record of the metadata log serves a thousand producers.
 const BLOCK: i64 = 1000;
 
-/// First id of the next block; `next` is what the metadata says, 0 if no id was given out yet. A new
-/// cluster begins at a random one: clients may still have ids of the cluster that was at its address
-/// before, and records of two producers with one id would be taken for each other's retries.
+/// First id of the next block; `next` is what the metadata says, 0 if no id was given out yet. A
+/// new cluster begins at a random one: clients may still have ids of the cluster that was at its
+/// address before, and records of two producers with one id would be taken for each other's
+/// retries.
 fn begin_block(next: i64, random: [u8; 32]) -> i64 {
     if next > 0 {
         return next;

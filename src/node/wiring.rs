@@ -1,5 +1,5 @@
-//! The calls from a lower layer to a higher one, which no import shows. A lower layer declares a trait,
-//! and holds a [`Handle`] that implements it.
+//! The calls from a lower layer to a higher one, which no import shows. A lower layer declares a
+//! trait, and holds a [`Handle`] that implements it.
 //!
 //! | caller | trait | reaches |
 //! |---|---|---|
@@ -9,8 +9,9 @@
 //! | dead letters | [`TopicCreator`] | the controller, for their topic |
 //! | transactions | [`FirstShard`] | producer ids, the quorum, and the group coordinator |
 //!
-//! Three more are set by the higher layer as `src/server/assemble.rs` builds it: `Peers` is replication's
-//! `Connector`, `Service` is the dead letters' `Validator`, and each kind of call gets its handler.
+//! Three more are set by the higher layer as `src/server/assemble.rs` builds it: `Peers` is
+//! replication's `Connector`, `Service` is the dead letters' `Validator`, and each kind of call
+//! gets its handler.
 
 use std::rc::{Rc, Weak};
 

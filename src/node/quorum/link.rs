@@ -73,8 +73,8 @@ impl QuorumLink {
         self.has_ended() || !self.queue.borrow().is_empty()
     }
 
-    /// Keeps the link connected while the broker runs and the other node is a member. `open` opens a
-    /// stream to it.
+    /// Keeps the link connected while the broker runs and the other node is a member. `open` opens
+    /// a stream to it.
     pub async fn keep_connected<P: Platform>(
         &self,
         context: &Context<P::Host>,

@@ -14,7 +14,7 @@ use crate::{error::MetadataError, shard::topics::METADATA_KEY};
 /// Opens the metadata log and reads its records.
 ///
 /// # Errors
-/// [`MetadataError`].
+/// The log cannot be read, or is damaged.
 pub async fn open_log<H: Host>(engine: &Shard<H>, recovered: Option<LogState>) -> Result<Vec<Bytes>, MetadataError> {
     match read_log(engine, recovered).await? {
         (stored, None) => Ok(stored),
@@ -22,8 +22,8 @@ pub async fn open_log<H: Host>(engine: &Shard<H>, recovered: Option<LogState>) -
     }
 }
 
-/// As [`open_log`]. Of a damaged log it returns the records before the damage and the error, and the log
-/// can still be [cleared](clear_log). Call it before the shard has other partitions.
+/// As [`open_log`]. For a damaged log it returns the records before the damage and the error, and
+/// the log can still be [cleared](clear_log). Call it before the shard has other partitions.
 #[doc(hidden)]
 pub async fn read_log<H: Host>(
     engine: &Shard<H>,
@@ -67,7 +67,7 @@ pub async fn clear_log<H: Host>(engine: &Shard<H>) -> Result<(), MetadataError> 
 /// Writes the first record of a new cluster's metadata log.
 ///
 /// # Errors
-/// [`MetadataError`].
+/// The record cannot be written.
 pub async fn begin_log<H: Host>(engine: &Shard<H>, founding: Vec<u8>) -> Result<Vec<Bytes>, MetadataError> {
     let bytes = Bytes::from(founding);
     persist(engine, bytes.clone()).await?;

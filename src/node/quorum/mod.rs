@@ -269,8 +269,8 @@ impl QuorumDriver {
         self.leads.get().map(|since| self.since(since))
     }
 
-    /// Time since the last message of another node; `None` unless this node leads. While this process
-    /// was paused, or its disk did not answer, it could hear nobody, which does not count.
+    /// Time since the last message of another node; `None` unless this node leads. While this
+    /// process was paused, or its disk did not answer, it could hear nobody, which does not count.
     #[must_use]
     pub fn silence(&self, node: NodeId) -> Option<Duration> {
         let since = self.leads.get()?;
@@ -383,8 +383,8 @@ impl QuorumDriver {
         received
     }
 
-    /// Nodes that have sent messages without being members in this node's metadata. They joined while
-    /// it was down, and may lead the quorum or want its vote: they must be answered.
+    /// Nodes that have sent messages without being members in this node's metadata. They joined
+    /// while it was down, and may lead the quorum or want its vote: they must be answered.
     #[must_use]
     pub fn strangers(&self) -> BTreeSet<NodeId> {
         let mut strangers = self.strangers.borrow_mut();
