@@ -55,7 +55,8 @@ impl Place {
 #[serde(default)]
 pub(super) struct Bookmark {
     pub pass_began_ms: Option<i64>,
-    /// As [`ScrubberStats::pass_ended_ms`](crate::shard::scrubber_stats::ScrubberStats::pass_ended_ms).
+    /// As
+    /// [`ScrubberStats::pass_ended_ms`](crate::shard::scrubber_stats::ScrubberStats::pass_ended_ms).
     pub pass_ended_ms: Option<i64>,
     /// Where the current pass resumes; `None` between passes.
     pub next: Option<Place>,

@@ -1,7 +1,8 @@
 //! Verifies the metadata log on the first shard, and triggers a rewrite if it is damaged.
 //!
-//! The node's member of the quorum has the whole log in memory, including its own vote, which no other
-//! node could restore. The log is read only at a start, so no reader would find the damage in time.
+//! The node's member of the quorum has the whole log in memory, including its own vote, which no
+//! other node could restore. The log is read only at a start, so no reader would find the damage in
+//! time.
 
 use std::{rc::Rc, time::Duration};
 
@@ -14,7 +15,8 @@ use crate::{
     shard::{context::Context, topics::METADATA_KEY},
 };
 
-/// Longest time between two verifications. The log is small, and a pass over all replicas can take days.
+/// Longest time between two verifications. The log is small, and a pass over all replicas can take
+/// days.
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// Pause after each read of 64 KiB, which gives about the scrubber's default rate.
 const READ_PAUSE: Duration = Duration::from_millis(8);

@@ -1,8 +1,8 @@
 //! Verifies a leader's log before a failed follower is emptied.
 //!
 //! The follower may have the only sound copy of records whose damage no pass has found yet. So the
-//! leader confirms that its log is sound only with a recent *proof*: it has read all of that log from
-//! the disk. The first shard keeps the proofs of its node.
+//! leader confirms that its log is sound only with a recent *proof*: it has read all of that log
+//! from the disk. The first shard keeps the proofs of its node.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -98,8 +98,8 @@ pub(super) fn request(
     });
 }
 
-/// Verifies every segment below `until`, without a rate limit: the partition lacks a replica meanwhile.
-/// False if the replica has left this shard, or the broker is stopping.
+/// Verifies every segment below `until`, without a rate limit: the partition lacks a replica
+/// meanwhile. False if the replica has left this shard, or the broker is stopping.
 async fn verify_log(context: &Context<impl Host>, key: PartitionKey, until: Offset) -> bool {
     let Some(partition) = context.engine.partition(&key) else {
         return false;
