@@ -32,7 +32,8 @@ pub struct Backlog {
     pub dirty_ratio_max: f64,
     /// The longest time by which a partition has exceeded `max.compaction.lag.ms`.
     pub overdue_ms_max: i64,
-    /// Partitions that keep expired tombstones or markers until another replica has cleaned its log.
+    /// Partitions that keep expired tombstones or markers until another replica has cleaned its
+    /// log.
     pub held_back_partitions: u64,
     /// Partitions whose last pass failed, or that hold a batch that cannot be decompressed.
     pub uncleanable_partitions: u64,

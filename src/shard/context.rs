@@ -43,8 +43,8 @@ pub struct Shared {
     /// Number of the last start of the data folder that may have registered: this one from its
     /// registration on. Others tell an old copy by it.
     pub registered_start: AtomicU64,
-    /// The data folder is removed at the end of this start. To be cleared before others learn its id:
-    /// they may found a cluster of which it is a member.
+    /// The data folder is removed at the end of this start. To be cleared before others learn its
+    /// id: they may found a cluster of which it is a member.
     pub undo_is_due: Arc<AtomicBool>,
     /// Data folder.
     pub data_dir: PathBuf,

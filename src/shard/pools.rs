@@ -1,4 +1,5 @@
-//! The limits and rates that the shards of a node share. The size of each is given where it is used.
+//! The limits and rates that the shards of a node share. The size of each is given where it is
+//! used.
 
 use millrace_engine::{pacer::SharedRate, pool::Pool};
 

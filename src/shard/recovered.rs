@@ -23,8 +23,8 @@ impl<H: Host> Context<H> {
         logs.sort_unstable_by_key(|log| log.key);
         let (stay, gone): (Vec<_>, Vec<_>) = logs.into_iter().partition(|log| view.placement.contains_key(&log.key));
         if gone.iter().any(|log| view.image.topic_by_id(&log.key.topic).is_some()) {
-            // They may be assigned to this node again; no checkpoint may say then that their old logs
-            // are still here.
+            // They may be assigned to this node again; no checkpoint may say then that their old
+            // logs are still here.
             let shards = self.shared.shards as u32;
             recovery::store_base(&self.host, config, self.start, shards, stay.iter().chain(metadata)).await?;
         }

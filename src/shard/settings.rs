@@ -62,7 +62,8 @@ impl<H: Host> Context<H> {
         Rc::clone(&self.topic_defaults.borrow())
     }
 
-    /// Settings of a group, which need not exist. As long as they do not change this is the same `Arc`.
+    /// Settings of a group, which need not exist. As long as they do not change this is the same
+    /// `Arc`.
     #[must_use]
     pub fn group_settings(&self, group: &str) -> Arc<GroupSettings> {
         let (view, mut known) = (self.view.borrow(), self.group_settings.borrow_mut());
