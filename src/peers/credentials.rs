@@ -161,8 +161,8 @@ pub fn write_new(path: &Path, text: &str) -> Result<(), CredentialsError> {
         .map_err(io(path))
 }
 
-/// Writes a file in place of the one at `path`, for the same users, or a new one that only this user
-/// can read. Whoever reads the old file meanwhile reads all of it.
+/// Writes a file in place of the one at `path`, for the same users, or a new one that only this
+/// user can read. Whoever reads the old file meanwhile reads all of it.
 ///
 /// # Errors
 /// The system's.
@@ -244,7 +244,8 @@ impl NodeCredentials {
         millrace_runtime::spawn_blocking(move || this.current()).await
     }
 
-    /// Has an endpoint, which uses the credentials `used`, use changed ones, as long as `sleep` returns.
+    /// Has an endpoint, which uses the credentials `used`, use changed ones, as long as `sleep`
+    /// returns.
     pub async fn follow(self: Arc<Self>, endpoint: Rc<Endpoint>, mut used: Arc<Loaded>, sleep: impl AsyncFn(Duration)) {
         loop {
             sleep(LOOK).await;
@@ -310,7 +311,8 @@ pub async fn remind_of_keystores(paths: BTreeSet<PathBuf>, sleep: impl AsyncFn(D
 }
 
 /// Warns once a day when a certificate that clients are shown expires soon or is not valid, as long
-/// as `sleep` returns. The stores are read each time, because they are replaced while the broker runs.
+/// as `sleep` returns. The stores are read each time, because they are replaced while the broker
+/// runs.
 pub async fn remind_of_certificates(stores: Vec<KeyStore>, sleep: impl AsyncFn(Duration)) {
     loop {
         // Listeners may share a store.

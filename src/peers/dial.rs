@@ -162,8 +162,8 @@ pub async fn first_shard(peers: &Rc<Peers>, to: NodeId) -> Result<SocketAddr, Li
     resolve(peers, &address(peers, to, ShardId::FIRST)?).await
 }
 
-/// The first address of a name that this shard's port can reach. The other node listens on addresses
-/// of the same kind, for liveness connections too.
+/// The first address of a name that this shard's port can reach. The other node listens on
+/// addresses of the same kind, for liveness connections too.
 pub(super) async fn resolve(peers: &Peers, text: &str) -> Result<SocketAddr, LinkError> {
     if let Ok(address) = text.parse() {
         return Ok(address);

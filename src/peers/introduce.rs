@@ -15,8 +15,8 @@ use super::{Peers, dial};
 
 /// Pause before a node is asked again.
 const AGAIN: Duration = Duration::from_millis(50);
-/// Time in which members of a cluster call a node that they take for a member. Those that hear of no
-/// leader try every second.
+/// Time in which members of a cluster call a node that they take for a member. Those that hear of
+/// no leader try every second.
 const CALLS: Duration = Duration::from_secs(3);
 /// Time for an answer. The cluster may have to elect a leader first.
 const PATIENCE: Duration = Duration::from_secs(8);

@@ -167,8 +167,8 @@ pub struct Peers {
     pub endpoint: RefCell<Option<Rc<Endpoint>>>,
     /// Addresses of other nodes.
     pub contacts: RefCell<Contacts>,
-    /// Last registration of each broker that this node's metadata log had at its start: the metadata
-    /// lacks the last records until there is a quorum.
+    /// Last registration of each broker that this node's metadata log had at its start: the
+    /// metadata lacks the last records until there is a quorum.
     pub stored_registrations: RefCell<BTreeMap<NodeId, Registration>>,
     /// This node has no cluster yet, and is looking for one.
     arriving: Cell<bool>,

@@ -1,4 +1,5 @@
-//! A node whose metadata log is damaged asks its cluster to take it back as a new member of the quorum.
+//! A node whose metadata log is damaged asks its cluster to take it back as a new member of the
+//! quorum.
 //!
 //! The node no longer knows how it voted or which entries it acknowledged, so it must not continue
 //! as the same member. It sends the introduction of a new data folder, but names its cluster.
@@ -16,8 +17,8 @@ const AGAIN: Duration = Duration::from_millis(200);
 /// Time before the first log line about the wait, and between two of them.
 const TELL: Duration = Duration::from_secs(10);
 
-/// Asks `others` until the cluster has replaced this node's member of generation `old`. Returns the new
-/// generation, or `None` if the broker is told to stop. `remedy` is logged if that takes long.
+/// Asks `others` until the cluster has replaced this node's member of generation `old`. Returns the
+/// new generation, or `None` if the broker is told to stop. `remedy` is logged if that takes long.
 ///
 /// # Errors
 /// [`LinkError::Excluded`]: the cluster refuses this data folder for good.

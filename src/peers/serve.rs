@@ -16,8 +16,8 @@ use millrace_net::quic::{Connection, Endpoint, FrameReceiver, FrameSender, LinkE
 use super::{FRAME_MAX, Peers, QuorumMember, introduce};
 use crate::replication::{calls, following};
 
-/// Time for a handshake. There is a limit for those at once, and somebody without a certificate could
-/// keep one going.
+/// Time for a handshake. There is a limit for those at once, and somebody without a certificate
+/// could keep one going.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// Largest first frame, bytes: its sender is not identified yet.
 const FIRST_FRAME_MAX: usize = 64 << 10;
