@@ -1,8 +1,8 @@
-//! What a node's shards do from start to stop, on any platform. The first shard recovers the logs and
-//! joins the cluster before the others open their storage.
+//! What a node's shards do from start to stop, on any platform. The first shard recovers the logs
+//! and joins the cluster before the others open their storage.
 //!
-//! Brokers run this with the [`Transport`] and [`Startup`] of `linux.rs`, and `tests/simulation` with
-//! models.
+//! Brokers run this with the [`Transport`] and [`Startup`] of `linux.rs`, and `tests/simulation`
+//! with models.
 
 use std::{
     collections::HashMap,
@@ -63,12 +63,12 @@ pub trait Transport<P: NodePlatform> {
 
 /// The steps of the first shard that use sockets or the data folder's own files, in their order.
 pub trait Startup<P: NodePlatform> {
-    /// Notes the number of this start, and whether its recovery dropped a write. Returns whether any
-    /// recovery since the last orderly stop did.
+    /// Notes the number of this start, and whether its recovery dropped a write. Returns whether
+    /// any recovery since the last orderly stop did.
     fn note_recovery(&mut self, start: u64, dropped_write: bool) -> bool;
 
-    /// Makes the node a member of the metadata quorum. `metadata` is the recovered metadata log. False
-    /// if the node is told to stop first.
+    /// Makes the node a member of the metadata quorum. `metadata` is the recovered metadata log.
+    /// False if the node is told to stop first.
     ///
     /// # Errors
     /// The metadata log has failed, or the cluster refuses the node.
@@ -90,7 +90,8 @@ pub trait Startup<P: NodePlatform> {
     /// The data folder belongs to another cluster.
     fn check_cluster(&mut self, image: &Image) -> Result<(), ServeError>;
 
-    /// Accepts clients on all shards. `replayed` counts the batches that recovery took from journals.
+    /// Accepts clients on all shards. `replayed` counts the batches that recovery took from
+    /// journals.
     ///
     /// # Errors
     /// A socket cannot be used, or a shard has stopped.

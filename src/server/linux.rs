@@ -1,5 +1,5 @@
-//! The steps of a broker's start and stop that use Linux: sockets, certificates, the data folder's own
-//! files and the service manager.
+//! The steps of a broker's start and stop that use Linux: sockets, certificates, the data folder's
+//! own files and the service manager.
 
 use std::{
     io::{self, Write},

@@ -11,8 +11,8 @@ use sd_notify::NotifyState;
 
 use crate::{logging::end_soon, node::Node, router::Router, shard::context::Shared};
 
-/// A second signal within this time is the same wish: `timeout` of coreutils sends its signal to the
-/// process, and to the process group.
+/// A second signal within this time is the same wish: `timeout` of coreutils sends its signal to
+/// the process, and to the process group.
 const SAME: Duration = Duration::from_millis(100);
 
 /// Exit code after a second signal: that of a shell for SIGINT.

@@ -149,8 +149,8 @@ impl Sizes {
     }
 }
 
-/// Whether `syncfs` flushes files in this folder: on FUSE the kernel does not pass it on, and reports
-/// success.
+/// Whether `syncfs` flushes files in this folder: on FUSE the kernel does not pass it on, and
+/// reports success.
 fn has_syncfs(dir: &Path) -> bool {
     const FUSE_SUPER_MAGIC: u64 = 0x6573_5546;
     rustix::fs::statfs(dir).is_ok_and(|stat| stat.f_type as u64 != FUSE_SUPER_MAGIC)
