@@ -92,11 +92,11 @@ impl Cursor {
         }
     }
 
-    /// Reads a cursor for `count` partitions from `first` on. Those that the topic has gained since it
-    /// was written start at their beginning.
+    /// Reads a cursor for `count` partitions from `first` on. Those that the topic has gained since
+    /// it was written start at their beginning.
     ///
     /// # Errors
-    /// [`InvalidCursor`].
+    /// The text is malformed, or is a cursor for other partitions.
     pub fn decode(text: &str, topic: Uuid, first: u32, count: usize) -> Result<Self, InvalidCursor> {
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| InvalidCursor)?;
         let (body, stated) = bytes.split_last_chunk().ok_or(InvalidCursor)?;

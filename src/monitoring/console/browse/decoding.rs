@@ -1,5 +1,6 @@
-//! Keys and values as JSON, for the console. It runs on the thread that searches batches, which must
-//! not wait for a registry: it uses the types that are loaded, and notes those that are missing.
+//! Keys and values as JSON, for the console. It runs on the thread that searches batches, which
+//! must not wait for a registry: it uses the types that are loaded, and notes those that are
+//! missing.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},

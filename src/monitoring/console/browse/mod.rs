@@ -6,7 +6,8 @@
 //! where the next request resumes. [`outcomes`] tells which records are not committed, and
 //! [`decoding`] adds the JSON of keys and values that name their type.
 //!
-//! [`read`] and [`read_isolated`] are for other crates: they return the batches of a local partition.
+//! [`read`] and [`read_isolated`] are for other crates: they return the batches of a local
+//! partition.
 
 pub mod batches;
 pub mod cursor;

@@ -46,14 +46,15 @@ impl Sink for Described {
     }
 }
 
-/// The last entries of some offsets, for a page that is read backward: a log can only be read forward.
-/// It keeps one more than the page holds, so that the page finds its cutoff.
+/// The last entries of some offsets, for a page that is read backward: a log can only be read
+/// forward. It keeps one more than the page holds, so that the page finds its cutoff.
 #[derive(Debug)]
 pub struct Newest {
     limit: usize,
     cutoff: Option<Rank>,
     entries: VecDeque<DecodedEntry>,
-    /// The items of the current walk, which follow `entries`. Most are dropped before they get a text.
+    /// The items of the current walk, which follow `entries`. Most are dropped before they get a
+    /// text.
     items: VecDeque<Item>,
     /// The offset after the last item that was dropped.
     floor: Option<i64>,
