@@ -1,6 +1,14 @@
 //! Scripts of one feature under one fault. They send Kafka requests to whole brokers, in virtual time.
 
+mod core_moves;
+mod dead_letters;
 mod leases;
+mod load;
+mod steps;
+mod timeouts;
+mod transactions;
+mod worker;
+mod writer;
 
 use std::{
     io,

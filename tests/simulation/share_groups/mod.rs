@@ -21,7 +21,7 @@
 mod ledger;
 mod producers;
 mod scripted;
-mod session;
+pub(crate) mod session;
 mod worker;
 
 use std::{cell::RefCell, rc::Rc};

@@ -1,0 +1,94 @@
+//! Replicas that move between the cores of their node.
+
+use millrace_engine::PartitionKey;
+use millrace_net::kafka::{errors::ResponseError, messages::alter_replica_log_dirs::*};
+use uuid::Uuid;
+
+use super::{
+    Scene,
+    load::Load,
+    steps::{begin_move, core_of, first_partition, move_to_cores, recover, topic_on},
+};
+use crate::{
+    cluster::NODES,
+    coordinator_faults::{OFFSETS, internal_topics},
+    node::{PARTITIONS, TOPIC_NAME, key},
+    plan::Plan,
+    requests,
+};
+
+/// Moves the replicas of `node` to random cores, twice.
+fn shuffle(scene: &mut Scene, load: &Load, node: usize, keys: &[PartitionKey]) {
+    for _ in 0..2 {
+        let targets: Vec<_> = keys.iter().map(|&key| (key, scene.wire.below(2) as usize)).collect();
+        move_to_cores(scene, node, &targets);
+        load.progress(scene);
+    }
+}
+
+fn kill_during_moves(scene: &mut Scene, node: usize, keys: &[PartitionKey]) {
+    for &key in keys {
+        let other = 1 - core_of(scene, node, key);
+        assert_eq!(begin_move(scene, node, key, other), Ok(()));
+    }
+    let ms = scene.wire.below(30) as i64;
+    scene.wait(ms);
+    scene.kill(node);
+    recover(scene);
+}
+
+#[test]
+fn the_only_replicas_of_partitions_move_under_load_and_kills() {
+    let keys = [20, 21, 22].map(|id| first_partition(Uuid::from_u128(id)));
+    for seed in 1..=3 {
+        let topics = keys.map(|key| topic_on(key, &format!("single-{}", key.topic.as_u128()), &[0], &[]));
+        let mut scene = Scene::new(Plan::new(seed).with(topics.concat()));
+        let load = Load::start(&scene, &keys);
+        for _ in 0..3 {
+            shuffle(&mut scene, &load, 0, &keys);
+            kill_during_moves(&mut scene, 0, &keys);
+        }
+        load.finish(&mut scene);
+        assert!(!scene.logged(0, "transferred a partition to another core").is_empty());
+    }
+}
+
+#[test]
+fn leaders_and_followers_move_under_load_and_kills() {
+    let keys: Vec<_> = (0..PARTITIONS).map(key).collect();
+    for seed in 1..=2 {
+        let mut scene = Scene::new(Plan::new(seed));
+        let load = Load::start(&scene, &keys);
+        for victim in 0..NODES {
+            (0..NODES).for_each(|node| shuffle(&mut scene, &load, node, &keys));
+            kill_during_moves(&mut scene, victim, &keys);
+        }
+        load.finish(&mut scene);
+    }
+}
+
+#[test]
+fn what_cannot_be_moved_is_refused() {
+    use ResponseError::{LogDirNotFound, PolicyViolation, UnknownTopicOrPartition};
+    let mut scene = Scene::new(Plan::new(1).with(internal_topics(1, 1)));
+    assert_eq!(
+        begin_move(&mut scene, 0, key(PARTITIONS), 0),
+        Err(UnknownTopicOrPartition)
+    );
+    assert_eq!(
+        begin_move(&mut scene, 0, first_partition(OFFSETS), 1),
+        Err(PolicyViolation)
+    );
+    let nowhere = AlterReplicaLogDir {
+        path: "/nowhere".into(),
+        topics: vec![AlterReplicaLogDirTopic {
+            name: TOPIC_NAME.into(),
+            partitions: vec![0],
+        }],
+    };
+    let response = scene.request(0, 2, AlterReplicaLogDirsRequest { dirs: vec![nowhere] });
+    assert_eq!(
+        requests::result(response.results[0].partitions[0].error_code),
+        Err(LogDirNotFound)
+    );
+}

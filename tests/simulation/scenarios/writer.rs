@@ -1,0 +1,236 @@
+//! A transactional producer, request by request, and what a `read_committed` consumer sees of it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use millrace::shard::topics::TRANSACTIONS_TOPIC;
+use millrace_engine::{
+    LeaderEpoch, Offset, PartitionKey,
+    kafka_batch::{self, NewRecord},
+};
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{
+        AddOffsetsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest, InitProducerIdRequest,
+        add_partitions_to_txn::*, txn_offset_commit::*,
+    },
+};
+use millrace_records::fetched;
+use uuid::Uuid;
+
+use super::{
+    Scene,
+    steps::{first_partition, poll, to_leader},
+};
+use crate::{
+    coordinator_faults::{OFFSETS, internal_topics},
+    node::{self, TOPIC_NAME},
+    plan::Plan,
+    requests::{self, FETCH, OFFSET_FETCH},
+};
+
+/// The only partitions of the coordinators' topics.
+pub(super) const TRANSACTION_LOG: PartitionKey = first_partition(Uuid::from_u128(10));
+pub(super) const GROUP_LOG: PartitionKey = first_partition(OFFSETS);
+
+pub(super) fn plan(seed: u64) -> Plan {
+    let transactions = node::topic(TRANSACTION_LOG.topic, TRANSACTIONS_TOPIC, 1, &[]);
+    Plan::new(seed).with(internal_topics(1, 1)).with(transactions)
+}
+
+/// The versions of the transaction protocol (KIP-890).
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Protocol {
+    V1,
+    V2,
+}
+
+/// It writes to the topic that every history has. A clone stays behind, as a delayed request does.
+#[derive(Clone)]
+pub(super) struct Writer {
+    /// Its transactional id, and the group whose offsets it commits.
+    pub(super) name: String,
+    protocol: Protocol,
+    id: i64,
+    epoch: i16,
+    sequences: BTreeMap<PartitionKey, i32>,
+}
+
+impl Writer {
+    pub(super) fn start(scene: &mut Scene, name: &str, protocol: Protocol, timeout_ms: i32) -> Self {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(name.into()),
+            transaction_timeout_ms: timeout_ms,
+            producer_id: -1,
+            producer_epoch: -1,
+        };
+        let response = to_leader(scene, TRANSACTION_LOG, (5, request), |r| r.error_code).expect("a producer id");
+        Self {
+            name: name.into(),
+            protocol,
+            id: response.producer_id,
+            epoch: response.producer_epoch,
+            sequences: BTreeMap::new(),
+        }
+    }
+
+    /// The version of a request whose last version under protocol 1 is `v1`.
+    fn version(&self, v1: i16) -> i16 {
+        v1 + i16::from(self.protocol == Protocol::V2)
+    }
+
+    /// Produces without AddPartitionsToTxn.
+    pub(super) fn send(
+        &mut self,
+        scene: &mut Scene,
+        key: PartitionKey,
+        value: &'static str,
+    ) -> Result<(), ResponseError> {
+        let record = NewRecord {
+            key: None,
+            value: Some(value.into()),
+            timestamp: scene.wire.now(),
+        };
+        let sequence = self.sequences.get(&key).copied().unwrap_or(0);
+        let batch = kafka_batch::build_transactional(&[record], (self.id, self.epoch, sequence));
+        let mut request = requests::produce([(key, batch)], 5_000);
+        (request.topic_data[0].name, request.topic_data[0].topic_id) = (TOPIC_NAME.into(), Uuid::nil());
+        request.transactional_id = Some(self.name.as_str().into());
+        to_leader(scene, key, (self.version(11), request), |r| {
+            r.responses[0].partition_responses[0].error_code
+        })?;
+        self.sequences.insert(key, sequence + 1);
+        Ok(())
+    }
+
+    pub(super) fn write(
+        &mut self,
+        scene: &mut Scene,
+        key: PartitionKey,
+        value: &'static str,
+    ) -> Result<(), ResponseError> {
+        if self.protocol == Protocol::V1 {
+            let request = AddPartitionsToTxnRequest {
+                transactional_id: self.name.as_str().into(),
+                producer_id: self.id,
+                producer_epoch: self.epoch,
+                topics: vec![AddPartitionsToTxnTopic {
+                    name: TOPIC_NAME.into(),
+                    partitions: vec![key.partition as i32],
+                }],
+            };
+            to_leader(scene, TRANSACTION_LOG, (3, request), |r| {
+                r.results[0].results_by_partition[0].partition_error_code
+            })?;
+        }
+        self.send(scene, key, value)
+    }
+
+    /// Commits an offset of the first partition in the transaction.
+    pub(super) fn write_offset(&self, scene: &mut Scene, committed_offset: i64) -> Result<(), ResponseError> {
+        let name = || self.name.as_str().into();
+        if self.protocol == Protocol::V1 {
+            let request = AddOffsetsToTxnRequest {
+                transactional_id: name(),
+                producer_id: self.id,
+                producer_epoch: self.epoch,
+                group_id: name(),
+            };
+            to_leader(scene, TRANSACTION_LOG, (3, request), |r| r.error_code)?;
+        }
+        let partitions = vec![TxnOffsetCommitRequestPartition {
+            committed_offset,
+            ..Default::default()
+        }];
+        let request = TxnOffsetCommitRequest {
+            transactional_id: name(),
+            group_id: name(),
+            producer_id: self.id,
+            producer_epoch: self.epoch,
+            generation_id_or_member_epoch: -1,
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: TOPIC_NAME.into(),
+                partitions,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        to_leader(scene, GROUP_LOG, (self.version(4), request), |r| {
+            r.topics[0].partitions[0].error_code
+        })
+        .map(drop)
+    }
+
+    pub(super) fn end(&mut self, scene: &mut Scene, committed: bool) -> Result<(), ResponseError> {
+        let request = EndTxnRequest {
+            transactional_id: self.name.as_str().into(),
+            producer_id: self.id,
+            producer_epoch: self.epoch,
+            committed,
+        };
+        let response = to_leader(scene, TRANSACTION_LOG, (self.version(4), request), |r| r.error_code)?;
+        if self.protocol == Protocol::V2 {
+            (self.id, self.epoch) = (response.producer_id, response.producer_epoch);
+            self.sequences.clear();
+        }
+        Ok(())
+    }
+
+    /// The state that DescribeTransactions gives.
+    pub(super) fn state(&self, scene: &mut Scene) -> Result<String, ResponseError> {
+        let transactional_ids = vec![self.name.as_str().into()];
+        let request = DescribeTransactionsRequest { transactional_ids };
+        let response = to_leader(scene, TRANSACTION_LOG, (0, request), |r| {
+            r.transaction_states[0].error_code
+        })?;
+        Ok(response.transaction_states[0].transaction_state.to_string())
+    }
+
+    /// The stable offset of its group; -1 if the group has none.
+    pub(super) fn offset(&self, scene: &mut Scene) -> Result<i64, ResponseError> {
+        let mut request = requests::fetch_offsets(&self.name, &[TOPIC_NAME], 0);
+        request.require_stable = true;
+        let response = to_leader(scene, GROUP_LOG, (OFFSET_FETCH, request), |r| r.error_code)?;
+        let partition = &response.topics[0].partitions[0];
+        requests::result(partition.error_code).map(|()| partition.committed_offset)
+    }
+}
+
+/// The committed values of a partition, its high watermark and its last stable offset.
+pub(super) fn read_committed(scene: &mut Scene, key: PartitionKey) -> (Vec<Bytes>, i64, i64) {
+    let mut request = requests::fetch(key, LeaderEpoch::NONE, Offset(0), 1 << 20);
+    request.isolation_level = 1;
+    let response = to_leader(scene, key, (FETCH, request), |r| {
+        r.responses[0].partitions[0].error_code
+    });
+    let data = requests::fetched(response.expect("a fetch")).expect("a partition");
+    let (mut batches, mut aborted) = (
+        data.records.unwrap_or_default(),
+        data.aborted_transactions.unwrap_or_default(),
+    );
+    let mut values = Vec::new();
+    while let Some((base, info, mut records)) = fetched::take_batch(&mut batches).expect("valid batches") {
+        let within = aborted
+            .iter()
+            .position(|a| a.producer_id == info.producer_id && a.first_offset <= base);
+        match within {
+            Some(index) if info.is_control() => drop(aborted.remove(index)),
+            // Each batch has one record.
+            None if !info.is_control() => {
+                let (_, record, _) = fetched::read_record(&mut records, usize::MAX).expect("a valid record");
+                values.extend(record.value);
+            }
+            _ => {}
+        }
+    }
+    (values, data.high_watermark, data.last_stable_offset)
+}
+
+/// The committed values, once the partition has records and no open transaction.
+pub(super) fn settled(scene: &mut Scene, key: PartitionKey) -> Vec<Bytes> {
+    poll(scene, "no transaction is open", |scene| {
+        let (_, high_watermark, last_stable_offset) = read_committed(scene, key);
+        high_watermark > 0 && high_watermark == last_stable_offset
+    });
+    read_committed(scene, key).0
+}
