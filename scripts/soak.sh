@@ -16,6 +16,7 @@ The second runs the client tests that have the marker `soak`:
   - the test suites of Kafka, franz-go and kafka-python, and a schema registry, Apicurio
   - the tests of the benchmark harness
   - very large requests, random requests and long waits
+  - real processes under faults that CI has in the simulation
 ROUNDS, 5 unless stated, is the number of times each fault comes, and scales the input.
 HELP
 }

@@ -59,10 +59,6 @@ def heartbeat(group):
     return asked, lambda response: (struct.unpack_from(">h", response, 4)[0], None)
 
 
-def list_groups():
-    return request(16, 0, b""), lambda response: (struct.unpack_from(">h", response, 4)[0], None)
-
-
 def find_coordinator(group):
     return request(10, 0, text(group)), lambda response: struct.unpack_from(">hi", response, 4)
 

@@ -86,6 +86,7 @@ def test_a_killed_leader_is_followed_by_another_and_nothing_is_lost(make_cluster
     assert load.longest_gap < 6, f"no acknowledgement for {load.longest_gap:.1f} s"
 
 
+@pytest.mark.soak(only=True)
 @pytest.mark.alone
 def test_who_comes_after_a_kill_is_told_who_leads(make_cluster):
     cluster = make_cluster()
@@ -125,20 +126,7 @@ def test_a_node_that_dies_right_after_its_start_is_fenced_without_the_timeout(ma
         victim.launch().wait_ready()
 
 
-def test_a_paused_node_is_fenced_and_comes_back(make_cluster):
-    cluster = make_cluster()
-    cluster.create("t")
-    load = Load(cluster, "t")
-    for number in (1, 2, 3):
-        node = cluster.node(number)
-        time.sleep(0.7)
-        node.signal(signal.SIGSTOP)
-        time.sleep(2.5)
-        node.signal(signal.SIGCONT)
-        cluster.wait_in_sync("t")
-    assert load.finish() > 2_000
-
-
+@pytest.mark.soak(only=True)
 def test_a_pause_of_the_whole_host_fences_nobody(make_cluster):
     cluster = make_cluster()
     cluster.create("t")

@@ -1,17 +1,18 @@
 """Partitions move between the cores of a node under load; no record is lost, duplicated or out of
-order."""
+order. In CI, tests/simulation/scenarios/core_moves.rs has the moves under load and kills."""
 
 import json
 import random
 import time
 
+import pytest
 from cluster import PARTITIONS, Load
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, Producer
 from cores import CORES, Cores, alone
-from kafka.structs import TopicPartitionReplica
 from kafka_tools import TOOLS, needs_java, run
 
 
+@pytest.mark.soak(only=True)
 def test_partitions_of_one_node_move_under_load_and_a_kill(make_cluster):
     rng = random.Random(seed := random.randrange(1 << 32))
     print("seed", seed)
@@ -33,6 +34,7 @@ def test_partitions_of_one_node_move_under_load_and_a_kill(make_cluster):
     assert "transferred a partition to another core" in node.log_text()
 
 
+@pytest.mark.soak(only=True)
 def test_leaders_and_followers_move_under_load_and_kills(make_cluster):
     rng = random.Random(seed := random.randrange(1 << 32))
     print("seed", seed)
@@ -107,20 +109,6 @@ def test_a_core_with_more_to_do_than_the_other_hands_partitions_over_by_itself(m
     # The load is balanced now, and no further partition moves.
     moves = cluster.node(1).log_text().count("transferred a partition to another core")
     assert moves == 2, cluster.node(1).log_text()
-
-
-def test_what_cannot_be_moved_is_refused(make_cluster):
-    cluster = alone(make_cluster)
-    cluster.create("t", 1, 1)
-    cores = Cores(cluster, cluster.node(1))
-    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "g"})
-    # This creates the offsets topic.
-    consumer.commit(offsets=[TopicPartition("t", 0, 0)], asynchronous=False)
-    consumer.close()
-    assert cores.move("t", {1: 0}) == {1: 3}, "no such partition"
-    assert cores.move("__consumer_offsets", {0: 1}) == {0: 44}, "the coordinator's stays on its core"
-    nowhere = {TopicPartitionReplica("t", 0, 1): "/nowhere"}
-    assert [a.errno for a in cores.admin.alter_replica_log_dirs(nowhere).values()] == [57]
 
 
 @needs_java

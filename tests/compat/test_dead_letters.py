@@ -1,7 +1,6 @@
-"""Dead letters (KIP-1191): what they hold, which topics take them, and that no topic blocks a group."""
+"""Dead letters (KIP-1191): what they hold. tests/simulation/scenarios/dead_letters.rs has topics
+that are elsewhere, missing, unfit or down."""
 
-import signal
-import time
 
 import pytest
 from confluent_kafka import Producer
@@ -129,78 +128,3 @@ def test_a_compacted_topic_gets_all_letters_that_have_a_key(client, broker, admi
     reject_all(client.worker(topic, letters), len(records))
     assert [key for key, *_ in client.letters(letters)[0]] == [key for key, _ in records if key not in (None, b"large")]
     wait("the letters are counted", lambda: counts() == [written + 34, dropped + 6])
-
-
-@pytest.mark.parametrize("settings, told", [
-    (None, "does not exist: create it with"),
-    ({ACCEPTS: "false"}, "takes no dead letters"),
-    ({"cleanup.policy": "compact"}, "takes no records without a key"),
-])
-def test_a_topic_that_takes_no_letters_is_logged_and_blocks_nothing(make_broker, settings, told):
-    broker = make_broker(settings=SETTINGS)
-    client = Letters(broker.bootstrap)
-    letters = client.receiving(settings) if settings else "dlq.absent"
-    reject_all(client.worker(client.filled(3), letters, copies=False), 3)
-    wait("the cause is logged", lambda: told in broker.log_text())
-    assert client.letters(letters)[0] == [] if settings else client.topic_id(letters) == bytes(16)
-
-
-def test_a_group_writes_no_letters_to_the_topic_that_they_come_from(client):
-    topic = client.filled(3, name=unique("dlq.loop"))
-    client.configure(TOPIC, topic, {ACCEPTS: "true"})
-    reject_all(client.worker(topic, topic), 3)
-    assert client.offset_at(topic, -1, False) == 3
-
-
-def test_letters_reach_a_topic_that_is_created_for_them_and_one_on_another_node(make_cluster):
-    cluster = make_cluster(settings={**SETTINGS, "errors.deadletterqueue.auto.create.topics.enable": "true"})
-    client = Letters(cluster.bootstrap)
-    topic, letters = client.filled(2), client.receiving(partitions=1)
-    elsewhere = client.leader(topic, 0)[1].node_id % 3 + 1
-    cluster.reassign(letters, {0: [elsewhere]})
-    wait("another node leads the letters", lambda: getattr(client.leader(letters, 0)[1], "node_id", None) == elsewhere)
-    for name in (letters, "dlq.created"):
-        reject_all(client.worker(topic, name), 2)
-        assert [value for _, value, _ in client.letters(name)[0]] == [b"job 0", b"job 1"]
-
-
-@pytest.mark.soak(only=True)
-def test_letters_wait_for_a_topic_that_is_down_but_not_for_ever(make_cluster):
-    cluster = make_cluster(settings=SETTINGS)
-    client = Letters(cluster.bootstrap)
-    topic, letters = client.filled(2), client.receiving(partitions=1)
-    leader = cluster.node(client.leader(topic, 0)[1].node_id)
-    other = cluster.node(leader.number % 3 + 1)
-    cluster.reassign(letters, {0: [other.number]})
-    cluster.wait_in_sync(letters, 1)
-    patient, given_up = client.worker(topic, letters), client.worker(topic, letters)
-    other.kill()
-    reject_all(given_up, 2)
-    assert "records are archived without dead letters" in leader.log_text()
-    patient.settle(dict.fromkeys(patient.offsets(), REJECT))
-    other.launch().wait_ready()
-    client.wait_until_done(patient)
-    assert [headers["group"] for *_, headers in client.letters(letters)[0]] == [patient.group] * 2
-
-
-@pytest.mark.soak(only=True)
-def test_a_leader_without_its_lease_gives_up_no_letters(make_cluster):
-    cluster = make_cluster(settings=SETTINGS)
-    client = Letters(cluster.bootstrap)
-    topic, letters = client.filled(2), client.receiving(partitions=1)
-    leader = cluster.node(client.leader(topic, 0)[1].node_id)
-    other, third = (node for node in cluster.nodes if node is not leader)
-    cluster.reassign(letters, {0: [other.number]})
-    cluster.wait_in_sync(letters, 1)
-    worker = client.worker(topic, letters)
-    # A dead node refuses connections, which would let the leader renew its lease.
-    other.signal(signal.SIGSTOP)
-    cluster.wait_in_sync(topic, 2)
-    worker.settle(dict.fromkeys(worker.offsets(), REJECT))
-    third.signal(signal.SIGSTOP)
-    # Longer than letters wait for their topic.
-    time.sleep(35)
-    for node in (other, third):
-        node.signal(signal.SIGCONT)
-    client.wait_until_done(worker)
-    assert {value for _, value, _ in client.letters(letters)[0]} == {b"job 0", b"job 1"}, cluster.logs()

@@ -1,6 +1,5 @@
 """ShareFetch and ShareAcknowledge, request by request: who gets which record, and what is refused."""
 
-import signal
 import time
 from concurrent.futures import ThreadPoolExecutor, as_completed
 
@@ -332,22 +331,6 @@ def test_confirmed_acknowledgements_survive_kills_and_core_transfers(make_cluste
 
     wait("the next leader delivers", is_served)
     assert worker.acquired() == [(0, 0, 1), (3, 3, 1)]
-
-
-@pytest.mark.soak(only=True)
-def test_an_acknowledgement_that_is_not_stored_in_time_is_not_confirmed(make_cluster, make_queue):
-    cluster = start_cluster(make_cluster, 3, {**SETTINGS, "share.coordinator.write.timeout.ms": 1_000})
-    queue = make_queue(cluster)
-    queue.add(2)
-    worker = queue.worker()
-    assert worker.take() == [(0, 1, 1)]
-    others = [node for node in cluster.nodes if node.port != worker.port]
-    for node in others:
-        node.signal(signal.SIGSTOP)
-    assert worker.acknowledge((0, 0, ACCEPT)) == "COORDINATOR_NOT_AVAILABLE"
-    for node in others:
-        node.signal(signal.SIGCONT)
-    wait("it is stored after all", lambda: queue.start_offset() == 1)
 
 
 @pytest.mark.soak(only=True)

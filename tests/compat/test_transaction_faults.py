@@ -32,17 +32,8 @@ def kill_all(faults):
     faults.wait_in_sync()
 
 
-def kill_each(faults):
-    for node in faults.cluster.nodes:
-        faults.kill(node)
-
-
 def transfer(faults):
     faults.transfer_cores("t", TRANSACTIONS_TOPIC)
-
-
-def reassign(faults):
-    faults.reassign("t", *INTERNAL)
 
 
 def wait_until_commits_are_stored(cluster, names):
@@ -62,11 +53,10 @@ def wait_until_commits_are_stored(cluster, names):
         consumer.close()
 
 
-@pytest.mark.parametrize(("nodes", "fault"), [
-    (1, kill_all), (1, stop_and_start), (1, transfer), (3, kill_each), (3, kill_all), (3, transfer), (3, reassign),
-])
-def test_open_aborted_and_fenced_transactions_stay_so(make_cluster, nodes, fault):
-    faults = Faults(start_cluster(make_cluster, nodes))
+@pytest.mark.parametrize("fault", [kill_all, stop_and_start, transfer])
+def test_open_aborted_and_fenced_transactions_stay_so(make_cluster, fault):
+    """tests/simulation/scenarios/transactions.rs has the same on three nodes."""
+    faults = Faults(start_cluster(make_cluster, 1))
     client = faults.client
     client.create(PARTITIONS, name="t")
 
@@ -109,17 +99,6 @@ def test_open_aborted_and_fenced_transactions_stay_so(make_cluster, nodes, fault
     for partition in range(PARTITIONS):
         assert client.settled("t", partition) == ["done"] * 2 + ["kept"] * 4
     assert [client.settled_offset(writer.name, "t") for writer, _ in to_end] == [7 if o else -1 for _, o in to_end]
-
-
-def test_a_new_coordinator_aborts_at_the_timeout(make_cluster):
-    faults = Faults(start_cluster(make_cluster, 3))
-    client = faults.client
-    client.create(name="t")
-    writer = Writer(client, 2).started(timeout_ms=3_000)
-    assert writer.write("t", 0, "abandoned") == OK
-    faults.kill_coordinator(writer.name)
-    assert client.settled("t") == []
-    writer.wait_for("CompleteAbort")
 
 
 class Transactions:

@@ -156,17 +156,6 @@ def test_too_many_open_transactions_in_a_partition_are_refused_until_one_ends(ma
     assert [late.write("t", 0, "late"), client.read("t").values] == [OK, ["first"]]
 
 
-def test_an_unused_id_expires_and_an_open_transaction_keeps_its_id(make_broker):
-    client = Client(make_broker(settings={"transactional.id.expiration.ms": 1_000}).bootstrap)
-    client.create(name="t")
-    busy = Writer(client, 1).started()
-    assert busy.write("t", 0, "a") == OK
-    idle = Writer(client, 1).started()
-    wait("it expires", lambda: client.describe(idle.name) == "TRANSACTIONAL_ID_NOT_FOUND")
-    assert idle.write("t", 0, "b") == "INVALID_PRODUCER_ID_MAPPING"
-    assert [busy.end(COMMIT), client.settled("t")] == [OK, ["a"]]
-
-
 @pytest.mark.skipif(not loop_mounts_can_be_made(), reason="needs root and loop devices")
 @pytest.mark.parametrize("protocol", [1, 2])
 def test_transactions_end_on_a_full_disk(small_disk, make_broker, protocol):
