@@ -7,15 +7,13 @@ import shutil
 import signal
 import struct
 import time
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from cluster import PARTITIONS, Load, read_segments
 from confluent_kafka import OFFSET_BEGINNING, Consumer, ElectionType, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
-from frames import asked, compact, connect, flexible, uvarint
+from frames import asked, compact, flexible, uvarint
 from kafka_tools import TOOLS, needs_java, run
-from raw_requests import fetch_partitions
 
 
 @pytest.mark.alone
@@ -117,55 +115,6 @@ def test_replicas_that_are_enough_alone_take_over_and_the_last_one_standing_too(
     produce(100)
     assert len(acked) == 300
     assert last() == 300
-
-
-def test_a_fetch_that_waits_is_answered_when_another_leads(make_cluster):
-    """A waiting fetch is answered when its partition gets another leader, so that the consumer
-    looks for it at once."""
-    cluster = make_cluster()
-    cluster.create("t", 1)
-    leads = lambda: cluster.partitions("t")[0].leader
-    preferred = cluster.node(leads())
-    preferred.kill()
-    cluster.wait("another leads", lambda: leads() not in (-1, preferred.number))
-    preferred.launch().wait_ready()
-    cluster.wait_in_sync("t")
-    waits_at, admin = cluster.node(leads()), cluster.admin()
-    assert waits_at is not preferred
-    with connect(waits_at) as connection, ThreadPoolExecutor() as pool:
-        begun = time.monotonic()
-        not_leader = pool.submit(fetch_partitions, connection, "t", {0: 0}, wait_ms=9_000, expected_error=6)
-        time.sleep(0.5)
-        assert not not_leader.done()
-        admin.elect_leaders(ElectionType.PREFERRED, None).result(20)
-        assert not_leader.result(20) == {0: 0}
-        assert time.monotonic() - begun < 6
-
-
-def test_what_was_acknowledged_is_read_from_the_one_replica_that_is_back(make_cluster):
-    """Both replicas die and one returns: with fewer than min.insync.replicas, committed records can
-    still be read."""
-    cluster = make_cluster()
-    cluster.create("t", 1, replicas=2)
-    leader, follower = (cluster.node(n) for n in cluster.partitions("t")[0].replicas)
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all"})
-    for i in range(100):
-        producer.produce("t", str(i).encode())
-    assert producer.flush(10) == 0
-    # High watermark checkpoints are written every five seconds.
-    time.sleep(7)
-    follower.kill()
-    cluster.wait("it is out", lambda: len(cluster.partitions("t")[0].isrs) == 1)
-    leader.kill()
-    leader.launch().wait_ready()
-    cluster.wait("it leads again", lambda: cluster.partitions("t")[0].leader == leader.number)
-    reader = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "r"})
-    reader.assign([TopicPartition("t", 0, 0)])
-    found, until = [], time.monotonic() + 20
-    while len(found) < 100 and time.monotonic() < until:
-        found += [m.value() for m in reader.consume(100, 0.2) if not m.error()]
-    reader.close()
-    assert found == [str(i).encode() for i in range(100)], cluster.logs()
 
 
 @needs_java
@@ -335,42 +284,6 @@ def test_new_replicas_copy_a_log_that_starts_inside_a_batch(make_cluster):
             found += [m.value() for m in reader.consume(5, 0.2) if not m.error()]
         reader.close()
         assert found == [b"5", b"6", b"7", b"8", b"9"], cluster.logs()
-
-
-def test_a_replica_gets_what_an_unclean_leader_wrote_where_it_had_deleted_records(make_cluster):
-    cluster = make_cluster()
-    cluster.create("t", 1, replicas=2, **{"min.insync.replicas": "1"})
-    first, second = (cluster.node(n) for n in cluster.partitions("t")[0].replicas)
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, "linger.ms": 0})
-    admin, deleted = cluster.admin(), TopicPartition("t", 0, 90)
-
-    def produce(offsets, text):
-        for offset in offsets:
-            producer.produce("t", f"{text} {offset}".encode())
-            assert producer.flush(30) == 0
-
-    produce(range(80), "both")
-    second.kill()
-    cluster.wait("one replica", lambda: cluster.partitions("t")[0].isrs == [first.number])
-    produce(range(80, 100), "first")
-    assert admin.delete_records([deleted])[deleted].result(20).low_watermark == 90
-    first.kill()
-    second.launch().wait_ready()
-    partition = TopicPartition("t", 0)
-    cluster.wait("no leader", lambda: cluster.partitions("t")[0].leader == -1)
-    assert admin.elect_leaders(ElectionType.UNCLEAN, [partition]).result(20)[partition] is None
-    produce(range(80, 100), "second")
-    first.launch().wait_ready()
-    cluster.wait_in_sync("t", 2)
-    admin.elect_leaders(ElectionType.PREFERRED, None).result(20)
-    cluster.wait("the first one leads", lambda: cluster.partitions("t")[0].leader == first.number)
-    reader = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "r"})
-    reader.assign([TopicPartition("t", 0, 80)])
-    found, until = [], time.monotonic() + 20
-    while len(found) < 20 and time.monotonic() < until:
-        found += [m.value().decode() for m in reader.consume(20, 0.2) if not m.error()]
-    reader.close()
-    assert found == [f"second {offset}" for offset in range(80, 100)]
 
 
 def test_leaderships_handed_over_under_load_write_nothing_twice(make_cluster):

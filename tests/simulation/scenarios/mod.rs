@@ -2,6 +2,7 @@
 
 mod core_moves;
 mod dead_letters;
+mod elections;
 mod leases;
 mod load;
 mod steps;
