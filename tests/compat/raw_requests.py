@@ -28,7 +28,7 @@ def fetch(topic, offset=0, max_wait_ms=100, max_bytes=1 << 20):
     return request(1, 4, struct.pack(">iiiibi", -1, max_wait_ms, 1, max_bytes, 0, 1) + string(topic) + struct.pack(">i", 1) + partition)
 
 
-def fetch_partitions(connection, topic, offsets, wait_ms=500, min_bytes=1, expected_error=0, partition_bytes=1 << 20):
+def fetch_partitions(connection, topic, offsets, wait_ms=500, min_bytes=1, partition_bytes=1 << 20):
     """Sends a Fetch 4 without a session; returns bytes of records by partition."""
     name = topic.encode()
     body = struct.pack(">iiiibi", -1, wait_ms, min_bytes, 8 << 20, 0, 1) + struct.pack(">h", len(name)) + name
@@ -44,7 +44,7 @@ def fetch_partitions(connection, topic, offsets, wait_ms=500, min_bytes=1, expec
     sizes = {}
     for _ in range(count):
         partition, error, _hw, _lso, aborted, size = struct.unpack_from(">ihqqii", got, at)
-        assert error == expected_error and aborted <= 0
+        assert error == 0 and aborted <= 0
         at += 30
         sizes[partition] = size
         at += size
