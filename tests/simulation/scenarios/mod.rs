@@ -5,6 +5,7 @@ mod dead_letters;
 mod elections;
 mod leases;
 mod load;
+mod repairs;
 mod steps;
 mod timeouts;
 mod transactions;

@@ -75,14 +75,14 @@ impl World {
     }
 
     /// Copies the disk of a running broker.
-    pub(super) fn take_snapshot(&mut self, node: usize) {
+    pub(crate) fn take_snapshot(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         machine.snapshot = self.cluster.serving(node).map(|_| machine.host.after_kill());
     }
 
     /// Ends a broker, and replaces its disk by the copy. False if this process has no copy: one from an
     /// earlier process would be refused by a handshake that is not simulated.
-    pub(super) fn restore_snapshot(&mut self, node: usize) -> bool {
+    pub(crate) fn restore_snapshot(&mut self, node: usize) -> bool {
         let Some(snapshot) = self.machines[node].snapshot.take() else {
             return false;
         };

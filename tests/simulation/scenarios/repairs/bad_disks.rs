@@ -1,0 +1,139 @@
+//! One disk loses records, or keeps an outdated log, while other replicas are sound.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use millrace_engine::format::layout;
+
+use super::{
+    ALL, Scene, configure, has_logged, kill_all, plan, retry, start, stop,
+    topic::{COUNT, ONE_IN_SYNC, SMALL_SEGMENTS, Topic, files_with, record},
+    wait_for_log,
+};
+use crate::plan::DATA;
+
+/// Records that node 0 has when its disk is copied.
+const COPIED: i64 = 20;
+
+/// Node 0 leads and acknowledges all records, and its disk is copied in between.
+fn write_around_a_snapshot(seed: u64, topic: Topic) -> Scene {
+    let mut plan = plan(seed, &[topic]);
+    // All records stay in memory and in one file of the journal, so that no segment has them.
+    plan.storage.recent_bytes = 1 << 20;
+    plan.storage.journal_slot_bytes = 512 << 10;
+    plan.storage.journal_slots = 4;
+    let mut scene = Scene::new(plan);
+    topic.lead(&mut scene, 0);
+    topic.write(&mut scene, 0..COPIED);
+    scene.take_snapshot(0);
+    topic.write(&mut scene, COPIED..COUNT);
+    assert_eq!((topic.leader(&scene), &*topic.isr(&scene)), (Some(0), topic.replicas));
+    scene
+}
+
+#[track_caller]
+fn assert_last_record_is_lost(scene: &Scene, topic: Topic) {
+    for extension in ["journal", "segment"] {
+        let files = files_with(
+            scene.host(0),
+            Path::new(DATA),
+            extension,
+            topic.label(COUNT - 1).as_bytes(),
+        );
+        assert!(files.is_empty(), "{files:?}");
+    }
+}
+
+/// All nodes are killed at once, and `kill_leader` takes the newest records from node 0's disk.
+fn check_return_of_lost_records(kill_leader: fn(&mut Scene, Topic)) {
+    let topic = Topic::new(0, "tail", ALL).with(&[]);
+    for seed in 1..=2 {
+        let scene = &mut write_around_a_snapshot(seed, topic);
+        kill_leader(scene, topic);
+        scene.kill(1);
+        scene.kill(2);
+        assert_last_record_is_lost(scene, topic);
+        start(scene, &[0, 1]);
+        topic.assert_records(scene, 0..COUNT);
+        start(scene, &[2]);
+        topic.wait_for_isr(scene, ALL);
+        topic.write(scene, COUNT..COUNT + 10);
+        topic.assert_records(scene, 0..COUNT + 10);
+    }
+}
+
+#[test]
+fn records_that_a_leader_lost_with_its_journal_return_from_a_follower() {
+    check_return_of_lost_records(|scene, topic| {
+        scene.kill(0);
+        let (host, folder) = (scene.host(0), layout::journal_dir(Path::new(DATA)));
+        let files = files_with(host, &folder, "journal", topic.label(COUNT - 1).as_bytes());
+        host.zero_bytes(&files[0], 0..usize::MAX);
+    });
+}
+
+#[test]
+fn records_that_a_leader_lost_to_a_restored_snapshot_return_from_a_follower() {
+    check_return_of_lost_records(|scene, _| assert!(scene.restore_snapshot(0)));
+}
+
+#[test]
+fn a_follower_keeps_committed_records_until_their_loss_is_accepted() {
+    let topic = Topic::new(0, "tail", &[0, 1]).with(&[ONE_IN_SYNC]);
+    let scene = &mut write_around_a_snapshot(1, topic);
+    scene.until("node 1 has a high watermark checkpoint", |world| {
+        let folder = layout::high_watermark_dir(Path::new(DATA));
+        !files_with(world.host(1), &folder, "agreed", &COUNT.to_le_bytes()).is_empty()
+    });
+    assert!(scene.restore_snapshot(0));
+    kill_all(scene);
+    assert_last_record_is_lost(scene, topic);
+    start(scene, &[0, 2]);
+    topic.wait_for_isr(scene, &[0]);
+    let later = 1_000..1_010;
+    topic.write(scene, later.clone());
+
+    start(scene, &[1]);
+    wait_for_log(scene, 1, &format!("the leader lacks offsets {COPIED} to {}", COUNT - 1));
+    assert_eq!((topic.leader(scene), topic.isr(scene)), (Some(0), vec![0]));
+    assert!(!has_logged(scene, 1, "is truncated"));
+    configure(scene, Some(topic), "unclean.leader.election.enable", "true");
+    topic.wait_for_isr(scene, &[0, 1]);
+    assert!(has_logged(scene, 1, "committed records are lost"));
+    topic.assert_values(scene, (0..).zip((0..COPIED).chain(later).map(|n| topic.value(n))));
+}
+
+#[test]
+fn a_replica_that_is_added_again_does_not_keep_a_deleted_key() {
+    let topic = Topic::new(0, "keys", &[0, 2]).with(&[
+        SMALL_SEGMENTS,
+        ONE_IN_SYNC,
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "0"),
+        ("max.compaction.lag.ms", "200"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ]);
+    let scene = &mut Scene::new(plan(1, &[topic]));
+    let write = |scene: &mut Scene, records: [(&str, Option<Bytes>); 2]| {
+        let batch = records.map(|(key, value)| record(scene, Some(key), value));
+        topic.append(scene, &[batch.into()]);
+    };
+    write(
+        scene,
+        [("deleted", Some(topic.value(0))), ("kept", Some(topic.value(1)))],
+    );
+    stop(scene, &[2]);
+    topic.reassign(scene, &[0]);
+    write(scene, [("deleted", None), ("last", Some(topic.value(3)))]);
+    retry(scene, "the key and its tombstone are gone", |scene| {
+        (scene.read(topic.key).records.len() == 2).then_some(())
+    });
+    // Nothing in the metadata that node 2 receives then shows that the log is compacted.
+    configure(scene, Some(topic), "cleanup.policy", "delete");
+    topic.reassign(scene, &[2]);
+    assert_eq!(topic.segments_with(scene, 2, 0).len(), 1);
+    start(scene, &[2]);
+    topic.wait_for_isr(scene, &[2]);
+    assert_eq!(topic.leader(scene), Some(2));
+    topic.assert_values(scene, [1, 3].map(|n| (n, topic.value(n))));
+}
