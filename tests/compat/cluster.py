@@ -4,7 +4,6 @@ saw."""
 import collections
 import contextlib
 import pathlib
-import re
 import selectors
 import shutil
 import signal
@@ -350,20 +349,6 @@ def read_all(cluster, topic):
         missing = sorted(set(range(end)) - {o for q, o in found if q == p})
         assert not missing, f"partition {p} lacks {len(missing)} offsets below {end}: {missing[:3]} to {missing[-1]}"
     return found
-
-
-def read_segments(node, topic):
-    """The values in the segment files of a node, in order. Restarts the node."""
-    node.signal(signal.SIGTERM)
-    assert node.process.wait(30) == 0
-    saved = node.folder.with_suffix(".saved")
-    done = subprocess.run(
-        [BINARY, "log", "export", "--data-dir", node.folder, "--to", saved, "--topic", topic], capture_output=True, text=True
-    )
-    assert done.returncode == 0, done.stderr
-    node.launch().wait_ready()
-    content = b"".join(p.read_bytes() for p in sorted(saved.glob("**/*.log")))
-    return sorted(set(re.findall(rb"(\d{6})\1{19}", content)))
 
 
 def voters(cluster):

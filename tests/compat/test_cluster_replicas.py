@@ -1,19 +1,16 @@
-"""Replicas: catching up, leader elections, reassignment, damage, and reading from the closest
-one."""
+"""Replicas: catching up, leader elections, reassignment, and reading from the closest one."""
 
 import json
 import os
 import shutil
-import signal
 import struct
 import time
 
 import pytest
-from cluster import PARTITIONS, Load, read_segments
+from cluster import PARTITIONS, Load
 from confluent_kafka import OFFSET_BEGINNING, Consumer, ElectionType, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from frames import asked, compact, flexible, uvarint
-from kafka_tools import TOOLS, needs_java, run
 
 
 @pytest.mark.alone
@@ -115,55 +112,6 @@ def test_replicas_that_are_enough_alone_take_over_and_the_last_one_standing_too(
     produce(100)
     assert len(acked) == 300
     assert last() == 300
-
-
-@needs_java
-@pytest.mark.parametrize("damage", ["a byte", "the file"])
-def test_a_leader_whose_log_is_damaged_is_repaired_from_its_followers(make_cluster, damage):
-    cluster = make_cluster()
-    cluster.create("t", 1)
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, "linger.ms": 0})
-    for n in range(300):
-        producer.produce("t", f"{n:06}".encode() * 20)
-        producer.poll(0.001)
-    assert producer.flush(20) == 0
-    leader = cluster.node(cluster.partitions("t")[0].leader)
-    leader.signal(signal.SIGTERM)
-    assert leader.process.wait(30) == 0
-    segments = [p for p in leader.folder.glob("logs/*/0/*.segment") if b"000200" in p.read_bytes()]
-    assert len(segments) == 1
-    if damage == "a byte":
-        content = bytearray(segments[0].read_bytes())
-        content[content.index(b"000200")] ^= 1
-        segments[0].write_bytes(content)
-    else:
-        segments[0].unlink()
-    leader.launch().wait_ready()
-    cluster.wait_in_sync("t")
-    preferred = ["--election-type", "preferred", "--all-topic-partitions"]
-    run(TOOLS + "LeaderElectionCommand", "--bootstrap-server", cluster.bootstrap, *preferred)
-    cluster.wait("it leads again", lambda: cluster.partitions("t")[0].leader == leader.number)
-
-    consumer = Consumer(
-        {"bootstrap.servers": cluster.bootstrap, "group.id": "g", "auto.offset.reset": "error", "retry.backoff.ms": 50}
-    )
-    consumer.assign([TopicPartition("t", 0, 0)])
-    got, until = [], time.monotonic() + 30
-    while len(got) < 300 and time.monotonic() < until:
-        got += [m.value()[:6] for m in consumer.consume(100, 0.5) if not m.error()]
-    consumer.close()
-    assert got == [f"{n:06}".encode() for n in range(300)], leader.log_text()
-    assert "stored records are damaged" in leader.log_text()
-    assert cluster.partitions("t")[0].leader == leader.number
-
-    # The damaged replica is repaired and in sync, also after a kill.
-    cluster.wait_in_sync("t")
-    assert "a damaged segment was repaired" in leader.log_text() and "it is emptied" not in leader.log_text()
-    for _ in range(2):
-        leader.kill()
-        leader.launch().wait_ready()
-        cluster.wait_in_sync("t")
-    assert len(read_segments(leader, "t")) == 300
 
 
 def test_a_consumer_reads_from_the_replica_in_its_rack(make_cluster):

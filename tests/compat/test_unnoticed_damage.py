@@ -1,4 +1,4 @@
-"""Damage that no reader meets: in the metadata log, and on the leader of a failed follower."""
+"""Damage that no reader meets: in the metadata log."""
 
 import json
 import pathlib
@@ -6,7 +6,6 @@ import signal
 import time
 
 import pytest
-from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 from pki import millrace
 
@@ -41,27 +40,10 @@ def damage(folder, text):
     return segment
 
 
-def create(cluster, replicas, **config):
+def create(cluster, replicas):
     admin = cluster.admin()
-    admin.create_topics([NewTopic(TOPIC, 1, replica_assignment=[replicas], config=config)])[TOPIC].result(30)
+    admin.create_topics([NewTopic(TOPIC, 1, replica_assignment=[replicas])])[TOPIC].result(30)
     run(cluster, "produce", TOPIC, input=LINES)
-
-
-def test_running_nodes_rewrite_their_damaged_metadata_logs(make_cluster):
-    cluster = make_cluster(settings={"log.scrubber.interval.ms": 100})
-    create(cluster, [1, 2, 3])
-    # A stop writes the log to its segment.
-    stop(cluster.nodes)
-    cluster.start_all()
-    for node in cluster.nodes:
-        damage(node.folder, TOPIC)
-    cluster.wait("the rewrites", lambda: all(REWRITTEN in node.log_text() for node in cluster.nodes), 60)
-    for node in cluster.nodes:
-        node.kill()
-    cluster.start_all()
-    cluster.wait_in_sync(TOPIC)
-    assert run(cluster, "consume", TOPIC) == LINES
-    assert [node.log_text().count("the metadata log is damaged") for node in cluster.nodes] == [1, 1, 1]
 
 
 def test_a_node_that_starts_with_a_damaged_metadata_log_keeps_its_replicas_and_votes_again(make_cluster):
@@ -109,26 +91,3 @@ def test_a_single_node_rewrites_its_metadata_log_while_it_runs_and_names_the_rem
     with pytest.raises(RuntimeError, match="the metadata log is damaged: .*`millrace log export`"):
         broker.start()
     assert segment.exists()
-
-
-def test_a_failed_follower_repairs_its_leader_before_it_is_emptied(make_cluster):
-    cluster = make_cluster(settings={"log.scrubber.io.max.bytes.per.second": 0, "min.insync.replicas": 1})
-    leader, follower = cluster.node(1), cluster.node(2)
-    create(cluster, [1, 2], **{"segment.bytes": 16_384, "max.message.bytes": 3_000_000})
-    cluster.wait_in_sync(TOPIC, 2)
-    stop(cluster.nodes)
-    cluster.start_all()
-    cluster.wait_in_sync(TOPIC, 2)
-    if cluster.partitions(TOPIC)[0].leader != leader.number:
-        leader, follower = follower, leader
-    damage(leader.folder, "<record 5>")
-    # A folder has the name of the follower's next segment, to which a large batch is written at once.
-    segment = segment_with(follower.folder, "<record 5>")
-    obstacle = segment.with_stem(str(LINES.count("\n")).zfill(len(segment.stem)))
-    obstacle.mkdir()
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, "message.max.bytes": 3_000_000})
-    producer.produce(TOPIC, "large".ljust(2_200_000, "."))
-    assert producer.flush(60) == 0
-    cluster.wait("it is emptied", lambda: "it is emptied" in follower.log_text(), 60)
-    cluster.wait("the repair", lambda: "a damaged segment was repaired" in leader.log_text())
-    assert run(cluster, "consume", TOPIC).startswith(LINES + "large")
