@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use super::{
     Scene,
-    steps::{first_partition, poll, to_leader},
+    steps::{first_partition, name_of, poll, to_leader},
 };
 use crate::{
     coordinator_faults::{OFFSETS, internal_topics},
@@ -45,7 +45,7 @@ pub(super) enum Protocol {
     V2,
 }
 
-/// It writes to the topic that every history has. A clone stays behind, as a delayed request does.
+/// A transactional producer. A clone stays behind, as a delayed request does.
 #[derive(Clone)]
 pub(super) struct Writer {
     /// Its transactional id, and the group whose offsets it commits.
@@ -58,20 +58,28 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn start(scene: &mut Scene, name: &str, protocol: Protocol, timeout_ms: i32) -> Self {
-        let request = InitProducerIdRequest {
-            transactional_id: Some(name.into()),
-            transaction_timeout_ms: timeout_ms,
-            producer_id: -1,
-            producer_epoch: -1,
-        };
-        let response = to_leader(scene, TRANSACTION_LOG, (5, request), |r| r.error_code).expect("a producer id");
-        Self {
+        let mut writer = Self {
             name: name.into(),
             protocol,
-            id: response.producer_id,
-            epoch: response.producer_epoch,
+            id: -1,
+            epoch: -1,
             sequences: BTreeMap::new(),
-        }
+        };
+        writer.init(scene, timeout_ms);
+        writer
+    }
+
+    /// A producer that has an id asks for its next epoch (KIP-360).
+    pub(super) fn init(&mut self, scene: &mut Scene, timeout_ms: i32) {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(self.name.as_str().into()),
+            transaction_timeout_ms: timeout_ms,
+            producer_id: self.id,
+            producer_epoch: self.epoch,
+        };
+        let response = to_leader(scene, TRANSACTION_LOG, (5, request), |r| r.error_code).expect("a producer id");
+        (self.id, self.epoch) = (response.producer_id, response.producer_epoch);
+        self.sequences.clear();
     }
 
     /// The version of a request whose last version under protocol 1 is `v1`.
@@ -94,13 +102,29 @@ impl Writer {
         let sequence = self.sequences.get(&key).copied().unwrap_or(0);
         let batch = kafka_batch::build_transactional(&[record], (self.id, self.epoch, sequence));
         let mut request = requests::produce([(key, batch)], 5_000);
-        (request.topic_data[0].name, request.topic_data[0].topic_id) = (TOPIC_NAME.into(), Uuid::nil());
+        (request.topic_data[0].name, request.topic_data[0].topic_id) = (name_of(scene, key).into(), Uuid::nil());
         request.transactional_id = Some(self.name.as_str().into());
         to_leader(scene, key, (self.version(11), request), |r| {
             r.responses[0].partition_responses[0].error_code
         })?;
         self.sequences.insert(key, sequence + 1);
         Ok(())
+    }
+
+    pub(super) fn add_partition(&self, scene: &mut Scene, key: PartitionKey) -> Result<(), ResponseError> {
+        let request = AddPartitionsToTxnRequest {
+            transactional_id: self.name.as_str().into(),
+            producer_id: self.id,
+            producer_epoch: self.epoch,
+            topics: vec![AddPartitionsToTxnTopic {
+                name: name_of(scene, key).into(),
+                partitions: vec![key.partition as i32],
+            }],
+        };
+        to_leader(scene, TRANSACTION_LOG, (3, request), |r| {
+            r.results[0].results_by_partition[0].partition_error_code
+        })
+        .map(drop)
     }
 
     pub(super) fn write(
@@ -110,18 +134,7 @@ impl Writer {
         value: &'static str,
     ) -> Result<(), ResponseError> {
         if self.protocol == Protocol::V1 {
-            let request = AddPartitionsToTxnRequest {
-                transactional_id: self.name.as_str().into(),
-                producer_id: self.id,
-                producer_epoch: self.epoch,
-                topics: vec![AddPartitionsToTxnTopic {
-                    name: TOPIC_NAME.into(),
-                    partitions: vec![key.partition as i32],
-                }],
-            };
-            to_leader(scene, TRANSACTION_LOG, (3, request), |r| {
-                r.results[0].results_by_partition[0].partition_error_code
-            })?;
+            self.add_partition(scene, key)?;
         }
         self.send(scene, key, value)
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use millrace_engine::format::layout;
 
 use super::{
-    ALL, Scene, configure, has_logged, kill_all, plan, retry, start, stop,
+    ALL, Scene, configure, has_logged, kill_all, plan, poll, start, stop,
     topic::{COUNT, ONE_IN_SYNC, SMALL_SEGMENTS, Topic, files_with, record},
     wait_for_log,
 };
@@ -125,8 +125,8 @@ fn a_replica_that_is_added_again_does_not_keep_a_deleted_key() {
     stop(scene, &[2]);
     topic.reassign(scene, &[0]);
     write(scene, [("deleted", None), ("last", Some(topic.value(3)))]);
-    retry(scene, "the key and its tombstone are gone", |scene| {
-        (scene.read(topic.key).records.len() == 2).then_some(())
+    poll(scene, "the key and its tombstone are gone", |scene| {
+        scene.read(topic.key).records.len() == 2
     });
     // Nothing in the metadata that node 2 receives then shows that the log is compacted.
     configure(scene, Some(topic), "cleanup.policy", "delete");

@@ -7,7 +7,7 @@ use millrace_engine::{LeaderEpoch, Offset, host::Host};
 use serde_json::json;
 
 use super::{
-    ALL, EMPTIED, Scene, block_path, has_logged, plan, retry, start, stop,
+    ALL, EMPTIED, Scene, block_path, has_logged, plan, poll, start, stop,
     topic::{COUNT, ONE_IN_SYNC, Part::Payload, SMALL_SEGMENTS, Topic, folder_of},
     wait_for_log, wait_for_repairs, wait_for_reported_damage, write_bookmark,
 };
@@ -81,8 +81,8 @@ fn a_failed_follower_is_not_emptied_while_its_leader_is_damaged() {
     assert_eq!(scene.run(trim), Some(Offset(34)));
     wait_for_log(scene, FOLLOWER, EMPTIED);
     topic.wait_for_isr(scene, ALL);
-    retry(scene, "the follower is rebuilt", |scene| {
-        topic.segments_with(scene, FOLLOWER, COUNT - 1).pop()
+    poll(scene, "the follower is rebuilt", |scene| {
+        !topic.segments_with(scene, FOLLOWER, COUNT - 1).is_empty()
     });
     assert_eq!(scene.logged(FOLLOWER, KEPT).len(), 1);
     // The leader and the third node have both read the damage, and rewrite their segments.

@@ -1,43 +1,34 @@
 //! What refers to records that a log has lost in an unclean election must not apply to the records
 //! that take their offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use millrace::shard::topics::TRANSACTIONS_TOPIC;
 use millrace_cluster::{
     group::modern::Heartbeat,
     metadata::ConfigResource,
     share::partition::{Holder, Verdict},
 };
-use millrace_engine::{LeaderEpoch, Offset, PartitionKey, kafka_batch};
-use millrace_net::kafka::{
-    errors::ResponseError,
-    messages::{
-        EndTxnRequest, FetchRequest, InitProducerIdRequest, add_partitions_to_txn::*, describe_share_group_offsets::*,
-    },
-};
-use millrace_records::fetched;
-use uuid::Uuid;
+use millrace_engine::{LeaderEpoch, Offset};
+use millrace_net::kafka::{errors::ResponseError, messages::describe_share_group_offsets::*};
 
 use super::{
-    ALL, Scene, has_logged, plan, retry, route, start,
-    topic::{Election, ONE_IN_SYNC, TIMEOUT_MS, Topic, record},
+    ALL, Scene, has_logged, plan, poll, start,
+    topic::{Election, ONE_IN_SYNC, Topic, record},
 };
 use crate::{
-    coordinator_faults::{OFFSETS, internal_topics},
+    coordinator_faults::internal_topics,
     heartbeats, node,
     requests::{self, FETCH},
+    scenarios::{
+        steps::to_leader,
+        writer::{
+            self, GROUP_LOG,
+            Protocol::{V1, V2},
+            Writer,
+        },
+    },
     share_groups::session::{self, Session},
     wire::To,
-};
-
-const GROUP_LOG: PartitionKey = PartitionKey {
-    topic: OFFSETS,
-    partition: 0,
-};
-const TRANSACTION_LOG: PartitionKey = PartitionKey {
-    topic: Uuid::from_u128(10),
-    partition: 0,
 };
 
 /// A topic that node 0 leads. Node 1 will lead it without its newest records.
@@ -77,12 +68,12 @@ fn join(scene: &mut Scene, group: &str, topic: Topic) {
         topics: Some(vec![topic.name.into()]),
         ..Heartbeat::default()
     };
-    retry(scene, "the member has the partition", |scene| {
+    poll(scene, "the member has the partition", |scene| {
         let sent = heartbeat.clone();
         let response = scene.run(async |wire| heartbeats::send(wire, To::Leader(GROUP_LOG), sent).await);
-        let response = response?.ok()?;
+        let Some(Ok(response)) = response else { return false };
         heartbeat.member_epoch = response.member_epoch;
-        response.assignment.filter(|assignment| !assignment.is_empty())
+        response.assignment.is_some_and(|assignment| !assignment.is_empty())
     });
 }
 
@@ -120,7 +111,7 @@ fn start_offset(scene: &mut Scene, group: &str, topic: Topic) -> i64 {
         }]),
     }];
     let request = DescribeShareGroupOffsetsRequest { groups };
-    let response = route(scene, GROUP_LOG, (1, request), |response| match &response.groups[0] {
+    let response = to_leader(scene, GROUP_LOG, (1, request), |response| match &response.groups[0] {
         group if group.error_code != 0 => group.error_code,
         group => group.topics[0].partitions[0].error_code,
     });
@@ -178,153 +169,35 @@ fn readers_get_the_records_that_replace_lost_ones() {
     assert!(data.records.unwrap_or_default().is_empty());
 }
 
-/// A transactional producer.
-struct Writer {
-    id: &'static str,
-    /// It speaks version 2 of the transaction protocol (KIP-890).
-    is_version_2: bool,
-    producer: (i64, i16),
-    sequences: BTreeMap<PartitionKey, i32>,
-}
-
-impl Writer {
-    fn start(scene: &mut Scene, id: &'static str, is_version_2: bool) -> Self {
-        let mut writer = Self {
-            id,
-            is_version_2,
-            producer: (-1, -1),
-            sequences: BTreeMap::new(),
-        };
-        writer.init(scene);
-        writer
-    }
-
-    /// A later call asks for the next epoch (KIP-360).
-    fn init(&mut self, scene: &mut Scene) {
-        let request = InitProducerIdRequest {
-            transactional_id: Some(self.id.into()),
-            transaction_timeout_ms: 120_000,
-            producer_id: self.producer.0,
-            producer_epoch: self.producer.1,
-        };
-        let version = if self.is_version_2 { 5 } else { 4 };
-        let response = route(scene, TRANSACTION_LOG, (version, request), |response| {
-            response.error_code
-        });
-        let response = response.expect("the producer gets an epoch");
-        self.producer = (response.producer_id, response.producer_epoch);
-        self.sequences.clear();
-    }
-
-    fn add_partition(&self, scene: &mut Scene, topic: Topic) {
-        let request = AddPartitionsToTxnRequest {
-            transactional_id: self.id.into(),
-            producer_id: self.producer.0,
-            producer_epoch: self.producer.1,
-            topics: vec![AddPartitionsToTxnTopic {
-                name: topic.name.into(),
-                partitions: vec![0],
-            }],
-        };
-        let response = route(scene, TRANSACTION_LOG, (3, request), |response| {
-            response.results[0].results_by_partition[0].partition_error_code
-        });
-        response.expect("the partition is added");
-    }
-
-    fn write(&mut self, scene: &mut Scene, topic: Topic, value: &'static str) {
-        if !self.is_version_2 {
-            self.add_partition(scene, topic);
-        }
-        let ((id, epoch), sequence) = (self.producer, self.sequences.entry(topic.key).or_default());
-        let batch =
-            kafka_batch::build_transactional(&[record(scene, None, Some(value.into()))], (id, epoch, *sequence));
-        *sequence += 1;
-        let mut request = requests::produce([(topic.key, batch)], TIMEOUT_MS);
-        request.transactional_id = Some(self.id.into());
-        (request.topic_data[0].name, request.topic_data[0].topic_id) = (topic.name.into(), Uuid::nil());
-        let version = if self.is_version_2 { 12 } else { 9 };
-        let response = route(scene, topic.key, (version, request), |response| {
-            response.responses[0].partition_responses[0].error_code
-        });
-        response.expect("the record is acknowledged");
-    }
-
-    fn commit(&self, scene: &mut Scene) -> Result<(), ResponseError> {
-        let request = EndTxnRequest {
-            transactional_id: self.id.into(),
-            producer_id: self.producer.0,
-            producer_epoch: self.producer.1,
-            committed: true,
-        };
-        let version = if self.is_version_2 { 5 } else { 3 };
-        route(scene, TRANSACTION_LOG, (version, request), |response| {
-            response.error_code
-        })
-        .map(drop)
-    }
-}
-
-/// The values that a `read_committed` consumer gets, once no transaction is open in the partition.
-fn committed_values(scene: &mut Scene, topic: Topic) -> Vec<String> {
-    const READ_COMMITTED: i8 = 1;
-    let (end, fetch) = (
-        topic.end_offset(scene),
-        FetchRequest {
-            isolation_level: READ_COMMITTED,
-            ..requests::fetch(topic.key, LeaderEpoch::NONE, Offset(0), 1 << 20)
-        },
-    );
-    let data = retry(scene, "no transaction is open", |scene| {
-        let data = requests::fetched(scene.request(topic.leader(scene)?, FETCH, fetch.clone()))?;
-        (data.error_code == 0 && data.last_stable_offset >= end.0).then_some(data)
-    });
-    let (mut batches, mut aborted) = (
-        data.records.unwrap_or_default(),
-        data.aborted_transactions.unwrap_or_default(),
-    );
-    let mut values = Vec::new();
-    while let Some((base, info, mut records)) = fetched::take_batch(&mut batches).expect("valid batches") {
-        let is_its_own = |id: i64, first_offset: i64| id == info.producer_id && first_offset <= base;
-        if info.is_control() {
-            aborted.retain(|txn| !is_its_own(txn.producer_id, txn.first_offset));
-        } else if !aborted.iter().any(|txn| is_its_own(txn.producer_id, txn.first_offset)) {
-            let (_, record, _) = fetched::read_record(&mut records, usize::MAX).expect("one record");
-            values.push(String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned());
-        }
-    }
-    values
-}
-
 #[test]
 fn a_transaction_that_has_lost_records_does_not_commit() {
+    const TIMEOUT_MS: i32 = 120_000;
     let (credits, debits) = (pair(0, "credits"), Topic::new(1, "debits", ALL));
-    let transactions = node::topic(TRANSACTION_LOG.topic, TRANSACTIONS_TOPIC, 1, &[]);
-    let scene = &mut Scene::new(plan(1, &[credits, debits]).with(transactions));
-    let [mut old, mut new, mut unharmed] = [("old", false), ("new", true), ("unharmed", true)]
-        .map(|(id, is_version_2)| Writer::start(scene, id, is_version_2));
-    old.write(scene, credits, "copied");
+    let scene = &mut Scene::new(writer::plan(1).with(credits.founding()).with(debits.founding()));
+    let [mut old, mut new, mut unharmed] = [("old", V1), ("new", V2), ("unharmed", V2)]
+        .map(|(name, protocol)| Writer::start(scene, name, protocol, TIMEOUT_MS));
+    assert_eq!(old.write(scene, credits.key, "copied"), Ok(()));
     kill_follower(scene, &[credits]);
     for writer in [&mut old, &mut new] {
-        writer.write(scene, debits, "torn");
-        writer.write(scene, credits, "torn");
+        assert_eq!(writer.write(scene, debits.key, "torn"), Ok(()));
+        assert_eq!(writer.write(scene, credits.key, "torn"), Ok(()));
     }
-    unharmed.write(scene, debits, "whole");
+    assert_eq!(unharmed.write(scene, debits.key, "whole"), Ok(()));
 
     elect_follower(scene, &[credits]);
     // Adding a partition again does not hide its loss.
-    old.add_partition(scene, credits);
-    unharmed.write(scene, credits, "whole");
-    assert_eq!(old.commit(scene), Err(ResponseError::ProducerFenced));
-    assert_eq!(new.commit(scene), Err(ResponseError::InvalidTxnState));
-    assert_eq!(unharmed.commit(scene), Ok(()));
+    assert_eq!(old.add_partition(scene, credits.key), Ok(()));
+    assert_eq!(unharmed.write(scene, credits.key, "whole"), Ok(()));
+    assert_eq!(old.end(scene, true), Err(ResponseError::ProducerFenced));
+    assert_eq!(new.end(scene, true), Err(ResponseError::InvalidTxnState));
+    assert_eq!(unharmed.end(scene, true), Ok(()));
     let warning = "may have lost its records in an unclean election";
     assert!(ALL.iter().any(|node| has_logged(scene, *node, warning)));
     for writer in [&mut old, &mut new] {
-        writer.init(scene);
-        writer.write(scene, credits, "next");
-        assert_eq!(writer.commit(scene), Ok(()));
+        writer.init(scene, TIMEOUT_MS);
+        assert_eq!(writer.write(scene, credits.key, "next"), Ok(()));
+        assert_eq!(writer.end(scene, true), Ok(()));
     }
-    assert_eq!(committed_values(scene, debits), ["whole"]);
-    assert_eq!(committed_values(scene, credits), ["whole", "next", "next"]);
+    assert_eq!(writer::settled(scene, debits.key), ["whole"]);
+    assert_eq!(writer::settled(scene, credits.key), ["whole", "next", "next"]);
 }

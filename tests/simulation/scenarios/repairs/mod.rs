@@ -11,71 +11,25 @@ use std::path::Path;
 
 use futures_lite::future;
 use millrace::{kafka::common::core_dirs::DAMAGED_DIR_SUFFIX, shard::scrubber_stats::ScrubberStats};
-use millrace_engine::{PartitionKey, host::Host};
-use millrace_net::kafka::{
-    errors::ResponseError,
-    messages::{DescribeLogDirsRequest, Request, incremental_alter_configs::*},
-};
+use millrace_engine::host::Host;
+use millrace_net::kafka::messages::{DescribeLogDirsRequest, incremental_alter_configs::*};
 
 use self::topic::Topic;
-use super::Scene;
+use super::{Scene, steps::poll};
 use crate::{
     cluster::{Life, NODES},
     plan::{DATA, Plan},
-    requests,
-    world::RECOVERY_MS,
 };
 
 const ALL: &[usize] = &[0, 1, 2];
 const SCRUBBER_RATE: &str = "log.scrubber.io.max.bytes.per.second";
 /// Part of the log line of a follower that gives up its log.
 const EMPTIED: &str = "it is emptied";
-/// Time between two checks of a condition, ms.
-const POLL_MS: i64 = 10;
 
 /// A cluster with these topics, whose scrubbers make no passes.
 fn plan(seed: u64, topics: &[Topic]) -> Plan {
     let founding = topics.iter().flat_map(|topic| topic.founding()).collect();
     Plan::new(seed).with(founding).set(SCRUBBER_RATE, 0)
-}
-
-/// Repeats `attempt`, which may send requests, until it returns a value.
-#[track_caller]
-fn retry<T>(scene: &mut Scene, what: &str, mut attempt: impl FnMut(&mut Scene) -> Option<T>) -> T {
-    let deadline = scene.now + RECOVERY_MS;
-    loop {
-        if let Some(value) = attempt(scene) {
-            return value;
-        }
-        assert!(
-            scene.now < deadline,
-            "timed out waiting until {what}: {}",
-            scene.state()
-        );
-        scene.wait(POLL_MS);
-    }
-}
-
-/// Sends a request to a partition's leader, and repeats it after errors that make a client look for
-/// the leader or coordinator again.
-#[track_caller]
-fn route<Q: Request<Response: 'static> + Clone + 'static>(
-    scene: &mut Scene,
-    key: PartitionKey,
-    (version, request): (i16, Q),
-    error_code: fn(&Q::Response) -> i16,
-) -> Result<Q::Response, ResponseError> {
-    use ResponseError::*;
-    retry(scene, &format!("the leader of {key} responds"), |scene| {
-        let (leader, request) = (scene.cluster.leader_of(key)?, request.clone());
-        let response = scene.run(async move |wire| wire.exchange(leader, version, &request).await)?;
-        match requests::result(error_code(&response)) {
-            Err(CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator) => None,
-            Err(LeaderNotAvailable | NotLeaderOrFollower | OffsetNotAvailable) => None,
-            Err(NotEnoughReplicas | NotEnoughReplicasAfterAppend) => None,
-            result => Some(result.map(|()| response)),
-        }
-    })
 }
 
 fn has_logged(scene: &Scene, node: usize, text: &str) -> bool {
@@ -85,7 +39,7 @@ fn has_logged(scene: &Scene, node: usize, text: &str) -> bool {
 #[track_caller]
 fn wait_for_log(scene: &mut Scene, node: usize, text: &str) {
     let what = format!("node {node} logs `{text}`");
-    retry(scene, &what, |scene| has_logged(scene, node, text).then_some(()));
+    poll(scene, &what, |scene| has_logged(scene, node, text));
 }
 
 /// Stops nodes in order, which writes their records to the segments. Later reads use the disk.
@@ -168,9 +122,7 @@ fn repairs(scene: &Scene, nodes: &[usize]) -> u64 {
 
 #[track_caller]
 fn wait_for_repairs(scene: &mut Scene, nodes: &[usize], count: u64) {
-    retry(scene, "the repairs are counted", |scene| {
-        (repairs(scene, nodes) >= count).then_some(())
-    });
+    poll(scene, "the repairs are counted", |scene| repairs(scene, nodes) >= count);
     assert_eq!(repairs(scene, nodes), count);
 }
 
@@ -184,7 +136,7 @@ fn reported_damage(scene: &mut Scene) -> Vec<String> {
 
 #[track_caller]
 fn wait_for_reported_damage(scene: &mut Scene, topics: &[&str]) {
-    retry(scene, &format!("the damaged replicas are {topics:?}"), |scene| {
-        (reported_damage(scene) == topics).then_some(())
+    poll(scene, &format!("the damaged replicas are {topics:?}"), |scene| {
+        reported_damage(scene) == topics
     });
 }

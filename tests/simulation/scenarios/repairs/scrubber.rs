@@ -8,8 +8,8 @@ use millrace::shard::topics::METADATA_KEY;
 use millrace_engine::{disk::sim::Fault, format::layout::BLOCK};
 
 use super::{
-    ALL, EMPTIED, SCRUBBER_RATE, Scene, block_path, configure, has_logged, kill_all, plan, repairs, reported_damage,
-    retry, start, stop,
+    ALL, EMPTIED, SCRUBBER_RATE, Scene, block_path, configure, has_logged, kill_all, plan, poll, repairs,
+    reported_damage, start, stop,
     topic::{
         COUNT, ONE_IN_SYNC,
         Part::{self, Header, Payload},
@@ -199,10 +199,10 @@ fn the_scrubber_repairs_compacted_segments() {
     let key = |n: i64| if n < 40 { n % 20 } else { n }.to_string();
     let batches = Vec::from_iter((0..COUNT).map(|n| vec![record(scene, Some(&key(n)), Some(topic.value(n)))]));
     topic.append(scene, &batches);
-    retry(scene, "all replicas are compacted", |scene| {
+    poll(scene, "all replicas are compacted", |scene| {
         let has = |node: usize, n| !topic.segments_with(scene, node, n).is_empty();
         let is_compacted = |node: &usize| has(*node, COUNT - 1) && !(0..20).any(|n| has(*node, n));
-        ALL.iter().all(is_compacted).then_some(())
+        ALL.iter().all(is_compacted)
     });
     // The cleaner would find the damage, too.
     configure(scene, None, "log.cleaner.enable", "false");

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use memchr::memmem;
-use millrace_cluster::metadata::{MetadataRecord, NodeId, PartitionImage};
+use millrace_cluster::metadata::{MetadataRecord, PartitionImage};
 use millrace_engine::{
     Offset, PartitionKey,
     disk::sim::SimHost,
@@ -20,12 +20,12 @@ use millrace_net::kafka::messages::{
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{Scene, retry, route, running_node};
+use super::{Scene, poll, running_node};
 use crate::{
     connection::{self, CLIENT_IP, Connection},
-    node,
     plan::DATA,
     requests::{self, PRODUCE},
+    scenarios::steps::{first_partition, to_leader, topic_on},
 };
 
 /// Records that most scenarios write. They fill four small segments.
@@ -83,10 +83,7 @@ impl Topic {
     pub(super) const fn new(number: u128, name: &'static str, replicas: &'static [usize]) -> Self {
         Self {
             name,
-            key: PartitionKey {
-                topic: Uuid::from_u128(1_000 + number),
-                partition: 0,
-            },
+            key: first_partition(Uuid::from_u128(1_000 + number)),
             replicas,
             configs: &[SMALL_SEGMENTS],
         }
@@ -97,13 +94,8 @@ impl Topic {
     }
 
     pub(super) fn founding(self) -> Vec<MetadataRecord> {
-        let mut records = node::topic(self.key.topic, self.name, 0, self.configs);
-        records.push(MetadataRecord::Partition {
-            topic: self.key.topic.into_bytes(),
-            partition: 0,
-            state: PartitionImage::new(self.replicas.iter().map(|node| NodeId(*node as i32)).collect()),
-        });
-        records
+        let nodes = Vec::from_iter(self.replicas.iter().map(|node| *node as i32));
+        topic_on(self.key, self.name, &nodes, self.configs)
     }
 
     /// The text that the value of record `n` begins with.
@@ -167,7 +159,7 @@ impl Topic {
             }],
             ..Default::default()
         };
-        let response = route(scene, self.key, (7, request), |response| {
+        let response = to_leader(scene, self.key, (7, request), |response| {
             response.topics[0].partitions[0].error_code
         });
         Offset(response.expect("the partition exists").topics[0].partitions[0].offset)
@@ -213,7 +205,7 @@ impl Topic {
     #[track_caller]
     pub(super) fn wait_for_isr(self, scene: &mut Scene, isr: &[usize]) {
         let what = format!("the ISR of {} is {isr:?}", self.name);
-        retry(scene, &what, |scene| (self.isr(scene) == isr).then_some(()));
+        poll(scene, &what, |scene| self.isr(scene) == isr);
     }
 
     pub(super) fn reassign(self, scene: &mut Scene, replicas: &[usize]) {
@@ -242,9 +234,9 @@ impl Topic {
             }]),
             timeout_ms: TIMEOUT_MS,
         };
-        retry(scene, &format!("node {node} leads {}", self.name), |scene| {
+        poll(scene, &format!("node {node} leads {}", self.name), |scene| {
             scene.request(running_node(scene), 2, request.clone());
-            (self.leader(scene) == Some(node)).then_some(())
+            self.leader(scene) == Some(node)
         });
     }
 
