@@ -31,6 +31,10 @@ pub(crate) const PLAIN: Uuid = Uuid::from_u128(6);
 pub(crate) const PLAIN_NAME: &str = "plain";
 /// The address of a client that ACLs deny the plain topic.
 pub(crate) const INTRUDER_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 66);
+/// Each batch takes its values from a block of so many numbers.
+pub(crate) const VALUES_PER_BATCH: u64 = 3;
+/// What follows the number in a record's value, at least eight times.
+pub(crate) const FILLING: u8 = 7;
 /// Time that a broker has for an acknowledgement, ms.
 const TIMEOUT_MS: i32 = 400;
 
@@ -145,18 +149,18 @@ impl Clients {
     /// A batch, and the values of its records.
     fn batch(&self) -> (Range<u64>, Bytes) {
         let (wire, first) = (&self.wire, self.next_value.get());
-        self.next_value.set(first + 1 + wire.below(3));
+        self.next_value.set(first + VALUES_PER_BATCH);
         let record = |value: u64| {
             let mut bytes = value.to_le_bytes().to_vec();
             let most = if wire.one_in(10) { 9_000 } else { 300 };
-            bytes.resize(8 + wire.below(most) as usize, 7);
+            bytes.resize(16 + wire.below(most) as usize, FILLING);
             NewRecord {
                 key: None,
                 value: Some(bytes.into()),
                 timestamp: wire.now(),
             }
         };
-        let values = first..self.next_value.get();
+        let values = first..first + 1 + wire.below(VALUES_PER_BATCH);
         let records: Vec<NewRecord> = values.clone().map(record).collect();
         (values, kafka_batch::build(&records, (-1, -1, -1)))
     }

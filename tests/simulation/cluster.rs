@@ -57,6 +57,8 @@ pub(crate) struct Cluster {
     /// Connections of clients so far.
     connections: Cell<usize>,
     image: RefCell<Image>,
+    /// The version of the metadata that each node was last seen with.
+    versions: [Cell<u64>; NODES],
     elections: Cell<usize>,
     /// What was seen first that must not be.
     violation: RefCell<Option<String>>,
@@ -71,6 +73,7 @@ impl Cluster {
             nodes: RefCell::new(vec![Reachable::default(); NODES]),
             connections: Cell::new(0),
             image: RefCell::default(),
+            versions: Default::default(),
             elections: Cell::new(0),
             violation: RefCell::default(),
         })
@@ -178,6 +181,11 @@ impl Cluster {
         (0..NODES).all(is_current) && image.partitions().all(|(_, _, p)| p.isr.len() == p.replicas.len())
     }
 
+    /// Whether a node, which may be down, has applied every change that any node has.
+    pub(crate) fn has_all_metadata(&self, node: usize) -> bool {
+        self.versions[node].get() == self.image.borrow().version
+    }
+
     /// Changes of leader epochs so far.
     pub(crate) fn elections(&self) -> usize {
         self.elections.get()
@@ -195,7 +203,9 @@ impl Cluster {
     pub(crate) fn observe(&self) {
         for member in (0..NODES).filter_map(|node| self.member(node)) {
             let quorum = Rc::clone(&member.coordinator().controller.quorum);
-            if quorum.with(|q| q.image().version) <= self.image.borrow().version {
+            let version = quorum.with(|q| q.image().version);
+            self.versions[member.context.shared.node_id.0 as usize].set(version);
+            if version <= self.image.borrow().version {
                 continue;
             }
             let before = leaders(&self.image.replace(quorum.image()));

@@ -41,6 +41,8 @@ pub(crate) struct Plan {
     pub(crate) keeps_unflushed: bool,
     /// The node whose disk damages and loses what it has flushed.
     pub(crate) bad_disk: Option<usize>,
+    /// Bits of the plain topic's segments flip on all nodes, but one copy of each batch stays sound.
+    pub(crate) has_bit_rot: bool,
     /// Disks are slow or hang, nodes stop in order or stay away for long, and leaders are reassigned.
     pub(crate) has_slow_faults: bool,
     /// Counts the faults and repairs of the history. Clones share it.
@@ -102,6 +104,7 @@ impl Plan {
             has_acls: false,
             keeps_unflushed: false,
             bad_disk: None,
+            has_bit_rot: false,
             has_slow_faults: false,
             tally: Rc::default(),
         }
@@ -121,7 +124,11 @@ impl Plan {
         let mut plan = Self::new(seed).with_plain_clients(one_of(rng, &[4, 8, 16]));
         plan.shards = one_of(rng, &[1, 2, 2, 2, 3]);
         plan.has_slow_faults = rng.below(3) > 0;
-        plan.bad_disk = (rng.below(3) > 0).then(|| rng.below(NODES as u64) as usize);
+        match rng.below(4) {
+            0 => {}
+            1 => plan.has_bit_rot = true,
+            _ => plan.bad_disk = Some(rng.below(NODES as u64) as usize),
+        }
         plan.storage = ShardConfig {
             journal_slots: one_of(rng, &[4, 8]),
             direct_bytes_min: one_of(rng, &[2_000, 6_000, 64 << 10]),
@@ -139,10 +146,16 @@ impl Plan {
         if rng.below(3) == 0 {
             plan = plan.with_acls();
         }
-        plan.set("log.scrubber.interval.ms", one_of(rng, &[200, 1_000]))
+        plan.set("log.scrubber.interval.ms", one_of(rng, &[300, 1_000, 2_000]))
             .set("max.incremental.fetch.session.cache.slots", one_of(rng, &[1, 1_000]))
             .set("max.inflight.requests.per.connection", one_of(rng, &[1, 100]))
             .set("replica.lag.time.max.ms", one_of(rng, &[2_500, 10_000]))
+    }
+
+    /// The nodes whose files may be damaged.
+    pub(crate) fn damaged_nodes(&self) -> impl Iterator<Item = usize> + use<> {
+        let (bad_disk, has_bit_rot) = (self.bad_disk, self.has_bit_rot);
+        (0..NODES).filter(move |node| has_bit_rot || bad_disk == Some(*node))
     }
 
     /// Adds to the metadata that the cluster is founded with.

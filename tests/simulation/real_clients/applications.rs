@@ -328,6 +328,10 @@ impl Reader {
         Ok(())
     }
 
+    pub(super) fn positions(&self) -> [i64; PARTITIONS as usize] {
+        self.positions
+    }
+
     /// Whether it has passed the last stable offsets.
     pub(super) fn has_reached(&mut self, ends: &[i64]) -> bool {
         let positions = self.consumer.machine.positions();

@@ -184,7 +184,9 @@ impl History {
             if self.world.now > until {
                 let idle: Vec<bool> = self.others.iter().map(|other| other.is_idle()).collect();
                 return Err(format!(
-                    "it does not come about that {what}: idle {idle:?}; {}",
+                    "it does not come about that {what}: idle {idle:?}, copied {}, the reader is at {:?}; {}",
+                    self.shared.ledger.borrow().is_copied(),
+                    self.reader.positions(),
                     self.world.state()
                 ));
             }

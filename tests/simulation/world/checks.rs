@@ -8,7 +8,7 @@ use super::{RECOVERY_MS, World};
 use crate::{
     admin::SCRATCH,
     clients::{plain, records},
-    cluster::NODES,
+    cluster::{Member, NODES},
     groups::GROUPS,
     node::{PARTITIONS, SESSION_MS},
 };
@@ -31,7 +31,7 @@ impl World {
         self.check_offsets()?;
         self.wait_for_repairs()?;
         self.compare_logs(RECOVERY_MS)?;
-        if self.cluster.plan.bad_disk.is_some() {
+        if self.cluster.plan.damaged_nodes().next().is_some() {
             (0..NODES).for_each(|node| self.kill(node));
             self.heal();
             self.wait_for_repairs()?;
@@ -62,25 +62,25 @@ impl World {
         })
     }
 
-    /// Waits until the scrubbers of the bad disk have made a whole pass, and no damage is left.
+    /// Waits until the scrubbers of damaged nodes have made a whole pass, and no damage is left.
     pub(crate) fn wait_for_repairs(&mut self) -> Result<(), String> {
-        let Some(node) = self.cluster.plan.bad_disk else {
-            return Ok(());
-        };
-        let (since_ms, first_ends) = (self.host(node).now_ms(), RefCell::new(BTreeMap::new()));
-        self.step_until("all damage is found and repaired", RECOVERY_MS, |world| {
-            let shards = world.cluster.shards(node);
-            // The first pass that ends may have begun before the damage.
-            let is_verified = |shard: &crate::cluster::Member| {
-                let stats = shard.context.scrubber_stats.get();
-                let ended = stats.pass_ended_ms.filter(|ms| *ms > since_ms && stats.passes > 0);
-                ended.is_some_and(|ms| ms > *first_ends.borrow_mut().entry(shard.context.shard).or_insert(ms))
+        let (since_ms, first_ends) = (self.wire.now(), RefCell::new(BTreeMap::new()));
+        // The first pass that ends may have begun before the damage.
+        let is_sound = |shard: &Member| {
+            let (context, stats) = (&shard.context, shard.context.scrubber_stats.get());
+            let ended = stats.pass_ended_ms.filter(|ms| *ms > since_ms && stats.passes > 0);
+            let first = |ms| {
+                *first_ends
+                    .borrow_mut()
+                    .entry((context.shared.node_id, context.shard))
+                    .or_insert(ms)
             };
-            shards.iter().filter(|shard| is_verified(shard)).count() == world.cluster.plan.shards
-                && shards
-                    .iter()
-                    .all(|shard| shard.context.engine.damaged_partitions().is_empty())
-                && world.is_restored()
+            ended.is_some_and(|ms| ms > first(ms)) && context.engine.damaged_partitions().is_empty()
+        };
+        self.step_until("all damage is found and repaired", RECOVERY_MS, |world| {
+            let plan = &world.cluster.plan;
+            let shards = plan.damaged_nodes().flat_map(|node| world.cluster.shards(node));
+            shards.filter(is_sound).count() == plan.damaged_nodes().count() * plan.shards && world.is_restored()
         })
     }
 

@@ -1,13 +1,23 @@
-//! What a bad disk does to flushed data. Only one node has such a disk, so every acknowledged record has a
-//! sound copy on another.
+//! What a bad disk does to flushed data. Every acknowledged record keeps a sound copy: either only one node
+//! has such a disk, or each batch has a node on which it is never damaged.
 
-use std::{path::Path, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
-use millrace_engine::{disk::sim::SimHost, format::layout, host::Host};
+use millrace_engine::{
+    Offset,
+    disk::sim::{Fault, SimHost},
+    format::layout,
+    host::Host,
+};
 
 use super::World;
 use crate::{
+    clients::{FILLING, VALUES_PER_BATCH, plain},
     cluster::{Life, NODES},
+    node::PARTITIONS,
     plan::DATA,
     startup::Folder,
 };
@@ -15,13 +25,18 @@ use crate::{
 const BLOCK: usize = layout::BLOCK as usize;
 
 impl World {
-    /// Harms the plan's bad disk, if there is one.
-    pub(super) fn damage_bad_disk(&mut self) {
+    /// Causes the damage that the plan allows, if any.
+    pub(super) fn damage(&mut self) {
+        if self.cluster.plan.has_bit_rot {
+            (0..4).for_each(|_| _ = self.rot_one_batch());
+        }
         let Some(node) = self.cluster.plan.bad_disk else { return };
+        // The quorum can lose a change that only a forgetful voter and one other have (docs/limits.md).
+        let may_forget = (0..NODES).all(|other| other == node || self.cluster.has_all_metadata(other));
         match self.rng.below(12) {
             0 | 1 => self.take_snapshot(node),
             // All nodes die at once, and the bad disk returns as it was, or with damage in its journal.
-            2 => {
+            2 if may_forget => {
                 (0..NODES)
                     .filter(|other| *other != node)
                     .for_each(|other| self.crash(other));
@@ -30,9 +45,46 @@ impl World {
                     self.damage_file(node, &layout::journal_dir(Path::new(DATA)));
                 }
             }
-            3 => self.damage_file(node, Path::new(DATA)),
+            3 if may_forget => self.damage_file(node, Path::new(DATA)),
             _ => self.damage_file(node, &layout::logs_dir(Path::new(DATA))),
         }
+    }
+
+    /// Flips a bit of a batch on one or both of the nodes that may lose it. The third may get a write error,
+    /// after which its replica must not be emptied.
+    fn rot_one_batch(&mut self) -> Option<()> {
+        let key = plain(self.rng.below(u64::from(PARTITIONS)) as u32);
+        // A replica that has failed may already have been found to be spare.
+        let committed = |node| {
+            let log = self.cluster.replica(node, key)?.context.engine.partition(&key)?;
+            log.check_healthy().is_ok().then(|| log.status().high_watermark)
+        };
+        let everywhere = (0..NODES).map(committed).min()?.filter(|_| self.cluster.is_healthy())?;
+        let offset = Offset(self.rng.below(everywhere.0 as u64) as i64);
+        let value = *self.clients.partitions[key.partition as usize]
+            .borrow()
+            .values
+            .get(&offset)?;
+        let (sound, bytes) = (
+            (value / VALUES_PER_BATCH) as usize % NODES,
+            [value.to_le_bytes(), [FILLING; 8]].concat(),
+        );
+        let spared = self.rng.below(3 * NODES as u64) as usize;
+        for node in (0..NODES).filter(|node| ![sound, spared].contains(node)) {
+            let host = self.host(node);
+            let is_segment = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "segment");
+            for path in host.files().into_iter().filter(is_segment) {
+                if let Some(at) = memchr::memmem::find(&host.contents(&path), &bytes) {
+                    host.flip_bit(&path, at as u64);
+                    tracing::info!(node, at = self.now, partition = %key, %offset, "a batch rots");
+                    self.cluster.count("batches rotten");
+                }
+            }
+        }
+        if self.rng.below(8) == 0 {
+            self.machines[sound].host.inject(Fault::WriteError(self.rng.below(30)));
+        }
+        Some(())
     }
 
     /// Damages any file below `folder`, in a part that was written.

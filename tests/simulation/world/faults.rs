@@ -80,7 +80,7 @@ impl World {
                 (0..NODES).for_each(|other| self.cluster.network.cut_for(node, other, ms));
             }
             200..=202 if self.cluster.plan.has_slow_faults => self.inject_slow_fault(node),
-            300..=305 => self.damage_bad_disk(),
+            300..=305 => self.damage(),
             operation => {
                 if let Some(member) = self.cluster.serving(node) {
                     self.operate(operation, &member);
@@ -122,11 +122,13 @@ impl World {
         self.cluster.count(event);
     }
 
-    /// A partition of the topic that every history has, or of the plain one.
+    /// A partition to reassign: of the topic that every history has, or of the plain one.
     fn any_partition(&mut self) -> PartitionKey {
         let partition = self.rng.below(u64::from(PARTITIONS)) as u32;
         match self.cluster.plan.plain_interval_ms {
             0 => key(partition),
+            // The operator would remove sound copies.
+            _ if self.cluster.plan.has_bit_rot => key(partition),
             _ => [key, plain, plain][self.rng.below(3) as usize](partition),
         }
     }
