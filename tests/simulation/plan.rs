@@ -139,7 +139,7 @@ impl Plan {
             ..plan.storage
         };
         plan.buffers.requests = one_of(rng, &[32 << 10, 1 << 20]);
-        plan.buffers.answers = one_of(rng, &[64 << 10, 1 << 20]);
+        plan.buffers.answers = one_of(rng, &[512 << 10, 4 << 20]);
         if rng.below(4) == 0 {
             plan = plan.in_memory();
         }

@@ -6,7 +6,11 @@ use std::{
     rc::Rc,
 };
 
-use millrace_cluster::{group::modern::Heartbeat, metadata::NodeId, share::partition::Verdict};
+use millrace_cluster::{
+    group::modern::Heartbeat,
+    metadata::NodeId,
+    share::partition::{Holder, Verdict},
+};
 use millrace_engine::{Offset, PartitionKey, host::Host};
 use millrace_net::kafka::{errors::ResponseError, messages::share_fetch::PartitionData};
 
@@ -16,6 +20,7 @@ use super::{
     session::{self, Session},
 };
 use crate::{
+    connection::Connection,
     heartbeats::{self, keys_of},
     logs,
     node::{LOCK_MS, TABLE_NAME, TOPIC_NAME},
@@ -124,7 +129,7 @@ impl Worker {
         wire.host.spawn(async move {
             match request(&shared, &mut session).await {
                 Some(result) => _ = respond.send((session, result)),
-                None => shared.ledger.borrow_mut().part(holder),
+                None => hang_up(&shared, &session.connection, holder),
             }
         });
         match wire.timeout(PATIENCE_MS, response.recv_async()).await {
@@ -133,8 +138,7 @@ impl Worker {
                 Some(result)
             }
             _ => {
-                self.shared.ledger.borrow_mut().part(holder);
-                connection.shut_down();
+                hang_up(&self.shared, &connection, holder);
                 None
             }
         }
@@ -194,12 +198,20 @@ impl Worker {
     /// Hangs up, and leaves or dies.
     async fn end(mut self) {
         for session in std::mem::take(&mut self.sessions).into_values() {
-            self.shared.ledger.borrow_mut().part(session.holder);
+            hang_up(&self.shared, &session.connection, session.holder);
         }
         if !self.shared.wire.strikes(2) {
             self.heartbeat.member_epoch = -1;
             heartbeats::send(&self.shared.wire, COORDINATOR, self.heartbeat).await;
         }
+    }
+}
+
+/// Ends a session. A broker that has died releases nothing: its successor drops the locks.
+fn hang_up(shared: &Shared, connection: &Connection, holder: Holder) {
+    if !connection.is_closed() {
+        shared.ledger.borrow_mut().part(holder);
+        connection.shut_down();
     }
 }
 

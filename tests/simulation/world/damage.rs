@@ -69,10 +69,13 @@ impl World {
             (value / VALUES_PER_BATCH) as usize % NODES,
             [value.to_le_bytes(), [FILLING; 8]].concat(),
         );
+        let folder = layout::logs_dir(Path::new(DATA)).join(key.topic.simple().to_string());
         let spared = self.rng.below(3 * NODES as u64) as usize;
         for node in (0..NODES).filter(|node| ![sound, spared].contains(node)) {
             let host = self.host(node);
-            let is_segment = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "segment");
+            let is_segment = |path: &PathBuf| {
+                path.starts_with(&folder) && path.extension().is_some_and(|extension| extension == "segment")
+            };
             for path in host.files().into_iter().filter(is_segment) {
                 if let Some(at) = memchr::memmem::find(&host.contents(&path), &bytes) {
                     host.flip_bit(&path, at as u64);

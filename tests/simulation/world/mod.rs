@@ -143,9 +143,7 @@ impl World {
         (0..NODES).for_each(|node| self.supervise(node));
         if self.runs_plain_clients && self.rng.below(self.cluster.plan.plain_interval_ms) == 0 {
             self.clients.act();
-            if self.rng.below(3) == 0 {
-                self.groups.act();
-            }
+            self.groups.act();
         }
         for machine in &self.machines {
             machine.host.advance(Duration::from_millis(1));
@@ -295,10 +293,12 @@ impl World {
                 self.log_ends(node, topic.key(index))
                     .map(|(end, committed)| (end.0, committed.0))
             });
+            let log = self.cluster.leader(topic.key(index)).and_then(|leader| leader.context.engine.partition(&topic.key(index)));
+            let open = log.map(|log| log.with_state(|state| state.transactions.open().collect::<Vec<_>>()));
             let ids =
                 |nodes: &[millrace_cluster::metadata::NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
             format!(
-                "\n{}-{index}: leader {:?} in epoch {}, replicas {:?}, ISR {:?}, log ends and high watermarks {:?}",
+                "\n{}-{index}: leader {:?} in epoch {}, replicas {:?}, ISR {:?}, log ends and high watermarks {:?}, open {open:?}",
                 topic.name,
                 p.leader.map(|node| node.0),
                 p.leader_epoch,
