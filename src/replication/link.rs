@@ -17,7 +17,9 @@ use millrace_cluster::{
         message::{self, FollowerStatus, Order},
     },
 };
-use millrace_engine::{PartitionKey, PartitionSet, ReadError, ShardId, host::Host, sync::WaitList};
+use millrace_engine::{
+    Offset, PartitionKey, PartitionSet, ReadError, ShardId, format::batch::Batch, host::Host, sync::WaitList,
+};
 use millrace_net::quic::{LinkError, PathStats};
 
 use super::{
@@ -26,6 +28,7 @@ use super::{
     slot::Slot,
     throttle,
 };
+use crate::shard::context::Context;
 
 /// Bytes of batches in one frame.
 const FRAME_BYTES: usize = 512 << 10;
@@ -343,7 +346,7 @@ impl<P: Platform> Link<P> {
             return None;
         }
         let bytes_max = rate.map_or(FRAME_BYTES, |rate| FRAME_BYTES.min(rate as usize));
-        let batches = match context.engine.batches_from(key, from, bytes_max).await {
+        let batches = match read_for_follower(context, &slot, from, bytes_max).await {
             Ok(batches) => batches,
             Err(error) => {
                 slot.update_leader(replication, |leader| leader.lost(follower));
@@ -418,5 +421,30 @@ impl<P: Platform> Link<P> {
                 FollowerStatus::Failed => self.push_later(replication, key, FAILED),
             }
         }
+    }
+}
+
+/// The batches from `from` on. A read also fails on a damaged header before its offset, so uncommitted
+/// batches are then searched behind the damage: its repair waits until followers have them.
+async fn read_for_follower(
+    context: &Context<impl Host>,
+    slot: &Slot,
+    from: Offset,
+    bytes_max: usize,
+) -> Result<Vec<Batch>, ReadError> {
+    let (engine, log) = (&context.engine, &slot.partition);
+    let error = match engine.batches_from(slot.key, from, bytes_max).await {
+        Err(error @ ReadError::Storage(_)) => error,
+        read => return read,
+    };
+    let (status, damaged) = (log.status(), log.damaged_offsets());
+    if from < status.high_watermark || !log.is_damaged() || damaged.iter().any(|offsets| offsets.contains(&from)) {
+        return Err(error);
+    }
+    // In a box, so that the task of a link stays small.
+    let sound = Box::pin(engine.sound_batches(log, from..status.log_end, bytes_max as u64)).await;
+    match sound.batches.first() {
+        Some(first) if first.header.base_offset == from => Ok(sound.batches),
+        _ => Err(error),
     }
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use memchr::memmem;
 use millrace::shard::topics::METADATA_KEY;
-use millrace_engine::{disk::sim::Fault, format::layout::BLOCK};
+use millrace_engine::{Offset, disk::sim::Fault, format::layout::BLOCK, kafka_batch};
+use millrace_net::kafka::messages::ProduceRequest;
 
 use super::{
     ALL, EMPTIED, SCRUBBER_RATE, Scene, block_path, configure, has_logged, kill_all, plan, poll, repairs,
@@ -17,7 +18,11 @@ use super::{
     },
     total, wait_for_log, wait_for_repairs, wait_for_reported_damage, write_bookmark,
 };
-use crate::{node::FREE_BYTES_MIN, plan::Plan};
+use crate::{
+    node::FREE_BYTES_MIN,
+    plan::Plan,
+    requests::{self, PRODUCE},
+};
 
 const DAMAGED: &str = "stored records are damaged";
 
@@ -38,6 +43,31 @@ fn damage_that_a_consumer_finds_is_repaired_from_a_replica_that_is_damaged_elsew
         wait_for_repairs(scene, &[0], 2);
         assert!(!ALL.iter().any(|node| has_logged(scene, *node, EMPTIED)));
     }
+}
+
+#[test]
+fn a_follower_gets_the_uncommitted_records_behind_damage_whose_repair_waits_for_them() {
+    let topic = Topic::new(0, "waiting", &[0, 1]).with(&[]);
+    let scene = &mut Scene::new(plan(1, &[topic]));
+    topic.lead(scene, 0);
+    topic.write(scene, 0..10);
+    scene.kill(1);
+    topic.wait_for_isr(scene, &[0]);
+    let batch = kafka_batch::build(&[record(scene, None, Some(topic.value(10)))], (-1, -1, -1));
+    let produce = ProduceRequest {
+        acks: 1,
+        ..requests::produce([(topic.key, batch)], 1_000)
+    };
+    assert_eq!(
+        requests::produced(&scene.request(0, PRODUCE, produce), topic.key),
+        Ok(Offset(10))
+    );
+    stop(scene, &[0]);
+    topic.damage(scene, 0, 9, Header);
+    start(scene, &[0, 1]);
+    topic.wait_for_isr(scene, &[0, 1]);
+    wait_for_repairs(scene, &[0], 1);
+    topic.assert_records(scene, 0..11);
 }
 
 #[test]
