@@ -39,7 +39,7 @@ scripts/check-client.sh portable
 scripts/soak.sh programs 1
 until=$((SECONDS + ${1:-60} * 60))
 # More of the first seeds than CI runs.
-MILLRACE_SEEDS=60 cargo test --quiet -p millrace --test simulation
+MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace --test simulation
 # Other seeds in each run.
 from=$(date +%s)
 while [ "$SECONDS" -lt "$until" ]; do
@@ -47,7 +47,7 @@ while [ "$SECONDS" -lt "$until" ]; do
   export MILLRACE_SEEDS_FROM=$from
   cargo run --quiet -p millrace-sim -- --seeds 5000 --from "$from"
   cargo test --quiet -p millrace-engine --test it
-  MILLRACE_SEEDS=60 cargo test --quiet -p millrace --test simulation
+  MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace --test simulation
   MILLRACE_TEST_GROUP_SEEDS=2000 cargo test --quiet -p millrace-cluster --test it histories
   cargo build --quiet
   MILLRACE_SEEDS=5000 cargo test --quiet -p millrace-client --test it -- seeded scripted

@@ -1,26 +1,26 @@
-//! Seeded histories of a cluster of three brokers, whose partitions have three replicas.
+//! Seeded histories and scripted scenarios of three whole brokers, on simulated disks, clocks and
+//! network. ARCHITECTURE.md says what runs here and what does not.
 //!
-//! Storage, recovery, replication, the metadata quorum, the controller, registration, leases and the
-//! group coordinator are the code that brokers run, drivers included; disks, clocks and the network
-//! are models. Brokers are killed with writes in flight, lose power, have disks that fail, are paused
-//! or cut off until they are fenced, and lose connections. Followers are removed and taken on again,
-//! a topic is deleted and created again, and records are deleted up to the middle of a batch. Then
-//! the faults end, and everything has to make progress.
+//! `world/` has the machines and their faults, `startup.rs` a broker's process, and `plan.rs` the
+//! settings of a history. Clients send Kafka frames over a `wire.rs`. When the faults end, everything
+//! has to make progress.
 //!
-//! Checked all the time:
+//! The plain clients (`clients.rs`, `groups.rs`) and `cluster.rs` check all the time:
 //!
-//! 1. A record that was acknowledged with acks=all is at its offset for every later consumer, unless
-//!    it was deleted, and no node says that the log ends before it.
-//! 2. Consumers never see two values at one offset, and the log never ends below what they saw.
-//! 3. Reads of committed offsets are linearizable (`groups.rs`).
+//! 1. A record that was acknowledged with acks=all, or read, is at its offset for every later
+//!    consumer, unless it was deleted, and no node says that the log ends before it.
+//! 2. Reads of committed offsets are linearizable.
+//! 3. A client that ACLs deny a topic neither reads nor writes it.
 //! 4. Leader epochs never go back, and none has two leaders.
 //!
-//! And in the end: all replicas are in sync and hold the same records, every acknowledged one that
-//! was not deleted among them. No offset of a deleted topic is left, and no healthy broker is fenced.
+//! And in the end (`world/checks.rs`): all damage is repaired, and all replicas are in sync and hold
+//! the same records, every known one that was not deleted among them. No offset of a deleted topic is
+//! left, and no healthy broker is fenced.
 //!
-//! On the same cluster, `exactly_once` has histories with transactions and compaction, `real_clients`
-//! with the state machines of `millrace-client`, and `consumer_groups` and `share_groups` with those
-//! groups. `snapshots` cuts their coordinators' snapshots short.
+//! `exactly_once` has histories with transactions and compaction, `real_clients` with the state
+//! machines of `millrace-client`, and `consumer_groups` and `share_groups` with those groups. A mixed
+//! history runs one of these beside the plain clients. `scenarios` has scripts of single faults, and
+//! `snapshots` cuts the coordinators' snapshots short.
 //!
 //! `cluster/sim` has the same histories of the state machines alone: hundreds of times as many in
 //! the same time, with consumer groups, idempotent producers and planted bugs.
@@ -152,7 +152,22 @@ fn nothing_is_lost_under_any_mix_of_features_and_faults() {
     let Some(tallies) = histories(MIXED_SEEDS, mixed) else {
         return;
     };
-    assert_happened(&tallies, &[]);
+    let in_ten_histories = [
+        ("records acknowledged", 3_000),
+        ("bits flipped", 15),
+        ("blocks zeroed", 5),
+        ("files lost", 2),
+        ("batches rotten", 2),
+        ("segments repaired", 10),
+        ("folders replaced", 0),
+        ("core moves", 5),
+        ("hanging disks", 2),
+        ("long absences", 1),
+        ("orderly stops", 3),
+        ("replicas removed", 3),
+        ("intruders denied", 5),
+    ];
+    assert_happened(&tallies, &in_ten_histories);
 }
 
 #[test]

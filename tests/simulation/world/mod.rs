@@ -81,13 +81,17 @@ impl Machine {
         }
     }
 
-    /// Whether a replica has failed again after it was rebuilt. The broker then leaves it alone for
-    /// longer than a history lasts. Call it at every step, because a rebuild is quick.
-    fn has_failed_again(&mut self, shard: &Member) -> bool {
+    /// Whether a replica has failed in a move to another core, which only a restart ends, or again after it
+    /// was rebuilt. The broker then leaves it alone for longer than a history lasts. Call it at every step,
+    /// because a rebuild is quick.
+    fn needs_restart(&mut self, shard: &Member) -> bool {
         let logs = shard.context.engine.partitions();
         logs.iter().filter(|log| log.check_healthy().is_err()).any(|log| {
             let first = self.failed_logs.entry(log.key).or_insert_with(|| Rc::downgrade(log));
             first.as_ptr() != Rc::as_ptr(log)
+                || log
+                    .check_healthy()
+                    .is_err_and(|error| error.to_string().contains("another core"))
         })
     }
 }
@@ -236,7 +240,7 @@ impl World {
         }
         let machine = &mut self.machines[node];
         let has_failed =
-            |shard: &Member| machine.has_failed_again(shard) || shard.context.engine.offline_cause().is_some();
+            |shard: &Member| machine.needs_restart(shard) || shard.context.engine.offline_cause().is_some();
         let mut shards = self.cluster.shards(node);
         if shards.is_empty() {
             shards.extend(self.cluster.member(node));
