@@ -55,13 +55,22 @@ describe "$WORK/released"
 git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | unpack
 describe "$WORK/current"
 
+# Whether a report's only findings are type parameters on methods that had none. No caller can have named
+# those, and `arguments.rs` of the client says why they are inferred.
+is_harmless() { # REPORT
+  [ "$(grep '^--- failure' <<<"$1" | cut -d ' ' -f 3)" = method_requires_different_generic_type_params: ] &&
+    ! grep -q ' generic types instead of [1-9]' <<<"$1"
+}
+
 broken=()
 for crate in "${crates[@]}"; do
   echo "check-api.sh: $crate" >&2
   file="${crate//-/_}.json"
   # `minor` allows additions only, whatever the version numbers say.
-  "$TOOLS/semver-checks/bin/cargo-semver-checks" semver-checks --release-type minor \
-    --baseline-rustdoc "$WORK/released/$file" --current-rustdoc "$WORK/current/$file" || broken+=("$crate")
+  report=$("$TOOLS/semver-checks/bin/cargo-semver-checks" semver-checks --release-type minor --color never \
+    --baseline-rustdoc "$WORK/released/$file" --current-rustdoc "$WORK/current/$file") ||
+    is_harmless "$report" || broken+=("$crate")
+  [ -z "$report" ] || echo "$report"
 done
 if [ ${#broken[@]} != 0 ]; then
   echo "check-api.sh: not compatible with ${release:0:8}: ${broken[*]}" >&2
