@@ -15,8 +15,8 @@ use super::{
 };
 use crate::node::{PARTITIONS, TOPIC_NAME};
 
-/// The timestamp of all records, ms. The brokers' wall clock begins at 0.
-const WALL_MS: i64 = 1_000;
+/// The timestamp of all records, ms. The brokers' wall clocks begin there.
+const WALL_MS: i64 = 1_700_000_000_000;
 /// `session.timeout.ms` of the copiers' group.
 const SESSION_MS: u64 = 600;
 
