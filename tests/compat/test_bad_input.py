@@ -4,6 +4,7 @@ import random
 import socket
 import struct
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from clients import assert_serving
@@ -85,14 +86,15 @@ def test_answers_that_nobody_reads_cost_no_more_than_a_little(make_broker):
         connection.sendall(fetch(b"big") * 20)
     time.sleep(3)
     assert broker.rss_mib() - before < 100, "answers wait in the log, not in memory"
-    assert_serving(broker)
-    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "g", "auto.offset.reset": "earliest"})
-    consumer.subscribe(["big"])
-    assert sum(m.error() is None for m in consumer.consume(100, 30)) == 100
-    consumer.close()
-    # A slow reader gets every response in the end.
-    for _ in range(500):
-        answer(one)
+    with ThreadPoolExecutor(1) as pool:
+        # A slow reader gets every response in the end. It begins now, because it may pause only for 10 s.
+        reading = pool.submit(lambda: all(answer(one) for _ in range(500)))
+        assert_serving(broker)
+        consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "g", "auto.offset.reset": "earliest"})
+        consumer.subscribe(["big"])
+        assert sum(m.error() is None for m in consumer.consume(100, 30)) == 100
+        consumer.close()
+        assert reading.result()
     for connection in (one, *many):
         connection.close()
 
