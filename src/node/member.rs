@@ -54,6 +54,9 @@ pub fn start<P: NodePlatform>(
         election_ms,
         context.start,
     )?);
+    if node.replication.has_unchecked_logs() {
+        quorum.distrust_log();
+    }
     node.coordinate(Coordinator {
         controller: ControllerDriver::new(Rc::clone(&quorum), context.shared.shards),
         groups: GroupsDriver::on_platform(&settings, groups_memory),

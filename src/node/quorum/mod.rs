@@ -172,6 +172,11 @@ impl QuorumDriver {
         })
     }
 
+    /// As [`Quorum::distrust_log`].
+    pub(crate) fn distrust_log(&self) {
+        self.quorum.borrow_mut().distrust_log();
+    }
+
     fn now(&self) -> Duration {
         (self.clock)()
     }

@@ -9,10 +9,12 @@
 //! the proposal is applied, the proposal has no effect on any member. So any member may propose,
 //! and the leader checks nothing.
 
+mod comparison;
 mod step;
 
 use std::collections::BTreeMap;
 
+use comparison::Comparison;
 use prost::Message as _;
 use raft::{
     Config, RawNode, SnapshotStatus, StateRole,
@@ -133,6 +135,8 @@ pub struct Quorum {
     election_ticks: usize,
     /// Ticks since [`begin`](Self::begin) was called last.
     ticks_away: usize,
+    /// `None` once the log is trusted.
+    comparison: Option<Comparison>,
 }
 
 /// Entries by which a learner may lag behind and still become a voter.
@@ -197,6 +201,7 @@ impl Quorum {
             needs_snapshot: false,
             election_ticks: election,
             ticks_away: 0,
+            comparison: None,
         };
         quorum.draw_election_timeout();
         // Alone there is nobody to wait for.
@@ -347,6 +352,7 @@ impl Quorum {
         if self.is_mute() {
             return Vec::new();
         }
+        self.tick_comparison();
         let is_urgent = |m: &Message| {
             let kind = m.get_msg_type();
             matches!(kind, MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse)
@@ -410,6 +416,9 @@ impl Quorum {
         let too_large = |e: &Entry| e.data.len() > PROPOSAL_BYTES_MAX;
         if passed_on && message.entries.iter().any(too_large) {
             // Whoever made it hears nothing of it, and gives it up.
+            return Ok(());
+        }
+        if self.is_held_back(&message) {
             return Ok(());
         }
         let stepped = self.raft.step(message);

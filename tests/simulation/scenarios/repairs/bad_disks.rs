@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use millrace_cluster::metadata::ConfigResource;
 use millrace_engine::format::layout;
 
 use super::{
@@ -75,6 +76,32 @@ fn records_that_a_leader_lost_with_its_journal_return_from_a_follower() {
 #[test]
 fn records_that_a_leader_lost_to_a_restored_snapshot_return_from_a_follower() {
     check_return_of_lost_records(|scene, _| assert!(scene.restore_snapshot(0)));
+}
+
+#[test]
+fn a_restored_voter_and_a_lagging_one_wait_for_the_voter_that_has_all_metadata() {
+    const ELECTION_MS: i64 = 400;
+    let topic = Topic::new(0, "configured", ALL);
+    for seed in 1..=3 {
+        let scene = &mut Scene::new(plan(seed, &[topic]).set("controller.quorum.election.timeout.ms", ELECTION_MS));
+        scene.take_snapshot(0);
+        scene.kill(1);
+        topic.wait_for_isr(scene, &[0, 2]);
+        configure(scene, Some(topic), "retention.ms", "123456789");
+        assert!(scene.restore_snapshot(0));
+        scene.kill(2);
+        scene.start(0);
+        scene.start(1);
+        // Either of them would have won an election by now.
+        scene.wait(5 * ELECTION_MS / 2);
+        start(scene, ALL);
+        topic.wait_for_isr(scene, ALL);
+        for node in ALL {
+            let view = scene.cluster.serving(*node).expect("it runs").context.view();
+            let resource = ConfigResource::Topic(topic.name.into());
+            assert_eq!(view.image.config(&resource, "retention.ms"), Some("123456789"));
+        }
+    }
 }
 
 #[test]
