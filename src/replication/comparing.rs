@@ -7,12 +7,21 @@ use std::{rc::Rc, time::Duration};
 
 use millrace_cluster::{
     controller::{leadership, yielding::Yield},
-    metadata::{NodeId, TopicImage},
-    replica::{Verdict, Wait},
+    metadata::{NodeId, TopicImage, record},
+    replica::{
+        Verdict, Wait,
+        repair_call::{self, Assembly, RepairRequest},
+    },
 };
-use millrace_engine::{PartitionKey, host::Host};
+use millrace_engine::{Offset, PartitionKey, host::Host};
 
-use super::{Replication, services::Platform, slot::Slot};
+use super::{
+    Replication,
+    calls::CallKind,
+    node_calls::{NodeCallError, call_node},
+    services::Platform,
+    slot::Slot,
+};
 use crate::shard::{context::Context, durability::Level};
 
 /// Time between two warnings about partitions that wait for other replicas.
@@ -84,7 +93,7 @@ impl Verdicts {
     }
 
     /// Logs the partitions that wait, and asks the controller for the other leaders.
-    pub(super) async fn carry_out<P: Platform>(self, replication: &Replication<P>) {
+    pub(super) async fn carry_out<P: Platform>(self, replication: &Rc<Replication<P>>) {
         let now = replication.context.host.uptime();
         if let Some((key, nodes)) = self.waiting.first()
             && (replication.warned_of_waits.get()).is_none_or(|last| now - last >= WARNING_INTERVAL)
@@ -97,17 +106,61 @@ impl Verdicts {
                  unclean.leader.election.enable=true ends the wait, and loses records if this disk has lost any"
             );
         }
-        if self.yields.is_empty() {
+        let yields = without_unreadable(replication, self.yields).await;
+        if yields.is_empty() {
             return;
         }
-        for Yield { key, successor, .. } in &self.yields {
+        for Yield { key, successor, .. } in &yields {
             tracing::warn!(
                 partition = %key, %successor,
                 "after an unclean stop another replica has records that this one lacks, and leads in its place"
             );
         }
-        if let Err(error) = replication.controller().yield_leaderships(self.yields).await {
+        if let Err(error) = replication.controller().yield_leaderships(yields).await {
             tracing::warn!(%error, "the controller did not elect the replicas with more records; asking again");
         }
     }
+}
+
+/// Removes the yields to successors that could not fill the other replicas. After one failed call the rest
+/// stay, so that a node that hangs costs one timeout.
+async fn without_unreadable<P: Platform>(replication: &Rc<Replication<P>>, mut yields: Vec<Yield>) -> Vec<Yield> {
+    for index in (0..yields.len()).rev() {
+        let Yield {
+            key, epoch, successor, ..
+        } = yields[index];
+        let Some(slot) = replication.slot(&key) else { continue };
+        let offset = slot.partition.status().log_end;
+        let Ok(is_unreadable) = is_unreadable(replication, key, successor, offset).await else {
+            break;
+        };
+        if is_unreadable && slot.update(replication, |replica, _| replica.note_unreadable(epoch, successor)) {
+            tracing::warn!(
+                partition = %key, replica = %successor, %offset,
+                "another replica's log is longer, but damaged where this one ends: its further records are not used"
+            );
+            yields.swap_remove(index);
+        }
+    }
+    yields
+}
+
+/// Whether another replica returns no batch for `offset`, and says that it is damaged.
+async fn is_unreadable<P: Platform>(
+    replication: &Rc<Replication<P>>,
+    key: PartitionKey,
+    node: NodeId,
+    offset: Offset,
+) -> Result<bool, NodeCallError> {
+    let ask = |request: RepairRequest| call_node(replication, CallKind::Scrub, node, record::encode(&request).into());
+    let (key, from, until) = (key.into(), offset, offset + 1);
+    let batches = ask(RepairRequest::Batches {
+        key,
+        from,
+        until,
+        skip: 0,
+    })
+    .await?;
+    let is_empty = matches!(Assembly::default().add(&batches), Ok(Some(sound)) if sound.batches.is_empty());
+    Ok(is_empty && ask(RepairRequest::Damage { key, until }).await? == repair_call::DAMAGED)
 }

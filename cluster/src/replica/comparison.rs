@@ -8,7 +8,7 @@
 //! Every replica in the ISR or ELR, here a *holder*, has all committed records unless its disk lost
 //! some. So the longer of any two holders' logs is complete, provided that at most one disk is bad.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_engine::{LeaderEpoch, Offset};
 
@@ -74,6 +74,8 @@ pub(super) struct Comparison {
     phase: Phase,
     /// The tip of each replica that has responded; `None` if its log has failed.
     responses: BTreeMap<NodeId, Option<Tip>>,
+    /// Replicas whose logs are longer, but damaged where the leader's ends. They count as failed.
+    unreadable: BTreeSet<NodeId>,
 }
 
 impl Comparison {
@@ -83,6 +85,7 @@ impl Comparison {
             began_ms: now_ms,
             phase: Phase::Comparing,
             responses: BTreeMap::new(),
+            unreadable: BTreeSet::new(),
         }
     }
 
@@ -114,6 +117,13 @@ impl Comparison {
         self.is_open()
     }
 
+    /// Notes that a replica is damaged, and cannot read the offset at which the leader's log ends. Its disk
+    /// is then the bad one, and as a leader it could not fill the others. Returns false if its log is not
+    /// longer, so that the offset says nothing.
+    pub(super) fn note_unreadable(&mut self, node: NodeId) -> bool {
+        self.tip_of(node).is_some_and(|(_, end)| end > self.own.1) && self.unreadable.insert(node)
+    }
+
     /// Whether a log with this tip has all records of the leader's, and more.
     fn is_extended_by(&self, (epoch, end): Tip) -> bool {
         end > self.own.1 && (epoch == self.own.0 || self.own.0 == LeaderEpoch::NONE)
@@ -124,7 +134,7 @@ impl Comparison {
     }
 
     fn tip_of(&self, node: NodeId) -> Option<Tip> {
-        self.responses.get(&node).copied().flatten()
+        (*self.responses.get(&node)?).filter(|_| !self.unreadable.contains(&node))
     }
 
     /// Whether another holder has a log that is not ahead of the leader's.

@@ -174,6 +174,14 @@ impl Replica {
         verdict
     }
 
+    /// Notes that the successor of a [verdict](Verdict::YieldTo) in `epoch` is damaged, and cannot read the
+    /// offset at which this log ends. Returns whether that withdraws the verdict.
+    pub fn note_unreadable(&mut self, epoch: LeaderEpoch, successor: NodeId) -> bool {
+        let leader = self.leader_mut().filter(|leader| leader.epoch() == epoch);
+        let comparison = leader.and_then(|leader| leader.comparison.as_mut());
+        comparison.is_some_and(|comparison| comparison.note_unreadable(successor))
+    }
+
     /// Notes that every assigned replica has cleaned its log up to `offset`.
     pub fn note_cleaned_by_all(&mut self, offset: Offset) {
         self.held_by_all = self.held_by_all.max(offset);

@@ -45,10 +45,10 @@ fn damage_that_a_consumer_finds_is_repaired_from_a_replica_that_is_damaged_elsew
     }
 }
 
-#[test]
-fn a_follower_gets_the_uncommitted_records_behind_damage_whose_repair_waits_for_them() {
-    let topic = Topic::new(0, "waiting", &[0, 1]).with(&[]);
-    let scene = &mut Scene::new(plan(1, &[topic]));
+/// Node 0 leads alone. Offsets 0 to 9 are committed, and node 1 crashed before offset 10.
+fn with_uncommitted_record(topic: Topic) -> Scene {
+    let mut whole = Scene::new(plan(1, &[topic]));
+    let scene = &mut whole;
     topic.lead(scene, 0);
     topic.write(scene, 0..10);
     scene.kill(1);
@@ -62,12 +62,34 @@ fn a_follower_gets_the_uncommitted_records_behind_damage_whose_repair_waits_for_
         requests::produced(&scene.request(0, PRODUCE, produce), topic.key),
         Ok(Offset(10))
     );
+    whole
+}
+
+#[test]
+fn a_follower_gets_the_uncommitted_records_behind_damage_whose_repair_waits_for_them() {
+    let topic = Topic::new(0, "waiting", &[0, 1]).with(&[]);
+    let scene = &mut with_uncommitted_record(topic);
     stop(scene, &[0]);
     topic.damage(scene, 0, 9, Header);
     start(scene, &[0, 1]);
     topic.wait_for_isr(scene, &[0, 1]);
     wait_for_repairs(scene, &[0], 1);
     topic.assert_records(scene, 0..11);
+}
+
+#[test]
+fn a_follower_that_has_crashed_leads_if_the_only_copy_of_an_uncommitted_record_is_damaged() {
+    let topic = Topic::new(0, "stalled", &[0, 1]).with(&[]);
+    let scene = &mut with_uncommitted_record(topic);
+    stop(scene, &[0]);
+    topic.damage(scene, 0, 10, Payload);
+    start(scene, &[0]);
+    assert_eq!(topic.leader(scene), Some(0));
+    start(scene, &[1]);
+    topic.wait_for_isr(scene, &[0, 1]);
+    assert!(has_logged(scene, 1, "damaged where this one ends"));
+    topic.write(scene, 10..20);
+    topic.assert_records(scene, 0..20);
 }
 
 #[test]
