@@ -26,6 +26,8 @@ use crate::{
 const EXPIRED_AT_ONCE: usize = 64;
 /// Time between two looks for expired offsets.
 const EXPIRY_PAUSE: Duration = Duration::from_mins(1);
+/// Time between two attempts to catch up with a quorum that does not respond.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 /// Bytes of a commit's record without names and metadata.
 const RECORD_BYTES: usize = 64;
 
@@ -111,7 +113,12 @@ pub(super) async fn deleted_among<H: Host>(
     let view = context.view();
     let exist = |(name, ids): (&String, &HashSet<_>)| ids.iter().all(|id| existing(&view, name, *id).is_some());
     // The last coordinator may have heard of a new topic earlier than this node.
-    let knows_all = topics.iter().all(exist) || metadata.catch_up().await;
+    let mut knows_all = topics.iter().all(exist) || metadata.catch_up().await;
+    // Consumers would apply the offsets of a deleted topic to a new one of its name, so the load waits.
+    while !knows_all && !context.is_stopping() {
+        context.sleep(CATCH_UP_PAUSE).await;
+        knows_all = metadata.catch_up().await;
+    }
     let view = context.view();
     for (name, ids) in &mut topics {
         ids.retain(|id| is_deleted(existing(before, name, *id), existing(&view, name, *id), knows_all));
