@@ -48,7 +48,8 @@ impl<F: Future + ?Sized> Task<F> {
     }
 
     fn poll(&mut self) -> Poll<F::Output> {
-        match self.woken.0.swap(false, Ordering::Relaxed) {
+        // Most tasks are not woken, and a load is much cheaper than a swap.
+        match self.woken.0.load(Ordering::Relaxed) && self.woken.0.swap(false, Ordering::Relaxed) {
             true => self.future.as_mut().poll(&mut Context::from_waker(&self.waker)),
             false => Poll::Pending,
         }
