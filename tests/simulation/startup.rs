@@ -75,6 +75,10 @@ impl Folder {
         }
     }
 
+    pub(crate) fn is_new(self) -> bool {
+        self.generation.is_none()
+    }
+
     pub(crate) fn after_power_cut(self) -> Self {
         Self {
             has_lost_power: self.is_unclean,
@@ -95,7 +99,7 @@ pub(crate) fn shared(node: usize, shards: usize, static_settings: StaticSettings
         }],
         static_settings,
         own_cluster_id: CLUSTER_ID.into(),
-        folder_is_new: folder.generation.is_none(),
+        folder_is_new: folder.is_new(),
         node_id: NodeId(node as i32),
         directory_id: folder.directory,
         registered_start: AtomicU64::new(u64::MAX),

@@ -16,6 +16,8 @@ use crate::{
 /// Longest time until everything is committed after connections between healthy brokers broke, ms.
 /// It is below `replica.lag.time.max.ms`, so that no follower has to leave the ISR for it.
 pub(super) const RECONNECTION_MS: i64 = 2_000;
+/// The scrubber's pause after a repair could not write its file, ms.
+const REPAIR_PAUSE_MS: i64 = 60_000;
 /// A pause of all machines, ms. Nodes notice pauses of more than a second.
 const COMMON_PAUSE_MS: i64 = 1_200;
 
@@ -32,9 +34,14 @@ impl World {
         self.wait_for_repairs()?;
         self.compare_logs(RECOVERY_MS)?;
         if self.cluster.plan.damaged_nodes().next().is_some() {
+            let replaced = |world: &Self| world.cluster.plan.tally.borrow().get("metadata logs replaced");
+            let before = replaced(self);
             (0..NODES).for_each(|node| self.kill(node));
             self.heal();
             self.wait_for_repairs()?;
+            if replaced(self) > before {
+                return Err("damage in a metadata log was found only by a restart".into());
+            }
             self.compare_logs(RECOVERY_MS)?;
         }
         (0..NODES).for_each(|node| self.count_repairs(node));
@@ -77,11 +84,15 @@ impl World {
             };
             ended.is_some_and(|ms| ms > first(ms)) && context.engine.damaged_partitions().is_empty()
         };
-        self.step_until("all damage is found and repaired", RECOVERY_MS, |world| {
-            let plan = &world.cluster.plan;
-            let shards = plan.damaged_nodes().flat_map(|node| world.cluster.shards(node));
-            shards.filter(is_sound).count() == plan.damaged_nodes().count() * plan.shards && world.is_restored()
-        })
+        self.step_until(
+            "all damage is found and repaired",
+            RECOVERY_MS + REPAIR_PAUSE_MS,
+            |world| {
+                let plan = &world.cluster.plan;
+                let shards = plan.damaged_nodes().flat_map(|node| world.cluster.shards(node));
+                shards.filter(is_sound).count() == plan.damaged_nodes().count() * plan.shards && world.is_restored()
+            },
+        )
     }
 
     /// Reads every group's offsets until none is of a deleted topic.

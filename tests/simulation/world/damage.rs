@@ -11,6 +11,7 @@ use millrace_engine::{
     disk::sim::{Fault, SimHost},
     format::layout,
     host::Host,
+    shard::Partition,
 };
 
 use super::World;
@@ -127,6 +128,28 @@ impl World {
         machine.is_damaged = true;
         tracing::info!(node, at = self.now, file = %path.display(), byte = at, event);
         self.cluster.count(event);
+    }
+
+    /// Whether the only replica that is in sync or eligible is emptied, or has damage in uncommitted records.
+    /// Other faults have disqualified its followers, so no broker can know that they have all that was
+    /// acknowledged (docs/limits.md).
+    pub(super) fn needs_operator(&self) -> bool {
+        let image = self.cluster.image();
+        image.partitions().any(|(topic, index, p)| {
+            let (&[holder], []) = (&p.isr[..], &p.elr[..]) else {
+                return false;
+            };
+            let (key, node) = (topic.key(index), holder.0 as usize);
+            let log = (self.cluster.replica(node, key)).and_then(|shard| shard.context.engine.partition(&key));
+            let holes = |log: &Partition| log.damage().into_iter().filter_map(|mark| mark.offsets).flatten();
+            self.machines[node].folder.get().is_new()
+                || log.is_some_and(|log| holes(&log).any(|hole| hole.end > log.status().high_watermark))
+        })
+    }
+
+    /// Notes that a test has damaged a data folder. The operator empties it if the broker refuses it.
+    pub(crate) fn expect_refusal(&mut self, node: usize) {
+        self.machines[node].is_damaged = true;
     }
 
     /// Copies the disk of a running broker.

@@ -114,6 +114,8 @@ impl World {
                 let Some(member) = self.cluster.serving(self.rng.below(NODES as u64) as usize) else {
                     return;
                 };
+                // A hanging disk delays the metadata that ends a leadership.
+                host.hang_disk(Duration::from_millis(self.rng.below(2) * 300));
                 self.admin.remove_replica(&member, key, node, time);
                 "replicas removed"
             }

@@ -43,6 +43,8 @@ const RESTART_MS: i64 = 500;
 /// Longest time that anything may take after the faults, ms. A broker whose journal is full because a
 /// segment cannot be written takes 10 s to give up.
 pub(crate) const RECOVERY_MS: i64 = 40_000;
+/// The event of a history that ends in the stall of [`World::needs_operator`].
+pub(crate) const STALLS: &str = "stalls that need an operator";
 
 struct Machine {
     host: SimHost,
@@ -189,6 +191,11 @@ impl World {
         while !is_reached(self) {
             self.step()?;
             if self.now > until {
+                self.cluster
+                    .plan
+                    .tally
+                    .borrow_mut()
+                    .add(STALLS, usize::from(self.needs_operator()));
                 return Err(format!("it does not come about that {what}: {}", self.state()));
             }
         }
@@ -302,12 +309,13 @@ impl World {
             let ids =
                 |nodes: &[millrace_cluster::metadata::NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
             format!(
-                "\n{}-{index}: leader {:?} in epoch {}, replicas {:?}, ISR {:?}, log ends and high watermarks {:?}, open {open:?}",
+                "\n{}-{index}: leader {:?} in epoch {}, replicas {:?}, ISR {:?}, ELR {:?}, log ends and high watermarks {:?}, open {open:?}",
                 topic.name,
                 p.leader.map(|node| node.0),
                 p.leader_epoch,
                 ids(&p.replicas),
                 ids(&p.isr),
+                ids(&p.elr),
                 ends.collect::<Vec<_>>()
             )
         });
