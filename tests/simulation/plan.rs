@@ -72,7 +72,7 @@ pub(crate) fn storage(shards: usize) -> ShardConfig {
     }
 }
 
-fn one_of<T: Copy>(rng: &mut SimRng, all: &[T]) -> T {
+pub(crate) fn one_of<T: Copy>(rng: &mut SimRng, all: &[T]) -> T {
     all[rng.below(all.len() as u64) as usize]
 }
 

@@ -88,15 +88,10 @@ impl Writer {
     }
 
     /// Produces without AddPartitionsToTxn.
-    pub(super) fn send(
-        &mut self,
-        scene: &mut Scene,
-        key: PartitionKey,
-        value: &'static str,
-    ) -> Result<(), ResponseError> {
+    pub(super) fn send(&mut self, scene: &mut Scene, key: PartitionKey, value: &str) -> Result<(), ResponseError> {
         let record = NewRecord {
             key: None,
-            value: Some(value.into()),
+            value: Some(Bytes::copy_from_slice(value.as_bytes())),
             timestamp: scene.wire.now(),
         };
         let sequence = self.sequences.get(&key).copied().unwrap_or(0);
@@ -127,12 +122,7 @@ impl Writer {
         .map(drop)
     }
 
-    pub(super) fn write(
-        &mut self,
-        scene: &mut Scene,
-        key: PartitionKey,
-        value: &'static str,
-    ) -> Result<(), ResponseError> {
+    pub(super) fn write(&mut self, scene: &mut Scene, key: PartitionKey, value: &str) -> Result<(), ResponseError> {
         if self.protocol == Protocol::V1 {
             self.add_partition(scene, key)?;
         }

@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// A topic that node 0 leads. Node 1 will lead it without its newest records.
-const fn pair(number: u128, name: &'static str) -> Topic {
+pub(super) const fn pair(number: u128, name: &'static str) -> Topic {
     Topic::new(number, name, &[0, 1]).with(&[ONE_IN_SYNC])
 }
 
@@ -54,13 +54,13 @@ fn elect_follower(scene: &mut Scene, topics: &[Topic]) {
     start(scene, &[0]);
 }
 
-fn append_batch(scene: &mut Scene, topic: Topic, count: usize) {
+pub(super) fn append_batch(scene: &mut Scene, topic: Topic, count: usize) {
     let batch = Vec::from_iter((0..count).map(|_| record(scene, None, Some("job".into()))));
     topic.append(scene, &[batch]);
 }
 
 /// Has a member join a share group, so that the group gets a state for the partition.
-fn join(scene: &mut Scene, group: &str, topic: Topic) {
+pub(super) fn join(scene: &mut Scene, group: &str, topic: Topic) {
     let mut heartbeat = Heartbeat {
         is_share: true,
         group: group.into(),
@@ -78,7 +78,7 @@ fn join(scene: &mut Scene, group: &str, topic: Topic) {
 }
 
 /// A new session, and the offsets that it acquires until it has `last`.
-fn acquire(scene: &mut Scene, group: &'static str, topic: Topic, last: i64) -> (Session, Vec<i64>) {
+pub(super) fn acquire(scene: &mut Scene, group: &'static str, topic: Topic, last: i64) -> (Session, Vec<i64>) {
     let (leader, holder) = (topic.leader(scene).expect("a leader"), Holder(scene.now as u64));
     scene.run(async move |wire| {
         let mut session = Session::open(wire, leader, group, holder).expect("the leader runs");

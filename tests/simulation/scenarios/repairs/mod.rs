@@ -4,6 +4,7 @@
 mod bad_disks;
 mod failed_followers;
 mod lost_tails;
+mod random;
 mod scrubber;
 mod topic;
 

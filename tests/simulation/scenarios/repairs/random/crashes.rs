@@ -1,0 +1,117 @@
+//! All nodes die at once, and one disk loses its newest records. That node and another return first,
+//! and the third after a while.
+//!
+//! 1. Every acknowledged record is served in the end, unless docs/limits.md lets the bad replica lead.
+//! 2. Then the replica that has the records keeps them, and says so.
+
+use std::{collections::BTreeMap, path::Path};
+
+use memchr::memmem;
+use millrace_engine::{disk::sim::SimRng, format::layout};
+
+use super::super::{
+    ALL, has_logged, kill_all, plan,
+    topic::{ONE_IN_SYNC, Topic, files_with},
+};
+use crate::{
+    cluster::NODES,
+    plan::{DATA, one_of},
+    scenarios::{Scene, steps::poll},
+    tally::Tally,
+};
+
+/// Time after which every replica has a checkpoint of the high watermark, ms.
+const CHECKPOINT_MS: i64 = 6_000;
+/// Time after which a leader that may do so leads without the replicas that are down, ms.
+const ABSENCE_MS: i64 = 8_000;
+const REFUSAL: &str = "the leader lacks offsets";
+
+pub(super) fn run(seed: u64) -> Result<Tally, String> {
+    let rng = &mut SimRng::new(seed);
+    let bad = rng.below(NODES as u64) as usize;
+    let (early, late) = one_of(
+        rng,
+        &[(1, 2), (2, 1)].map(|(a, b)| ((bad + a) % NODES, (bad + b) % NODES)),
+    );
+    let [has_elr, is_early_in_sync, is_snapshot] = [(); 3].map(|()| rng.below(2) == 0);
+    let topic = Topic::new(0, "tail", ALL).with(if has_elr { &[] } else { &[ONE_IN_SYNC] });
+    let mut plan = plan(seed, &[topic]);
+    // The newest records are in the journal alone.
+    plan.storage.recent_bytes = 1 << 20;
+    plan.storage.journal_slot_bytes = 512 << 10;
+    plan.storage.journal_slots = 4;
+    let scene = &mut Scene::new(plan);
+    topic.lead(scene, one_of(rng, ALL));
+    let (copied, end) = (1 + rng.below(20) as i64, 21 + rng.below(20) as i64);
+    topic.write(scene, 0..copied);
+    if !is_early_in_sync {
+        scene.kill(early);
+        topic.wait_for_isr(scene, &[bad.min(late), bad.max(late)]);
+        // Only two voters have the metadata from here on, so the snapshot must have all of it.
+        scene.wait(500);
+    }
+    scene.take_snapshot(bad);
+    topic.write(scene, copied..end);
+    // Where the bad replica may lead, only a checkpoint tells the last one what is committed.
+    let may_lead = !is_early_in_sync && (is_snapshot || !has_elr);
+    scene.wait(if may_lead { CHECKPOINT_MS } else { rng.below(200) as i64 });
+    match is_snapshot {
+        true => assert!(scene.restore_snapshot(bad)),
+        false => damage_journal(scene, bad, topic.label(end - 1).as_bytes()),
+    }
+    kill_all(scene);
+
+    scene.start(bad);
+    scene.start(early);
+    scene.wait(one_of(rng, &[0, 1_000, ABSENCE_MS, ABSENCE_MS]));
+    let mut later = BTreeMap::new();
+    if let Some(leader) = topic
+        .leader(scene)
+        .filter(|node| scene.cluster.serving(*node).is_some())
+    {
+        later.extend(
+            scene
+                .produce(leader, topic.key, topic.value(end))
+                .map(|offset| (offset.0, end)),
+        );
+    }
+    scene.heal();
+    poll(scene, "the last replica is in sync, or refuses to", |scene| {
+        scene.cluster.is_healthy() || has_logged(scene, late, REFUSAL)
+    });
+
+    let mut tally = Tally::default();
+    if has_logged(scene, late, REFUSAL) && !scene.cluster.is_healthy() {
+        assert!(may_lead, "node {bad} has led without acknowledged records");
+        assert!(!has_logged(scene, late, "is truncated"));
+        tally.add("refusals", 1);
+        return Ok(tally);
+    }
+    topic.end_offset(scene);
+    let found = BTreeMap::from_iter(
+        scene
+            .read(topic.key)
+            .records
+            .into_iter()
+            .map(|(at, record)| (at.0, record.value)),
+    );
+    for (offset, n) in (0..end).zip(0..).chain(later) {
+        assert!(
+            found.get(&offset) == Some(&Some(topic.value(n))),
+            "record {n} is not at offset {offset}"
+        );
+    }
+    tally.add("recoveries", 1);
+    Ok(tally)
+}
+
+/// Kills a node, and flips a bit of these bytes in its journal.
+fn damage_journal(scene: &mut Scene, node: usize, bytes: &[u8]) {
+    scene.kill(node);
+    scene.expect_refusal(node);
+    let host = scene.host(node);
+    for path in files_with(host, &layout::journal_dir(Path::new(DATA)), "journal", bytes) {
+        let position = memmem::find(&host.contents(&path), bytes).expect("the file has the bytes");
+        host.flip_bit(&path, position as u64);
+    }
+}

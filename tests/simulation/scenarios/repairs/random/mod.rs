@@ -1,0 +1,43 @@
+//! Histories whose random steps are those of an operator, each awaited before the next.
+//!
+//! They reach states that take many steps in the right order, which faults at random milliseconds almost
+//! never do. Each has a model of what may be lost, so its faults can go beyond those of `world/`.
+
+mod compacted;
+mod crashes;
+mod unclean;
+
+use crate::{histories, tally::assert_happened};
+
+/// Seeds of each kind in a run without `MILLRACE_SEED` or `MILLRACE_SEEDS`.
+const SEEDS: u64 = 4;
+
+#[test]
+fn no_replica_of_a_compacted_topic_returns_with_outdated_keys_or_producers() {
+    let Some(tallies) = histories(SEEDS, compacted::run) else {
+        return;
+    };
+    assert_happened(&tallies, &[("replicas added", 20), ("absences", 10)]);
+}
+
+#[test]
+fn a_sound_copy_survives_a_crash_of_all_nodes_whichever_return_first() {
+    let Some(tallies) = histories(SEEDS, crashes::run) else {
+        return;
+    };
+    assert_happened(&tallies, &[("recoveries", 4), ("refusals", 0)]);
+}
+
+#[test]
+fn transactions_and_share_groups_notice_what_unclean_elections_lose() {
+    let Some(tallies) = histories(SEEDS, unclean::run) else {
+        return;
+    };
+    let in_ten_histories = [
+        ("unclean elections", 10),
+        ("commits", 5),
+        ("commits refused", 2),
+        ("groups moved back", 2),
+    ];
+    assert_happened(&tallies, &in_ten_histories);
+}
