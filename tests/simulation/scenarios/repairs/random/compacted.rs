@@ -24,7 +24,7 @@ use crate::{
 };
 
 const STEPS: i64 = 40;
-const KEYS: [&str; 2] = ["a", "b"];
+const KEYS: [&str; 3] = ["a", "b", "c"];
 const PRODUCERS: usize = 4;
 /// Time after which an idle producer expires, ms.
 const EXPIRATION_MS: i64 = 1_000;
@@ -64,16 +64,19 @@ pub(super) fn run(seed: u64) -> Result<Tally, String> {
         match (rng.below(10), history.absent) {
             (0..=5, _) => {
                 let value = (rng.below(3) > 0).then(|| TOPIC.value(step));
-                // A key that is written once keeps a producer's earlier batch in the log.
-                let once = format!("once {step}");
-                let key = one_of(rng, &[KEYS[0], KEYS[1], &once]);
-                history.write(rng.below(PRODUCERS as u64) as usize, key, value);
+                history.write(0, one_of(rng, &KEYS), value);
             }
             (6 | 7, _) => history.scene.wait(rng.below(2 * EXPIRATION_MS as u64) as i64),
             (_, None) => history.remove(node, rng.below(3) > 0),
             (_, Some(absent)) => {
                 history.bring_back(absent);
-                (0..PRODUCERS).for_each(|producer| history.write(producer, KEYS[0], None));
+                // The other producers are idle otherwise. A key that is written once keeps its batch in the log.
+                for producer in 1..PRODUCERS {
+                    let once = format!("{step} of {producer}");
+                    for _ in 0..rng.below(3) {
+                        history.write(producer, one_of(rng, &[KEYS[0], &once]), Some(TOPIC.value(step)));
+                    }
+                }
             }
         }
     }
