@@ -1,6 +1,6 @@
 //! Verifies segments on the disk, and gives other replicas what is sound in them.
 
-use std::{ops::Range, path::PathBuf, rc::Rc};
+use std::{ops::Range, path::PathBuf, rc::Rc, time::Duration};
 
 use crate::{
     compaction::plan::ClosedSegment,
@@ -20,6 +20,11 @@ use crate::{
     },
     types::Offset,
 };
+
+/// Time for a wanted pass of write-back to begin.
+const PASS_DELAY: Duration = Duration::from_millis(20);
+/// Passes that a verification waits for. The first may have begun before the truncation.
+const PASSES_MAX: usize = 3;
 
 impl Partition {
     /// The segment that holds `offset`, or the log's first, up to the end that the last checkpoint
@@ -52,6 +57,7 @@ impl<H: Host> Shard<H> {
         offset: Offset,
         pace: impl AsyncFn(u64) -> bool,
     ) -> Result<Option<Verified>, ScrubError> {
+        self.wait_for_truncation(partition).await?;
         let Some(segment) = partition.written_segment(offset) else {
             return Ok(None);
         };
@@ -91,6 +97,21 @@ impl<H: Host> Shard<H> {
             is_damaged,
             rebuilt_index,
         }))
+    }
+
+    /// Waits until write-back has stored a truncation, because no segment can be verified before. A quiet
+    /// shard would make no pass by itself.
+    async fn wait_for_truncation(&self, partition: &Partition) -> Result<(), ScrubError> {
+        let is_stored = || partition.unpersisted.borrow().checkpointed_end().is_some();
+        for _ in 0..PASSES_MAX {
+            if is_stored() || partition.check_healthy().is_err() {
+                break;
+            }
+            self.0.write_back.want();
+            self.0.host.sleep(PASS_DELAY).await;
+            self.0.write_back.wait_pass().await;
+        }
+        is_stored().then_some(()).ok_or(ScrubError::Interrupted)
     }
 
     /// Replaces a closed segment's index file with `index` if it is damaged; returns its path then. A

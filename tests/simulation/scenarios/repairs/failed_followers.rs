@@ -7,7 +7,9 @@ use millrace_engine::{LeaderEpoch, Offset, host::Host};
 use serde_json::json;
 
 use super::{
-    ALL, EMPTIED, Scene, block_path, has_logged, plan, poll, start, stop,
+    ALL, EMPTIED, Scene, block_path, has_logged,
+    lost_tails::{elect_follower, kill_follower},
+    plan, poll, start, stop,
     topic::{COUNT, ONE_IN_SYNC, Part::Payload, SMALL_SEGMENTS, Topic, folder_of},
     wait_for_log, wait_for_repairs, wait_for_reported_damage, write_bookmark,
 };
@@ -106,6 +108,25 @@ fn a_failed_follower_repairs_its_leader_before_it_is_emptied() {
         wait_for_log(scene, LEADER, "a damaged segment was repaired");
         assert_all_records(scene, PAIR);
     }
+}
+
+#[test]
+fn a_leader_that_has_truncated_its_log_is_verified_before_its_follower_is_emptied() {
+    let scene = &mut Scene::new(plan(1, &[PAIR]));
+    PAIR.write(scene, 0..COUNT);
+    stop(scene, ALL);
+    start(scene, ALL);
+    PAIR.lead(scene, LEADER);
+    kill_follower(scene, &[PAIR]);
+    PAIR.write(scene, COUNT..COUNT + 1);
+    elect_follower(scene, &[PAIR]);
+    PAIR.lead(scene, LEADER);
+    assert!(has_logged(scene, LEADER, "is truncated"));
+    PAIR.damage(scene, LEADER, 5, Payload);
+    fail_follower(scene, PAIR);
+    unblock_follower(scene, PAIR);
+    wait_for_log(scene, FOLLOWER, EMPTIED);
+    assert_all_records(scene, PAIR);
 }
 
 #[test]

@@ -36,13 +36,13 @@ pub(super) const fn pair(number: u128, name: &'static str) -> Topic {
     Topic::new(number, name, &[0, 1]).with(&[ONE_IN_SYNC])
 }
 
-fn kill_follower(scene: &mut Scene, topics: &[Topic]) {
+pub(super) fn kill_follower(scene: &mut Scene, topics: &[Topic]) {
     scene.kill(1);
     topics.iter().for_each(|topic| topic.wait_for_isr(scene, &[0]));
 }
 
 /// Node 0 returns afterwards, so that the internal topics have enough replicas.
-fn elect_follower(scene: &mut Scene, topics: &[Topic]) {
+pub(super) fn elect_follower(scene: &mut Scene, topics: &[Topic]) {
     scene.kill(0);
     start(scene, &[1]);
     for topic in topics {
