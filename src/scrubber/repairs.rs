@@ -14,7 +14,7 @@ use super::{
 use crate::{
     node::{Node, services::NodePlatform},
     replication::leading,
-    shard::topics::METADATA_KEY,
+    shard::topics::{METADATA_KEY, is_internal},
 };
 
 /// Least and greatest pause after a failed repair. The pause doubles in between.
@@ -222,14 +222,22 @@ async fn attempt(
             "a damaged segment is not repaired yet, and nothing of it is deleted: {failure}"
         );
     }
-    let others_have_it = !matches!(error, None | Some(ScrubError::NoSoundCopy { .. }));
+    let others_can_serve = match error {
+        None => false,
+        // A coordinator serves nothing until it has read its log, and another replica may have replaced these
+        // records by a snapshot.
+        Some(ScrubError::NoSoundCopy { .. }) => {
+            (context.view().image.topic_by_id(&key.topic)).is_some_and(|topic| is_internal(&topic.name))
+        }
+        Some(_) => true,
+    };
     let is_in_the_way = partition
         .damaged_segment(base)
         .is_some_and(|damaged| damaged.has_failed_reads)
         && partition
             .read_failed_at()
             .is_some_and(|at| now.saturating_sub(at) < FAILING);
-    let is_due = others_have_it && is_in_the_way && is_lasting && !handovers.contains_key(&key);
+    let is_due = others_can_serve && is_in_the_way && is_lasting && !handovers.contains_key(&key);
     if is_due && leading::step_down(&node.replication, key).await {
         handovers.insert(key, now);
     }

@@ -3,15 +3,23 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use millrace::shard::topics::OFFSETS_TOPIC;
 use millrace_cluster::metadata::ConfigResource;
-use millrace_engine::format::layout;
+use millrace_engine::{Offset, format::layout, host::Host};
 
 use super::{
     ALL, Scene, configure, has_logged, kill_all, plan, poll, start, stop,
-    topic::{COUNT, ONE_IN_SYNC, SMALL_SEGMENTS, Topic, files_with, record},
+    topic::{COUNT, ONE_IN_SYNC, SMALL_SEGMENTS, Topic, files_with, folder_of, record},
     wait_for_log,
 };
-use crate::plan::DATA;
+use crate::{
+    plan::DATA,
+    requests::{self, OFFSET_COMMIT, OFFSET_FETCH},
+    scenarios::{
+        steps::{to_leader, topic_on},
+        writer::GROUP_LOG,
+    },
+};
 
 /// Records that node 0 has when its disk is copied.
 const COPIED: i64 = 20;
@@ -102,6 +110,45 @@ fn a_restored_voter_and_a_lagging_one_wait_for_the_voter_that_has_all_metadata()
             assert_eq!(view.image.config(&resource, "retention.ms"), Some("123456789"));
         }
     }
+}
+
+#[test]
+fn a_coordinator_hands_over_if_its_damaged_records_are_in_a_snapshot_on_the_other_replica() {
+    let founding = topic_on(GROUP_LOG, OFFSETS_TOPIC, &[0, 1], &[ONE_IN_SYNC]);
+    let topic = Topic::new(0, "read", ALL);
+    let scene = &mut Scene::new(plan(1, &[topic]).with(founding));
+    let commit = (
+        OFFSET_COMMIT,
+        requests::commit("group", &[(topic.key, 7, "<commit>".into())]),
+    );
+    to_leader(scene, GROUP_LOG, commit, |r| r.topics[0].partitions[0].error_code).expect("a commit");
+    stop(scene, &[1]);
+    start(scene, &[1]);
+    scene.until("node 1 is in sync", |world| world.cluster.is_healthy());
+    let segments = files_with(scene.host(1), &folder_of(GROUP_LOG), "segment", b"<commit>");
+    scene.host(1).zero_bytes(&segments[0], 0..usize::MAX);
+
+    // Node 1 gets the snapshot, but not the new log start offset.
+    let leader = scene.cluster.leader(GROUP_LOG).expect("node 0 leads");
+    let log = leader.context.engine.partition(&GROUP_LOG).expect("its replica");
+    (scene.host(0)).spawn(async move { leader.coordinator().groups.snapshot().await });
+    let end = log.status().log_end;
+    scene.until("the snapshot is committed", |_| log.status().high_watermark > end);
+    scene.cluster.network.cut_for(0, 1, 300);
+    scene.until("its log is trimmed", |_| log.status().log_start > Offset(0));
+    scene.wait(50);
+    scene.kill(0);
+    scene.until("node 1 leads", |world| world.cluster.leader_of(GROUP_LOG) == Some(1));
+    start(scene, &[0]);
+
+    let fetch = (OFFSET_FETCH, requests::fetch_offsets("group", &[topic.name], 0));
+    let response = to_leader(scene, GROUP_LOG, fetch, |r| r.error_code).expect("a response");
+    assert_eq!(
+        requests::offset_of(&response, topic.name).map(|found| found.committed_offset),
+        Some(7)
+    );
+    assert!(has_logged(scene, 1, "it asks for another leader"));
+    scene.until("node 1 is in sync", |world| world.cluster.is_healthy());
 }
 
 #[test]
