@@ -144,7 +144,7 @@ fn mixed(seed: u64) -> Result<Tally, String> {
     let tally = Rc::clone(&plan.tally);
     let result = match seed % 5 {
         0 => histories::run(plan, Mistake::None).map(drop),
-        1 => exactly_once::run(plan).map(drop),
+        1 => exactly_once::run(plan.with_lazy_flushes()).map(drop),
         2 => real_clients::run(plan, real_clients::Mistake::None).map(drop),
         3 => consumer_groups::run(plan).map(drop),
         _ => share_groups::run(plan).map(drop),

@@ -187,6 +187,13 @@ impl Plan {
         self.with(vec![node::setting(topic, "durability", "memory")])
     }
 
+    /// In every second history without damage, the topic that every history has flushes only transactions.
+    pub(crate) fn with_lazy_flushes(self) -> Self {
+        let is_lazy = self.seed.is_multiple_of(2) && self.damaged_nodes().next().is_none();
+        let lazy = || node::setting(ConfigResource::Topic(TOPIC_NAME.into()), "flush.messages", 1_000_000);
+        self.with(is_lazy.then(lazy).into_iter().collect())
+    }
+
     fn with_acls(mut self) -> Self {
         self.has_acls = true;
         let acl = |host: String, permission| {

@@ -225,6 +225,8 @@ async fn unrest(shared: Rc<Shared>, group: usize) -> Option<String> {
 }
 
 fn wait_until_stable(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), String> {
+    // A leader with damage takes seconds to hand over.
+    stage.world.wait_for_repairs()?;
     let began = stage.world.now;
     for group in 0..GROUPS.len() {
         while let Some(why) = stage.finish("a group is read", unrest(Rc::clone(shared), group))? {

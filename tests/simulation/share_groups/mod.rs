@@ -193,7 +193,12 @@ async fn check_logs(shared: Rc<Shared>) {
 /// Moves a start offset back, while the partition's leader has the state in memory.
 async fn check_alter(shared: Rc<Shared>) {
     let (wire, key) = (&shared.wire, key(1));
-    let start = wire.below(logs::read(wire, key).await.end.0 as u64) as i64;
+    let end = logs::read(wire, key).await.end.0;
+    if end == 0 {
+        // The partition had no leader for as long as the producers ran.
+        return;
+    }
+    let start = wire.below(end as u64) as i64;
     let fetch = async || {
         wire.sleep(1).await;
         let mut session = Session::open(

@@ -4,6 +4,7 @@
 //! never do. Each has a model of what may be lost, so its faults can go beyond those of `world/`.
 
 mod compacted;
+mod copies;
 mod crashes;
 mod unclean;
 
@@ -18,6 +19,14 @@ fn no_replica_of_a_compacted_topic_returns_with_outdated_keys_or_producers() {
         return;
     };
     assert_happened(&tallies, &[("replicas added", 20), ("absences", 10)]);
+}
+
+#[test]
+fn the_last_sound_copy_of_a_record_is_never_emptied() {
+    let Some(tallies) = histories(SEEDS, copies::run) else {
+        return;
+    };
+    assert_happened(&tallies, &[("records damaged", 20), ("followers emptied", 10)]);
 }
 
 #[test]
