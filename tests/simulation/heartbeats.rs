@@ -11,7 +11,7 @@ use millrace_net::kafka::{
 
 use crate::{
     requests,
-    wire::{To, Wire},
+    wire::{Route, Wire},
 };
 
 /// What the responses of both protocols say.
@@ -23,7 +23,11 @@ pub(crate) struct Response {
 }
 
 /// `None` if no response has come in time.
-pub(crate) async fn send(wire: &Wire, to: To, heartbeat: Heartbeat) -> Option<Result<Response, ResponseError>> {
+pub(crate) async fn send(
+    wire: &Wire,
+    to: impl Into<Route>,
+    heartbeat: Heartbeat,
+) -> Option<Result<Response, ResponseError>> {
     macro_rules! exchange {
         ($request:expr) => {{
             let response = wire.request(to, 1, &$request).await?;

@@ -150,8 +150,7 @@ impl World {
     pub(super) fn compare_logs(&mut self, within_ms: i64) -> Result<(), String> {
         self.step_until("all replicas are equal", within_ms, Self::are_equal)?;
         for key in (0..PARTITIONS).map(plain) {
-            let logs = (0..NODES).map(|node| self.read_log(node, key));
-            let mut logs = logs.collect::<Result<Vec<_>, _>>()?;
+            let mut logs = self.read_replicas(key)?;
             let known = self.clients.partitions[key.partition as usize].borrow();
             // Some may have yet to delete what others have deleted.
             (logs.iter_mut()).for_each(|log| log.retain(|offset, _| *offset >= known.deleted_below));
@@ -169,6 +168,21 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// The records of all replicas at one moment. A request that was still on its way makes it read again.
+    fn read_replicas(&mut self, key: PartitionKey) -> Result<Vec<BTreeMap<Offset, u64>>, String> {
+        let ends = |world: &Self| Vec::from_iter((0..NODES).map(|node| world.log_ends(node, key)));
+        loop {
+            self.step_until("all replicas stay equal", RECOVERY_MS, Self::are_equal)?;
+            let before = ends(self);
+            let logs = (0..NODES)
+                .map(|node| self.read_log(node, key))
+                .collect::<Result<_, _>>()?;
+            if ends(self) == before {
+                return Ok(logs);
+            }
+        }
     }
 
     /// All records of a replica.

@@ -327,10 +327,22 @@ impl World {
                     .iter()
                     .map(|log| (log.key, log.damage()))
                     .collect();
-                format!("journal {:?}, damaged {damaged:?}", engine.journal_usage())
+                let memory = engine.memory().map(|usage| (usage.used, usage.limit));
+                format!(
+                    "journal {:?}, memory {memory:?}, damaged {damaged:?}",
+                    engine.journal_usage()
+                )
             };
             format!(
-                "\nnode {node}: {:?}",
+                "\nnode {node}: term, leader, commit index and muteness {:?}, {:?}",
+                self.cluster
+                    .member(node)
+                    .map(|member| member.coordinator().controller.quorum.with(|q| (
+                        q.term(),
+                        q.leader(),
+                        q.commit_index(),
+                        q.is_mute()
+                    ))),
                 self.cluster.shards(node).iter().map(describe).collect::<Vec<_>>()
             )
         });
