@@ -20,13 +20,17 @@ impl<H: Host, C> Journal<H, C> {
         self.required.set(self.required.get() | features);
     }
 
+    pub(super) fn has_stored_features(&self) -> bool {
+        self.stored.get().contains(self.required.get())
+    }
+
     /// Returns once the [required](Self::require) features are durable. Call it before any write of
     /// records, to the journal or to a segment.
     ///
     /// # Errors
     /// A failed write: the journal must not be used any more.
     pub async fn store_features(&self) -> Result<(), StorageError> {
-        if self.stored.get().contains(self.required.get()) {
+        if self.has_stored_features() {
             return Ok(());
         }
         // Boxed, so that it does not add to the size of every write's future.

@@ -65,8 +65,9 @@ impl<H: Host, C> Journal<H, C> {
     /// How a group would be written now.
     #[must_use]
     pub fn write_mode(&self, group: &Group<C>) -> WriteMode {
-        if self.is_full.get() {
-            // Positions must be in the order of the queue.
+        // In a full ring, positions must be in the order of the queue. A write that stores features may take
+        // `flush_turn` twice, and a later write that queued for it in between would not be polled.
+        if self.is_full.get() || !self.has_stored_features() {
             WriteMode::Alone
         } else if !group.must_flush {
             WriteMode::Unflushed

@@ -69,6 +69,32 @@ async fn append_at_once(shard: &Shard<SimHost>, count: u64) {
     }
 }
 
+#[test]
+fn appends_go_on_when_the_feature_is_stored_as_the_journal_changes_files() {
+    // Each append is one block, and a file has 15.
+    for (before, delay) in (10..18).flat_map(|before| (0..4).map(move |delay| (before, delay))) {
+        let host = SimHost::new();
+        let run = host.run(async {
+            let shard = append_some(&host, 0).await;
+            shard.partition(&key(0)).expect("added").set_config(UNFLUSHED);
+            for n in 0..before {
+                append_one(&shard, n).await.expect("healthy");
+            }
+            stage_all(&shard);
+            turns(&host, delay).await;
+            for n in 0..4 {
+                future::poll_once(append_one(&shard, n)).await;
+                turns(&host, 1).await;
+            }
+            append_one(&shard, 4).await.expect("healthy");
+        });
+        assert!(
+            run.is_some(),
+            "the journal stands still after {before} appends and {delay} turns"
+        );
+    }
+}
+
 /// A machine whose process has acknowledged 5 records, and written none.
 fn with_five_staged() -> SimHost {
     let host = SimHost::new();
