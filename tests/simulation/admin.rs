@@ -107,12 +107,18 @@ impl Admin {
         });
     }
 
-    /// Commits records that fit any image.
+    /// Commits records that fit any image. As in the controller, a lower `min.insync.replicas` ends the
+    /// eligibility of replicas in the same change.
     pub(crate) fn apply(&self, member: &Member, records: Vec<MetadataRecord>) {
-        self.spawn(
-            member,
-            |member| async move { change(&member, |_| records.clone()).await },
-        );
+        let decide = move |image: &Image| {
+            let after = image.apply(&records);
+            [
+                records.clone(),
+                brokers::review_open_partitions(&after, after.partitions()),
+            ]
+            .concat()
+        };
+        self.spawn(member, |member| async move { change(&member, decide).await });
     }
 
     /// Removes the followers of a partition whose bit is set, if the others are enough, and takes them

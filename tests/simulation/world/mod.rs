@@ -191,15 +191,18 @@ impl World {
         while !is_reached(self) {
             self.step()?;
             if self.now > until {
-                self.cluster
-                    .plan
-                    .tally
-                    .borrow_mut()
-                    .add(STALLS, usize::from(self.needs_operator()));
+                self.note_timeout();
                 return Err(format!("it does not come about that {what}: {}", self.state()));
             }
         }
         Ok(())
+    }
+
+    /// Counts a wait that has failed because the cluster [needs an operator](Self::needs_operator).
+    pub(crate) fn note_timeout(&self) {
+        if self.needs_operator() {
+            self.cluster.count(STALLS);
+        }
     }
 
     /// The disk and the clock of a machine. A crash replaces them by copies.
