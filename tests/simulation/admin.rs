@@ -112,11 +112,8 @@ impl Admin {
     pub(crate) fn apply(&self, member: &Member, records: Vec<MetadataRecord>) {
         let decide = move |image: &Image| {
             let after = image.apply(&records);
-            [
-                records.clone(),
-                brokers::review_open_partitions(&after, after.partitions()),
-            ]
-            .concat()
+            let led = after.partitions().filter(|(_, _, p)| p.leader.is_some());
+            [records.clone(), brokers::review_open_partitions(&after, led)].concat()
         };
         self.spawn(member, |member| async move { change(&member, decide).await });
     }

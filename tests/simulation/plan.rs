@@ -140,7 +140,8 @@ impl Plan {
         };
         plan.buffers.requests = one_of(rng, &[32 << 10, 1 << 20]);
         plan.buffers.answers = one_of(rng, &[512 << 10, 4 << 20]);
-        if rng.below(4) == 0 {
+        // Such a topic does not wait for replicas that are down, so one bad disk may cost it records.
+        if rng.below(2) == 0 && plan.bad_disk.is_none() {
             plan = plan.in_memory();
         }
         if rng.below(3) == 0 {

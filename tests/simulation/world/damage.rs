@@ -137,8 +137,7 @@ impl World {
         let image = self.cluster.image();
         image.partitions().any(|(topic, index, p)| {
             let (&[holder], []) = (&p.isr[..], &p.elr[..]) else {
-                // The others have lost their memory journals.
-                return p.isr.is_empty() && p.elr.is_empty() && self.cluster.plan.keeps_unflushed;
+                return false;
             };
             let (key, node) = (topic.key(index), holder.0 as usize);
             let log = (self.cluster.replica(node, key)).and_then(|shard| shard.context.engine.partition(&key));
