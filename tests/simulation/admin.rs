@@ -158,6 +158,14 @@ impl Admin {
         });
     }
 
+    /// Makes a node the preferred leader of a partition, and elects it.
+    pub(crate) fn prefer_leader(&self, member: &Member, key: PartitionKey, node: usize) {
+        self.spawn(member, |member| async move {
+            change(&member, |image| assign(image, key, all_replicas(node as u32))).await;
+            change(&member, |image| brokers::elect_preferred(image, image.partitions())).await;
+        });
+    }
+
     /// Lets any replica lead, whatever it lacks.
     pub(crate) fn elect_unclean(&self, member: &Member) {
         self.spawn(member, |member| async move {

@@ -10,7 +10,7 @@ use millrace_engine::{
 use millrace_net::kafka::{
     errors::ResponseError::{self, CoordinatorLoadInProgress, NotCoordinator, NotLeaderOrFollower, UnknownMemberId},
     messages::{
-        HeartbeatRequest, ListGroupsRequest, MetadataRequest, MetadataResponse, describe_producers::*, list_offsets::*,
+        HeartbeatRequest, ListGroupsRequest, MetadataRequest, MetadataResponse, describe_producers::*,
         offset_commit::OffsetCommitResponse, offset_for_leader_epoch::*,
     },
 };
@@ -19,7 +19,9 @@ use uuid::Uuid;
 use super::{
     Scene,
     load::Load,
-    steps::{first_partition, freeze, leader, name_of, poll, recover, to_leader, topic_on, wait_for_isr},
+    steps::{
+        first_partition, freeze, latest_offset, leader, name_of, poll, recover, to_leader, topic_on, wait_for_isr,
+    },
 };
 use crate::{
     cluster::NODES,
@@ -78,21 +80,6 @@ fn heartbeat(scene: &mut Scene) -> Result<(), ResponseError> {
         group_instance_id: None,
     };
     result(scene.request(0, 0, request).error_code)
-}
-
-fn latest_offset(scene: &mut Scene, node: usize, key: PartitionKey) -> Result<i64, ResponseError> {
-    let partitions = vec![ListOffsetsPartition {
-        timestamp: -1,
-        ..Default::default()
-    }];
-    let name = name_of(scene, key).into();
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic { name, partitions }],
-        ..Default::default()
-    };
-    let partition = &scene.request(node, 1, request).topics[0].partitions[0];
-    result(partition.error_code).map(|()| partition.offset)
 }
 
 /// The high watermark that a fetch from node 0 gets. Version 4 reads from no follower.

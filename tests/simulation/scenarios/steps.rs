@@ -2,7 +2,10 @@
 
 use millrace_cluster::metadata::{MetadataRecord, NodeId, PartitionImage};
 use millrace_engine::PartitionKey;
-use millrace_net::kafka::{errors::ResponseError, messages::Request};
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{Request, list_offsets::*},
+};
 use uuid::Uuid;
 
 use super::Scene;
@@ -60,6 +63,22 @@ pub(super) fn to_leader<Q: Request<Response: 'static> + 'static>(
             wire.sleep(10).await;
         }
     })
+}
+
+/// The end of a partition, as one node reports it.
+pub(super) fn latest_offset(scene: &mut Scene, node: usize, key: PartitionKey) -> Result<i64, ResponseError> {
+    let partitions = vec![ListOffsetsPartition {
+        timestamp: -1,
+        ..Default::default()
+    }];
+    let name = name_of(scene, key).into();
+    let request = ListOffsetsRequest {
+        replica_id: -1,
+        topics: vec![ListOffsetsTopic { name, partitions }],
+        ..Default::default()
+    };
+    let partition = &scene.request(node, 1, request).topics[0].partitions[0];
+    requests::result(partition.error_code).map(|()| partition.offset)
 }
 
 /// Repeats requests until `is_reached` holds. It fails after 40 s.

@@ -12,7 +12,7 @@ use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
         AddOffsetsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest, InitProducerIdRequest,
-        add_partitions_to_txn::*, txn_offset_commit::*,
+        add_partitions_to_txn::*, fetch::AbortedTransaction, txn_offset_commit::*,
     },
 };
 use millrace_records::fetched;
@@ -89,9 +89,11 @@ impl Writer {
 
     /// Produces without AddPartitionsToTxn.
     pub(super) fn send(&mut self, scene: &mut Scene, key: PartitionKey, value: &str) -> Result<(), ResponseError> {
+        let value = Some(Bytes::copy_from_slice(value.as_bytes()));
         let record = NewRecord {
-            key: None,
-            value: Some(Bytes::copy_from_slice(value.as_bytes())),
+            // A compacted topic needs keys.
+            key: value.clone(),
+            value,
             timestamp: scene.wire.now(),
         };
         let sequence = self.sequences.get(&key).copied().unwrap_or(0);
@@ -201,16 +203,25 @@ impl Writer {
 
 /// The committed values of a partition, its high watermark and its last stable offset.
 pub(super) fn read_committed(scene: &mut Scene, key: PartitionKey) -> (Vec<Bytes>, i64, i64) {
-    let mut request = requests::fetch(key, LeaderEpoch::NONE, Offset(0), 1 << 20);
-    request.isolation_level = 1;
-    let response = to_leader(scene, key, (FETCH, request), |r| {
-        r.responses[0].partitions[0].error_code
-    });
-    let data = requests::fetched(response.expect("a fetch")).expect("a partition");
-    let (mut batches, mut aborted) = (
-        data.records.unwrap_or_default(),
-        data.aborted_transactions.unwrap_or_default(),
-    );
+    let (mut values, mut next) = (Vec::new(), 0);
+    loop {
+        let mut request = requests::fetch(key, LeaderEpoch::NONE, Offset(next), 1 << 20);
+        request.isolation_level = 1;
+        let response = to_leader(scene, key, (FETCH, request), |r| {
+            r.responses[0].partitions[0].error_code
+        });
+        let data = requests::fetched(response.expect("a fetch")).expect("a partition");
+        let batches = data.records.unwrap_or_default();
+        let end = fetched::next_offset(&batches).filter(|end| *end < data.last_stable_offset);
+        values.extend(committed_values(batches, data.aborted_transactions.unwrap_or_default()));
+        match end {
+            Some(end) => next = end,
+            None => return (values, data.high_watermark, data.last_stable_offset),
+        }
+    }
+}
+
+fn committed_values(mut batches: Bytes, mut aborted: Vec<AbortedTransaction>) -> Vec<Bytes> {
     let mut values = Vec::new();
     while let Some((base, info, mut records)) = fetched::take_batch(&mut batches).expect("valid batches") {
         let within = aborted
@@ -218,15 +229,15 @@ pub(super) fn read_committed(scene: &mut Scene, key: PartitionKey) -> (Vec<Bytes
             .position(|a| a.producer_id == info.producer_id && a.first_offset <= base);
         match within {
             Some(index) if info.is_control() => drop(aborted.remove(index)),
-            // Each batch has one record.
-            None if !info.is_control() => {
+            // Each batch has one record, or none after compaction.
+            None if !info.is_control() && !records.is_empty() => {
                 let (_, record, _) = fetched::read_record(&mut records, usize::MAX).expect("a valid record");
                 values.extend(record.value);
             }
             _ => {}
         }
     }
-    (values, data.high_watermark, data.last_stable_offset)
+    values
 }
 
 /// The committed values, once the partition has records and no open transaction.

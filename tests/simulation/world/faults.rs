@@ -37,7 +37,7 @@ impl World {
         self.end_process(node, Life::NoProcess, |host, _| host.after_kill());
     }
 
-    pub(super) fn cut_power(&mut self, node: usize) {
+    pub(crate) fn cut_power(&mut self, node: usize) {
         self.end_process(node, Life::Off, |host, rng| host.after_power_cut(rng));
         self.machines[node].folder.update(Folder::after_power_cut);
     }

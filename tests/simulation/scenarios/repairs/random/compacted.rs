@@ -28,6 +28,9 @@ const KEYS: [&str; 3] = ["a", "b", "c"];
 const PRODUCERS: usize = 4;
 /// Time after which an idle producer expires, ms.
 const EXPIRATION_MS: i64 = 1_000;
+/// Time between two searches for expired producers, ms. It is above the 10 s for which a new leader has a producer
+/// send its earlier batches again, so the leader then decides on what it has copied.
+const EXPIRATION_CHECK_MS: i64 = 13_000;
 const TOPIC: Topic = Topic::new(0, "keys", ALL).with(&[
     SMALL_SEGMENTS,
     ONE_IN_SYNC,
@@ -51,7 +54,7 @@ pub(super) fn run(seed: u64) -> Result<Tally, String> {
     let rng = &mut SimRng::new(seed);
     let mut plan = plan(seed, &[TOPIC]);
     plan.storage.producer_expiration_ms = EXPIRATION_MS;
-    plan.storage.retention_check = Duration::from_millis(EXPIRATION_MS as u64);
+    plan.storage.retention_check = Duration::from_millis(EXPIRATION_CHECK_MS as u64);
     let mut history = History {
         scene: Scene::new(plan),
         table: BTreeMap::new(),
@@ -66,15 +69,16 @@ pub(super) fn run(seed: u64) -> Result<Tally, String> {
                 let value = (rng.below(3) > 0).then(|| TOPIC.value(step));
                 history.write(0, one_of(rng, &KEYS), value);
             }
-            (6 | 7, _) => history.scene.wait(rng.below(2 * EXPIRATION_MS as u64) as i64),
+            (6, _) => history.scene.wait(rng.below(2 * EXPIRATION_MS as u64) as i64),
+            (7, _) => history.scene.wait(rng.below(EXPIRATION_CHECK_MS as u64) as i64),
             (_, None) => history.remove(node, rng.below(3) > 0),
             (_, Some(absent)) => {
                 history.bring_back(absent);
                 // The other producers are idle otherwise. A key that is written once keeps its batch in the log.
                 for producer in 1..PRODUCERS {
                     let once = format!("{step} of {producer}");
-                    for _ in 0..rng.below(3) {
-                        history.write(producer, one_of(rng, &[KEYS[0], &once]), Some(TOPIC.value(step)));
+                    for key in [&once, KEYS[0]].into_iter().filter(|_| rng.below(4) > 0) {
+                        history.write(producer, key, Some(TOPIC.value(step)));
                     }
                 }
             }

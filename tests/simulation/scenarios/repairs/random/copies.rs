@@ -3,18 +3,25 @@
 
 use std::path::Path;
 
-use millrace_engine::{disk::sim::SimRng, host::Host};
+use millrace_engine::{LeaderEpoch, Offset, disk::sim::SimRng, host::Host};
 
 use super::super::{
-    EMPTIED, block_path, plan, start, stop,
+    EMPTIED, block_path, plan, poll, repairs, start, stop,
     topic::{ONE_IN_SYNC, Part, SMALL_SEGMENTS, Topic, folder_of},
 };
-use crate::{plan::one_of, scenarios::Scene, tally::Tally};
+use crate::{
+    plan::one_of,
+    requests::{self, FETCH},
+    scenarios::Scene,
+    tally::Tally,
+};
 
 const STEPS: usize = 30;
 const TOPIC: Topic = Topic::new(0, "pair", &[0, 1]).with(&[SMALL_SEGMENTS, ONE_IN_SYNC]);
 /// A value of this size begins a new segment, and bypasses the journal.
 const LARGE_BYTES: usize = 20_000;
+/// Time in which a node saves the damage that it has found, ms.
+const BOOKMARK_MS: i64 = 1_500;
 
 pub(super) fn run(seed: u64) -> Result<Tally, String> {
     let (rng, mut tally) = (&mut SimRng::new(seed), Tally::default());
@@ -29,6 +36,10 @@ pub(super) fn run(seed: u64) -> Result<Tally, String> {
                 if TOPIC.segments_with(scene, node, n).len() == 1 {
                     TOPIC.damage(scene, node, n, Part::Payload);
                     tally.add("records damaged", 1);
+                    if rng.below(4) == 0 && find_damage_alone(scene, node, n) {
+                        expect_repair_after_restart(scene, node);
+                        tally.add("repairs after a restart", 1);
+                    }
                 }
             }
             4 => restart(scene, node),
@@ -59,6 +70,33 @@ fn restart(scene: &mut Scene, node: usize) {
     stop(scene, &[node]);
     start(scene, &[node]);
     TOPIC.wait_for_isr(scene, TOPIC.replicas);
+}
+
+/// Has a consumer read record `n` from a node while the other replica is down. Returns whether the node has found
+/// damage; if not, the other replica is back.
+fn find_damage_alone(scene: &mut Scene, node: usize, n: i64) -> bool {
+    restart(scene, node);
+    stop(scene, &[1 - node]);
+    TOPIC.end_offset(scene);
+    scene.request(node, FETCH, requests::fetch(TOPIC.key, LeaderEpoch::NONE, Offset(n), 1));
+    scene.wait(BOOKMARK_MS);
+    let shard = scene.cluster.replica(node, TOPIC.key).expect("it runs");
+    let is_found = !shard.context.engine.damaged_partitions().is_empty();
+    if !is_found {
+        start(scene, &[1 - node]);
+        TOPIC.wait_for_isr(scene, TOPIC.replicas);
+    }
+    is_found
+}
+
+/// Damage that a node knows is repaired after its restart, although nothing reads the records again.
+fn expect_repair_after_restart(scene: &mut Scene, node: usize) {
+    stop(scene, &[node]);
+    start(scene, TOPIC.replicas);
+    TOPIC.wait_for_isr(scene, TOPIC.replicas);
+    poll(scene, "the known damage is repaired", |scene| {
+        repairs(scene, &[node]) > 0
+    });
 }
 
 /// Appends record `n`, whose segment the follower cannot create.

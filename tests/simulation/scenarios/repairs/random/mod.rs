@@ -6,6 +6,8 @@
 mod compacted;
 mod copies;
 mod crashes;
+mod deposed;
+mod outcomes;
 mod unclean;
 
 use crate::{histories, tally::assert_happened};
@@ -26,7 +28,14 @@ fn the_last_sound_copy_of_a_record_is_never_emptied() {
     let Some(tallies) = histories(SEEDS, copies::run) else {
         return;
     };
-    assert_happened(&tallies, &[("records damaged", 20), ("followers emptied", 10)]);
+    assert_happened(
+        &tallies,
+        &[
+            ("records damaged", 20),
+            ("followers emptied", 10),
+            ("repairs after a restart", 2),
+        ],
+    );
 }
 
 #[test]
@@ -49,4 +58,20 @@ fn transactions_and_share_groups_notice_what_unclean_elections_lose() {
         ("groups moved back", 2),
     ];
     assert_happened(&tallies, &in_ten_histories);
+}
+
+#[test]
+fn a_leader_that_has_missed_its_replacement_reports_no_outdated_end() {
+    let Some(tallies) = histories(SEEDS, deposed::run) else {
+        return;
+    };
+    assert_happened(&tallies, &[("responses of deposed leaders", 10)]);
+}
+
+#[test]
+fn power_cuts_and_repairs_change_the_outcome_of_no_transaction() {
+    let Some(tallies) = histories(SEEDS, outcomes::run) else {
+        return;
+    };
+    assert_happened(&tallies, &[("power cuts", 5), ("markers damaged", 5)]);
 }
