@@ -63,6 +63,17 @@ pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
     spread(values).map(|s| s.median)
 }
 
+/// The least divisor of a ratio. Tables show a smaller figure as 0.00.
+const DIVISOR_MIN: f64 = 0.005;
+/// The least CPU time that is reported. `/proc` counts ticks of 10 ms, so less is mostly rounding.
+const CPU_S_MIN: f64 = 0.05;
+
+/// The ratio of two figures, unless one is negative or not finite, or the divisor is near zero.
+pub(crate) fn ratio(dividend: f64, divisor: f64) -> Option<f64> {
+    let is_sound = (0.0..f64::INFINITY).contains(&dividend) && (DIVISOR_MIN..f64::INFINITY).contains(&divisor);
+    is_sound.then(|| dividend / divisor)
+}
+
 /// Median, lowest and highest value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Spread {
@@ -147,17 +158,17 @@ const METRICS: &[Metric] = &[
     Metric {
         name: "broker CPU s/GB",
         more: false,
-        of: |r| own(r).map(RunResult::cpu_per_gb),
+        of: |r| busy(r, r.broker.cpu_s).map(RunResult::cpu_per_gb),
     },
     Metric {
         name: "broker CPU s/million records",
         more: false,
-        of: |r| own(r).map(RunResult::cpu_per_million),
+        of: |r| busy(r, r.broker.cpu_s).map(RunResult::cpu_per_million),
     },
     Metric {
         name: "machine CPU s/GB, generator apart",
         more: false,
-        of: |r| own(r).map(RunResult::machine_cpu_per_gb),
+        of: |r| busy(r, r.machine_cpu_s()).map(RunResult::machine_cpu_per_gb),
     },
     Metric {
         name: "resident MiB",
@@ -194,6 +205,11 @@ fn open_loop(r: &RunResult) -> Option<&Latency> {
 /// The run, if the broker's processes were measured.
 fn own(r: &RunResult) -> Option<&RunResult> {
     (r.broker.resident > 0).then_some(r)
+}
+
+/// The run, if the broker's processes were measured and `cpu_s` is enough to be reported.
+fn busy(r: &RunResult, cpu_s: f64) -> Option<&RunResult> {
+    own(r).filter(|_| cpu_s >= CPU_S_MIN)
 }
 
 /// The content of a report.
@@ -297,7 +313,7 @@ impl Results {
             .collect();
         spread(
             self.of(workload, ours)
-                .filter_map(|r| Some((metric.of)(r)? / theirs.get(&r.round)?)),
+                .filter_map(|r| ratio((metric.of)(r)?, *theirs.get(&r.round)?)),
         )
     }
 }
@@ -419,11 +435,11 @@ fn changes(now: &Results, before: &Results) -> Table {
     let mut rows = Vec::new();
     for (workload, _) in now.workloads() {
         for (variant, _) in &now.circumstances.variants {
-            let ratio = |metric: &&Metric| {
+            let change = |metric: &&Metric| {
                 let median = |results: &Results| results.metric(&workload, variant, metric).map(|s| s.median);
-                Some(median(now)? / median(before)?)
+                ratio(median(now)?, median(before)?)
             };
-            let ratios: Vec<Option<f64>> = metrics.iter().map(ratio).collect();
+            let ratios: Vec<Option<f64>> = metrics.iter().map(change).collect();
             if ratios.iter().any(Option::is_some) {
                 let shown = ratios.into_iter().map(|r| r.map_or("–".to_owned(), number));
                 rows.push([workload.clone(), variant.clone()].into_iter().chain(shown).collect());
@@ -441,7 +457,7 @@ fn changes(now: &Results, before: &Results) -> Table {
     }
 }
 
-/// What the comparison with Kafka came to: a sentence for the defaults of both, and one for equal
+/// What the comparison with Kafka came to: a sentence for the defaults of both, and two for equal
 /// durability.
 fn verdict(results: &Results) -> Vec<String> {
     const PARTS: [(&str, &str); 3] = [
@@ -467,7 +483,7 @@ fn verdict(results: &Results) -> Vec<String> {
         let parts: Vec<String> = parts.collect();
         (!parts.is_empty()).then(|| format!("{ours} : {theirs} ({why}): {}.", parts.join("; ")))
     };
-    with_kafka.filter_map(sentence).take(2).collect()
+    with_kafka.filter_map(sentence).take(3).collect()
 }
 
 /// Sentences for every value in which the other side is ahead.
@@ -582,6 +598,7 @@ pub(crate) fn ratios(dir: &Path) -> Outcome<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{process::Usage, workload::Workload};
 
     #[test]
     fn medians() {
@@ -591,5 +608,52 @@ mod tests {
         );
         assert_eq!(spread([4.0, 1.0]).map(|s| s.median), Some(2.5));
         assert_eq!(spread([f64::NAN]), None);
+    }
+
+    #[test]
+    fn a_ratio_needs_a_divisor_that_is_not_near_zero() {
+        assert_eq!(ratio(3.0, 2.0), Some(1.5));
+        assert_eq!(ratio(0.0, 0.01), Some(0.0));
+        for divisor in [0.0, 1e-13, -1e-13, 0.004, -2.0, f64::NAN, f64::INFINITY] {
+            assert_eq!(ratio(3.0, divisor), None, "{divisor}");
+        }
+        assert_eq!(ratio(-3.0, 2.0), None);
+    }
+
+    #[test]
+    fn a_round_whose_cpu_time_is_rounding_has_no_ratio() {
+        let run = |variant: &str, machine_cpu_s| RunResult {
+            workload: Workload::default(),
+            variant: variant.into(),
+            round: 1,
+            invalid: None,
+            produce: None,
+            end_to_end: None,
+            records_per_s: 1000.0,
+            mb_per_s: 1.0,
+            catch_up_mb_per_s: None,
+            broker: Usage {
+                machine_cpu_s,
+                resident: 1,
+                ..Usage::default()
+            },
+            generator_cpu_s: 0.25,
+            generator_lag_us: 0.0,
+            start_ms: 0.0,
+        };
+        let check = |their_cpu_s, expected: &str| {
+            let results = Results {
+                circumstances: Circumstances::default(),
+                runs: vec![run("ours", 1.25), run("theirs", their_cpu_s)],
+                invalid: Vec::new(),
+                failed: Vec::new(),
+            };
+            let metric = METRICS.iter().find(|m| m.name.starts_with("machine CPU"));
+            let ratio = results.ratio(&Workload::default().name, "ours", "theirs", metric.expect("a metric"));
+            assert_eq!(shown(ratio), expected, "{their_cpu_s}");
+        };
+        check(0.75, "2.00");
+        check(0.25 - 1e-13, "–");
+        check(0.26, "–");
     }
 }

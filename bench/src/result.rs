@@ -116,10 +116,15 @@ impl RunResult {
         self.broker.cpu_s / (self.bytes() / 1e9)
     }
 
-    /// The same of the whole machine but the generator: the kernel's threads work for the broker
+    /// CPU seconds of the whole machine but the generator: the kernel's threads work for the broker
     /// too.
+    pub(crate) fn machine_cpu_s(&self) -> f64 {
+        self.broker.machine_cpu_s - self.generator_cpu_s
+    }
+
+    /// The machine's CPU seconds for a gigabyte of values.
     pub(crate) fn machine_cpu_per_gb(&self) -> f64 {
-        (self.broker.machine_cpu_s - self.generator_cpu_s) / (self.bytes() / 1e9)
+        self.machine_cpu_s() / (self.bytes() / 1e9)
     }
 
     /// Percentage of the CPU time wanted by this machine that the host gave to others.

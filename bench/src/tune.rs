@@ -16,7 +16,7 @@ use crate::{
     Outcome,
     compare::{one, settle},
     entrants::Variant,
-    report::median,
+    report::{median, ratio},
     result::RunResult,
     target::{self, Target},
     workload::{self, Workload},
@@ -229,11 +229,12 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         .map(|s| format!(" --set {s}"))
         .collect();
     println!("\nmillrace serve{}", set.concat());
+    let share = |found, default| ratio(found, default).map_or("–".to_owned(), |share| format!("{share:.2}"));
     println!(
-        "p99 {:.2}, CPU {:.2} and MB/s {:.2} of the defaults.",
-        found.p99_us / defaults.p99_us,
-        found.cpu / defaults.cpu,
-        found.mb_per_s / defaults.mb_per_s
+        "p99 {}, CPU {} and MB/s {} of the defaults.",
+        share(found.p99_us, defaults.p99_us),
+        share(found.cpu, defaults.cpu),
+        share(found.mb_per_s, defaults.mb_per_s)
     );
     Ok(())
 }

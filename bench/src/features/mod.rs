@@ -25,6 +25,7 @@ use crate::{
     entrants::{self, Entrant},
     load,
     protocol::Protocol,
+    report,
     target::{Broker, Running, Target},
     workload::Workload,
 };
@@ -205,7 +206,7 @@ fn table(columns: &[Column]) -> String {
         };
         let mut values: Vec<_> = columns.iter().map(median).collect();
         if let [first, second, ..] = values[..] {
-            values.push(first.zip(second).map(|(a, b)| a / b));
+            values.push(first.zip(second).and_then(|(a, b)| report::ratio(a, b)));
         }
         let cells = values.iter().map(|v| v.map_or("-".into(), |v| format!("{v:.2}")));
         text += &row([name.clone()].into_iter().chain(cells).collect());

@@ -30,7 +30,7 @@ impl Results {
     /// Taken within each round that both cases have.
     fn ratio(&self, ours: &str, theirs: &str, of: Percentile) -> Option<Spread> {
         let (ours, theirs) = (self.0.get(ours)?, self.0.get(theirs)?);
-        report::spread((ours.iter()).filter_map(|(round, latency)| Some(of(latency) / of(theirs.get(round)?))))
+        report::spread((ours.iter()).filter_map(|(round, latency)| report::ratio(of(latency), of(theirs.get(round)?))))
     }
 
     /// The names of the cases, fastest first.
