@@ -115,7 +115,8 @@ pub(crate) fn one(broker: &Broker, w: &Workload, variant: &Variant, round: usize
     Ok((result, measured))
 }
 
-fn machine(dir: &Path) -> Vec<String> {
+/// Processor, memory, kernel, and the file system of `dir`.
+pub(crate) fn machine(dir: &Path) -> Vec<String> {
     let read = |p: &str| fs::read_to_string(p).unwrap_or_default();
     let after = |text: &str, name: &str| {
         text.lines()
@@ -260,6 +261,18 @@ pub(crate) fn settle(folder: &Path) -> Outcome<()> {
     Ok(())
 }
 
+/// The indices of `count` targets or variants in the order of a round, counted from 1. Each round
+/// starts with the next index. Every second round runs backwards, so that no target always follows
+/// the same one.
+fn order(count: usize, round: usize) -> impl Iterator<Item = usize> {
+    let step = if round.is_multiple_of(2) {
+        count.saturating_sub(1)
+    } else {
+        1
+    };
+    (0..count).map(move |n| (round - 1 + n * step) % count)
+}
+
 /// The rounds of a series of workloads.
 struct Comparison<'a> {
     options: &'a Options,
@@ -275,13 +288,6 @@ impl Comparison<'_> {
     /// The rounds, until the user has had enough.
     fn rounds(&self) -> impl Iterator<Item = usize> {
         (1..=self.options.rounds).take_while(|_| !self.stop.load(Ordering::Acquire))
-    }
-
-    /// The targets in the order of a round. It is reversed in every second one, so that no target
-    /// always follows the same one.
-    fn order(&self, round: usize) -> impl Iterator<Item = usize> + use<> {
-        let count = self.entrants.len();
-        (0..count).map(move |n| if round.is_multiple_of(2) { count - 1 - n } else { n })
     }
 
     /// Starts a target on an empty folder, and warms it up.
@@ -318,7 +324,7 @@ impl Comparison<'_> {
     /// Each target runs alone, and on an idle disk.
     fn run_apart(&self, workloads: &[Workload]) -> Outcome<()> {
         for round in self.rounds() {
-            for entrant in self.order(round).map(|n| &self.entrants[n]) {
+            for entrant in order(self.entrants.len(), round).map(|n| &self.entrants[n]) {
                 if self.stop.load(Ordering::Acquire) {
                     return Ok(());
                 }
@@ -340,7 +346,7 @@ impl Comparison<'_> {
             .collect::<Outcome<_>>()?;
         for round in self.rounds() {
             for w in workloads {
-                for n in self.order(round) {
+                for n in order(self.entrants.len(), round) {
                     self.measure(&running[n], &self.entrants[n], w, round)?;
                 }
             }
@@ -355,7 +361,7 @@ impl Comparison<'_> {
             return Ok(());
         }
         let (broker, bar) = (running.broker(entrant.target.protocol()), self.bar);
-        for variant in &entrant.variants {
+        for variant in order(entrant.variants.len(), round).map(|n| &entrant.variants[n]) {
             if self.stop.load(Ordering::Acquire) {
                 return Ok(());
             }
@@ -376,5 +382,31 @@ impl Comparison<'_> {
             bar.inc(w.warm_up + w.seconds + 1);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rounds(count: usize) -> Vec<Vec<usize>> {
+        (1..=count).map(|round| order(count, round).collect()).collect()
+    }
+
+    #[test]
+    fn every_target_starts_one_round_and_runs_once_in_each() {
+        for count in 1..=7 {
+            let all: Vec<usize> = (0..count).collect();
+            assert_eq!(rounds(count).iter().map(|round| round[0]).collect::<Vec<_>>(), all);
+            for mut round in rounds(count) {
+                round.sort_unstable();
+                assert_eq!(round, all);
+            }
+        }
+    }
+
+    #[test]
+    fn no_target_always_follows_the_same_one() {
+        assert_eq!(rounds(4), [[0, 1, 2, 3], [1, 0, 3, 2], [2, 3, 0, 1], [3, 2, 1, 0]]);
     }
 }
