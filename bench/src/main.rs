@@ -4,11 +4,14 @@
 //! one running broker, `report` writes the report of existing results again, and `floor` measures
 //! disk and network without a broker. `transactions`, `compaction`, `groups` and `console` measure
 //! these features. `latency` measures the paths from a producer to a consumer on one host, and
-//! `clients` compares `millrace-client` with rdkafka.
+//! `clients` compares `millrace-client` with rdkafka. `faults` measures producers while a node, a
+//! disk or the network fails.
 
 mod catch_up;
 mod compare;
 mod entrants;
+#[cfg(feature = "rdkafka")]
+mod faults;
 mod features;
 mod floor;
 mod floor_ring;
@@ -63,6 +66,10 @@ enum Command {
     /// on Millrace and Apache Kafka in turn.
     #[cfg(feature = "rdkafka")]
     Clients(features::clients::Options),
+    /// Measures a producer's latency while a node, a disk or the network of a cluster fails, on
+    /// Millrace and Apache Kafka in turn. Needs root.
+    #[cfg(feature = "rdkafka")]
+    Faults(faults::Options),
     /// Tries settings of a broker on this machine with one workload, and proposes the best.
     Tune(tune::Options),
     /// Writes the report of existing results again.
@@ -160,6 +167,8 @@ fn main() -> ExitCode {
         Command::Latency(options) => latency::run(&options),
         #[cfg(feature = "rdkafka")]
         Command::Clients(options) => features::clients::run(&options),
+        #[cfg(feature = "rdkafka")]
+        Command::Faults(options) => faults::run(&options),
         Command::RelayServer(options) => latency::relay::serve(&options),
         Command::Tune(options) => tune::run(&options),
         Command::Report { dir, before } => report::write(&dir, before.as_deref()),

@@ -8,12 +8,12 @@ use plotters::{
 use crate::Outcome;
 
 /// A named line.
-pub(super) struct Series {
+pub(crate) struct Series {
     /// In the legend.
     pub name: String,
     /// Number of the variant, which has the same colour in all charts.
     pub variant: usize,
-    /// X and y, both above zero.
+    /// X and y, above zero on a logarithmic axis.
     pub points: Vec<(f64, f64)>,
 }
 
@@ -78,22 +78,66 @@ pub(super) fn lines(title: &str, x_name: &str, y_name: &str, axis: XAxis, series
             .y_label_formatter(&|y| format!("{y:.0}"))
             .light_line_style(RGBColor(0xf0, 0xf0, 0xf0))
             .draw()?;
-        for s in series {
-            let colour = COLOURS[s.variant % COLOURS.len()];
-            chart
-                .draw_series(LineSeries::new(s.points.iter().copied(), colour.stroke_width(2)))?
-                .label(&s.name)
-                .legend(move |(x, y)| PathElement::new([(x, y), (x + 22, y)], colour.stroke_width(2)));
-        }
-        chart
-            .configure_series_labels()
-            .position(SeriesLabelPosition::LowerRight)
-            .background_style(WHITE.mix(0.9))
-            .border_style(RGBColor(0xcc, 0xcc, 0xcc))
-            .draw()?;
+        draw_lines(&mut chart, series, SeriesLabelPosition::LowerRight)?;
         root.present()?;
     }
     Ok(svg)
+}
+
+/// Milliseconds on a logarithmic axis over seconds, with the seconds of `shaded` in grey. Nothing
+/// to draw gives an empty text.
+#[cfg(feature = "rdkafka")]
+pub(crate) fn over_time(title: &str, x_name: &str, shaded: std::ops::Range<f64>, series: &[Series]) -> Outcome<String> {
+    let points = || series.iter().flat_map(|s| &s.points);
+    let mut svg = String::new();
+    if points().next().is_none() {
+        return Ok(svg);
+    }
+    {
+        let root = SVGBackend::with_string(&mut svg, (900, 360)).into_drawing_area();
+        root.fill(&WHITE)?;
+        let x = points().fold(shaded.clone(), |x, p| x.start.min(p.0)..x.end.max(p.0));
+        let y = range(points().map(|p| p.1));
+        let mut chart = ChartBuilder::on(&root)
+            .caption(title, ("sans-serif", 18))
+            .margin(12)
+            .x_label_area_size(42)
+            .y_label_area_size(78)
+            .build_cartesian_2d(x, y.clone().log_scale())?;
+        chart
+            .configure_mesh()
+            .x_desc(x_name)
+            .y_desc("latency, ms")
+            .y_label_formatter(&|y| format!("{y:.*}", usize::from(*y < 1.0)))
+            .light_line_style(TRANSPARENT)
+            .draw()?;
+        let corners = [(shaded.start, y.start), (shaded.end, y.end)];
+        chart.draw_series([Rectangle::new(corners, BLACK.mix(0.07).filled())])?;
+        draw_lines(&mut chart, series, SeriesLabelPosition::UpperRight)?;
+        root.present()?;
+    }
+    Ok(svg)
+}
+
+fn draw_lines<'a, 'b: 'a, X: Ranged<ValueType = f64>, Y: Ranged<ValueType = f64>>(
+    chart: &mut ChartContext<'a, SVGBackend<'b>, Cartesian2d<X, Y>>,
+    series: &[Series],
+    legend: SeriesLabelPosition,
+) -> Outcome<()> {
+    for s in series {
+        let colour = COLOURS[s.variant % COLOURS.len()];
+        chart
+            .draw_series(LineSeries::new(s.points.iter().copied(), colour.stroke_width(2)))?
+            .label(&s.name)
+            .legend(move |(x, y)| PathElement::new([(x, y), (x + 22, y)], colour.stroke_width(2)));
+    }
+    chart
+        .configure_series_labels()
+        .position(legend)
+        .background_style(WHITE.mix(0.9))
+        .border_style(RGBColor(0xcc, 0xcc, 0xcc))
+        .draw()?;
+    Ok(())
 }
 
 /// A named range.

@@ -3,7 +3,7 @@
 use std::{
     fmt::Write,
     fs,
-    net::TcpStream,
+    net::{Ipv4Addr, TcpStream},
     path::{Path, PathBuf},
     process::{Command, Stdio},
     time::{Duration, Instant},
@@ -59,7 +59,7 @@ pub(crate) fn fetch(cache: &Path, version: &str) -> Outcome<PathBuf> {
 }
 
 /// Name and settings for reports.
-pub(super) fn describe(version: &str, heap: &str, nodes: usize) -> String {
+pub(crate) fn describe(version: &str, heap: &str, nodes: usize) -> String {
     let (count, replicas) = if nodes == 1 {
         ("one node".to_owned(), ", one replica of internal topics")
     } else {
@@ -72,9 +72,11 @@ pub(super) fn describe(version: &str, heap: &str, nodes: usize) -> String {
     )
 }
 
-struct Ports {
-    clients: u16,
-    controller: u16,
+/// Where a node listens.
+pub(crate) struct Ports {
+    pub host: Ipv4Addr,
+    pub clients: u16,
+    pub controller: u16,
 }
 
 /// A node's settings: Kafka's defaults, but for what a lone node cannot have, and for files that
@@ -84,12 +86,12 @@ fn properties(number: usize, ports: &[Ports], data: &Path) -> Result<String, std
     let voters: Vec<String> = ports
         .iter()
         .enumerate()
-        .map(|(n, p)| format!("{}@127.0.0.1:{}", n + 1, p.controller))
+        .map(|(n, p)| format!("{}@{}:{}", n + 1, p.host, p.controller))
         .collect();
     let mut text = format!(
         "process.roles=broker,controller\nnode.id={}\ncontroller.quorum.voters={}\n\
-         listeners=PLAINTEXT://127.0.0.1:{clients},CONTROLLER://127.0.0.1:{}\n\
-         advertised.listeners=PLAINTEXT://127.0.0.1:{clients}\ncontroller.listener.names=CONTROLLER\n\
+         listeners=PLAINTEXT://{host}:{clients},CONTROLLER://{host}:{}\n\
+         advertised.listeners=PLAINTEXT://{host}:{clients}\ncontroller.listener.names=CONTROLLER\n\
          inter.broker.listener.name=PLAINTEXT\nlog.dirs={}\n\
          # Deleted topics give their bytes back at once, so that rounds do not fill the disk.\n\
          log.segment.delete.delay.ms=0\n",
@@ -97,6 +99,7 @@ fn properties(number: usize, ports: &[Ports], data: &Path) -> Result<String, std
         voters.join(","),
         own.controller,
         data.display(),
+        host = own.host,
         clients = own.clients,
     );
     if ports.len() == 1 {
@@ -115,11 +118,27 @@ fn properties(number: usize, ports: &[Ports], data: &Path) -> Result<String, std
     Ok(text)
 }
 
+/// Formats `data` for the node at index `number` of `ports`, and returns the command that starts
+/// the node. Its settings and its log are in `dir`.
+pub(crate) fn node(
+    lib: &Path,
+    heap: &str,
+    number: usize,
+    ports: &[Ports],
+    dir: &Path,
+    data: &Path,
+) -> Outcome<Command> {
+    fs::create_dir_all(dir)?;
+    fs::write(dir.join("server.properties"), properties(number, ports, data)?)?;
+    prepare(lib, heap, dir)
+}
+
 /// Starts as many nodes, each on a folder of its own in `dir`.
 pub(super) fn start(lib: &Path, heap: &str, nodes: usize, dir: &Path) -> Outcome<Running> {
     let ports = (0..nodes)
         .map(|_| {
             Ok(Ports {
+                host: Ipv4Addr::LOCALHOST,
                 clients: free_port()?,
                 controller: free_port()?,
             })
@@ -128,12 +147,7 @@ pub(super) fn start(lib: &Path, heap: &str, nodes: usize, dir: &Path) -> Outcome
     let mut commands = Vec::with_capacity(nodes);
     for number in 0..nodes {
         let dir = dir.join((number + 1).to_string());
-        fs::create_dir_all(&dir)?;
-        fs::write(
-            dir.join("server.properties"),
-            properties(number, &ports, &dir.join("data"))?,
-        )?;
-        commands.push(prepare(lib, heap, &dir)?);
+        commands.push(node(lib, heap, number, &ports, &dir, &dir.join("data"))?);
     }
     let mut running = Running {
         address: format!("127.0.0.1:{}", ports[0].clients),
@@ -226,6 +240,7 @@ mod tests {
         let ports = |n: u16| -> Vec<Ports> {
             (0..n)
                 .map(|n| Ports {
+                    host: Ipv4Addr::LOCALHOST,
                     clients: 10 + n,
                     controller: 20 + n,
                 })

@@ -356,7 +356,7 @@ pub(crate) fn millrace(given: Option<&Path>) -> Outcome<PathBuf> {
 }
 
 /// What a program says of its version.
-fn version(binary: &Path) -> String {
+pub(crate) fn version(binary: &Path) -> String {
     let output = Command::new(binary).arg("--version").output();
     output.map_or(String::new(), |o| String::from_utf8_lossy(&o.stdout).trim().to_owned())
 }

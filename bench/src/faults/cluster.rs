@@ -1,0 +1,215 @@
+//! Three nodes of Millrace or Kafka, each in its own network namespace and on its own disk.
+
+use std::{
+    fs::{self, File},
+    os::unix::process::CommandExt,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use super::{
+    Options,
+    cases::Case,
+    disk::Disk,
+    host::{self, Interrupt},
+    network::{NODES, Network, address},
+    producer::RECORD_BYTES,
+};
+use crate::{Outcome, target::kafka};
+
+const CLIENT_PORT: u16 = 9092;
+/// Millrace's port for other nodes, and Kafka's for its controllers.
+const CLUSTER_PORT: u16 = 9192;
+/// Room on a disk besides the records: journals, preallocated segments and the broker's reserve.
+const SPARE_BYTES: u64 = 16 << 30;
+
+/// Where clients reach a node.
+pub(super) fn client_address(node: u8) -> String {
+    format!("{}:{CLIENT_PORT}", address(node))
+}
+
+/// The program that the nodes run.
+pub(super) enum Broker {
+    Millrace { binary: PathBuf, version: String },
+    Kafka { lib: PathBuf },
+}
+
+impl Broker {
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::Millrace { .. } => "Millrace",
+            Self::Kafka { .. } => "Kafka",
+        }
+    }
+
+    pub(super) fn takes(&self, case: Case) -> bool {
+        case != Case::QuorumLeaderPaused || matches!(self, Self::Millrace { .. })
+    }
+
+    /// Version and settings, for reports.
+    pub(super) fn describe(&self, options: &Options) -> String {
+        match self {
+            Self::Millrace { version, .. } => {
+                let settings: String = options.settings.iter().map(|s| format!(", `{s}`")).collect();
+                format!(
+                    "{version}, 3 nodes with TLS between them, memory {}{settings}",
+                    options.memory
+                )
+            }
+            Self::Kafka { .. } => kafka::describe(&options.kafka_version, &options.memory, NODES.len()),
+        }
+    }
+}
+
+/// A node's process, which is killed when dropped.
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        host::warn(self.0.kill().and_then(|()| self.0.wait()).map(drop).map_err(Into::into));
+    }
+}
+
+/// The nodes. The fields are dropped in their order: processes before the disks that they use.
+pub(super) struct Cluster {
+    processes: Vec<Process>,
+    disks: Vec<Disk>,
+    /// Millrace's certificates and memory journals, which a killed node would leave behind.
+    scratch: TempDir,
+    logs: PathBuf,
+}
+
+impl Cluster {
+    /// Starts the nodes, without waiting until they are ready. Their logs go below `logs`.
+    pub(super) fn start(
+        options: &Options,
+        broker: &Broker,
+        network: &Network,
+        logs: &Path,
+        interrupt: &Interrupt,
+    ) -> Outcome<Self> {
+        let mut cluster = Self {
+            processes: Vec::new(),
+            disks: Vec::new(),
+            scratch: TempDir::with_prefix_in("millrace-faults-", "/dev/shm")?,
+            logs: logs.to_owned(),
+        };
+        if let Broker::Millrace { binary, .. } = broker {
+            host::run(
+                Command::new(binary)
+                    .args(["cluster", "init-ca", "--dir"])
+                    .arg(cluster.ca()),
+            )?;
+        }
+        // Twice the records' size leaves room for batch headers and indexes.
+        let records_bytes = 2 * options.rate * (options.warm_up + options.seconds) * RECORD_BYTES as u64;
+        let mut commands = Vec::new();
+        for id in NODES {
+            interrupt.check()?;
+            let disk = Disk::new(&options.dir, SPARE_BYTES + records_bytes)?;
+            let data = disk.data_dir();
+            cluster.disks.push(disk);
+            commands.push(match broker {
+                Broker::Millrace { binary, .. } => cluster.millrace(options, binary, id, &data)?,
+                Broker::Kafka { lib } => cluster.kafka(options, lib, id, &data)?,
+            });
+        }
+        for (id, mut command) in NODES.into_iter().zip(commands) {
+            command.stdin(Stdio::null()).process_group(0);
+            let child = network.node(id).within(|| Ok(command.spawn()?))?;
+            cluster.processes.push(Process(child));
+        }
+        Ok(cluster)
+    }
+
+    fn ca(&self) -> PathBuf {
+        self.scratch.path().join("ca")
+    }
+
+    fn log_dir(&self, id: u8) -> PathBuf {
+        self.logs.join(id.to_string())
+    }
+
+    /// Millrace refuses node traffic without TLS on other than loopback addresses.
+    fn millrace(&self, options: &Options, binary: &Path, id: u8, data: &Path) -> Outcome<Command> {
+        let (ca, node_id) = (self.ca(), id.to_string());
+        host::run(
+            Command::new(binary)
+                .args(["cluster", "issue", "--node-id", &node_id, "--dir"])
+                .arg(&ca),
+        )?;
+        let cluster_address = |id| format!("{}:{CLUSTER_PORT}", address(id));
+        let peers = NODES.map(|id| format!("{id}@{}", cluster_address(id))).join(",");
+        let settings = [
+            format!("cluster.tls.ca={}/ca.pem", ca.display()),
+            format!("cluster.tls.cert={}/node-{id}.pem", ca.display()),
+            format!("cluster.tls.key={}/node-{id}.key", ca.display()),
+            format!("memory.journal.dir={}", self.scratch.path().display()),
+        ];
+        fs::create_dir_all(self.log_dir(id))?;
+        let log = File::create(self.log_dir(id).join("broker.log"))?;
+        let mut command = Command::new(binary);
+        command
+            .args(["serve", "--node-id", &node_id, "--peers", &peers])
+            .args(["--kafka-listen", &client_address(id)])
+            .args(["--cluster-listen", &cluster_address(id)])
+            .args(["--memory", &format!("{}iB", options.memory.to_uppercase())])
+            .arg("--data-dir")
+            .arg(data)
+            .args(settings.iter().chain(&options.settings).flat_map(|s| ["--set", s]))
+            .stdout(log.try_clone()?)
+            .stderr(log);
+        Ok(command)
+    }
+
+    fn kafka(&self, options: &Options, lib: &Path, id: u8, data: &Path) -> Outcome<Command> {
+        let ports = NODES.map(|id| kafka::Ports {
+            host: address(id),
+            clients: CLIENT_PORT,
+            controller: CLUSTER_PORT,
+        });
+        kafka::node(
+            lib,
+            &options.memory,
+            usize::from(id - 1),
+            &ports,
+            &self.log_dir(id),
+            data,
+        )
+    }
+
+    /// Fails if a node has ended.
+    pub(super) fn check(&mut self) -> Outcome<()> {
+        for id in NODES {
+            if let Some(status) = self.process(id).try_wait()? {
+                let log = self.log_dir(id).join("broker.log");
+                return Err(format!("node {id} has ended ({status}); see {}", log.display()).into());
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn signal(&mut self, id: u8, signal: Signal) -> Outcome<()> {
+        // The pid of a node that has ended may belong to another process.
+        self.check()?;
+        Ok(kill_process(Pid::from_child(self.process(id)), signal)?)
+    }
+
+    fn process(&mut self, id: u8) -> &mut Child {
+        &mut self.processes[usize::from(id - 1)].0
+    }
+
+    pub(super) fn disk(&mut self, id: u8) -> &mut Disk {
+        &mut self.disks[usize::from(id - 1)]
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // Not even SIGKILL ends a process that waits for a frozen file system.
+        self.disks.iter_mut().for_each(|disk| host::warn(disk.thaw()));
+    }
+}
