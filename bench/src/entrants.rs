@@ -62,6 +62,8 @@ impl Choice {
 
 /// Name in reports of Millrace with a shard on each core and `core.endpoints`.
 const CORES: &str = "Millrace, core endpoints";
+/// Name in reports of Millrace with `durability=memory`.
+const MEMORY: &str = "Millrace, memory";
 /// Name in reports of the binary that `--baseline` gives.
 const BASELINE: &str = "Millrace, baseline";
 /// Name of NATS in reports.
@@ -138,12 +140,15 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
         settings: settings.to_vec(),
         nodes,
     };
+    let mut in_memory = variant(MEMORY, None);
+    in_memory.configs.push(("durability".to_owned(), "memory".to_owned()));
     let mut all = vec![entrant(
         "millrace",
         millrace(&binary, &[]),
         vec![
             variant("Millrace", None),
             variant("Millrace, relaxed flush", Some(&never)),
+            in_memory,
         ],
     )];
     if let Some(binary) = &choice.baseline {
@@ -235,6 +240,7 @@ pub(crate) fn pairs(choice: &Choice) -> Vec<(String, String, String)> {
                 "Kafka, flushing",
                 "equal durability: both flush before they acknowledge",
             ),
+            pair(MEMORY, "Kafka", "equal durability: neither waits for the disk"),
             pair(
                 "Millrace, relaxed flush",
                 "Kafka",
@@ -274,6 +280,7 @@ pub(crate) fn pairs(choice: &Choice) -> Vec<(String, String, String)> {
             other,
             "neither flushes before it acknowledges",
         ));
+        pairs.push(pair(MEMORY, other, "neither waits for the disk"));
     }
     if choice.baseline.is_some() {
         pairs.push(pair("Millrace", BASELINE, "two builds, each with its defaults"));
