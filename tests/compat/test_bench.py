@@ -28,9 +28,9 @@ def test_compare_writes_results_and_a_report(disk_path):
     )
     assert done.returncode == 0, done.stdout + done.stderr
     runs = [json.loads(path.read_text()) for path in (disk_path / "runs").glob("*.json")]
-    # Two workloads, each durable, relaxed and with core endpoints; one also on the floor, with and
-    # without flushes.
-    assert len(runs) == 8, done.stdout + done.stderr
+    # Two workloads, each durable, relaxed, in memory and with core endpoints; one also on the
+    # floor, with and without flushes.
+    assert len(runs) == 10, done.stdout + done.stderr
     for run in runs:
         workload = run["workload"]
         if workload["rate"]:
@@ -58,7 +58,8 @@ def test_compare_with_three_nodes_counts_all_of_them(disk_path):
     )
     assert done.returncode == 0, done.stdout + done.stderr
     runs = [json.loads(path.read_text()) for path in (disk_path / "runs").glob("*.json")]
-    assert sorted(run["variant"] for run in runs) == ["Millrace", "Millrace, relaxed flush"], done.stdout + done.stderr
+    variants = ["Millrace", "Millrace, memory", "Millrace, relaxed flush"]
+    assert sorted(run["variant"] for run in runs) == variants, done.stdout + done.stderr
     for run in runs:
         assert run["workload"]["replicas"] == 3
         if run["variant"] == "Millrace":
