@@ -152,12 +152,14 @@ impl<H: Host> Shard<H> {
         offsets: Range<Offset>,
         max_bytes: u64,
     ) -> SoundBatches {
-        let read = self.batches_from(partition.key, offsets.start, max_bytes as usize);
+        // The other log may start earlier than this one, in the same batch.
+        let from = offsets.start.max(partition.status().log_start);
+        let read = self.batches_from(partition.key, from, max_bytes as usize);
         let mut batches = match partition.read_untracked(read).await {
             Ok(batches) => batches,
             // A reader fails on a damaged header shortly before its own batch, too.
             Err(ReadError::Storage(_)) => {
-                let found = self.batches_behind_damage(partition, offsets.start, max_bytes).await;
+                let found = self.batches_behind_damage(partition, from, max_bytes).await;
                 found.unwrap_or_default()
             }
             Err(_) => Vec::new(),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use memchr::memmem;
 use millrace::shard::topics::METADATA_KEY;
-use millrace_engine::{Offset, disk::sim::Fault, format::layout::BLOCK, kafka_batch};
+use millrace_engine::{Offset, disk::sim::Fault, format::layout::BLOCK, host::Host, kafka_batch};
 use millrace_net::kafka::messages::ProduceRequest;
 
 use super::{
@@ -43,6 +43,27 @@ fn damage_that_a_consumer_finds_is_repaired_from_a_replica_that_is_damaged_elsew
         wait_for_repairs(scene, &[0], 2);
         assert!(!ALL.iter().any(|node| has_logged(scene, *node, EMPTIED)));
     }
+}
+
+#[test]
+fn a_batch_is_repaired_from_a_replica_whose_log_starts_inside_it() {
+    let topic = Topic::new(0, "trimmed", &[0, 1]);
+    let scene = &mut Scene::new(plan(1, &[topic]));
+    let batch = Vec::from_iter((0..6).map(|n| record(scene, None, Some(topic.value(n)))));
+    topic.append(scene, &[batch]);
+    stop(scene, ALL);
+    topic.damage(scene, 0, 5, Payload);
+    start(scene, ALL);
+    topic.lead(scene, 0);
+    scene.wait(200);
+    // Node 1 has a log start offset that node 0 has not learned, as after a failed DeleteRecords.
+    let follower = scene.cluster.replica(1, topic.key).expect("it runs");
+    let log = follower.context.engine.partition(&topic.key).expect("its replica");
+    let trim = async move { follower.context.engine.delete_records(&log, Offset(3)).await };
+    (scene.host(1)).spawn(async move { assert_eq!(trim.await.ok(), Some(Offset(3))) });
+    scene.wait(200);
+    topic.assert_records(scene, 0..6);
+    wait_for_repairs(scene, &[0], 1);
 }
 
 /// Node 0 leads alone. Offsets 0 to 9 are committed, and node 1 crashed before offset 10.
