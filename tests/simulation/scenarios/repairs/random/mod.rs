@@ -7,6 +7,7 @@ mod compacted;
 mod copies;
 mod crashes;
 mod deposed;
+mod diverged;
 mod outcomes;
 mod unclean;
 
@@ -74,4 +75,12 @@ fn power_cuts_and_repairs_change_the_outcome_of_no_transaction() {
         return;
     };
     assert_happened(&tallies, &[("power cuts", 5), ("markers damaged", 5)]);
+}
+
+#[test]
+fn a_repair_takes_no_compacted_batch_of_a_diverged_replica() {
+    let Some(tallies) = histories(SEEDS, diverged::run) else {
+        return;
+    };
+    assert_happened(&tallies, &[("repairs", 9)]);
 }
