@@ -38,6 +38,9 @@ const CONNECTION_WINDOW: u32 = 32 << 20;
 /// Packets after which a peer sends an acknowledgement by itself. Before, it goes with what the peer
 /// sends anyway, such as the answer of a follower.
 const ACKED_AT_ONCE: u32 = 4;
+/// Longest time for which a peer may hold an acknowledgement back. A lost packet that no other follows is sent
+/// again only after this time and a round trip, and QUIC's default is 25 ms (RFC 9002, 6.2.1).
+const ACK_DELAY_MAX: Duration = Duration::from_millis(2);
 /// Streams that a peer may have open at once.
 const STREAMS_MAX: u32 = 256;
 /// Handshakes that wait to be accepted; further ones are refused.
@@ -122,6 +125,7 @@ fn transport() -> TransportConfig {
     mtu.upper_bound(MTU_MAX);
     let mut acks = AckFrequencyConfig::default();
     acks.ack_eliciting_threshold(VarInt::from_u32(ACKED_AT_ONCE))
+        .max_ack_delay(Some(ACK_DELAY_MAX))
         .reordering_threshold(VarInt::from_u32(1));
     let mut congestion = CubicConfig::default();
     congestion.initial_window(10 * u64::from(MTU_MAX));
