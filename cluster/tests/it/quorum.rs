@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_cluster::{
     controller::members::{self, Joining},
     metadata::{Image, Member as QuorumMember, MetadataRecord, NodeId},
-    raft::{Quorum, QuorumConfig, QuorumError, found, images_in, members::raft_id},
+    raft::{Finished, Quorum, QuorumConfig, QuorumError, found, images_in, members::raft_id},
 };
 use prost::Message as _;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
@@ -239,7 +239,8 @@ impl Cluster {
             let Some(quorum) = &mut member.quorum else { return };
             if let Some((done, _)) = &member.writing {
                 if *done > self.now {
-                    return;
+                    let advanced = quorum.advance().expect("sound entries");
+                    return self.take(node, advanced);
                 }
                 if let Some((_, Some(bytes))) = member.writing.take() {
                     member.disk.push(bytes);
@@ -248,18 +249,7 @@ impl Cluster {
                 if let Some(due) = quorum.snapshot_due(true) {
                     member.disk = vec![quorum.compact(due.write())];
                 }
-                let image = quorum.image().clone();
-                if quorum.is_leader() {
-                    let known = *self.leaders.entry(quorum.term()).or_insert(node);
-                    assert_eq!(known, node, "two leaders of term {}", quorum.term());
-                }
-                for applied in &finished.applied {
-                    if applied.counts && applied.id > 0 {
-                        self.counted.insert(applied.id, ());
-                    }
-                }
-                self.check(&image);
-                self.send(node, finished.send);
+                self.take(node, finished);
             }
             let Some(quorum) = &mut self.members[node as usize].quorum else {
                 return;
@@ -274,6 +264,27 @@ impl Cluster {
             self.members[node as usize].writing = Some((done, begun.persist));
             self.send(node, begun.send);
         }
+    }
+
+    /// Checks what a member has applied, and sends its messages.
+    fn take(&mut self, node: i32, finished: Finished) {
+        let quorum = self.members[node as usize].quorum.as_ref().expect("it runs");
+        if quorum.is_leader() {
+            let known = *self.leaders.entry(quorum.term()).or_insert(node);
+            assert_eq!(known, node, "two leaders of term {}", quorum.term());
+        }
+        for applied in finished
+            .applied
+            .iter()
+            .filter(|applied| applied.counts && applied.id > 0)
+        {
+            self.counted.insert(applied.id, ());
+        }
+        if finished.restored || !finished.applied.is_empty() {
+            let image = quorum.image().clone();
+            self.check(&image);
+        }
+        self.send(node, finished.send);
     }
 
     fn check(&mut self, image: &Image) {

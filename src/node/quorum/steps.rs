@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_cluster::raft::Outgoing;
+use millrace_cluster::raft::{Finished, Outgoing};
 use millrace_engine::{host::Host, shard::Shard};
 
 use super::{
@@ -57,12 +57,12 @@ impl QuorumDriver {
             let is_snapshot = self.quorum.borrow().is_persisting_snapshot();
             let mut start = None;
             if let Some(bytes) = begun.persist {
-                start = Some(persist(engine, bytes.into()).await?);
+                start = Some(self.advance_during(persist(engine, bytes.into())).await?);
             }
             self.finish()?;
             if let (true, Some(start)) = (is_snapshot, start) {
                 // The leader's snapshot replaces all that was here.
-                delete_before(engine, start).await?;
+                self.advance_during(delete_before(engine, start)).await?;
             }
             self.compact(host, engine).await?;
         }
@@ -85,13 +85,41 @@ impl QuorumDriver {
         if let Some(log) = engine.partition(&METADATA_KEY) {
             engine.close_damaged_segment(&log);
         }
-        let start = persist(engine, bytes.into()).await?;
-        delete_before(engine, start).await
+        let start = self.advance_during(persist(engine, bytes.into())).await?;
+        self.advance_during(delete_before(engine, start)).await
+    }
+
+    /// Waits for the disk, and meanwhile does all that needs no disk.
+    async fn advance_during<T>(
+        &self,
+        write: impl Future<Output = Result<T, MetadataError>>,
+    ) -> Result<T, MetadataError> {
+        let advancing = async {
+            loop {
+                self.work.wait(|| self.has_work.replace(false).then_some(())).await;
+                if self.failed.borrow().is_none() {
+                    let advanced = self.quorum.borrow_mut().advance();
+                    match advanced {
+                        Ok(advanced) => self.announce(advanced),
+                        Err(error) => return Err(error.into()),
+                    }
+                }
+            }
+        };
+        let written = futures_lite::future::or(write, advancing).await;
+        // What has arrived meanwhile may need a step.
+        self.has_work.set(true);
+        written
     }
 
     /// Ends a step whose entries are durable, and announces what came of it.
     pub(super) fn finish(&self) -> Result<(), MetadataError> {
         let finished = self.quorum.borrow_mut().finish()?;
+        self.announce(finished);
+        Ok(())
+    }
+
+    fn announce(&self, finished: Finished) {
         self.send(finished.send);
         let mut news = finished.restored;
         for applied in finished.applied {
@@ -110,7 +138,6 @@ impl QuorumDriver {
             self.outcomes.borrow_mut().retain(|id, _| id + 1_000 > next);
             self.indexes.borrow_mut().retain(|id, _| id + 1_000 > next);
         }
-        Ok(())
     }
 
     fn note_leader(&self) -> bool {

@@ -3,7 +3,8 @@
 //! Call order: any of [`tick`](Quorum::tick), [`receive`](Quorum::receive),
 //! [`propose`](Quorum::propose); then [`begin`](Quorum::begin) until it says there is nothing: send
 //! what it gives at once, persist what it wants persisted, then [`finish`](Quorum::finish), send
-//! what that gives, and take note of what was applied. Time is in ms of a clock that does not jump.
+//! what that gives, and take note of what was applied. While the disk works, [`advance`](Quorum::advance)
+//! does all that needs no disk. Time is in ms of a clock that does not jump.
 //!
 //! A proposal states the version of the image that it is based on. If that image is outdated when
 //! the proposal is applied, the proposal has no effect on any member. So any member may propose,
@@ -135,6 +136,8 @@ pub struct Quorum {
     election_ticks: usize,
     /// Ticks since [`begin`](Self::begin) was called last.
     ticks_away: usize,
+    /// See [`large_changes`](Self::large_changes).
+    large_changes: u64,
     /// `None` once the log is trusted.
     comparison: Option<Comparison>,
 }
@@ -201,6 +204,7 @@ impl Quorum {
             needs_snapshot: false,
             election_ticks: election,
             ticks_away: 0,
+            large_changes: 0,
             comparison: None,
         };
         quorum.draw_election_timeout();
@@ -368,6 +372,17 @@ impl Quorum {
     #[must_use]
     pub fn is_mute(&self) -> bool {
         self.ticks_away > STEP_ELECTIONS * self.election_ticks
+    }
+
+    /// Keeps this member from becoming [mute](Self::is_mute) for now: its node deals with the slow disk.
+    pub fn excuse_disk(&mut self) {
+        self.ticks_away = 0;
+    }
+
+    /// Counts the applied changes that may keep brokers busy for a while, or change their timeouts.
+    #[must_use]
+    pub fn large_changes(&self) -> u64 {
+        self.large_changes
     }
 
     /// Handles a message of another member.

@@ -1,13 +1,21 @@
 //! A step of a member: what is to be sent and persisted, and what was agreed on.
 
 use prost::Message as _;
-use raft::eraftpb::{ConfChange, ConfChangeV2, Entry, EntryType, Message, MessageType};
+use raft::{
+    GetEntriesContext, ReadState,
+    eraftpb::{ConfChange, ConfChangeV2, Entry, EntryType, Message, MessageType},
+};
 
 use super::{
     super::{members::node_of, storage},
-    Quorum, QuorumError, SNAPSHOT_ELECTIONS, restore,
+    MESSAGE_BYTES_MAX, Quorum, QuorumError, SNAPSHOT_ELECTIONS, restore,
 };
-use crate::metadata::{Delta, Image, NodeId, Proposal, Snapshot, record};
+use crate::metadata::{Delta, Image, MetadataRecord, NodeId, Proposal, Snapshot, record};
+
+/// Messages that may wait for the disk. Older ones are dropped, which Raft tolerates.
+const WAITING_MESSAGES_MAX: usize = 1_024;
+/// Records from which on a change counts as [large](Quorum::large_changes).
+const LARGE_CHANGE_RECORDS: usize = 256;
 
 /// A message for another member.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -117,20 +125,56 @@ impl Quorum {
         let persist = ready
             .must_sync()
             .then(|| storage::encode(ready.hs(), snapshot.as_ref(), ready.entries()));
-        let own = self.raft.raft.id.to_le_bytes();
-        let mine = |state: &raft::ReadState| {
-            let id = state.request_ctx.strip_prefix(&own)?;
-            Some((u64::from_le_bytes(id.try_into().ok()?), state.index))
-        };
         self.pending = Some(Pending {
             number: ready.number(),
-            indexes: ready.read_states().iter().filter_map(mine).collect(),
+            indexes: self.own_indexes(ready.read_states()),
             send: ready.take_persisted_messages(),
             committed: ready.take_committed_entries(),
             snapshot,
         });
         self.raft.advance_append_async(ready);
         Some(Begun { send, persist })
+    }
+
+    /// The responses to this member's [`ask_index`](Self::ask_index).
+    fn own_indexes(&self, states: &[ReadState]) -> Vec<(u64, u64)> {
+        let own = self.raft.raft.id.to_le_bytes();
+        let mine = |state: &ReadState| {
+            let id = state.request_ctx.strip_prefix(&own)?;
+            Some((u64::from_le_bytes(id.try_into().ok()?), state.index))
+        };
+        states.iter().filter_map(mine).collect()
+    }
+
+    /// Does what needs no disk, while a step or a snapshot is being persisted: passes messages on that promise
+    /// nothing about this member's log, and applies what other members have committed. So a member whose disk
+    /// hangs still leads, proposes and follows the metadata.
+    ///
+    /// # Errors
+    /// As [`finish`](Self::finish).
+    pub fn advance(&mut self) -> Result<Finished, QuorumError> {
+        let mut finished = Finished::default();
+        let messages = std::mem::take(&mut self.raft.raft.msgs).into_iter();
+        let is_mute = self.is_mute();
+        let (free, mut waiting): (Vec<_>, Vec<_>) = messages.partition(|message| !is_mute && needs_no_disk(message));
+        waiting.drain(..waiting.len().saturating_sub(WAITING_MESSAGES_MAX));
+        self.raft.raft.msgs = waiting;
+        finished.send = outgoing(free);
+        let states = std::mem::take(&mut self.raft.raft.read_states);
+        finished.indexes = self.own_indexes(&states);
+
+        let log = &self.raft.raft.raft_log;
+        // The log begins later while a snapshot waits for the disk.
+        if (log.first_index()..=log.committed).contains(&(self.applied + 1)) {
+            let context = GetEntriesContext::empty(false);
+            let entries = log.slice(self.applied + 1, log.committed + 1, MESSAGE_BYTES_MAX, context)?;
+            // The library changes its members only for entries that it has handed out.
+            let proposals = entries
+                .into_iter()
+                .take_while(|e| e.get_entry_type() == EntryType::EntryNormal);
+            self.apply(proposals, &mut finished)?;
+        }
+        Ok(finished)
     }
 
     /// Ends a step once its bytes are durable.
@@ -147,13 +191,19 @@ impl Quorum {
             restored: step.snapshot.is_some(),
             indexes: step.indexes,
         };
+        let snapshot_index = step.snapshot.as_ref().map(|snapshot| snapshot.get_metadata().index);
+        let handed_out = step.committed.last().map(|entry| entry.index).or(snapshot_index);
         if let Some(snapshot) = step.snapshot {
+            self.large_changes += 1;
             self.image = restore(&snapshot.data)?;
             self.delta = Delta::everything();
             self.applied = snapshot.get_metadata().index;
         }
-        self.apply(step.committed, &mut finished)?;
-        self.raft.advance_apply_to(self.applied);
+        let applied = self.applied;
+        self.apply(step.committed.into_iter().filter(|e| e.index > applied), &mut finished)?;
+        if let Some(index) = handed_out {
+            self.raft.advance_apply_to(index);
+        }
         Ok(finished)
     }
 
@@ -176,7 +226,8 @@ impl Quorum {
     /// on the disk, or if the members have changed: they must be on the disk before the next start.
     pub fn snapshot_due(&mut self, is_room: bool) -> Option<DueSnapshot> {
         let due = self.needs_snapshot || is_room && self.storage.is_long(self.snapshot_bytes);
-        if !due || self.pending.is_some() {
+        // After `advance` the image may be ahead of the stored log.
+        if !due || self.pending.is_some() || self.applied > self.raft.raft.raft_log.applied {
             return None;
         }
         self.needs_snapshot = false;
@@ -192,7 +243,7 @@ impl Quorum {
         self.storage.compact(snapshot.index, snapshot.data)
     }
 
-    fn apply(&mut self, entries: Vec<Entry>, finished: &mut Finished) -> Result<(), QuorumError> {
+    fn apply(&mut self, entries: impl Iterator<Item = Entry>, finished: &mut Finished) -> Result<(), QuorumError> {
         for entry in entries {
             let (index, kind) = (entry.index, entry.entry_type);
             assert!(index > self.applied, "entry {index} is applied after {}", self.applied);
@@ -202,6 +253,10 @@ impl Quorum {
                     let proposal: Proposal = record::decode(&entry.data)?;
                     let counts = proposal.base == self.image.version;
                     if counts {
+                        let is_level = |record: &MetadataRecord| matches!(record, MetadataRecord::FeatureLevel { .. });
+                        let is_large =
+                            proposal.records.len() >= LARGE_CHANGE_RECORDS || proposal.records.iter().any(is_level);
+                        self.large_changes += u64::from(is_large);
                         self.image.extend_noting(&proposal.records, &mut self.delta);
                         self.image.version = index;
                     }
@@ -225,6 +280,21 @@ impl Quorum {
             self.applied = index;
         }
         Ok(())
+    }
+}
+
+/// Whether a message may be sent before this member's term, vote and entries are durable. A leader counts its
+/// own entries only once they are durable, so it may send them earlier.
+fn needs_no_disk(message: &Message) -> bool {
+    use MessageType::{
+        MsgAppend, MsgAppendResponse, MsgHeartbeat, MsgHeartbeatResponse, MsgPropose, MsgReadIndex, MsgReadIndexResp,
+        MsgTimeoutNow,
+    };
+    match message.get_msg_type() {
+        MsgAppend | MsgHeartbeat | MsgHeartbeatResponse | MsgPropose | MsgReadIndex | MsgReadIndexResp
+        | MsgTimeoutNow => true,
+        MsgAppendResponse => message.reject,
+        _ => false,
     }
 }
 
