@@ -11,7 +11,7 @@
 use millrace_engine::LeaderEpoch;
 use uuid::Uuid;
 
-use super::{ControllerError, leadership::Change, size};
+use super::{ControllerError, leadership::Change, size, slow_disks};
 use crate::{
     metadata::{Image, MetadataRecord, NodeId, PartitionImage, PartitionOf, Registration, TopicImage},
     replica::IsrProposal,
@@ -222,7 +222,7 @@ pub fn alter_isr(image: &Image, leader: NodeId, changes: &[IsrChange]) -> Vec<Me
 }
 
 /// Elects the preferred leader, the first of the replicas, for those of these partitions where it
-/// is in sync and active but does not lead.
+/// is in sync and healthy but does not lead.
 #[must_use]
 pub fn elect_preferred<'a>(image: &'a Image, partitions: impl Iterator<Item = PartitionOf<'a>>) -> Vec<MetadataRecord> {
     let may_lead = |n: NodeId| image.is_active(n);
@@ -231,7 +231,7 @@ pub fn elect_preferred<'a>(image: &'a Image, partitions: impl Iterator<Item = Pa
         let p = &change.next;
         if let Some(preferred) = p.replicas.first().copied()
             && p.isr.contains(&preferred)
-            && may_lead(preferred)
+            && slow_disks::is_healthy(image, preferred)
         {
             change.lead(preferred);
         }

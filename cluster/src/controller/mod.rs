@@ -5,7 +5,7 @@
 //! spreads replicas over brokers and racks, [`reassign`] exchanges them. [`brokers`] are registered
 //! and fenced, upon which [`leadership`] chooses leaders and the ISR; [`failed_replicas`] are led by
 //! others and filled again. [`cluster_defaults`] apply to all topics at once. [`members`] says who
-//! is in the metadata quorum, and [`size`] limits one change.
+//! is in the metadata quorum, and [`size`] limits one change. Brokers with [`slow_disks`] hand over.
 
 pub mod access;
 pub mod brokers;
@@ -18,6 +18,7 @@ pub mod placement;
 pub mod racks;
 pub mod reassign;
 pub mod size;
+pub mod slow_disks;
 pub mod topics;
 pub mod yielding;
 

@@ -1,0 +1,106 @@
+//! A broker whose disk is slow says so in the metadata, and hands its partitions to healthy brokers.
+//!
+//! Invariant: this never takes an ISR below `min.insync.replicas`, and elects only in-sync replicas.
+
+use super::{brokers::change_each, leadership, size};
+use crate::metadata::{ConfigResource, Image, MetadataRecord, NodeId, RECOVERY_LEVEL};
+
+/// The broker setting that is `true` while the broker's disk is slow.
+pub const SLOW_DISK: &str = "broker.slow.disk";
+
+/// Whether a broker has reported its disk as slow.
+#[must_use]
+pub fn is_slow(image: &Image, node: NodeId) -> bool {
+    image.config(&ConfigResource::Broker(Some(node)), SLOW_DISK) == Some("true")
+}
+
+/// Whether a broker is active, and has not reported a slow disk.
+#[must_use]
+pub fn is_healthy(image: &Image, node: NodeId) -> bool {
+    image.is_active(node) && !is_slow(image, node)
+}
+
+/// Records the state of a broker's disk, if that has changed and the feature level allows it.
+#[must_use]
+pub fn report(image: &Image, node: NodeId, is_slow_now: bool) -> Vec<MetadataRecord> {
+    if image.feature_level < RECOVERY_LEVEL || is_slow(image, node) == is_slow_now {
+        return Vec::new();
+    }
+    vec![MetadataRecord::Config {
+        resource: ConfigResource::Broker(Some(node)),
+        name: SLOW_DISK.into(),
+        value: is_slow_now.then(|| "true".into()),
+    }]
+}
+
+/// Healthy replicas take over what a slow broker leads, and it leaves each ISR that can do without it.
+/// The broker must serve no reads as a leader until it has installed the result.
+#[must_use]
+pub fn hand_over(image: &Image, node: NodeId) -> Vec<MetadataRecord> {
+    if !is_slow(image, node) {
+        return Vec::new();
+    }
+    let healthy: Vec<NodeId> = image.active().filter(|n| !is_slow(image, *n)).collect();
+    let may_lead = |n: NodeId| healthy.contains(&n);
+    let mut records = Vec::new();
+    for (topic, index, p) in image.partitions().filter(|(_, _, p)| p.isr.contains(&node)) {
+        let (others, leads) = (p.isr.iter().filter(|n| may_lead(**n)).count(), p.leader == Some(node));
+        // A follower is not worth an ISR of less than a majority: its leader removes it if it stops.
+        let may_leave = others >= leadership::min_insync(image, topic, p) && (leads || others > p.replicas.len() / 2);
+        let partition = std::iter::once((topic, index, p));
+        records.extend(change_each(image, partition, may_lead, |change| {
+            if may_leave {
+                change.leave(node);
+            } else if leads && others > 0 {
+                change.elect();
+            }
+        }));
+        // The change is made in parts, and each part is decided again.
+        if records.len() > size::RECORDS_MAX {
+            break;
+        }
+    }
+    records
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::brokers::{
+        elect_preferred,
+        tests::{at_least_two, cluster, nodes, partition},
+    };
+
+    fn with_slow(image: &Image, slow: &[i32]) -> Image {
+        let image = image.apply(&[MetadataRecord::FeatureLevel { level: RECOVERY_LEVEL }]);
+        (slow.iter()).fold(image, |image, node| image.apply(&report(&image, NodeId(*node), true)))
+    }
+
+    #[test]
+    fn a_slow_broker_hands_over_and_leaves_only_an_isr_that_can_do_without_it() {
+        let (all, two) = (cluster(&[1, 2, 3]), cluster(&[1, 2]));
+        for (image, slow, leader, isr) in [
+            (&all, &[1][..], 2, &nodes([2, 3])),
+            (&all, &[2], 1, &nodes([1, 3])),
+            (&all, &[1, 2], 3, &nodes([2, 3])),
+            (&all, &[2, 3], 1, &nodes([1, 2, 3])),
+            (&all, &[1, 2, 3], 1, &nodes([1, 2, 3])),
+            (&at_least_two(&all), &[1, 2], 3, &nodes([1, 2, 3])),
+            (&two, &[1], 2, &nodes([2])),
+            (&at_least_two(&two), &[1], 2, &nodes([1, 2])),
+            (&cluster(&[1]), &[1], 1, &nodes([1])),
+        ] {
+            let (image, node) = (with_slow(image, slow), NodeId(slow[0]));
+            let after = image.apply(&hand_over(&image, node));
+            let p = partition(&after);
+            assert_eq!((p.leader, &p.isr), (Some(NodeId(leader)), isr), "{slow:?}");
+            assert!(hand_over(&after, node).is_empty(), "once");
+            assert!(elect_preferred(&after, after.partitions()).is_empty());
+        }
+    }
+
+    #[test]
+    fn nothing_is_reported_below_the_feature_level() {
+        assert!(report(&cluster(&[1]), NodeId(1), true).is_empty());
+    }
+}
