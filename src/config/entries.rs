@@ -227,7 +227,8 @@ define_broker_settings! {
             controller_quorum_election_timeout: Duration =
                 "controller.quorum.election.timeout.ms", Int(100, 60_000), "300";
             /// A broker that has been silent for this long is fenced, and other replicas lead its
-            /// partitions. A broker whose process dies is fenced at once.
+            /// partitions. A broker whose process dies is fenced at once, and most others after
+            /// `broker.failover.timeout.ms`.
             broker_session_timeout: Duration = "broker.session.timeout.ms", Int(100, 600_000), "3000";
         }
         "Replication" {
@@ -492,6 +493,22 @@ define_broker_settings! {
         }
     }
     others {
+        "Slow and silent nodes" {
+            /// A broker that has been silent for this long is fenced, unless the cluster is busy with
+            /// a large change or the host of the metadata quorum's leader is overloaded. Then
+            /// `broker.session.timeout.ms` applies, which is also the upper bound, and the default if
+            /// only that is set. Give all nodes the same value.
+            "broker.failover.timeout.ms", Int(100, 600_000), "900";
+            /// A follower that is behind the other replicas by this time, and by three times their
+            /// recent latency, is removed from the ISR. A majority of the replicas and
+            /// `min.insync.replicas` always stay.
+            "replica.straggler.time.min.ms", Int(10, 3_600_000), "150";
+            /// A broker hands its partitions to others if a journal write takes this long, or if
+            /// writes keep taking a quarter of it for five times as long.
+            "broker.slow.disk.timeout.ms", Int(400, 3_600_000), "1000";
+            /// The broker's disk hangs or crawls. The broker sets and clears this itself.
+            "broker.slow.disk", Bool, "false", dynamic;
+        }
         "Schema registry" {
             /// URL of a Confluent-compatible schema registry, with which the console shows and
             /// searches Avro, Protobuf and JSON Schema records. Several are separated by commas.

@@ -1,14 +1,24 @@
 //! Broker settings as they are after the start, and the typed settings that the broker's code
 //! reads.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
 use super::{
     choices::{AdminProtocol, SecurityProtocol},
     entries::BrokerSettings,
     registry::{Entry, Scope, find_broker_setting, find_topic_setting},
     topic_entries::TopicSettings,
+    value,
 };
+
+/// The settings for slow and silent nodes. They are not in [`BrokerSettings`], which other crates construct.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct FaultTimeouts {
+    /// Silence after which a broker of a cluster that is not busy is fenced.
+    pub(crate) failover: Duration,
+    pub(crate) straggler_min: Duration,
+    pub(crate) slow_disk: Duration,
+}
 
 /// Broker settings from file, environment and command line, as checked text. DescribeConfigs
 /// reports it; everything else reads [`BrokerSettings`] and [`TopicSettings`]. Passwords and keys
@@ -131,6 +141,20 @@ impl StaticSettings {
             given("schema.registry.url")?,
             given("schema.registry.basic.auth.user.info"),
         ))
+    }
+
+    pub(crate) fn fault_timeouts(&self) -> FaultTimeouts {
+        const FAILOVER: &str = "broker.failover.timeout.ms";
+        const SESSION: &str = "broker.session.timeout.ms";
+        let read = |name| value::read::<Duration>(name, self.value(name));
+        FaultTimeouts {
+            failover: match self.is_set(SESSION) && !self.is_set(FAILOVER) {
+                true => read(SESSION),
+                false => read(FAILOVER).min(read(SESSION)),
+            },
+            straggler_min: read("replica.straggler.time.min.ms"),
+            slow_disk: read("broker.slow.disk.timeout.ms"),
+        }
     }
 
     fn value(&self, name: &str) -> &str {
