@@ -11,12 +11,14 @@ use millrace_cluster::{
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 
-use super::{Replication, after, comparing::Verdicts, link, services::Platform, slot::Slot};
+use super::{Replication, after, comparing::Verdicts, link, services::Platform, slot::Slot, stragglers};
 use crate::shard::{context::Context, view::registered_anew};
 
 /// How often leaderships that are not settled are looked at: for followers that lag, and for high
 /// watermarks that no batch has carried to them.
 const TICK: Duration = Duration::from_millis(100);
+/// Shortest time between two looks for stragglers.
+const TICK_MIN: Duration = Duration::from_millis(10);
 
 /// Pause after the controller did not respond to a request for other leaders.
 const GIVE_UP_AGAIN: Duration = Duration::from_secs(1);
@@ -121,6 +123,7 @@ async fn follow_log<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slo
         seen = Some(now);
         slot.update_leader(replication, |leader| {
             leader.local(now.log_start, now.log_end, now.durable_end);
+            leader.note_time(replication.context.monotonic_ms());
         });
         if !now.is_healthy {
             replication.watch(slot);
@@ -152,6 +155,7 @@ pub(super) fn probe_restarted<P: Platform>(replication: &Rc<Replication<P>>, bef
     }
     for follower in &restarted {
         replication.reconnect(*follower);
+        replication.stragglers.borrow_mut().forget(*follower);
     }
     for slot in replication.all() {
         for follower in &restarted {
@@ -184,7 +188,8 @@ pub(super) fn handle_response<P: Platform>(
     let has_news = slot.update(replication, |replica, log| {
         let leader = replica.leader_mut()?;
         let has_moved = leader.answered(from, round, status, log.epochs, log.log_start, now);
-        Some(has_moved && (leader.may_join(from) || replica.is_comparing()))
+        let may_join = leader.may_join(from) && !replication.stragglers.borrow().is_suspect(from, now);
+        Some(has_moved && (may_join || replica.is_comparing()))
     });
     if has_news == Some(true) {
         replication.look_at_isrs();
@@ -194,12 +199,15 @@ pub(super) fn handle_response<P: Platform>(
 /// Proposes ISRs where followers lag or have caught up, and has idle followers told the high
 /// watermark. Runs until the broker stops.
 pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
+    let (host, mut pause) = (&replication.context.host, TICK);
     while !replication.context.is_stopping() {
-        let is_wanted = || replication.isrs_may_change.get();
-        after(&replication.context, TICK, &replication.isr_news, is_wanted).await;
+        let (is_wanted, due) = (|| replication.isrs_may_change.get(), host.uptime() + pause);
+        after(&replication.context, pause, &replication.isr_news, is_wanted).await;
         replication.isrs_may_change.set(false);
-        let mut verdicts = Verdicts::default();
-        let (proposals, failed) = look_at_leaderships(&replication, &mut verdicts);
+        let (slots, mut verdicts) = (replication.take_unsettled(), Verdicts::default());
+        let is_late = host.uptime() > due + stragglers::DELAY_MAX;
+        pause = stragglers::find(&replication, &slots, is_late).map_or(TICK, |next| next.clamp(TICK_MIN, TICK));
+        let (proposals, failed) = look_at_leaderships(&replication, slots, &mut verdicts);
         if !failed.is_empty() {
             tracing::error!(
                 partitions = failed.len(),
@@ -261,11 +269,12 @@ type Proposals = Vec<(Rc<Slot>, IsrChange)>;
 /// log here takes no appends. Leaders that are comparing logs add to `verdicts`.
 fn look_at_leaderships<P: Platform>(
     replication: &Rc<Replication<P>>,
+    slots: Vec<Rc<Slot>>,
     verdicts: &mut Verdicts,
 ) -> (Proposals, Vec<Rc<Slot>>) {
     let (now, view) = (replication.context.monotonic_ms(), replication.context.view());
     let (mut proposals, mut failed) = (Vec::new(), Vec::new());
-    for slot in replication.take_unsettled() {
+    for slot in slots {
         let has_failed = slot.partition.check_healthy().is_err();
         let takes_no_appends = has_failed || replication.context.engine.lacks_room(&slot.partition);
         let others_can = has_failed && others_can_lead(&replication.context, &slot);
@@ -300,7 +309,8 @@ fn look_at_leaderships<P: Platform>(
             if others_can || lacks_room && leader.others_are_enough(now) {
                 return None;
             }
-            let proposal = leader.isr_proposal(now, |node| brokers::incarnation(&view.image, node));
+            let incarnation = |node| brokers::incarnation(&view.image, node);
+            let proposal = leader.isr_proposal_without(&replication.stragglers.borrow(), now, incarnation);
             let change = proposal.map(|proposal| {
                 let to = proposal.nodes();
                 tracing::info!(partition = %slot.key, from = ?leader.isr(), ?to, "proposes another ISR");

@@ -19,6 +19,7 @@ mod outgoing_calls;
 pub mod partition_operations;
 pub mod services;
 pub mod slot;
+mod stragglers;
 mod throttle;
 mod throttled_replicas;
 
@@ -33,7 +34,7 @@ use std::{
 use millrace_cluster::{
     controller::leadership,
     metadata::{NodeId, PartitionImage},
-    replica::{Assignment, Rebuilds},
+    replica::{Assignment, Rebuilds, Stragglers},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, PartitionMap, host::Host, shard::Partition, sync::WaitList};
 use millrace_net::quic::PathStats;
@@ -69,6 +70,7 @@ pub struct Replication<P: Platform = LinuxQuic> {
     throttled_replicas: RefCell<ThrottledReplicas>,
     checkpoints: Checkpoints,
     rebuilds: RefCell<Rebuilds>,
+    stragglers: RefCell<Stragglers>,
     /// Leaderships for which something becomes due even if nothing else happens to them.
     unsettled: RefCell<Vec<Rc<Slot>>>,
     /// Woken when `isrs_may_change` is set.
@@ -97,6 +99,7 @@ impl<P: Platform> Replication<P> {
     #[must_use]
     pub fn new(context: Rc<Context<P::Host>>) -> Rc<Self> {
         let throttle = Throttle::new(&context);
+        let straggler_min = context.shared.static_settings.fault_timeouts().straggler_min;
         let replication = Rc::new(Self {
             context,
             calls: Calls::default(),
@@ -108,6 +111,7 @@ impl<P: Platform> Replication<P> {
             throttled_replicas: RefCell::default(),
             checkpoints: Checkpoints::default(),
             rebuilds: RefCell::default(),
+            stragglers: RefCell::new(Stragglers::new(straggler_min.as_millis() as i64)),
             unsettled: RefCell::default(),
             isr_news: WaitList::default(),
             isrs_may_change: Cell::new(false),

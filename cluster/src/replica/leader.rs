@@ -15,6 +15,8 @@
 //!   deleted records never reappear after an election.
 //! - A follower joins the ISR only once it has reached the high watermark and the start of the
 //!   leader's epoch.
+//! - A straggler leaves the ISR only if enough replicas stay, and only after it has responded in this
+//!   epoch. Until then it may be the previous leader, and serve reads under its lease.
 //! - A follower is emptied if its log ends before tombstones or markers that compaction may have
 //!   removed (`Removals`).
 //! - What the leader knows of a follower's log lasts until the leader epoch or the follower's
@@ -30,6 +32,7 @@ use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 use super::{
     comparison::{Comparison, Verdict, Wait},
     message::{FollowerStatus, LogEnds, Order},
+    stragglers::{Stopwatch, Stragglers},
 };
 use crate::metadata::{NodeId, PartitionImage};
 
@@ -176,6 +179,7 @@ pub struct Leader {
     high_watermark: Offset,
     low_watermark: Offset,
     lag_ms: i64,
+    stopwatch: Stopwatch,
     pub(super) removals: Removals,
     /// After an unclean stop, until another replica has confirmed this log.
     pub(super) comparison: Option<Comparison>,
@@ -204,6 +208,7 @@ impl Leader {
             high_watermark,
             low_watermark: Offset(0),
             lag_ms,
+            stopwatch: Stopwatch::default(),
             removals: Removals::default(),
             comparison: None,
         }
@@ -220,6 +225,10 @@ impl Leader {
             self.proposed = None;
         }
         self.partition_epoch = image.partition_epoch;
+        if self.isr != image.isr {
+            // A follower that joins gets the whole time, and a wait for another ISR is no latency.
+            self.stopwatch.sample = None;
+        }
         self.isr.clone_from(&image.isr);
         self.adding.clone_from(&image.adding);
         self.removing.clone_from(&image.removing);
@@ -369,6 +378,54 @@ impl Leader {
         self.log_end = log_end;
         self.durable_end = durable_end;
         self.update();
+    }
+
+    /// Notes the time of the last change of the log or the ISR. Without it the leader finds stragglers late.
+    pub fn note_time(&mut self, now_ms: i64) {
+        let offsets = [Some(self.log_end), self.stopwatch.sample.map(|sample| sample.end)];
+        let enough = offsets.into_iter().flatten().find(|end| self.have_enough(*end));
+        (self.stopwatch).update(self.high_watermark, enough.unwrap_or(Offset(-1)), self.log_end, now_ms);
+    }
+
+    /// The smallest ISR that stragglers may leave behind.
+    fn enough(&self) -> usize {
+        self.min_insync.max(self.followers.len().div_ceil(2) + 1)
+    }
+
+    /// Whether the log up to `end` is durable here, and on enough in-sync replicas.
+    fn have_enough(&self, end: Offset) -> bool {
+        let in_sync = self.isr.iter().filter_map(|node| self.followers.get(node));
+        self.durable_end >= end && 1 + in_sync.filter(|f| f.durable_end >= end).count() >= self.enough()
+    }
+
+    /// The in-sync followers that lack records which enough other replicas have, and the time from which they
+    /// are stragglers.
+    #[must_use]
+    pub fn behind(&self, stragglers: &Stragglers) -> Option<(i64, Vec<NodeId>)> {
+        let deadline_ms = self.stopwatch.deadline_ms(stragglers.floor_ms)?;
+        let sample = (self.stopwatch.sample).filter(|sample| self.have_enough(sample.end))?;
+        let is_behind = |node: &NodeId| {
+            let lacks_sample = |f: &Follower| (Offset(0)..sample.end).contains(&f.durable_end);
+            self.followers.get(node).is_some_and(lacks_sample)
+                && !self.comparison.as_ref().is_some_and(|c| c.holds_back(*node))
+        };
+        let behind: Vec<NodeId> = self.isr.iter().copied().filter(is_behind).collect();
+        (!behind.is_empty()).then_some((deadline_ms, behind))
+    }
+
+    /// Whether a follower that was slow stays out of an ISR of `in_sync` replicas, although it has caught up.
+    fn stays_out(&self, node: NodeId, in_sync: usize, stragglers: &Stragglers, now_ms: i64) -> bool {
+        let needed = if stragglers.slow_disks.contains(&node) {
+            self.min_insync
+        } else if stragglers.is_quiet(node, now_ms) {
+            self.enough()
+        } else {
+            return false;
+        };
+        // A member that stalls can leave only after another replica has joined.
+        let has_overtaken = (self.stopwatch.sample.zip(self.followers.get(&node)))
+            .is_some_and(|(sample, f)| now_ms - sample.began_ms > stragglers.floor_ms && f.durable_end >= sample.end);
+        in_sync >= needed && !has_overtaken
     }
 
     /// Notes whether the stream to a follower speaks a version in which it answers with its log
@@ -644,6 +701,7 @@ impl Leader {
             }
         }
         self.update();
+        self.note_time(now_ms);
         true
     }
 
@@ -655,6 +713,17 @@ impl Leader {
         now_ms: i64,
         incarnation: impl Fn(NodeId) -> Option<[u8; 16]>,
     ) -> Option<IsrProposal> {
+        self.isr_proposal_without(&Stragglers::default(), now_ms, incarnation)
+    }
+
+    /// As [`isr_proposal`](Self::isr_proposal), without the stragglers that the ISR does not need.
+    pub fn isr_proposal_without(
+        &mut self,
+        stragglers: &Stragglers,
+        now_ms: i64,
+        incarnation: impl Fn(NodeId) -> Option<[u8; 16]>,
+    ) -> Option<IsrProposal> {
+        self.note_time(now_ms);
         match &mut self.proposed {
             Some(proposed) if proposed.is_unanswered => {
                 proposed.is_unanswered = false;
@@ -690,8 +759,16 @@ impl Leader {
                 && incarnation(*node).is_some()
         };
         let mut isr: Vec<NodeId> = self.isr.iter().copied().filter(stays).collect();
+        if !stragglers.leaving.is_empty()
+            && let Some((_, behind)) = self.behind(stragglers)
+        {
+            let is_left_behind = |node: &NodeId| behind.contains(node) && stragglers.leaving.contains(node);
+            if isr.iter().filter(|node| !is_left_behind(node)).count() >= self.enough() {
+                isr.retain(|node| !is_left_behind(node));
+            }
+        }
         let joining: Vec<NodeId> = (self.followers.iter())
-            .filter(|(node, follower)| joins(node, follower))
+            .filter(|(node, follower)| joins(node, follower) && !self.stays_out(**node, isr.len(), stragglers, now_ms))
             .map(|(node, _)| *node)
             .collect();
         for node in joining {

@@ -2,7 +2,7 @@
 //! watermark. [`follower`] decides what a request does to a follower's log, and [`message`] has the
 //! frames between the two. [`sequence_gap_grace`] recognizes gaps in a producer's sequence that
 //! will close. [`call`] has the frames of calls from other shards. After an unclean stop, a leader
-//! first compares logs (`comparison.rs`).
+//! first compares logs (`comparison.rs`). [`Stragglers`] leave the ISR early.
 //!
 //! The leader pushes. It first asks where a follower's log ends (a *probe*), and has the follower
 //! truncate divergent records, epoch by epoch (KIP-101, KIP-279). It then sends batches as they are
@@ -21,6 +21,7 @@ pub mod rebuild;
 pub mod repair_call;
 pub mod sequence_gap_grace;
 pub mod state;
+mod stragglers;
 
 pub use comparison::{Verdict, Wait};
 pub use leader::{IsrProposal, Leader, Next};
@@ -28,3 +29,4 @@ pub use message::{Answer, LogEnds, Request};
 pub use rebuild::Rebuilds;
 pub use sequence_gap_grace::SequenceGapGrace;
 pub use state::{Assignment, Replica, ReplicaError, Timing};
+pub use stragglers::Stragglers;

@@ -1,0 +1,132 @@
+//! Finds followers that are far behind the other replicas, and keeps them out of the ISR for a while.
+//!
+//! A leader times one offset at a time. *Enough* replicas have that offset once it is durable on the
+//! leader, and on as many in-sync replicas as `min.insync.replicas` and a majority need. An in-sync
+//! follower that lacks it for long after that is a *straggler*. So replicas that are slow together
+//! have no straggler.
+
+use std::collections::BTreeMap;
+
+use millrace_engine::Offset;
+
+use crate::{
+    controller::slow_disks,
+    metadata::{Image, NodeId},
+    quiet_period::QuietPeriod,
+};
+
+/// A straggler is behind the others by this multiple of their own recent latency, at least.
+const LATENCY_FACTOR: i64 = 3;
+/// Time for which the others' highest latency counts as recent, ms.
+const RECENT_MS: i64 = 2_000;
+/// A straggler's first quiet period, ms.
+const QUIET_MS: i64 = 2_000;
+
+/// The offset that is being timed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) end: Offset,
+    pub(super) began_ms: i64,
+    /// When enough replicas had it.
+    enough_ms: Option<i64>,
+}
+
+/// The timing of one leadership.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Stopwatch {
+    pub(super) sample: Option<Sample>,
+    /// The longest recent time until enough replicas had an offset, and when that was.
+    latency: (i64, i64),
+}
+
+impl Stopwatch {
+    /// Takes the offsets below which all replicas and enough replicas have the log, and the log end.
+    pub(super) fn update(&mut self, all: Offset, enough: Offset, log_end: Offset, now_ms: i64) {
+        if let Some(sample) = &mut self.sample
+            && sample.enough_ms.is_none()
+            && enough >= sample.end
+        {
+            sample.enough_ms = Some(now_ms);
+            let ((highest, at_ms), latency) = (self.latency, now_ms - sample.began_ms);
+            if latency >= highest || now_ms - at_ms > RECENT_MS {
+                self.latency = (latency, now_ms);
+            }
+        }
+        if self.sample.is_none_or(|sample| sample.end <= all) {
+            self.sample = (all < log_end).then_some(Sample {
+                end: log_end,
+                began_ms: now_ms,
+                enough_ms: (enough >= log_end).then_some(now_ms),
+            });
+        }
+    }
+
+    /// The time from which an in-sync follower that lacks the sample's offset is a straggler.
+    pub(super) fn deadline_ms(&self, floor_ms: i64) -> Option<i64> {
+        Some(self.sample?.enough_ms? + floor_ms.max(LATENCY_FACTOR * self.latency.0))
+    }
+}
+
+/// What one shard's leaders know of slow nodes. The default finds no straggler.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Stragglers {
+    pub(super) floor_ms: i64,
+    quiet: BTreeMap<NodeId, QuietPeriod>,
+    /// The stragglers of this round of proposals.
+    pub(super) leaving: Vec<NodeId>,
+    /// The brokers that have reported a slow disk.
+    pub(super) slow_disks: Vec<NodeId>,
+}
+
+impl Default for Stragglers {
+    fn default() -> Self {
+        Self::new(i64::MAX / 2)
+    }
+}
+
+impl Stragglers {
+    /// A straggler is behind the others by `floor_ms` at least.
+    #[must_use]
+    pub fn new(floor_ms: i64) -> Self {
+        Self {
+            floor_ms,
+            quiet: BTreeMap::new(),
+            leaving: Vec::new(),
+            slow_disks: Vec::new(),
+        }
+    }
+
+    /// Begins a round of proposals.
+    pub fn begin_round(&mut self, image: &Image) {
+        self.leaving.clear();
+        self.slow_disks = image.active().filter(|n| slow_disks::is_slow(image, *n)).collect();
+    }
+
+    /// Notes a straggler. In this round it leaves every ISR that waits for it. Returns its quiet period in
+    /// ms, unless it is noted already.
+    pub fn add(&mut self, node: NodeId, now_ms: i64) -> Option<i64> {
+        if self.leaving.contains(&node) {
+            return None;
+        }
+        self.leaving.push(node);
+        let quiet = self.quiet.entry(node).or_insert_with(|| QuietPeriod::new(QUIET_MS));
+        Some(quiet.restart(now_ms))
+    }
+
+    /// Forgets the past of a node that has restarted.
+    pub fn forget(&mut self, node: NodeId) {
+        self.quiet.remove(&node);
+    }
+
+    /// Whether a node may have to stay out of the ISRs although it has caught up. The next regular round
+    /// decides that.
+    #[must_use]
+    pub fn is_suspect(&self, node: NodeId, now_ms: i64) -> bool {
+        self.slow_disks.contains(&node) || self.is_quiet(node, now_ms)
+    }
+
+    pub(super) fn is_quiet(&self, node: NodeId, now_ms: i64) -> bool {
+        self.quiet.get(&node).is_some_and(|quiet| quiet.is_running(now_ms))
+    }
+}
