@@ -7,7 +7,7 @@
 //! # Invariants
 //!
 //! - A node acts as leader or coordinator only while it holds a lease. A lease lasts two thirds of
-//!   `broker.session.timeout.ms` from the start of the Raft read index that renewed it.
+//!   `broker.failover.timeout.ms` from the start of the Raft read index that renewed it.
 //! - A lease that has not expired is also renewed while so many voters refuse connections that the
 //!   other voters cannot form a majority. Only the quorum renews an expired lease.
 //! - A partition needs no lease if no other replica could be elected.
@@ -19,7 +19,7 @@ use crate::{
     metadata::{Image, NodeId, PartitionImage, TopicImage},
 };
 
-/// Length of a lease. The rest of `broker.session.timeout.ms` allows for clocks and settings that
+/// Length of a lease. The rest of the timeout allows for clocks and settings that
 /// differ between nodes.
 #[must_use]
 pub fn length(session_timeout: Duration) -> Duration {
@@ -68,7 +68,8 @@ impl Lease {
         match renewal {
             Renewal::Confirmed => Self::Until(began + length),
             Renewal::Indispensable if holds => Self::Until(began + length),
-            Renewal::Failed if holds => self,
+            // Requests wait for a while instead of failing, because the quorum may be electing a leader.
+            Renewal::Failed if self.holds(|| now.saturating_sub(length / 2)) => self,
             Renewal::Indispensable | Renewal::Failed => Self::Lost,
         }
     }
@@ -107,7 +108,8 @@ mod tests {
             (held, Renewal::Indispensable, 10, Lease::Lost),
             (Lease::Lost, Renewal::Indispensable, 9, Lease::Lost),
             (held, Renewal::Failed, 9, held),
-            (held, Renewal::Failed, 10, Lease::Lost),
+            (held, Renewal::Failed, 10, held),
+            (held, Renewal::Failed, 11, Lease::Lost),
         ] {
             assert_eq!(after(lease, renewal, now), expected, "{lease:?} {renewal:?} at {now}");
         }

@@ -16,7 +16,7 @@ use millrace_cluster::{
         yielding::{self, Yield},
     },
     lease,
-    metadata::{ACCESS_LEVEL, ConfigResource, Image, MetadataRecord, NodeId, Registration, TopicImage},
+    metadata::{ACCESS_LEVEL, ConfigResource, Image, MetadataRecord, NodeId, RECOVERY_LEVEL, Registration, TopicImage},
 };
 use millrace_engine::{StorageError, host::Host, memory_journal::Lost, sync::concurrently};
 use millrace_net::quic::LinkError;
@@ -383,7 +383,7 @@ async fn widen<P: NodePlatform>(node: &Rc<Node<P>>, internal: &InternalTopic) {
 /// brokers, restores preferred leaders, and adds missing replicas to internal topics.
 pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration) {
     let settings = node.context.settings();
-    let timeout = settings.broker_session_timeout;
+    let failover = node.context.shared.static_settings.fault_timeouts().failover;
     let balance_every = settings.leader_imbalance_check_interval;
     let balance = settings.auto_leader_rebalance_enable;
     let me = node.context.shared.node_id;
@@ -440,6 +440,13 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
         let active: Vec<NodeId> = controller.quorum.with(|q| q.image().active().collect::<Vec<_>>());
         let is_silent = |broker: NodeId| {
             let quorum = &controller.quorum;
+            // Older builds take their leases from the session timeout.
+            let is_patient = quorum.is_busy() || quorum.with(|q| q.image().feature_level) < RECOVERY_LEVEL;
+            let timeout = if is_patient {
+                settings.broker_session_timeout
+            } else {
+                failover
+            };
             // The previous leader may have renewed the broker's lease until this node was elected.
             let is_late = || quorum.silence(broker) > Some(timeout) && quorum.led_for() > Some(lease::length(timeout));
             quorum.is_leader() && (quorum.is_suspected(broker) || is_late())

@@ -18,11 +18,11 @@ use super::{
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::coordinator::lease";
 
-/// Renewals per lease duration. With the default settings, 1.6 s of the lease remain at each
-/// renewal, which is more than an election of the quorum's leader takes.
+/// Renewals per lease duration. With the default settings, 500 ms of the lease remain at each
+/// renewal, which is more than most elections of the quorum's leader take.
 const RENEWALS: u32 = 6;
-/// Election timeouts that a session should last, so that a lease outlasts an election.
-const ELECTIONS_MIN: u32 = 4;
+/// Election timeouts that the failover timeout should last, so that requests outlast an election.
+const ELECTIONS_MIN: u32 = 3;
 
 /// Renews the lease until the broker stops. A node without a cluster needs none.
 pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
@@ -30,12 +30,13 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
         return;
     }
     let settings = node.context.settings();
-    let length = lease::length(settings.broker_session_timeout);
-    if settings.broker_session_timeout < settings.controller_quorum_election_timeout * ELECTIONS_MIN {
+    let failover = node.context.shared.static_settings.fault_timeouts().failover;
+    let length = lease::length(failover);
+    if failover < settings.controller_quorum_election_timeout * ELECTIONS_MIN {
         tracing::warn!(
             target: LOG_TARGET,
-            "broker.session.timeout.ms is less than {ELECTIONS_MIN} times controller.quorum.election.timeout.ms: \
-             brokers may refuse requests while the metadata quorum elects a leader"
+            "broker.failover.timeout.ms or broker.session.timeout.ms is less than {ELECTIONS_MIN} times \
+             controller.quorum.election.timeout.ms: brokers may refuse requests while the metadata quorum elects a leader"
         );
     }
     // When every shard last had all metadata.

@@ -36,6 +36,10 @@ const TICK: Duration = Duration::from_millis(20);
 /// Time between two rounds of the clock from which on this process was paused, for example with its
 /// machine.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Time between two rounds of the clock from which on this host counts as overloaded.
+const LATE_ROUND: Duration = Duration::from_millis(120);
+/// Time for which the cluster counts as busy after a late round or a large change.
+const BUSY: Duration = Duration::from_secs(10);
 /// Time without a message after which a member whose liveness connection was closed counts as dead.
 const SUSPECTED_SILENCE: Duration = Duration::from_millis(100);
 /// Time for a change while the quorum has a leader, after which the caller gets an error. Shorter
@@ -66,6 +70,10 @@ pub struct QuorumDriver {
     ticked: Cell<Duration>,
     /// When this process last went on after a pause.
     resumed: Cell<Duration>,
+    /// The end of the last late round or large change.
+    busy: Cell<Option<Duration>>,
+    /// [`Quorum::large_changes`] at the latest round.
+    large_changes: Cell<u64>,
     /// Wakes the driver when the member has something to do.
     work: WaitList,
     has_work: Cell<bool>,
@@ -153,6 +161,8 @@ impl QuorumDriver {
             clock,
             ticked: Cell::default(),
             resumed: Cell::default(),
+            busy: Cell::new(None),
+            large_changes: Cell::new(0),
             work: WaitList::default(),
             has_work: Cell::new(true),
             changed: WaitList::default(),
@@ -295,10 +305,27 @@ impl QuorumDriver {
 
     fn note_round(&self) {
         let now = self.now();
+        let (took, large_changes) = (now - self.ticked.replace(now), self.with(Quorum::large_changes));
         // Without heartbeats the others have nothing to answer.
-        if now - self.ticked.replace(now) > PAUSE || self.quorum.borrow().is_mute() {
+        if took > PAUSE || self.quorum.borrow().is_mute() {
             self.resumed.set(now);
         }
+        if self.large_changes.replace(large_changes) != large_changes || took > LATE_ROUND {
+            self.busy.set(Some(now));
+        }
+    }
+
+    /// Whether healthy brokers may be slow to respond: they install a large change, or this host is
+    /// overloaded, and perhaps theirs too.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.busy.get().is_some_and(|at| self.since(at) < BUSY)
+            || self.since(self.ticked.get()) > LATE_ROUND
+            || self.large_changes.get() != self.with(Quorum::large_changes)
+    }
+
+    /// As [`Quorum::excuse_disk`].
+    pub(crate) fn excuse_disk(&self) {
+        self.quorum.borrow_mut().excuse_disk();
     }
 
     /// Notes that another member's process seems to have died. If it stays silent and is the
