@@ -6,7 +6,7 @@
 //! brokers, [`lease`] bounds how long this node trusts its metadata, and [`liveness`] and
 //! [`suspicion`] notice dead processes. [`join`] and [`admission`] bring nodes into a cluster,
 //! [`core_transfer`] and [`balance`] move partitions between cores, and [`producer_ids`] hands out
-//! ids for producers.
+//! ids for producers. `slow_disk.rs` hands partitions over while the disk is slow.
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
 
@@ -23,6 +23,7 @@ pub mod member;
 pub mod producer_ids;
 pub mod quorum;
 pub mod services;
+pub(crate) mod slow_disk;
 mod state;
 pub mod suspicion;
 mod wiring;

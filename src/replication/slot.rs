@@ -153,11 +153,13 @@ impl Slot {
     /// [`ReplicaError::NotLeader`].
     pub fn check_not_deposed<P: Platform>(&self, replication: &Replication<P>) -> Result<(), ReplicaError> {
         // A lease guards only against being fenced for silence. A broker that stops fences itself.
-        let is_leaving = || self.is_handing_over.get() || replication.context.is_stop_wanted();
-        if !self.has_followers() || replication.context.has_lease() && !is_leaving() {
+        let context = &replication.context;
+        let is_leaving =
+            || self.is_handing_over.get() || context.is_stop_wanted() || context.disk_health.is_handing_over();
+        if !self.has_followers() || context.has_lease() && !is_leaving() {
             return Ok(());
         }
-        let view = replication.context.view();
+        let view = context.view();
         let (topic, partition) =
             (view.image.find(&self.key.topic, self.key.partition)).ok_or(ReplicaError::NotLeader)?;
         let may_be_deposed = lease::has_successor(&view.image, topic, partition, view.me) || self.has_others_in_sync();
@@ -269,6 +271,14 @@ impl Slot {
             None => ControlFlow::Continue(self.partition.status().high_watermark + 1),
         };
         Ok(self.partition.waits.high_watermark.wait(end_known).await?)
+    }
+
+    /// Waits until a later epoch than `epoch` has begun while the disk is slow. A request that waits for the disk
+    /// ends then, so that its client turns to the next leader.
+    pub(super) async fn wait_handed_over(&self, context: &Context<impl Host>, epoch: LeaderEpoch) -> BrokerError {
+        let is_over = || self.replica().epoch() > epoch && context.disk_health.is_slow();
+        self.partition.waits.events.wait(|| is_over().then_some(())).await;
+        BrokerError::NotLeader
     }
 
     /// Waits until everything below `end` is durable on all replicas in sync.

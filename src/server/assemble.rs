@@ -32,7 +32,7 @@ use crate::{
         service::{Buffers, Clients, Service, idle},
     },
     logging,
-    node::{Node, brokers, member, services::NodePlatform},
+    node::{Node, brokers, member, services::NodePlatform, slow_disk},
     replication::{Replication, high_watermark_checkpoints},
     router::{self, Job, Router},
     scrubber,
@@ -274,6 +274,7 @@ impl<P: NodePlatform> FirstShard<P> {
         scrubber::start(node);
         member::coordinate(node, registration, &view);
         member::balance_cores(node);
+        slow_disk::start(node);
         startup.accept(&service, recovered.replayed).await?;
         wait_and_stop(&setup, &service, transport).await
     }
@@ -300,6 +301,7 @@ impl<P: NodePlatform> OtherShard<P> {
         install(&service, handover.view, handover.logs).await;
         compaction::start(&service.replication);
         scrubber::start(&service.node);
+        slow_disk::start(&service.node);
         self.ready.send_async(()).await.map_err(|_| ServeError::Other)?;
         // The first shard notices that a shard has failed when all senders are gone.
         drop(self.ready);

@@ -20,8 +20,8 @@ use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::Wa
 use uuid::Uuid;
 
 use super::{
-    cleaner_stats::CleanerStats, durability, pools::Pools, scrubber_stats::ScrubberStats, settings::KnownGroups,
-    view::View,
+    cleaner_stats::CleanerStats, disk_health::DiskHealth, durability, pools::Pools, scrubber_stats::ScrubberStats,
+    settings::KnownGroups, view::View,
 };
 use crate::config::{BrokerSettings, StaticSettings, TopicSettings};
 
@@ -60,19 +60,21 @@ pub struct Shared {
     pub is_offline: Box<[AtomicBool]>,
 }
 
-/// The pools of the node that `shared` belongs to. They are not a field of [`Shared`], which other
-/// crates construct.
-fn pools_of(shared: &Arc<Shared>) -> Pools {
-    static OF_NODES: Mutex<Vec<(Weak<Shared>, Pools)>> = Mutex::new(Vec::new());
+/// What the shards of a node share beside [`Shared`], which other crates construct.
+type Common = (Pools, Arc<DiskHealth>);
+
+/// That of the node which `shared` belongs to.
+fn common_of(shared: &Arc<Shared>) -> Common {
+    static OF_NODES: Mutex<Vec<(Weak<Shared>, Common)>> = Mutex::new(Vec::new());
     let mut of_nodes = OF_NODES.lock().unwrap_or_else(PoisonError::into_inner);
     of_nodes.retain(|(node, _)| node.strong_count() > 0);
     let node = Arc::downgrade(shared);
-    if let Some((_, pools)) = of_nodes.iter().find(|(known, _)| known.ptr_eq(&node)) {
-        return pools.clone();
+    if let Some((_, common)) = of_nodes.iter().find(|(known, _)| known.ptr_eq(&node)) {
+        return common.clone();
     }
-    let pools = Pools::new(shared.shards);
-    of_nodes.push((node, pools.clone()));
-    pools
+    let common = (Pools::new(shared.shards), Arc::default());
+    of_nodes.push((node, common.clone()));
+    common
 }
 
 /// Called with the view before and the new one.
@@ -86,6 +88,7 @@ pub struct Context<H: Host = LinuxHost> {
     pub shared: Arc<Shared>,
     /// The limits and rates that all shards share.
     pub(crate) pools: Pools,
+    pub(crate) disk_health: Arc<DiskHealth>,
     /// Storage.
     pub engine: Shard<H>,
     /// Files, time and tasks.
@@ -127,12 +130,13 @@ impl<H: Host> Context<H> {
         if let Some(config) = durability::memory_journal(&settings, shared.shards) {
             engine.configure_memory_journal(config);
         }
-        let pools = pools_of(&shared);
+        let (pools, disk_health) = common_of(&shared);
         engine.share_producer_limits(&pools.producers, &pools.open_transactions);
         Rc::new(Self {
             shard,
             shared,
             pools,
+            disk_health,
             engine,
             host,
             start,

@@ -83,6 +83,7 @@ impl<H: Host> Shard<H> {
             queue: Budget::new(config.queue_bytes),
             arena: Arena::new(config.recent_bytes),
             journal,
+            oldest_write: Cell::default(),
             staging: Staging::default(),
             recent: RecentMemory::default(),
             write_back: WriteBack::default(),

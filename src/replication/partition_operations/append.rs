@@ -208,8 +208,16 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
             Content::Batches(batches, _) => batches.iter().map(|(_, batch)| batch.len()).sum(),
             Content::Marker(_) => MARKER_BYTES,
         };
-        let permit = engine.admit_to(&self.target.key, bytes, || client.hold_back()).await;
         let (Target { key, epoch, .. }, content) = (self.target, self.content);
+        let admitted = async { Ok(engine.admit_to(&key, bytes, || client.hold_back()).await) };
+        // It is polled only if the queue is full.
+        let handed_over = async {
+            match replication.slot(&key) {
+                Some(slot) => Err(slot.wait_handed_over(&replication.context, epoch).await),
+                None => std::future::pending().await,
+            }
+        };
+        let permit = futures_lite::future::or(admitted, handed_over).await?;
         as_leader(replication, self.target, self.check, |slot, now| match content {
             Content::Marker(marker) => Ok(engine.append_marker(key, epoch, marker, permit)?),
             Content::Batches(batches, Origin::Coordinator) => Ok(engine.append_own(key, epoch, batches, permit)?),
@@ -313,6 +321,11 @@ async fn acknowledge(context: &Context<impl Host>, appended: &Appended, wait: Wa
     match wait {
         Wait::No => Ok(()),
         Wait::InSync(patience) if appended.has_followers => appended.committed_within(&context.host, patience).await,
+        Wait::Durable if appended.has_followers => {
+            let durable = async { Ok(appended.slot.partition.wait_durable(appended.end_offset).await?) };
+            let handed_over = async { Err(appended.slot.wait_handed_over(context, appended.epoch).await) };
+            futures_lite::future::or(durable, handed_over).await
+        }
         Wait::Durable | Wait::InSync(_) => Ok(appended.slot.partition.wait_durable(appended.end_offset).await?),
     }
 }

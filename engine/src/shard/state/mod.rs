@@ -84,6 +84,8 @@ pub(super) struct Inner<H: Host> {
     pub queue: Rc<Budget>,
     pub arena: Arena,
     pub journal: Journal<H, Completion>,
+    /// When the oldest journal write in flight was submitted ([`Host::uptime`]).
+    pub oldest_write: Cell<Option<Duration>>,
     pub staging: Staging,
     pub recent: RecentMemory,
     pub write_back: WriteBack,

@@ -87,7 +87,15 @@ impl<H: Host> Shard<H> {
             // The write begins now, whatever the loop waits for next.
             future::poll_once(write.wait_end()).await;
             writes.push_back(write);
+            self.0.oldest_write.set(writes.front().map(|oldest| oldest.submitted));
         }
+    }
+
+    /// Time for which the oldest write of the journal has been in flight; zero if there is none.
+    #[must_use]
+    pub fn oldest_write_age(&self) -> Duration {
+        let submitted = self.0.oldest_write.get();
+        submitted.map_or(Duration::ZERO, |at| self.0.host.uptime().saturating_sub(at))
     }
 
     /// Waits for the oldest write and completes its group. Breaks once the journal has failed.
@@ -100,6 +108,8 @@ impl<H: Host> Shard<H> {
             return ControlFlow::Continue(());
         };
         let inner = &self.0;
+        let next = writes.front().filter(|_| written.is_ok());
+        inner.oldest_write.set(next.map(|next| next.submitted));
         match written {
             Ok(written) => {
                 let now = inner.host.uptime();
