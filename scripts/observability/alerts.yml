@@ -113,6 +113,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} replicas of {{ $labels.instance }} keep expired tombstones for another replica"
+      - alert: MillraceHangingDisk
+        expr: millrace_slow_disk == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "the disk of {{ $labels.instance }} hangs or crawls, so the broker hands its partitions to others"
       - alert: MillraceSlowDisk
         expr: >-
           histogram_quantile(0.99, sum by (instance, le)

@@ -271,6 +271,12 @@ fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
         None,
         one(f64::from(led as u32)),
     );
+    page.gauges(
+        "millrace_slow_disk",
+        "1 from a hang or a crawl of this broker's disk until it has been healthy for a while.",
+        None,
+        one(f64::from(coordinator.has_slow_disk)),
+    );
     let leader = coordinator.quorum_leader.map_or(-1, |node| node.0);
     page.gauges(
         "millrace_quorum_leader",

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use hdrhistogram::Histogram;
-use millrace_cluster::{metadata::NodeId, transaction::Totals};
+use millrace_cluster::{controller::slow_disks, metadata::NodeId, transaction::Totals};
 use millrace_engine::{
     Offset, PartitionKey,
     delays::Delays,
@@ -123,6 +123,8 @@ pub(super) struct CoordinatorReport {
     pub group_types: BTreeMap<&'static str, usize>,
     /// Members of these groups.
     pub members: usize,
+    /// Whether this node's disk hangs or crawls.
+    pub has_slow_disk: bool,
 }
 
 /// What is wrong with this shard: for life only what a restart may mend. Takes as long however many
@@ -141,6 +143,15 @@ pub(super) fn obstacles(node: &Node, for_readiness: bool) -> Vec<String> {
         }
         if !view.image.is_active(view.me) {
             obstacles.push("the cluster has fenced this broker".to_owned());
+        }
+        // If all disks are slow, no other broker would serve its clients better.
+        let has_healthy_broker = || {
+            view.image
+                .active()
+                .any(|node| slow_disks::is_healthy(&view.image, node))
+        };
+        if slow_disks::is_slow(&view.image, view.me) && has_healthy_broker() {
+            obstacles.push("the disk hangs or crawls, so this broker hands its partitions to others".to_owned());
         }
     }
     obstacles
@@ -237,5 +248,6 @@ fn of_coordinator(node: &Node) -> CoordinatorReport {
         groups,
         group_types,
         members,
+        has_slow_disk: node.context.disk_health.is_slow(),
     }
 }

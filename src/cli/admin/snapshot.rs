@@ -173,18 +173,26 @@ impl Quorum {
     /// # Errors
     /// [`ClientError`].
     pub(super) fn draining(&self, client: &mut Connection) -> Result<Vec<i32>, ClientError> {
+        self.marked(client, DRAINING)
+    }
+
+    /// The nodes for which a broker setting is `true`.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub(super) fn marked(&self, client: &mut Connection, setting: &'static str) -> Result<Vec<i32>, ClientError> {
         let nodes = || self.voters.iter().chain(&self.learners).copied();
         let resources = nodes().map(|node| DescribeConfigsResource {
             resource_type: BROKER,
             resource_name: ByteString::from(node.to_string()),
-            configuration_keys: Some(vec![ByteString::from_static(DRAINING)]),
+            configuration_keys: Some(vec![ByteString::from_static(setting)]),
         });
         let request = DescribeConfigsRequest {
             resources: resources.collect(),
             ..Default::default()
         };
         let answer = client.call(4, &request)?;
-        let mut draining = Vec::new();
+        let mut marked = Vec::new();
         for (node, result) in nodes().zip(&answer.results) {
             // A broker of Apache Kafka, which has no such setting, answers only for itself.
             if result.error_code != ResponseError::InvalidRequest.code() {
@@ -192,10 +200,10 @@ impl Quorum {
             }
             let mut values = result.configs.iter().filter_map(|c| c.value.as_ref());
             if values.any(|v| v == "true") {
-                draining.push(node);
+                marked.push(node);
             }
         }
-        Ok(draining)
+        Ok(marked)
     }
 }
 

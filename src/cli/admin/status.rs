@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, thread};
 
-use millrace_cluster::controller::racks::Racks;
+use millrace_cluster::controller::{racks::Racks, slow_disks::SLOW_DISK};
 use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 use serde::Serialize;
 
@@ -59,6 +59,8 @@ struct NodeStatus {
     quorum: &'static str,
     /// It takes no new replicas.
     draining: bool,
+    /// Its disk hangs or crawls.
+    slow_disk: bool,
     rack: Option<String>,
     /// Partitions that it leads.
     leaderships: usize,
@@ -120,6 +122,7 @@ impl Status {
         let snapshot = Snapshot::take(&mut client)?;
         // Who may not see settings sees the rest.
         let draining = snapshot.quorum.draining(&mut client).unwrap_or_default();
+        let slow_disks = snapshot.quorum.marked(&mut client, SLOW_DISK).unwrap_or_default();
         let places = snapshot.places(&mut client)?;
         let features = Step::of(&mut client, &snapshot, None)?;
         let staying = places.iter().filter(|place| !draining.contains(&place.node.0));
@@ -165,6 +168,7 @@ impl Status {
                     _ => "learner",
                 },
                 draining: draining.contains(&node),
+                slow_disk: slow_disks.contains(&node),
                 rack: places.iter().find(|p| p.node.0 == node).and_then(|p| p.rack.clone()),
                 leaderships,
                 replicas,
@@ -221,6 +225,13 @@ impl fmt::Display for Status {
                 f,
                 "the metadata quorum has no leader, so neither topics nor leaders can change: start voters until more \
                  than half of them run"
+            )?;
+        }
+        for n in self.nodes.iter().filter(|n| n.slow_disk) {
+            let id = n.node;
+            writeln!(
+                f,
+                "the disk of node {id} hangs or crawls, so it hands its partitions to others: check that disk"
             )?;
         }
         for n in self.nodes.iter().filter(|n| n.draining) {

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use millrace_cluster::metadata::{Broker, NodeId};
+use millrace_cluster::{
+    controller::slow_disks,
+    metadata::{Broker, NodeId},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -267,6 +270,13 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
         quorum_leader
             .is_none()
             .then(|| "the metadata quorum has no leader, so this page may be out of date".to_owned()),
+    );
+    let slow = view
+        .image
+        .active()
+        .filter(|node| slow_disks::is_slow(&view.image, *node));
+    problems.extend(
+        slow.map(|node| format!("the disk of node {node} hangs or crawls, so it hands its partitions to others")),
     );
     problems.extend(storage_problems(&census, &summaries));
     let tables = summaries
