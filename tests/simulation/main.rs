@@ -171,6 +171,7 @@ fn nothing_is_lost_under_any_mix_of_features_and_faults() {
         ("folders replaced", 0),
         ("core moves", 5),
         ("hanging disks", 2),
+        ("one-way stalls", 2),
         ("long absences", 1),
         ("orderly stops", 3),
         ("replicas removed", 3),
@@ -231,7 +232,8 @@ fn records_survive_a_crash_of_all_brokers_with_one_bad_disk() {
 
 #[test]
 fn consumer_groups_have_one_owner_for_each_partition_and_migrate() {
-    let Some(tallies) = histories(GROUP_SEEDS, |seed| consumer_groups::run(Plan::new(seed))) else {
+    // Members are fenced while their coordinator's log stalls. Mixed histories have stragglers.
+    let Some(tallies) = histories(GROUP_SEEDS, |seed| consumer_groups::run(Plan::new(seed).patient())) else {
         return;
     };
     let in_ten_histories = [

@@ -38,11 +38,15 @@ struct State {
     pipes: RefCell<Vec<Weak<Pipe>>>,
     /// Until when two nodes cannot connect.
     outages: RefCell<BTreeMap<Pair, i64>>,
+    /// Until when frames from one node to another are held up.
+    holds: RefCell<BTreeMap<(usize, usize), i64>>,
 }
 
 /// One direction of a stream.
 struct Pipe {
     link: Rc<Link>,
+    /// The sending and the receiving node.
+    direction: (usize, usize),
     /// Frames on their way, with their time of arrival.
     frames: RefCell<VecDeque<(i64, Bytes)>>,
     reader: RefCell<Option<Waker>>,
@@ -110,7 +114,8 @@ impl SendFrames for Sender {
             let delay = self.1.as_ref().map_or(0, |tap| tap(&frame));
             let arrives = network.0.now.get() + 1 + network.below(4) as i64 + delay;
             let last = queue.back().map_or(0, |(at, _)| *at);
-            queue.push_back((arrives.max(last), frame));
+            let held = network.0.holds.borrow().get(&self.0.direction).copied();
+            queue.push_back((arrives.max(last).max(held.unwrap_or(0)), frame));
         }
         Ok(())
     }
@@ -181,6 +186,7 @@ impl Network {
             rng: RefCell::new(SimRng::new(seed)),
             pipes: RefCell::default(),
             outages: RefCell::default(),
+            holds: RefCell::default(),
         }))
     }
 
@@ -208,16 +214,17 @@ impl Network {
             lost_at: Cell::new(i64::MAX),
             is_severed: Cell::new(false),
         });
-        let pipe = || {
+        let pipe = |direction| {
             let pipe = Rc::new(Pipe {
                 link: Rc::clone(&link),
+                direction,
                 frames: RefCell::default(),
                 reader: RefCell::default(),
             });
             self.0.pipes.borrow_mut().push(Rc::downgrade(&pipe));
             pipe
         };
-        let (there, back) = (pipe(), pipe());
+        let (there, back) = (pipe((from, to)), pipe((to, from)));
         let here = (Sender(Rc::clone(&there), None), Receiver(Rc::clone(&back), None));
         Ok((link, here, (Sender(back, None), Receiver(there, None))))
     }
@@ -243,6 +250,11 @@ impl Network {
                 _ => frames.clear(),
             }
         }
+    }
+
+    /// Lets nothing arrive in one direction for so long. The connections stay open.
+    pub(crate) fn hold(&self, from: usize, to: usize, ms: i64) {
+        self.0.holds.borrow_mut().insert((from, to), self.0.now.get() + ms);
     }
 
     /// Ends all outages.

@@ -147,10 +147,28 @@ impl Plan {
         if rng.below(3) == 0 {
             plan = plan.with_acls();
         }
+        plan.overrides.extend([
+            (
+                "replica.straggler.time.min.ms",
+                one_of(rng, &["10", "50", "150"]).into(),
+            ),
+            ("broker.slow.disk.timeout.ms", one_of(rng, &["400", "1000"]).into()),
+        ]);
+        // Bits rot only while all replicas are in sync, which quiet periods make rare.
+        if rng.below(4) < if plan.has_bit_rot { 3 } else { 1 } {
+            plan = plan.patient();
+        }
         plan.set("log.scrubber.interval.ms", one_of(rng, &[300, 1_000, 2_000]))
             .set("max.incremental.fetch.session.cache.slots", one_of(rng, &[1, 1_000]))
             .set("max.inflight.requests.per.connection", one_of(rng, &[1, 100]))
             .set("replica.lag.time.max.ms", one_of(rng, &[2_500, 10_000]))
+            .set("broker.failover.timeout.ms", one_of(rng, &[300, SESSION_MS]))
+    }
+
+    /// Stragglers and slow disks are waited for, so partitions stall for longer.
+    pub(crate) fn patient(self) -> Self {
+        self.set("replica.straggler.time.min.ms", 3_600_000)
+            .set("broker.slow.disk.timeout.ms", 3_600_000)
     }
 
     /// The nodes whose files may be damaged.

@@ -48,6 +48,22 @@ impl Load {
         });
     }
 
+    /// Lets time pass, and returns the longest time in which some partition acknowledged nothing.
+    pub(super) fn longest_wait(&self, scene: &mut Scene, ms: i64) -> i64 {
+        let mut last = Vec::from_iter(self.0.iter().map(|(_, count)| (count, count.get(), scene.now)));
+        let mut longest = 0;
+        for _ in 0..ms {
+            scene.wait(1);
+            for (count, seen, at) in &mut last {
+                longest = longest.max(scene.now - *at);
+                if std::mem::replace(seen, count.get()) != count.get() {
+                    *at = scene.now;
+                }
+            }
+        }
+        longest
+    }
+
     /// Ends the clients, and checks that each partition has exactly the acknowledged records.
     pub(super) fn finish(self, scene: &mut Scene) {
         self.progress(scene);

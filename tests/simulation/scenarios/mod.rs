@@ -7,6 +7,7 @@ mod elections;
 mod leases;
 mod load;
 mod repairs;
+mod slow_nodes;
 mod steps;
 mod timeouts;
 mod transactions;

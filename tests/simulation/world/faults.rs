@@ -91,7 +91,7 @@ impl World {
 
     fn inject_slow_fault(&mut self, node: usize) {
         let host = self.host(node).clone();
-        let event = match self.rng.below(12) {
+        let event = match self.rng.below(14) {
             0..=1 => {
                 host.set_disk_latency(Duration::from_millis(self.rng.below(12)));
                 "slow disks"
@@ -103,6 +103,14 @@ impl World {
             4..=5 => {
                 self.terminate(node);
                 "orderly stops"
+            }
+            7..=8 => {
+                let (to, ms) = (
+                    self.rng.below(NODES as u64) as usize,
+                    self.rng.below(2 * SESSION_MS as u64),
+                );
+                self.cluster.network.hold(node, to, ms as i64);
+                "one-way stalls"
             }
             6 => {
                 self.crash(node);
