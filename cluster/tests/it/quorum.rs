@@ -54,6 +54,8 @@ struct Cluster {
     images: BTreeMap<u64, Vec<MetadataRecord>>,
     leaders: BTreeMap<u64, i32>,
     emptied: usize,
+    /// When a change of the voters was last proposed.
+    voters_proposed: i64,
 }
 
 const TICK_MS: i64 = 20;
@@ -97,6 +99,7 @@ impl Cluster {
             images: BTreeMap::new(),
             leaders: BTreeMap::new(),
             emptied: 0,
+            voters_proposed: 0,
         };
         for node in 0..=voters {
             cluster.members.push(Member {
@@ -183,6 +186,12 @@ impl Cluster {
             })
     }
 
+    /// Whether a proposal may still remove a voter: it is on its way, or in a log and not applied.
+    fn may_lose_a_voter(&self) -> bool {
+        let has_more = |q: &Quorum| q.matched(q.node()) > Some(q.applied_index());
+        self.now - self.voters_proposed < 50 || self.members.iter().filter_map(|m| m.quorum.as_ref()).any(has_more)
+    }
+
     /// Whether those that vote beside a node are a majority.
     fn majority_without(&self, node: i32) -> bool {
         let image = self.members[node as usize].quorum.as_ref().expect("all are up").image();
@@ -203,6 +212,7 @@ impl Cluster {
         if let Ok(records) = members::set_voter(image, NodeId(node), uuid::Uuid::nil(), voter)
             && !records.is_empty()
         {
+            self.voters_proposed = self.now;
             let base = image.version;
             let _ = quorum.propose(0, base, records);
         }
@@ -369,7 +379,7 @@ fn history(seed: u64) -> usize {
                 let (other, voter) = (cluster.rng.below(members as u64) as i32, cluster.rng.below(3) > 0);
                 cluster.set_voter(node, other, voter);
             }
-            9 | 10 if cluster.is_whole() && cluster.majority_without(node) => {
+            9 | 10 if cluster.is_whole() && cluster.majority_without(node) && !cluster.may_lose_a_voter() => {
                 cluster.emptied += 1;
                 cluster.empty(node);
             }
