@@ -63,12 +63,14 @@ async fn watch<P: NodePlatform>(node: &Node<P>) {
 }
 
 /// Keeps the quorum member from falling silent for a slow disk, where a handover can replace that. If all disks
-/// hang, silence would end all leases.
+/// hang, silence would end all leases. A node without a lease is not excused: its shards may be unable to install
+/// metadata, as during a core transfer that waits for the disk, and then only fencing moves its partitions.
 async fn stay_in_quorum<P: NodePlatform>(node: &Node<P>) {
     let quorum = Rc::clone(&node.coordinator().controller.quorum);
     while !node.context.is_stopping() {
         node.context.sleep(INTERVAL).await;
-        if node.context.disk_health.is_slow() && quorum.with(|q| q.image().feature_level) >= RECOVERY_LEVEL {
+        let can_hand_over = node.context.has_lease() && quorum.with(|q| q.image().feature_level) >= RECOVERY_LEVEL;
+        if can_hand_over && node.context.disk_health.is_slow() {
             quorum.excuse_disk();
         }
     }

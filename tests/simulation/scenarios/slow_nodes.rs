@@ -15,7 +15,7 @@ use millrace_net::kafka::{errors::ResponseError::NotLeaderOrFollower, messages::
 use super::{
     Scene,
     load::Load,
-    steps::{freeze, latest_offset, leader, poll, recover, wait_for_isr},
+    steps::{begin_move, freeze, latest_offset, leader, poll, recover, wait_for_isr},
 };
 use crate::{
     cluster::NODES,
@@ -172,6 +172,21 @@ fn a_leader_that_misses_the_result_of_its_handover_reports_no_outdated_end() {
     });
     assert!(member.context.has_lease());
     assert_eq!(latest_offset(scene, sick, key), Err(NotLeaderOrFollower));
+}
+
+#[test]
+fn a_node_whose_disk_hangs_during_a_core_move_is_replaced() {
+    let scene = &mut with_default_timeouts(1);
+    let load = Load::start(scene, &[key(0), key(1)]);
+    load.progress(scene);
+    let shard = scene.cluster.replica(0, key(0)).expect("it runs");
+    let elections = scene.cluster.elections();
+    assert_eq!(begin_move(scene, 0, key(0), 1 - shard.context.shard), Ok(()));
+    // The move waits for the disk next, and no metadata is installed meanwhile.
+    scene.until("the move has its epoch", |world| world.cluster.elections() > elections);
+    hang(scene, 0, 20_000);
+    assert!(load.longest_wait(scene, 15_000) <= 12_000);
+    load.finish(scene);
 }
 
 #[test]
