@@ -14,6 +14,12 @@ pub fn is_slow(image: &Image, node: NodeId) -> bool {
     image.config(&ConfigResource::Broker(Some(node)), SLOW_DISK) == Some("true")
 }
 
+/// The active brokers that have reported a slow disk.
+#[must_use]
+pub fn brokers(image: &Image) -> Vec<NodeId> {
+    image.active().filter(|node| is_slow(image, *node)).collect()
+}
+
 /// Whether a broker is active, and has not reported a slow disk.
 #[must_use]
 pub fn is_healthy(image: &Image, node: NodeId) -> bool {

@@ -9,11 +9,7 @@ use std::collections::BTreeMap;
 
 use millrace_engine::Offset;
 
-use crate::{
-    controller::slow_disks,
-    metadata::{Image, NodeId},
-    quiet_period::QuietPeriod,
-};
+use crate::{metadata::NodeId, quiet_period::QuietPeriod};
 
 /// A straggler is behind the others by this multiple of their own recent latency, at least.
 const LATENCY_FACTOR: i64 = 3;
@@ -97,10 +93,10 @@ impl Stragglers {
         }
     }
 
-    /// Begins a round of proposals.
-    pub fn begin_round(&mut self, image: &Image) {
+    /// Begins a round of proposals, in which these brokers have a slow disk.
+    pub fn begin_round(&mut self, slow_disks: Vec<NodeId>) {
         self.leaving.clear();
-        self.slow_disks = image.active().filter(|n| slow_disks::is_slow(image, *n)).collect();
+        self.slow_disks = slow_disks;
     }
 
     /// Notes a straggler. In this round it leaves every ISR that waits for it. Returns its quiet period in

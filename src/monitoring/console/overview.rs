@@ -271,10 +271,7 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
             .is_none()
             .then(|| "the metadata quorum has no leader, so this page may be out of date".to_owned()),
     );
-    let slow = view
-        .image
-        .active()
-        .filter(|node| slow_disks::is_slow(&view.image, *node));
+    let slow = slow_disks::brokers(&view.image).into_iter();
     problems.extend(
         slow.map(|node| format!("the disk of node {node} hangs or crawls, so it hands its partitions to others")),
     );
