@@ -26,6 +26,13 @@ PARTITIONS = 6
 # before it.
 RESETS = (KafkaError._LOG_TRUNCATION, KafkaError._AUTO_OFFSET_RESET, KafkaError.OFFSET_OUT_OF_RANGE)
 KEYS = 24
+# A loaded machine stalls any node now and then, so no node moves for a stall of less than seconds. The
+# simulation tests the default timeouts.
+PATIENCE = {
+    "broker.failover.timeout.ms": 600_000,
+    "replica.straggler.time.min.ms": 3_600_000,
+    "broker.slow.disk.timeout.ms": 3_600_000,
+}
 
 
 def free_ports(count):
@@ -48,7 +55,9 @@ class Node:
         command = [str(self.binary), "serve", "--data-dir", str(self.folder), "--node-id", str(self.number)]
         command += ["--kafka-listen", f"127.0.0.1:{self.port}", "--cores", str(self.cores), "--memory", "256MiB"]
         command += ["--cluster-listen", f"{self.cluster_host}:{self.cluster_port}", "--peers", self.peers]
-        for name, value in self.settings.items():
+        # Older builds lack these settings.
+        patience = PATIENCE if self.binary == BINARY else {}
+        for name, value in (patience | self.settings).items():
             command += ["--set", f"{name}={value}"]
         self.process = subprocess.Popen(
             command + list(extra),

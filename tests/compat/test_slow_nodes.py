@@ -1,0 +1,52 @@
+"""A node whose disk hangs. tests/simulation/scenarios/slow_nodes.rs has the times."""
+
+import json
+import signal
+import subprocess
+
+import pytest
+from cluster import Load, free_ports
+from disks import loop_mounts_can_be_made
+from monitoring import get, samples
+
+
+@pytest.mark.skipif(not loop_mounts_can_be_made(), reason="needs root and loop devices")
+def test_a_node_whose_disk_hangs_hands_over_and_says_why(make_cluster):
+    # Only the disk may move anything, however busy this machine is.
+    cluster = make_cluster(start=False, settings={"journal.bytes": 33_554_432, "disk.free.bytes.min": 20_000_000})
+    sick, image, (port,) = cluster.node(3), cluster.dir / "disk", free_ports(1)
+    sick.settings = {**sick.settings, "admin.listen": f"127.0.0.1:{port}", "broker.slow.disk.timeout.ms": 1_000}
+    subprocess.run(["truncate", "-s", "300M", image], check=True)
+    subprocess.run(["mkfs.ext4", "-q", image], check=True)
+    sick.folder.mkdir()
+    subprocess.run(["mount", "-o", "loop", image, sick.folder], check=True)
+    try:
+        (sick.folder / "lost+found").rmdir()
+        cluster.start_all()
+        cluster.create("t")
+        load = Load(cluster, "t")
+        cluster.wait("records are acknowledged", lambda: len(load.acked) > 50)
+
+        subprocess.run(["fsfreeze", "--freeze", sick.folder], check=True)
+        cluster.wait("others lead, without it", lambda: all(3 not in p.isrs for p in cluster.partitions("t").values()))
+        acked = len(load.acked)
+        cluster.wait("the producers go on", lambda: len(load.acked) > acked + 50)
+        status, text = get(port, "/readyz")
+        assert status == 503 and "the disk hangs or crawls" in text, text
+        assert get(port, "/livez")[0] == 200
+        assert samples(port)[("millrace_slow_disk",)] == 1
+        assert "the disk of node 3 hangs or crawls" in cluster.command("status")
+        nodes = json.loads(cluster.command("status", "--output", "json"))["nodes"]
+        assert [node["slow_disk"] for node in nodes] == [False, False, True]
+        assert "the disk of node 3 hangs or crawls" in get(port, "/console/overview")[1]
+
+        subprocess.run(["fsfreeze", "--unfreeze", sick.folder], check=True)
+        cluster.wait("it is ready again", lambda: get(port, "/readyz")[0] == 200, timeout=90)
+        cluster.wait_in_sync("t")
+        load.finish()
+    finally:
+        subprocess.run(["fsfreeze", "--unfreeze", sick.folder], check=False, capture_output=True)
+        if sick.process:
+            sick.signal(signal.SIGKILL)
+            sick.process.wait(30)
+        subprocess.run(["umount", "--lazy", sick.folder], check=True)
