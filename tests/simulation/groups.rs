@@ -148,6 +148,7 @@ impl Groups {
         let (request, writing) = (requests::commit(&id(group), &offsets), self.begin(group, Some(value)));
         let response = self.wire.exchange(node, OFFSET_COMMIT, &request).await?;
         if requests::is_committed(&response, plain(0)) {
+            tracing::debug!(node, group, value, at = self.wire.now(), "an offset is committed");
             count(&self.commits);
             writing.acknowledged();
         }
@@ -160,7 +161,9 @@ impl Groups {
         };
         let writing = self.begin(group, None);
         let response = self.wire.exchange(node, 2, &request).await?;
-        (response.results[0].error_code == 0).then(|| writing.acknowledged())
+        let error = response.results[0].error_code;
+        tracing::debug!(node, group, error, at = self.wire.now(), "a group is deleted");
+        (error == 0).then(|| writing.acknowledged())
     }
 
     pub(crate) fn start_read(self: &Rc<Self>, node: usize, group: usize) {
@@ -184,6 +187,7 @@ impl Groups {
         let of_scratch =
             requests::offset_of(&response, SCRATCH).and_then(|found| found.metadata.as_ref()?.parse().ok());
         self.of_scratch.borrow_mut()[group] = of_scratch;
+        tracing::debug!(node, group, offset, at = self.wire.now(), "an offset is read");
         self.note_read(group, floor, (offset >= 0).then_some(offset));
         Some(())
     }

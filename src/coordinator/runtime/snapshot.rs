@@ -4,9 +4,10 @@
 
 use std::rc::Rc;
 
-use millrace_engine::{host::Host, shard::Partition};
+use millrace_cluster::metadata::TRANSACTIONS_LEVEL;
+use millrace_engine::{Offset, host::Host, shard::Partition};
 
-use super::{Instance, Record, StateMachine, log::is_refusal};
+use super::{Instance, PATIENCE, Record, StateMachine, log::is_refusal};
 use crate::{error::BrokerError, replication::services::Platform};
 
 /// Growth of a log after which it is replaced by a snapshot, bytes. Bounds disk space and loading
@@ -123,7 +124,24 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             self.key
         );
         self.context().engine.delete_records(log, start).await?;
+        // Followers of older builds do not report their log start offset.
+        if self.snapshot_due.get() == SnapshotDue::Now
+            && self.context().view().image.feature_level >= TRANSACTIONS_LEVEL
+        {
+            self.wait_deleted(start).await?;
+        }
         Ok(())
+    }
+
+    /// Waits until no in-sync replica has the records before a snapshot. Until then the next leader would load
+    /// them, and bring back an entry whose removal only the snapshot records.
+    async fn wait_deleted(&self, start: Offset) -> Result<(), BrokerError> {
+        let slot = self.replication.slot(&self.key).ok_or(BrokerError::NotLeader)?;
+        let late = async {
+            self.context().sleep(PATIENCE).await;
+            Err(BrokerError::AcknowledgementTimeout)
+        };
+        futures_lite::future::or(slot.wait_deleted(self.epoch, start), late).await
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod core_moves;
 mod dead_letters;
+mod deleted_groups;
 mod deleted_topics;
 mod elections;
 mod leases;
