@@ -91,6 +91,7 @@ impl Machine {
         logs.iter().filter(|log| log.check_healthy().is_err()).any(|log| {
             let first = self.failed_logs.entry(log.key).or_insert_with(|| Rc::downgrade(log));
             first.as_ptr() != Rc::as_ptr(log)
+                || log.is_held()
                 || log
                     .check_healthy()
                     .is_err_and(|error| error.to_string().contains("another core"))
