@@ -64,6 +64,11 @@ pub(crate) struct Folder {
 }
 
 impl Folder {
+    /// Whether the cluster has admitted another folder of the node after this one.
+    pub(crate) fn is_superseded(self, member: &metadata::Member) -> bool {
+        member.directory != self.directory.into_bytes() && self.generation.is_some_and(|own| own < member.generation)
+    }
+
     /// An empty folder. Those of the founders have the ids 0 to 2.
     pub(crate) fn new(id: u128) -> Self {
         Self {

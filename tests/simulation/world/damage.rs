@@ -7,7 +7,7 @@ use std::{
 };
 
 use millrace_engine::{
-    Offset,
+    Offset, PartitionKey,
     disk::sim::{Fault, SimHost},
     format::layout,
     host::Host,
@@ -130,12 +130,16 @@ impl World {
         self.cluster.count(event);
     }
 
-    /// Whether the only replica that is in sync or eligible is emptied, or has damage in uncommitted records.
+    /// Whether the only replica that is in sync or eligible is emptied, or has damage in uncommitted records
+    /// or from the time when it was the only replica.
     /// Other faults have disqualified its followers, so no broker can know that they have all that was
     /// acknowledged (docs/limits.md).
     pub(super) fn needs_operator(&self) -> bool {
         let image = self.cluster.image();
         image.partitions().any(|(topic, index, p)| {
+            if self.lacks_deleted_records(topic.key(index)) {
+                return true;
+            }
             let (&[holder], []) = (&p.isr[..], &p.elr[..]) else {
                 return false;
             };
@@ -143,7 +147,19 @@ impl World {
             let log = (self.cluster.replica(node, key)).and_then(|shard| shard.context.engine.partition(&key));
             let holes = |log: &Partition| log.damage().into_iter().filter_map(|mark| mark.offsets).flatten();
             self.machines[node].folder.get().is_new()
-                || log.is_some_and(|log| holes(&log).any(|hole| hole.end > log.status().high_watermark))
+                || log.is_some_and(|log| {
+                    holes(&log).any(|hole| hole.end > log.status().high_watermark || log.check_healthy().is_err())
+                })
+        })
+    }
+
+    /// Whether the leader's damaged records are deleted on another replica, by a DeleteRecords that has failed.
+    fn lacks_deleted_records(&self, key: PartitionKey) -> bool {
+        let log_of = |node| self.cluster.replica(node, key)?.context.engine.partition(&key);
+        let latest_start = (0..NODES).filter_map(log_of).map(|log| log.status().log_start).max();
+        self.cluster.leader_of(key).and_then(log_of).is_some_and(|log| {
+            let mut holes = log.damage().into_iter().filter_map(|mark| mark.offsets).flatten();
+            latest_start > Some(log.status().log_start) && holes.any(|hole| Some(hole.start) < latest_start)
         })
     }
 

@@ -189,9 +189,11 @@ impl World {
     /// Ends the faults. Damage stays, and so may a disk error that was arranged.
     pub(crate) fn heal(&mut self) {
         self.cluster.network.heal();
+        // A slower machine would be a straggler again and again, with ever longer quiet periods.
+        let turns = self.machines.iter().map(|machine| machine.turns).max().unwrap_or(1);
         for node in 0..NODES {
             let machine = &mut self.machines[node];
-            (machine.paused_until, machine.away_until) = (0, 0);
+            (machine.paused_until, machine.away_until, machine.turns) = (0, 0, turns);
             machine.host.set_disk_latency(Duration::ZERO);
             machine.is_restarting = true;
             self.start(node);

@@ -16,7 +16,7 @@ use std::{
 };
 
 use millrace::server::ServeError;
-use millrace_cluster::controller::reassign;
+use millrace_cluster::{controller::reassign, metadata::NodeId};
 use millrace_engine::{
     Offset, PartitionKey, StorageError,
     disk::sim::{Process, SimHost, SimRng},
@@ -249,6 +249,20 @@ impl World {
                 self.handle_refusal(node, error);
             }
         }
+        // The request of an earlier, emptied folder can be committed late. The handshake between nodes then
+        // refuses this folder, and says to empty it.
+        let folder = self.machines[node].folder.get();
+        if self.now % RESTART_MS == 0
+            && self
+                .cluster
+                .image()
+                .member(NodeId(node as i32))
+                .is_some_and(|member| folder.is_superseded(member))
+        {
+            self.kill(node);
+            self.replace_folder(node);
+            self.start(node);
+        }
         let machine = &mut self.machines[node];
         let has_failed =
             |shard: &Member| machine.needs_restart(shard) || shard.context.engine.offline_cause().is_some();
@@ -311,7 +325,7 @@ impl World {
             let log = self.cluster.leader(topic.key(index)).and_then(|leader| leader.context.engine.partition(&topic.key(index)));
             let open = log.map(|log| log.with_state(|state| state.transactions.open().collect::<Vec<_>>()));
             let ids =
-                |nodes: &[millrace_cluster::metadata::NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+                |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
             format!(
                 "\n{}-{index}: leader {:?} in epoch {}, replicas {:?}, ISR {:?}, ELR {:?}, log ends and high watermarks {:?}, open {open:?}",
                 topic.name,
