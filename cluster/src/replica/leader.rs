@@ -22,6 +22,9 @@
 //! - What the leader knows of a follower's log lasts until the leader epoch or the follower's
 //!   process ends. So the controller starts a new epoch before a replica discards its log.
 
+mod proposals;
+mod watermarks;
+
 use std::{
     collections::{BTreeMap, VecDeque},
     ops::Range,
@@ -32,7 +35,7 @@ use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 use super::{
     comparison::{Comparison, Verdict, Wait},
     message::{FollowerStatus, LogEnds, Order},
-    stragglers::{Stopwatch, Stragglers},
+    stragglers::Stopwatch,
 };
 use crate::metadata::{NodeId, PartitionImage};
 
@@ -380,110 +383,12 @@ impl Leader {
         self.update();
     }
 
-    /// Notes the time of the last change of the log or the ISR. Without it the leader finds stragglers late.
-    pub fn note_time(&mut self, now_ms: i64) {
-        let offsets = [Some(self.log_end), self.stopwatch.sample.map(|sample| sample.end)];
-        let enough = offsets.into_iter().flatten().find(|end| self.have_enough(*end));
-        (self.stopwatch).update(self.high_watermark, enough.unwrap_or(Offset(-1)), self.log_end, now_ms);
-    }
-
-    /// The smallest ISR that stragglers may leave behind.
-    fn enough(&self) -> usize {
-        self.min_insync.max(self.followers.len().div_ceil(2) + 1)
-    }
-
-    /// Whether the log up to `end` is durable here, and on enough in-sync replicas.
-    fn have_enough(&self, end: Offset) -> bool {
-        let in_sync = self.isr.iter().filter_map(|node| self.followers.get(node));
-        self.durable_end >= end && 1 + in_sync.filter(|f| f.durable_end >= end).count() >= self.enough()
-    }
-
-    /// The in-sync followers that lack records which enough other replicas have, and the time from which they
-    /// are stragglers.
-    #[must_use]
-    pub fn behind(&self, stragglers: &Stragglers) -> Option<(i64, Vec<NodeId>)> {
-        let deadline_ms = self.stopwatch.deadline_ms(stragglers.floor_ms)?;
-        let sample = (self.stopwatch.sample).filter(|sample| self.have_enough(sample.end))?;
-        let is_behind = |node: &NodeId| {
-            let lacks_sample = |f: &Follower| (Offset(0)..sample.end).contains(&f.durable_end);
-            self.followers.get(node).is_some_and(lacks_sample)
-                && !self.comparison.as_ref().is_some_and(|c| c.holds_back(*node))
-        };
-        let behind: Vec<NodeId> = self.isr.iter().copied().filter(is_behind).collect();
-        (!behind.is_empty()).then_some((deadline_ms, behind))
-    }
-
-    /// Whether a follower that was slow stays out of an ISR of `in_sync` replicas, although it has caught up.
-    fn stays_out(&self, node: NodeId, in_sync: usize, stragglers: &Stragglers, now_ms: i64) -> bool {
-        let needed = if stragglers.slow_disks.contains(&node) {
-            self.min_insync
-        } else if stragglers.is_quiet(node, now_ms) {
-            self.enough()
-        } else {
-            return false;
-        };
-        // A member that stalls can leave only after another replica has joined.
-        let has_overtaken = (self.stopwatch.sample.zip(self.followers.get(&node)))
-            .is_some_and(|(sample, f)| now_ms - sample.began_ms > stragglers.floor_ms && f.durable_end >= sample.end);
-        in_sync >= needed && !has_overtaken
-    }
-
     /// Notes whether the stream to a follower speaks a version in which it answers with its log
     /// start offset.
     pub fn connected(&mut self, node: NodeId, answers_log_start: bool) {
         if let Some(follower) = self.followers.get_mut(&node) {
             follower.answers_log_start = answers_log_start;
         }
-    }
-
-    fn update(&mut self) {
-        let (high_before, low_before) = (self.high_watermark, self.low_watermark);
-        if let Some(durable_end) = self.min_of_isr(self.durable_end, |f| f.durable_end) {
-            self.high_watermark = self.high_watermark.max(durable_end.min(self.durable_end));
-        }
-        if let Some(log_start) = self.min_of_isr(self.log_start, |f| f.log_start) {
-            self.low_watermark = self.low_watermark.max(log_start);
-        }
-        self.assert_watermark(high_before..self.high_watermark, self.durable_end, |f| f.durable_end);
-        self.assert_watermark(low_before..self.low_watermark, self.log_start, |f| f.log_start);
-    }
-
-    /// Checks a move of a watermark. `own` is the leader's offset that bounds it, and `of` gives a
-    /// follower's.
-    fn assert_watermark(&self, moved: Range<Offset>, own: Offset, of: impl Fn(&Follower) -> Offset) {
-        if moved.start == moved.end {
-            return;
-        }
-        assert!(
-            moved.start < moved.end && moved.end <= own && self.isr.len() >= self.min_insync,
-            "a watermark must not move {moved:?} in {self:?}"
-        );
-        let has_reached = |node: &NodeId| self.followers.get(node).map_or(Offset(-1), &of) >= moved.end;
-        let proposed = || self.proposed.iter().flat_map(|proposed| proposed.proposal.nodes());
-        debug_assert!(
-            self.isr
-                .iter()
-                .copied()
-                .chain(proposed())
-                .all(|node| node == self.me || has_reached(&node)),
-            "a watermark moves {moved:?}, past a replica of the maximal ISR in {self:?}"
-        );
-    }
-
-    /// The least offset among the members of the maximal ISR, the leader's being `own`; `None`
-    /// while too few are in sync.
-    fn min_of_isr(&self, own: Offset, of: impl Fn(&Follower) -> Offset) -> Option<Offset> {
-        if self.isr.len() < self.min_insync || !self.isr.contains(&self.me) {
-            return None;
-        }
-        self.maximal_isr()
-            .map(|node| match self.followers.get(node) {
-                Some(follower) => of(follower),
-                None if *node == self.me => own,
-                // A replica that is being removed, or that the metadata does not name yet.
-                None => Offset(-1),
-            })
-            .min()
     }
 
     /// What to send to a follower now, if anything. Call it until it returns `None`.
@@ -703,118 +608,6 @@ impl Leader {
         self.update();
         self.note_time(now_ms);
         true
-    }
-
-    /// An ISR to propose to the controller, if it should change or a reassignment can end.
-    /// `incarnation` gives that of a node's broker if the controller would let it join. The proposal
-    /// is given once, and the same one again after [`proposal_unanswered`](Self::proposal_unanswered).
-    pub fn isr_proposal(
-        &mut self,
-        now_ms: i64,
-        incarnation: impl Fn(NodeId) -> Option<[u8; 16]>,
-    ) -> Option<IsrProposal> {
-        self.isr_proposal_without(&Stragglers::default(), now_ms, incarnation)
-    }
-
-    /// As [`isr_proposal`](Self::isr_proposal), without the stragglers that the ISR does not need.
-    pub fn isr_proposal_without(
-        &mut self,
-        stragglers: &Stragglers,
-        now_ms: i64,
-        incarnation: impl Fn(NodeId) -> Option<[u8; 16]>,
-    ) -> Option<IsrProposal> {
-        self.note_time(now_ms);
-        match &mut self.proposed {
-            Some(proposed) if proposed.is_unanswered => {
-                proposed.is_unanswered = false;
-                return Some(proposed.proposal.clone());
-            }
-            Some(_) => return None,
-            None if !self.isr.contains(&self.me) => return None,
-            None => {}
-        }
-        for follower in self.followers.values_mut() {
-            follower.note_new_records(self.log_end, now_ms);
-        }
-        let stays = |node: &NodeId| {
-            *node == self.me
-                || self.comparison.as_ref().is_some_and(|c| c.holds_back(*node))
-                || self.followers.get(node).is_some_and(|f| {
-                    f.durable_end >= self.log_end || now_ms.saturating_sub(f.caught_up_ms) <= self.lag_ms
-                })
-        };
-        // A proposal can end a reassignment. An in-sync replica that it removes may be the previous
-        // leader, which serves reads until it learns of this epoch.
-        let is_unaware = |node: &NodeId| self.followers.get(node).is_some_and(|f| f.durable_end < Offset(0));
-        let may_remove = !self
-            .removing
-            .iter()
-            .any(|node| self.isr.contains(node) && is_unaware(node));
-        let joins = |node: &NodeId, f: &Follower| {
-            may_remove
-                && self.may_join(*node)
-                && matches!(f.progress, Progress::Following { .. })
-                // As a leader it would bring deleted records back.
-                && !f.lacks_log_start(self.log_start)
-                && incarnation(*node).is_some()
-        };
-        let mut isr: Vec<NodeId> = self.isr.iter().copied().filter(stays).collect();
-        if !stragglers.leaving.is_empty()
-            && let Some((_, behind)) = self.behind(stragglers)
-        {
-            let is_left_behind = |node: &NodeId| behind.contains(node) && stragglers.leaving.contains(node);
-            if isr.iter().filter(|node| !is_left_behind(node)).count() >= self.enough() {
-                isr.retain(|node| !is_left_behind(node));
-            }
-        }
-        let joining: Vec<NodeId> = (self.followers.iter())
-            .filter(|(node, follower)| joins(node, follower) && !self.stays_out(**node, isr.len(), stragglers, now_ms))
-            .map(|(node, _)| *node)
-            .collect();
-        for node in joining {
-            if let Some(follower) = self.followers.get_mut(&node) {
-                assert!(
-                    follower.durable_end >= self.high_watermark.max(self.epoch_start),
-                    "{follower:?} joins the ISR below the high watermark {} or the epoch's start {}",
-                    self.high_watermark,
-                    self.epoch_start
-                );
-                // From now on it has the whole lag time to reach the log end.
-                follower.caught_up_ms = now_ms;
-            }
-            isr.push(node);
-        }
-        if isr == self.isr && !(self.owes_confirmation && may_remove) {
-            return None;
-        }
-        debug_assert!(isr.contains(&self.me), "the ISR {isr:?} lacks the leader {self:?}");
-        let proposal = IsrProposal {
-            partition_epoch: self.partition_epoch,
-            // Of those that stay the controller does not ask for it.
-            isr: (isr.into_iter())
-                .map(|node| (node, incarnation(node).unwrap_or_default()))
-                .collect(),
-        };
-        self.proposed = Some(Proposed {
-            proposal: proposal.clone(),
-            is_unanswered: false,
-        });
-        Some(proposal)
-    }
-
-    /// The controller's answer to the proposal was lost, so it may still be committed. It binds the
-    /// high watermark until that is known, and [`isr_proposal`](Self::isr_proposal) gives it again.
-    pub fn proposal_unanswered(&mut self) {
-        if let Some(proposed) = &mut self.proposed {
-            proposed.is_unanswered = true;
-        }
-    }
-
-    /// The controller refused the proposal, or has committed it and [`committed`](Self::committed)
-    /// was called: it does not bind any more.
-    pub fn proposal_settled(&mut self) {
-        self.proposed = None;
-        self.update();
     }
 }
 
