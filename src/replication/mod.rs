@@ -32,7 +32,7 @@ use std::{
 };
 
 use millrace_cluster::{
-    controller::leadership,
+    controller::{leadership, slow_disks},
     metadata::{NodeId, PartitionImage},
     replica::{Assignment, Rebuilds, Stragglers},
 };
@@ -124,6 +124,7 @@ impl<P: Platform> Replication<P> {
             if let Some(replication) = weak.upgrade() {
                 leading::probe_restarted(&replication, &before.image, &after.image);
                 replication.calls.view_changed();
+                (replication.stragglers.borrow_mut()).set_slow_disks(slow_disks::brokers(&after.image));
             }
         });
         replication

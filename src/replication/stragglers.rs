@@ -2,8 +2,6 @@
 
 use std::{rc::Rc, time::Duration};
 
-use millrace_cluster::controller::slow_disks;
-
 use super::{Replication, services::Platform, slot::Slot};
 
 /// Time by which a wake-up may be late. After a longer delay the followers' responses may be waiting to be
@@ -14,7 +12,7 @@ pub(super) const DELAY_MAX: Duration = Duration::from_millis(30);
 /// next follower may become one.
 pub(super) fn find<P: Platform>(replication: &Replication<P>, slots: &[Rc<Slot>], is_late: bool) -> Option<Duration> {
     let (context, mut stragglers) = (&replication.context, replication.stragglers.borrow_mut());
-    stragglers.begin_round(slow_disks::brokers(&context.view().image));
+    stragglers.begin_round();
     let (now, mut next) = (context.monotonic_ms(), None);
     for slot in slots {
         let replica = slot.replica();

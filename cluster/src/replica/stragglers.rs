@@ -93,9 +93,13 @@ impl Stragglers {
         }
     }
 
-    /// Begins a round of proposals, in which these brokers have a slow disk.
-    pub fn begin_round(&mut self, slow_disks: Vec<NodeId>) {
+    /// Begins a round of proposals.
+    pub fn begin_round(&mut self) {
         self.leaving.clear();
+    }
+
+    /// Notes which brokers have a slow disk.
+    pub fn set_slow_disks(&mut self, slow_disks: Vec<NodeId>) {
         self.slow_disks = slow_disks;
     }
 
