@@ -51,7 +51,8 @@ pub(crate) fn cleaned_to(state: &LogState) -> Offset {
 /// The segments that a pass may take: closed, below the last stable offset and older than the minimum
 /// lag. None unless they include all that was cleaned before, as a pass must see every tombstone.
 pub(crate) fn cleanable(state: &LogState, config: &CompactionConfig, now_ms: i64) -> Vec<ClosedSegment> {
-    let (cleaned_to, stable) = (cleaned_to(state), state.last_stable_offset());
+    let cleaned_to = cleaned_to(state);
+    let stable = state.last_stable_offset().min(state.stored_high_watermark());
     let is_old = |index: usize| {
         let newest = retention::newest(state, index);
         config.min_lag_ms <= 0 || newest.is_some_and(|newest| now_ms.saturating_sub(newest) >= config.min_lag_ms)

@@ -250,10 +250,9 @@ impl LogState {
 
     fn assert_order(&self) {
         assert!(
-            self.log_start <= self.high_watermark
-                && self.high_watermark <= self.durable_end
-                && self.durable_end <= self.log_end,
-            "{}: log start {} ≤ high watermark {} ≤ durable end {} ≤ log end {} does not hold",
+            self.log_start <= self.high_watermark.min(self.durable_end)
+                && self.high_watermark.max(self.durable_end) <= self.log_end,
+            "{}: log start {} ≤ high watermark {}, durable end {} ≤ log end {} does not hold",
             self.key,
             self.log_start,
             self.high_watermark,
@@ -275,10 +274,17 @@ impl LogState {
     }
 
     /// Offset after the last one that consumers may see: all below are as durable as the flush
-    /// policy asks, on every replica in sync.
+    /// policy asks, on every replica in sync or on a majority. It is above the durable end only if
+    /// that majority did not include this replica.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
+    }
+
+    /// Offset after the last one that is both committed and durable here. Retention, compaction and
+    /// repairs stay below it.
+    pub(crate) fn stored_high_watermark(&self) -> Offset {
+        self.high_watermark.min(self.durable_end)
     }
 
     /// Offset after the last one that `read_committed` consumers may see: every transaction below it
@@ -487,6 +493,13 @@ impl LogState {
 
     /// Moves the high watermark; it never goes back.
     pub fn advance_high_watermark(&mut self, to: Offset) -> bool {
+        let bound = self.durable_end.max(self.high_watermark);
+        assert!(to <= bound, "{}: the high watermark {to} passes {bound}", self.key);
+        self.commit_up_to(to)
+    }
+
+    /// As [`advance_high_watermark`](Self::advance_high_watermark), also past the durable end.
+    pub(crate) fn commit_up_to(&mut self, to: Offset) -> bool {
         if to <= self.high_watermark {
             return false;
         }
@@ -504,7 +517,7 @@ impl LogState {
     /// Whether the log start may move to `to`.
     #[must_use]
     pub fn can_start_at(&self, to: Offset) -> bool {
-        to <= self.high_watermark
+        to <= self.stored_high_watermark()
     }
 
     /// Moves the log start (never back) and returns the segments that hold nothing any more.

@@ -13,7 +13,7 @@ use crate::{
     compaction::{output::Output, plan::ClosedSegment},
     format::batch::Batch,
     host::Host,
-    log::cleaning::Swap,
+    log::{LogState, cleaning::Swap},
     scrub::{
         Replicas, ScrubError,
         patch::{self, Hole, Patch},
@@ -55,7 +55,7 @@ impl<H: Host> Shard<H> {
         job.check()?;
         let lists_all = index.is_some() && name.generation > 0;
         let aborted = index.map_or_else(Vec::new, |index| index.aborted_from(base).to_vec());
-        let committed = partition.status().high_watermark;
+        let committed = partition.with_state(LogState::stored_high_watermark);
         let mut repair = Repair {
             job: &job,
             replicas,

@@ -28,6 +28,10 @@ impl<H: Host> Shard<H> {
     /// # Errors
     /// Any failure of the disk, [`StorageError::InTransfer`] and [`StorageError::Removed`].
     pub async fn delete_records(&self, partition: &Rc<Partition>, to: Offset) -> Result<Offset, StorageError> {
+        let status = partition.status();
+        if status.durable_end < to && to <= status.high_watermark {
+            partition.wait_durable(to).await?;
+        }
         loop {
             // Each time: the partition may have moved to another core, or have another leader.
             partition.check_writable()?;

@@ -55,8 +55,15 @@ impl<H: Host> Shard<H> {
     /// Moves the high watermark to `to`, or to the durable end if that is lower; it never goes
     /// back.
     pub fn advance_high_watermark(&self, partition: &Partition, to: Offset) {
-        let to = to.min(partition.state.borrow().durable_end());
-        let has_moved = partition.state.borrow_mut().advance_high_watermark(to);
+        let durable_end = partition.state.borrow().durable_end();
+        self.commit_up_to(partition, to.min(durable_end));
+    }
+
+    /// Moves a leader's high watermark to `to`, which may be past the durable end because other
+    /// replicas have made the records durable. Until the journal has them, they are read from memory.
+    pub fn commit_up_to(&self, partition: &Partition, to: Offset) {
+        let to = to.min(partition.state.borrow().log_end());
+        let has_moved = partition.state.borrow_mut().commit_up_to(to);
         if has_moved {
             partition.state.borrow_mut().settle_transactions();
             partition.waits.high_watermark_moved(to);
