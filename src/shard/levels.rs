@@ -1,8 +1,8 @@
 //! What each feature level enables, in words for operators.
 
 use millrace_cluster::metadata::{
-    ACCESS_LEVEL, CLUSTER_WIDE_LEVEL, COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, DURABILITY_LEVEL, RECOVERY_LEVEL,
-    SHARE_GROUPS_LEVEL, TRANSACTIONS_LEVEL,
+    ACCESS_LEVEL, CLUSTER_WIDE_LEVEL, COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, DURABILITY_LEVEL, MAJORITY_LEVEL,
+    RECOVERY_LEVEL, SHARE_GROUPS_LEVEL, TRANSACTIONS_LEVEL,
 };
 
 /// Each level above the first, with what it enables.
@@ -15,6 +15,7 @@ const CAPABILITIES: &[(u16, &str)] = &[
     (SHARE_GROUPS_LEVEL, "share groups"),
     (CLUSTER_WIDE_LEVEL, "cluster-wide defaults"),
     (RECOVERY_LEVEL, "checks for lost records"),
+    (MAJORITY_LEVEL, "commits at a majority"),
 ];
 
 /// Maximum number of topics that a message names.

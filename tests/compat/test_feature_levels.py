@@ -145,7 +145,11 @@ def test_new_capabilities_wait_for_their_levels(make_cluster):
     command(cluster, *of_all, "log.cleaner.backoff.ms=60")
     assert cluster.command("upgrade", "--to", 8) == "the feature level is now 8: cluster-wide defaults (level 8)\n"
     command(cluster, *of_all, "log.retention.ms=30d")
-    assert cluster.command("upgrade") == "the feature level is now 9: checks for lost records (level 9)\n"
+    assert cluster.command("upgrade", "--to", 9) == "the feature level is now 9: checks for lost records (level 9)\n"
+    for resource in (of_all, ["config", "set", "topic", "history"]):
+        assert "needs feature level 10" in command(cluster, *resource, "commit.quorum=majority", code=1)
+    assert cluster.command("upgrade") == "the feature level is now 10: commits at a majority (level 10)\n"
+    command(cluster, *of_all, "commit.quorum=majority")
     wait_for(cluster, "state", latest(written["state"]))
     assert read(cluster, "history") == written["history"]
     assert "feature level" not in cluster.command("status")

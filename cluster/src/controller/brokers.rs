@@ -13,7 +13,9 @@ use uuid::Uuid;
 
 use super::{ControllerError, leadership::Change, size, slow_disks};
 use crate::{
-    metadata::{Image, MetadataRecord, NodeId, PartitionImage, PartitionOf, Registration, TopicImage},
+    metadata::{
+        Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PartitionImage, PartitionOf, Registration, TopicImage, slack,
+    },
     replica::IsrProposal,
 };
 
@@ -151,7 +153,7 @@ pub fn lead_anew(image: &Image, node: NodeId, topic: Uuid, index: u32) -> Vec<Me
     let Some((topic, partition)) = image.find(&topic, index).filter(|(_, p)| p.leader == Some(node)) else {
         return Vec::new();
     };
-    let mut change = Change::new(image, topic, partition, |n| image.is_active(n));
+    let mut change = Change::of(image, (topic, index, partition), |n| image.is_active(n));
     change.lead(node);
     record(topic, index, partition, change.next).into_iter().collect()
 }
@@ -197,8 +199,18 @@ pub fn incarnation(image: &Image, node: NodeId) -> Option<[u8; 16]> {
 /// the leader.
 #[must_use]
 pub fn alter_isr(image: &Image, leader: NodeId, changes: &[IsrChange]) -> Vec<MetadataRecord> {
+    alter_isr_and_slack(image, leader, changes.iter().map(|change| (change, None)))
+}
+
+/// As [`alter_isr`], where a change may come with the [slack](Image::slack) of its ISR.
+#[must_use]
+pub fn alter_isr_and_slack<'a>(
+    image: &Image,
+    leader: NodeId,
+    changes: impl Iterator<Item = (&'a IsrChange, Option<usize>)>,
+) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
-    for wish in changes {
+    for (wish, new_slack) in changes {
         let Some((topic, p)) = image.find(&wish.topic, wish.partition) else {
             continue;
         };
@@ -211,12 +223,26 @@ pub fn alter_isr(image: &Image, leader: NodeId, changes: &[IsrChange]) -> Vec<Me
                 .isr
                 .iter()
                 .all(|(n, decided_on)| p.isr.contains(n) || incarnation(image, *n) == Some(*decided_on));
-        if holds {
-            let mut change = Change::new(image, topic, p, |n| image.is_active(n));
-            change.set_isr(wish.isr.iter().map(|(n, _)| *n).collect());
-            change.end_reassignment();
-            records.extend(record(topic, wish.partition, p, change.next));
+        if !holds {
+            continue;
         }
+        let mut change = Change::of(image, (topic, wish.partition, p), |n| image.is_active(n));
+        let before = change.slack;
+        change.set_isr(wish.isr.iter().map(|(n, _)| *n).collect());
+        if let Some(slack) = new_slack.filter(|_| image.feature_level >= MAJORITY_LEVEL) {
+            change.confirm_slack(slack);
+        }
+        change.end_reassignment();
+        // Another slack alone is a change of the partition, too.
+        change.next.partition_epoch += i32::from(change.slack != before);
+        let partition = record(topic, wish.partition, p, change.next);
+        let slack = (change.slack != before).then(|| slack::record(topic.key(wish.partition), change.slack));
+        // A part may end between the two records, and only too much slack is safe.
+        let both = match change.slack > before {
+            true => [slack, partition],
+            false => [partition, slack],
+        };
+        records.extend(both.into_iter().flatten());
     }
     records
 }
@@ -291,7 +317,7 @@ fn changes_of<'a, A: Fn(NodeId) -> bool + Copy>(
     mut make: impl FnMut(&mut Change<'_, A>),
 ) -> impl Iterator<Item = MetadataRecord> {
     partitions.filter_map(move |(topic, index, partition)| {
-        let mut change = Change::new(image, topic, partition, may_lead);
+        let mut change = Change::of(image, (topic, index, partition), may_lead);
         make(&mut change);
         change.complete_reassignment();
         record(topic, index, partition, change.next)

@@ -4,11 +4,13 @@ use std::{collections::HashSet, fmt};
 
 use super::{ControllerError, brokers, cluster_defaults, size};
 use crate::metadata::{
-    CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, Image, MetadataRecord, SHARE_GROUPS_LEVEL,
+    CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, SHARE_GROUPS_LEVEL,
 };
 
 /// The topic setting that says when a record is acknowledged.
 pub const DURABILITY: &str = "durability";
+/// The topic setting that says which replicas a record waits for, and its default.
+pub const COMMIT_QUORUM: &str = "commit.quorum";
 
 /// What is known of configuration names; the node's one registry stands behind it.
 pub trait Registry {
@@ -86,6 +88,7 @@ pub(super) fn read_value(
     size::check_value(name, value)?;
     let (value, level) = match resource {
         ConfigResource::Topic(_) if name == DURABILITY => (registry.read_topic(name, value)?, DURABILITY_LEVEL),
+        ConfigResource::Topic(_) if name == COMMIT_QUORUM => (registry.read_topic(name, value)?, MAJORITY_LEVEL),
         ConfigResource::Topic(_) => return registry.read_topic(name, value),
         ConfigResource::Broker(Some(_)) if registry.is_cluster_wide(name) => {
             return Err(ControllerError::InvalidConfig {

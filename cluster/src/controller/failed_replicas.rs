@@ -34,7 +34,7 @@ pub fn doubt(
                 return;
             }
         }
-        change.next.elr.retain(|n| *n != node);
+        change.disqualify(node);
     })
 }
 
@@ -79,14 +79,14 @@ pub fn give_up(image: &Image, node: NodeId, partitions: &[(Uuid, u32)]) -> Vec<M
         if !(partition.isr.iter().chain(eligible)).any(|n| *n != node && image.is_active(*n)) {
             continue;
         }
-        let mut change = Change::new(image, topic, partition, |n| n != node && image.is_active(n));
+        let mut change = Change::of(image, (topic, *index, partition), |n| n != node && image.is_active(n));
         change.leave(node);
         // Its log may lack what it would be eligible for, and can be emptied once it is not. Two
         // whose logs have both failed must not lead by turns.
         let led = partition.leader == Some(node);
         let led_alone = led && partition.isr.len() == 1;
         if led_alone || !led && !keeps_copy(image, &change.next, node) {
-            change.next.elr.retain(|n| *n != node);
+            change.disqualify(node);
         }
         records.extend(record(topic, *index, partition, change.next));
     }
@@ -122,7 +122,8 @@ pub fn make_spare(
         let counts = p.isr.contains(&node) || p.elr.contains(&node);
         p.leader == Some(leader) && !counts && !keeps_copy(&after, p, node)
     });
-    if is_spare {
+    let epoch = |image: &Image| image.partition(&topic, index).map(|p| p.leader_epoch);
+    if is_spare && epoch(&after) == epoch(image) {
         records.extend(lead_anew(&after, leader, topic, index));
     }
     (records, is_spare)

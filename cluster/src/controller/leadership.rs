@@ -6,11 +6,15 @@
 //! can. What a replica holds it holds durably, so that a crash takes nothing from it; topics with a
 //! higher `flush.messages` are an exception after a loss of power ([`doubt`](super::failed_replicas::doubt)).
 //!
+//! While a partition has [slack](Image::slack), so many of its in-sync and eligible replicas may lack
+//! records. Then every replica that leaves the ISR stays eligible until the leader confirms that the ISR
+//! can do without it, and no reassignment ends. The replica that is elected compares logs before it leads.
+//!
 //! In a planned change the previous leader stays in the ISR, so its successor cannot acknowledge a
 //! record without it. A reassignment removes it only at its own proposal, after it has responded to
 //! its successor, or after it has left the ISR.
 
-use crate::metadata::{ConfigResource, Image, NodeId, PartitionImage, RECOVERY_LEVEL, TopicImage};
+use crate::metadata::{ConfigResource, Image, NodeId, PartitionImage, PartitionOf, RECOVERY_LEVEL, TopicImage};
 
 /// Kafka's name of the setting that says how small an ISR may be.
 pub const MIN_INSYNC: &str = "min.insync.replicas";
@@ -54,25 +58,46 @@ pub struct Change<'a, A: Fn(NodeId) -> bool> {
     image: &'a Image,
     topic: &'a TopicImage,
     may_lead: A,
+    /// The partition's [`Image::slack`], as it becomes.
+    pub(super) slack: usize,
     /// As it becomes.
     pub next: PartitionImage,
 }
 
 impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
-    /// A change of `partition`, after which only those lead that `may_lead` allows.
+    /// A change of a `partition` without [slack](Image::slack), after which only those lead that
+    /// `may_lead` allows.
     pub fn new(image: &'a Image, topic: &'a TopicImage, partition: &PartitionImage, may_lead: A) -> Self {
         Self {
             image,
             topic,
             may_lead,
+            slack: 0,
             next: partition.clone(),
+        }
+    }
+
+    /// As [`new`](Self::new), for any partition of the image.
+    pub(super) fn of(image: &'a Image, (topic, index, partition): PartitionOf<'a>, may_lead: A) -> Self {
+        Self {
+            slack: image.slack(&topic.key(index)),
+            ..Self::new(image, topic, partition, may_lead)
+        }
+    }
+
+    /// Takes the leader's word that at most `slack` members of the ISR lack a committed record, unless the
+    /// ISR is too small to do without the eligible replicas.
+    pub(super) fn confirm_slack(&mut self, slack: usize) {
+        if self.next.isr.len() >= self.min_insync() {
+            self.slack = slack;
+            self.next.elr.clear();
         }
     }
 
     /// Another ISR. Who leaves it may have become eligible.
     pub fn set_isr(&mut self, isr: Vec<NodeId>) {
         let before = std::mem::replace(&mut self.next.isr, isr);
-        if self.next.isr.len() < self.min_insync() {
+        if self.next.isr.len() < self.min_insync() || self.slack > 0 {
             let left = before.iter().filter(|n| !self.next.isr.contains(n));
             self.next.elr.extend(left.copied());
         }
@@ -94,13 +119,24 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
 
     /// A replica has lost what it held.
     pub fn forget(&mut self, node: NodeId) {
-        let mut isr = self.next.isr.clone();
-        isr.retain(|n| *n != node);
-        self.next.isr = isr;
-        self.next.elr.retain(|n| *n != node);
+        if self.next.isr.contains(&node) {
+            self.next.isr.retain(|n| *n != node);
+            self.next.elr.push(node);
+        }
+        self.disqualify(node);
         if self.next.leader == Some(node) || self.next.isr.is_empty() {
             self.elect();
         }
+    }
+
+    /// A replica that may have lost records is no longer eligible. With slack that starts a new epoch, because
+    /// a leader with older metadata would count its vote.
+    pub(super) fn disqualify(&mut self, node: NodeId) {
+        let p = &mut self.next;
+        if self.slack > 0 && p.elr.contains(&node) {
+            p.leader_epoch = p.leader_epoch.next();
+        }
+        p.elr.retain(|n| *n != node);
     }
 
     /// Makes the best replica lead under a new epoch: the first that is in sync, else the first
@@ -164,7 +200,7 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
 
     /// The first remaining replica that can lead, if the reassignment has caught up.
     fn successor(&self) -> Option<NodeId> {
-        if !self.next.is_reassignment_caught_up(self.min_insync()) {
+        if self.slack > 0 || !self.next.is_reassignment_caught_up(self.min_insync()) {
             return None;
         }
         self.first(|p, n| p.isr.contains(&n) && !p.removing.contains(&n))
@@ -188,12 +224,12 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
         self.prune_elr();
     }
 
-    /// Removes eligible replicas (ELR, KIP-966) that are not needed: while enough are in sync, none
-    /// is.
+    /// Removes eligible replicas (ELR, KIP-966) that are not needed: while enough are in sync and
+    /// none of them lacks a record, none is.
     pub fn prune_elr(&mut self) {
         let min = self.min_insync();
         let p = &mut self.next;
-        if p.leader.is_some() && p.isr.len() >= min {
+        if p.leader.is_some() && p.isr.len() >= min && self.slack == 0 {
             p.elr.clear();
         }
         let (isr, replicas) = (&p.isr, &p.replicas);

@@ -47,7 +47,9 @@ pub fn alter(image: &Image, reassignment: &Reassignment) -> Result<Option<Metada
     let (topic, partition) = image
         .find(&reassignment.topic, reassignment.partition)
         .ok_or(ControllerError::UnknownTopic)?;
-    let mut change = Change::new(image, topic, partition, |n| image.is_active(n));
+    let mut change = Change::of(image, (topic, reassignment.partition, partition), |n| {
+        image.is_active(n)
+    });
     let running = !partition.adding.is_empty() || !partition.removing.is_empty();
     let before = settled(partition);
     let wanted = match &reassignment.replicas {

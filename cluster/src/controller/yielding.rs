@@ -47,7 +47,7 @@ pub fn elect(image: &Image, leader: NodeId, yields: &[Yield]) -> Vec<MetadataRec
             records.extend(record(topic, key.partition, partition, eligible.clone()));
             eligible.partition_epoch += 1;
         }
-        let mut change = Change::new(image, topic, &eligible, |n| image.is_active(n));
+        let mut change = Change::of(image, (topic, key.partition, &eligible), |n| image.is_active(n));
         change.lead(successor);
         records.extend(record(topic, key.partition, &eligible, change.next));
     }

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::{
     Delta, NodeId, RECOVERY_LEVEL,
     record::{ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Registration},
-    unclean,
+    slack, unclean,
 };
 use crate::access::{
     acl::Acls,
@@ -437,6 +437,7 @@ impl Image {
             self.partition_count -= topic.partitions.len();
             self.remove_configs(&ConfigResource::Topic(topic.name.clone()));
             self.remove_configs(&unclean::resource(id));
+            self.remove_configs(&slack::resource(id));
         }
     }
 
@@ -450,7 +451,12 @@ impl Image {
 
     fn set_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&String>) {
         let bytes = |value: &str| entry_bytes(name, value) + resource.bytes_per_entry();
-        let mut entries = self.entries(resource).cloned().unwrap_or_default();
+        // The entries leave the image, so that only the first record of a change copies them.
+        let entries = match resource {
+            ConfigResource::Group(id) => self.group_configs.remove(id.as_str()),
+            ConfigResource::Topic(_) | ConfigResource::Broker(_) => self.configs.remove(resource),
+        };
+        let mut entries = entries.unwrap_or_default();
         let before = match value {
             Some(value) => {
                 self.config_bytes += bytes(value);
@@ -459,11 +465,10 @@ impl Image {
             None => Arc::make_mut(&mut entries).remove(name),
         };
         self.config_bytes -= before.map_or(0, |value| bytes(&value));
-        match (resource, entries.is_empty()) {
-            (ConfigResource::Group(id), true) => self.group_configs.remove(id.as_str()),
-            (ConfigResource::Group(id), false) => self.group_configs.insert(id.as_str().into(), entries),
-            (_, true) => self.configs.remove(resource),
-            (_, false) => self.configs.insert(Arc::new(resource.clone()), entries),
+        match resource {
+            _ if entries.is_empty() => None,
+            ConfigResource::Group(id) => self.group_configs.insert(id.as_str().into(), entries),
+            _ => self.configs.insert(Arc::new(resource.clone()), entries),
         };
     }
 

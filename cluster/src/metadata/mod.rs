@@ -8,6 +8,7 @@ pub mod delta;
 pub mod image;
 mod node_id;
 pub mod record;
+pub(crate) mod slack;
 mod unclean;
 
 pub use delta::Delta;
@@ -20,7 +21,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 9);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 10);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -37,3 +38,5 @@ pub const SHARE_GROUPS_LEVEL: u16 = 7;
 pub const CLUSTER_WIDE_LEVEL: u16 = 8;
 /// Since this level the cluster records losses of records, such as unclean elections.
 pub const RECOVERY_LEVEL: u16 = 9;
+/// Since this level a topic can commit records at a majority of its replicas.
+pub const MAJORITY_LEVEL: u16 = 10;
