@@ -1,4 +1,5 @@
-//! The comparison of logs that a leader makes after an unclean stop, before it serves.
+//! The comparison of logs that a leader makes before it serves, after an unclean stop or an election
+//! with slack.
 //!
 //! A broker cannot tell from its own disk whether recovery found all that it had acknowledged: a
 //! damaged last write looks like a torn one, and a restored snapshot like a crash. So a replica
@@ -7,11 +8,13 @@
 //!
 //! Every replica in the ISR or ELR, here a *holder*, has all committed records unless its disk lost
 //! some. So the longer of any two holders' logs is complete, provided that at most one disk is bad.
+//! With slack (`majority.rs`), that many more holders must be compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_engine::{LeaderEpoch, Offset};
 
+use super::majority::Doubt;
 use crate::metadata::{NodeId, PartitionImage};
 
 /// Longest wait for a replica whose response is useful but not required, in ms.
@@ -76,16 +79,23 @@ pub(super) struct Comparison {
     responses: BTreeMap<NodeId, Option<Tip>>,
     /// Replicas whose logs are longer, but damaged where the leader's ends. They count as failed.
     unreadable: BTreeSet<NodeId>,
+    /// The partition's slack at the election.
+    slack: usize,
+    own_doubt: Doubt,
+    doubts: BTreeMap<NodeId, Doubt>,
 }
 
 impl Comparison {
-    pub(super) fn new(own: Tip, now_ms: i64) -> Self {
+    pub(super) fn new(own: Tip, own_doubt: Doubt, slack: usize, now_ms: i64) -> Self {
         Self {
             own,
             began_ms: now_ms,
             phase: Phase::Comparing,
             responses: BTreeMap::new(),
             unreadable: BTreeSet::new(),
+            slack,
+            own_doubt,
+            doubts: BTreeMap::new(),
         }
     }
 
@@ -115,6 +125,11 @@ impl Comparison {
             self.responses.insert(node, tip);
         }
         self.is_open()
+    }
+
+    /// Notes the doubt that a follower has stated with its tip.
+    pub(super) fn note_doubt(&mut self, node: NodeId, doubt: Doubt) {
+        self.doubts.insert(node, doubt);
     }
 
     /// Notes that a replica is damaged, and cannot read the offset at which the leader's log ends. Its disk
@@ -153,6 +168,12 @@ impl Comparison {
         now_ms: i64,
     ) -> Verdict {
         let holders = || Self::holders(me, image);
+        if self.slack > 0 && self.is_first() {
+            return match holders().count() < self.slack {
+                true => self.verdict_of_all(me, image, is_active, wait),
+                false => self.verdict_with_slack(me, image, is_active, wait, now_ms),
+            };
+        }
         let is_ahead = |n: &NodeId| self.tip_of(*n) > Some(self.own);
         let has_not_responded = |n: &NodeId| !self.responses.contains_key(n);
         let running_ahead = holders().filter(|n| is_ahead(n) && is_active(*n));
@@ -189,6 +210,75 @@ impl Comparison {
             Some(best) if !is_confirmed => Verdict::YieldTo(best),
             _ if needed.is_empty() => Verdict::Lead,
             _ => Verdict::LeadWithout(needed),
+        }
+    }
+
+    /// Whether a holder's log is not ahead of the leader's. A log that was emptied at a later offset has no
+    /// epoch to tell that by.
+    fn has_vote_of(&self, node: NodeId) -> bool {
+        (self.tip_of(node)).is_some_and(|tip| tip <= self.own && (tip.0 > LeaderEpoch::NONE || tip.1 <= self.own.1))
+    }
+
+    /// Among any `slack + 1` holders one has all committed records, and among one more even if a disk is bad.
+    /// So the leader needs the *votes* of so many holders, its own included.
+    fn verdict_with_slack(
+        &self,
+        me: NodeId,
+        image: &PartitionImage,
+        is_active: impl Fn(NodeId) -> bool,
+        wait: Wait,
+        now_ms: i64,
+    ) -> Verdict {
+        let (voters, others): (Vec<_>, Vec<_>) = Self::holders(me, image).partition(|n| self.has_vote_of(*n));
+        let doubts = voters
+            .iter()
+            .filter_map(|n| self.doubts.get(n))
+            .chain([&self.own_doubt]);
+        let votes = |most: Doubt| doubts.clone().filter(|doubt| **doubt <= most).count();
+        let all_votes = 1 + voters.len();
+        if votes(Doubt::None) > self.slack || all_votes > self.slack + 1 || others.is_empty() {
+            return Verdict::Lead;
+        }
+        let may_still_wait = now_ms - self.began_ms < OPTIONAL_WAIT_MS;
+        if may_still_wait && others.iter().any(|n| !self.responses.contains_key(n) && is_active(*n)) {
+            return Verdict::Pending;
+        }
+        let is_ahead = |n: &NodeId| self.tip_of(*n) > Some(self.own);
+        let mut ahead = Vec::from_iter(others.iter().copied().filter(|n| is_ahead(n) && is_active(*n)));
+        // The shortest log that gets enough votes: the longest is that of a leader that is handing over.
+        ahead.sort_by_key(|n| (self.tip_of(*n), !image.isr.contains(n)));
+        if let Some(successor) = ahead.get(self.slack.saturating_sub(all_votes)).or(ahead.last()) {
+            return Verdict::YieldTo(*successor);
+        }
+        // A holder whose log has failed has the bad disk, so the dropped writes of others were torn.
+        let has_failed = |n: &NodeId| self.responses.contains_key(n) && self.tip_of(*n).is_none();
+        let likely_votes = match others.iter().any(has_failed) {
+            true => all_votes,
+            false => votes(Doubt::UncleanStop),
+        };
+        let must_wait = may_still_wait || likely_votes <= self.slack || others.iter().any(is_ahead);
+        match must_wait && wait != Wait::Never {
+            true => Verdict::WaitFor(others),
+            false => Verdict::LeadWithout(others),
+        }
+    }
+
+    /// So many logs have failed that all holders may lack a record, which a failed log may still have.
+    fn verdict_of_all(
+        &self,
+        me: NodeId,
+        image: &PartitionImage,
+        is_active: impl Fn(NodeId) -> bool,
+        wait: Wait,
+    ) -> Verdict {
+        let others = || (image.replicas.iter().copied()).filter(|n| *n != me && !image.adding.contains(n));
+        let (known, unknown): (Vec<_>, Vec<_>) = others().partition(|n| self.tip_of(*n).is_some() && is_active(*n));
+        let best = known.into_iter().max_by_key(|n| self.tip_of(*n));
+        match best.filter(|n| self.tip_of(*n) > Some(self.own)) {
+            _ if !unknown.is_empty() && wait != Wait::Never => Verdict::WaitFor(unknown),
+            Some(best) => Verdict::YieldTo(best),
+            None if unknown.is_empty() => Verdict::Lead,
+            None => Verdict::LeadWithout(unknown),
         }
     }
 

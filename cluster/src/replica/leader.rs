@@ -6,7 +6,8 @@
 //!
 //! - The high watermark never goes back. It is at most the durable end of each replica in the
 //!   *maximal ISR*: the committed ISR and the proposed one together (KIP-497). A proposal counts
-//!   until the leader knows that the controller has committed or rejected it.
+//!   until the leader knows that the controller has committed or rejected it. A partition with slack
+//!   has a weaker bound (`majority.rs`).
 //! - The high watermark does not move while the committed ISR is smaller than
 //!   `min.insync.replicas`. So a replica that has left such an ISR still has every acknowledged
 //!   record (KIP-966).
@@ -34,6 +35,7 @@ use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 
 use super::{
     comparison::{Comparison, Verdict, Wait},
+    majority::{CommitRule, Doubt},
     message::{FollowerStatus, LogEnds, Order},
     stragglers::Stopwatch,
 };
@@ -87,6 +89,8 @@ impl IsrProposal {
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Proposed {
     proposal: IsrProposal,
+    /// The slack that is proposed with it.
+    slack: Option<usize>,
     /// The answer was lost, so it may still be committed: it has to be proposed again.
     is_unanswered: bool,
 }
@@ -164,6 +168,9 @@ pub struct Leader {
     epoch: LeaderEpoch,
     partition_epoch: i32,
     isr: Vec<NodeId>,
+    /// The eligible replicas while the partition has slack; else none, because no record waits for them.
+    elr: Vec<NodeId>,
+    pub(super) rule: CommitRule,
     min_insync: usize,
     /// Replicas that a reassignment adds.
     adding: Vec<NodeId>,
@@ -184,7 +191,7 @@ pub struct Leader {
     lag_ms: i64,
     stopwatch: Stopwatch,
     pub(super) removals: Removals,
-    /// After an unclean stop, until another replica has confirmed this log.
+    /// After an unclean stop or an election with slack, until other replicas have confirmed this log.
     pub(super) comparison: Option<Comparison>,
 }
 
@@ -198,6 +205,8 @@ impl Leader {
             epoch,
             partition_epoch: -1,
             isr: Vec::new(),
+            elr: Vec::new(),
+            rule: CommitRule::default(),
             min_insync: usize::MAX,
             adding: Vec::new(),
             removing: Vec::new(),
@@ -233,6 +242,8 @@ impl Leader {
             self.stopwatch.sample = None;
         }
         self.isr.clone_from(&image.isr);
+        self.elr.clear();
+        self.elr.extend(image.elr.iter().filter(|_| self.rule.slack > 0));
         self.adding.clone_from(&image.adding);
         self.removing.clone_from(&image.removing);
         self.owes_confirmation = image.is_reassignment_caught_up(min_insync);
@@ -309,7 +320,7 @@ impl Leader {
         others.all(|follower| follower.durable_end >= Offset(0))
     }
 
-    fn maximal_isr(&self) -> impl Iterator<Item = &NodeId> {
+    fn maximal_isr(&self) -> impl Iterator<Item = &NodeId> + Clone {
         let proposed = self.proposed.iter().flat_map(|p| &p.proposal.isr);
         self.isr.iter().chain(proposed.map(|(node, _)| node))
     }
@@ -350,7 +361,7 @@ impl Leader {
         (self.followers.iter()).map(move |(node, f)| (*node, behind(f).max(0).unsigned_abs()))
     }
 
-    /// The offset below which all records are durable on all in-sync replicas.
+    /// The offset below which all records are committed.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
@@ -483,6 +494,7 @@ impl Leader {
         };
         self.proposed.is_none()
             && !self.owes_confirmation
+            && self.has_wanted_slack()
             && !self.is_comparing()
             && self.isr.iter().all(holds_all)
             && self.followers.iter().all(needs_nothing)
@@ -538,6 +550,7 @@ impl Leader {
             let last_epoch = epochs.latest().unwrap_or(LeaderEpoch::NONE);
             match status {
                 FollowerStatus::Log(ends) => {
+                    comparison.note_doubt(node, Doubt::of_stated_end(ends.durable_end));
                     let is_open = comparison.handle_response(node, Some((ends.last_epoch, ends.log_end)), last_epoch);
                     if is_open {
                         return true;

@@ -7,7 +7,7 @@
 //! The leader pushes. It first asks where a follower's log ends (a *probe*), and has the follower
 //! truncate divergent records, epoch by epoch (KIP-101, KIP-279). It then sends batches as they are
 //! appended, before they are durable on the leader. A follower responds with its durable end, and
-//! the high watermark is the lowest durable end in the ISR.
+//! the high watermark is the lowest durable end in the ISR, or that of a majority (`majority.rs`).
 //!
 //! The durable end belongs to one node, and the high watermark to the cluster. [`leader`] and
 //! [`state`] list the invariants.
@@ -16,6 +16,7 @@ pub mod call;
 mod comparison;
 pub mod follower;
 pub mod leader;
+mod majority;
 pub mod message;
 pub mod rebuild;
 pub mod repair_call;
@@ -25,6 +26,7 @@ mod stragglers;
 
 pub use comparison::{Verdict, Wait};
 pub use leader::{IsrProposal, Leader, Next};
+pub use majority::CommitRule;
 pub use message::{Answer, LogEnds, Request};
 pub use rebuild::Rebuilds;
 pub use sequence_gap_grace::SequenceGapGrace;

@@ -11,7 +11,7 @@
 //! - Only the current leader, in its own epoch, can change a follower's log.
 //! - After an unclean stop, a replica in the ISR or ELR takes no appends and truncates no follower
 //!   until it has compared its log with another replica's (`comparison.rs`), or a leader has filled
-//!   it.
+//!   it. So does any replica that is elected while its partition has slack.
 //! - Consumers never get a lower bound in place of an exact offset. A new leader returns
 //!   OFFSET_NOT_AVAILABLE until it knows the high watermark.
 
@@ -23,6 +23,7 @@ use super::{
     comparison::{Comparison, Trust, Verdict, Wait},
     follower::{self, Decision, LastStatus, Log},
     leader::Removals,
+    majority::{CommitRule, Doubt},
     message::{FollowerStatus, Request},
 };
 use crate::metadata::{Image, NodeId, PartitionImage};
@@ -115,6 +116,11 @@ pub struct Replica {
     gap_grace: SequenceGapGrace,
     last_status: LastStatus,
     trust: Trust,
+    /// See [`note_dropped_write`](Self::note_dropped_write).
+    has_dropped_write: bool,
+    rule: CommitRule,
+    /// This replica was serving as the leader, and no other has been elected since.
+    leads_on: bool,
     /// See [`Removals::held_by_all`].
     held_by_all: Offset,
 }
@@ -131,6 +137,9 @@ impl Replica {
             gap_grace: SequenceGapGrace::NONE,
             last_status: LastStatus::default(),
             trust: Trust::Complete,
+            has_dropped_write: false,
+            rule: CommitRule::default(),
+            leads_on: false,
             held_by_all: Offset(0),
         }
     }
@@ -142,7 +151,21 @@ impl Replica {
         self.trust = Trust::Unchecked { is_in_sync: true };
     }
 
-    /// Whether this replica may lead without a comparison of logs.
+    /// Notes that the recovery of a [distrusted](Self::distrust_log) log dropped a write that may have been
+    /// acknowledged.
+    pub fn note_dropped_write(&mut self) {
+        self.has_dropped_write = true;
+    }
+
+    fn doubt(&self) -> Doubt {
+        match self.trust {
+            Trust::Complete => Doubt::None,
+            Trust::Unchecked { .. } if self.has_dropped_write => Doubt::DroppedWrite,
+            Trust::Unchecked { .. } => Doubt::UncleanStop,
+        }
+    }
+
+    /// Whether this replica's log is known to have all that it has acknowledged.
     #[must_use]
     pub fn is_log_trusted(&self) -> bool {
         self.trust == Trust::Complete
@@ -201,7 +224,25 @@ impl Replica {
     /// Takes in committed metadata. `min_insync` is how many replicas must be in sync for the high
     /// watermark to move.
     pub fn assign(&mut self, image: &PartitionImage, min_insync: usize, now_ms: i64) -> Assignment {
+        self.assign_with(image, min_insync, CommitRule::default(), now_ms)
+    }
+
+    /// As [`assign`](Self::assign), for a partition that may commit at a majority.
+    pub fn assign_with(
+        &mut self,
+        image: &PartitionImage,
+        min_insync: usize,
+        rule: CommitRule,
+        now_ms: i64,
+    ) -> Assignment {
         self.trust = self.trust.under(self.node, image);
+        self.rule = rule;
+        self.leads_on = image.leader_epoch <= self.epoch.next()
+            && match &self.role {
+                Role::Leads(leader) => !leader.is_comparing(),
+                Role::Elected(..) => self.leads_on,
+                Role::None | Role::Sole | Role::Follows { .. } => false,
+            };
         let same_epoch = std::mem::replace(&mut self.epoch, image.leader_epoch) == image.leader_epoch;
         if image.leader != Some(self.node) {
             if !matches!(self.role, Role::Follows { leader, .. } if same_epoch && leader == image.leader) {
@@ -218,6 +259,7 @@ impl Replica {
                 self.epoch,
                 "a leadership outlasts its epoch: {leader:?}"
             );
+            leader.rule = rule;
             leader.committed(image, min_insync, now_ms);
             return Assignment::Leads;
         }
@@ -252,9 +294,11 @@ impl Replica {
         } else {
             let mut leader = Leader::new(self.node, epoch, log.log_end, high_watermark, self.timing.lag_ms);
             leader.local(log.log_start, log.log_end, log.durable_end);
+            leader.rule = self.rule;
             leader.committed(&image, min_insync, now_ms);
-            leader.comparison =
-                (!self.is_log_trusted()).then(|| Comparison::new((log.ends().last_epoch, log.log_end), now_ms));
+            let (tip, slack) = ((log.ends().last_epoch, log.log_end), self.rule.slack);
+            let may_lack = !self.is_log_trusted() || slack > 0 && !self.leads_on;
+            leader.comparison = may_lack.then(|| Comparison::new(tip, self.doubt(), slack, now_ms));
             Role::Leads(Box::new(leader))
         };
         assert!(
@@ -474,7 +518,12 @@ impl Replica {
         log: Log<'_>,
     ) -> Decision {
         let follows = (self.following(), self.epoch);
-        let decision = follower::decide(request, from, first, follows, self.last_status, log);
+        let mut decision = follower::decide(request, from, first, follows, self.last_status, log);
+        if let Decision::Answer(FollowerStatus::Log(ends)) = &mut decision
+            && self.rule.slack > 0
+        {
+            ends.durable_end = self.doubt().stated_end(ends.durable_end);
+        }
         assert!(
             matches!(decision, Decision::Answer(_)) || follows == (Some(from), request.epoch),
             "{decision:?} for {request:?} of node {from:?}, which does not lead {self:?}"

@@ -13,7 +13,7 @@ impl Leader {
         (self.stopwatch).update(self.high_watermark, enough.unwrap_or(Offset(-1)), self.log_end, now_ms);
     }
 
-    /// The smallest ISR that stragglers may leave behind.
+    /// The smallest ISR that stragglers may leave behind, and the replicas that a commit at a majority needs.
     fn enough(&self) -> usize {
         self.min_insync.max(self.followers.len().div_ceil(2) + 1)
     }
@@ -54,7 +54,44 @@ impl Leader {
         in_sync >= needed && !has_overtaken
     }
 
-    /// An ISR to propose to the controller, if it should change or a reassignment can end.
+    /// The slack that an ISR of `in_sync` replicas should have. A reassignment ends only without slack.
+    pub(super) fn wanted_slack(&self, in_sync: usize) -> usize {
+        match self.rule.at_majority && self.adding.is_empty() && self.removing.is_empty() {
+            true => in_sync.saturating_sub(self.enough()),
+            false => 0,
+        }
+    }
+
+    /// Whether the committed ISR needs no other slack, or is too small to get one.
+    pub(super) fn has_wanted_slack(&self) -> bool {
+        self.rule.slack == self.wanted_slack(self.isr.len()) && self.elr.is_empty() || self.isr.len() < self.min_insync
+    }
+
+    /// The slack to propose with `isr`, if at most so many of its members lack a record that any leader may
+    /// have committed.
+    fn slack_for(&self, isr: &[NodeId]) -> Option<usize> {
+        let (wanted, committed) = (self.wanted_slack(isr.len()), self.high_watermark.max(self.epoch_start));
+        let lacking = isr.iter().filter(|node| self.durable_end_of(**node) < committed);
+        let holds = match self.rule.slack {
+            0 => wanted > 0,
+            _ => lacking.count() <= wanted,
+        };
+        (holds && isr.len() >= self.min_insync && !self.is_comparing()).then_some(wanted)
+    }
+
+    /// Whether a proposal of another slack is due.
+    #[must_use]
+    pub fn owes_slack(&self) -> bool {
+        !self.has_wanted_slack() && self.proposed.is_none() && self.slack_for(&self.isr).is_some()
+    }
+
+    /// The slack that goes with the proposal that [`isr_proposal`](Self::isr_proposal) has returned.
+    #[must_use]
+    pub fn proposed_slack(&self) -> Option<usize> {
+        self.proposed.as_ref()?.slack
+    }
+
+    /// An ISR to propose to the controller, if it or its slack should change or a reassignment can end.
     /// `incarnation` gives that of a node's broker if the controller would let it join. The proposal
     /// is given once, and the same one again after [`proposal_unanswered`](Self::proposal_unanswered).
     pub fn isr_proposal(
@@ -133,10 +170,11 @@ impl Leader {
             }
             isr.push(node);
         }
-        if isr == self.isr && !(self.owes_confirmation && may_remove) {
+        if isr == self.isr && !(self.owes_confirmation && may_remove) && !self.owes_slack() {
             return None;
         }
         debug_assert!(isr.contains(&self.me), "the ISR {isr:?} lacks the leader {self:?}");
+        let slack = self.slack_for(&isr);
         let proposal = IsrProposal {
             partition_epoch: self.partition_epoch,
             // Of those that stay the controller does not ask for it.
@@ -146,6 +184,7 @@ impl Leader {
         };
         self.proposed = Some(Proposed {
             proposal: proposal.clone(),
+            slack,
             is_unanswered: false,
         });
         Some(proposal)
