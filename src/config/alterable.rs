@@ -3,10 +3,10 @@
 use millrace_cluster::{
     controller::{
         ControllerError,
-        configs::Registry,
+        configs::{COMMIT_QUORUM, Registry},
         leadership::{MIN_INSYNC, UNCLEAN},
     },
-    metadata::{CLUSTER_WIDE_LEVEL, ConfigResource, Image, MetadataRecord},
+    metadata::{CLUSTER_WIDE_LEVEL, ConfigResource, Image, MAJORITY_LEVEL, MetadataRecord},
 };
 
 use super::{
@@ -32,8 +32,9 @@ const OF_ALL_LEVELS: &[&str] = &[
 ];
 
 /// Dynamic settings that cannot be set for one broker. Elections rely on the first two, and a
-/// replica that alone is compacted lacks records when it becomes the leader.
-pub(super) const CLUSTER_WIDE: [&str; 3] = [MIN_INSYNC, UNCLEAN, "log.cleanup.policy"];
+/// replica that alone is compacted lacks records when it becomes the leader. The last must not
+/// change with a partition's leader.
+pub(super) const CLUSTER_WIDE: [&str; 4] = [MIN_INSYNC, UNCLEAN, "log.cleanup.policy", COMMIT_QUORUM];
 
 const COMPACTION_LAGS: [&str; 2] = ["log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"];
 
@@ -99,6 +100,7 @@ impl Registry for Alterable {
     fn broker_level(&self, name: &str) -> u16 {
         match OF_ALL_LEVELS.iter().any(|known| name.starts_with(known)) {
             true => 0,
+            false if name == COMMIT_QUORUM => MAJORITY_LEVEL,
             false => CLUSTER_WIDE_LEVEL,
         }
     }

@@ -3,7 +3,10 @@
 //! As in Kafka, the first of these counts: the topic's own value, the dynamic value of the broker,
 //! the dynamic default of the cluster, the broker's static value, and the built-in default.
 
-use millrace_cluster::metadata::{ConfigResource, Image, NodeId};
+use millrace_cluster::{
+    controller::configs::COMMIT_QUORUM,
+    metadata::{ConfigResource, Image, MAJORITY_LEVEL, NodeId},
+};
 
 use super::{registry::find_topic_setting, static_settings::StaticSettings, topic_entries::TopicSettings};
 
@@ -19,6 +22,15 @@ impl StaticSettings {
     #[must_use]
     pub fn topic_defaults(&self, image: &Image, node: NodeId) -> TopicSettings {
         self.topic_with_defaults(|_| None, |name| dynamic_value(image, node, name))
+    }
+
+    /// Whether a topic commits at a majority; without a name, whether topics do by default. The setting is
+    /// not in [`TopicSettings`], which other crates construct.
+    pub(crate) fn commits_at_majority(&self, image: &Image, topic: Option<&str>) -> bool {
+        let own = topic.and_then(|name| image.config(&ConfigResource::Topic(name.into()), COMMIT_QUORUM));
+        let of_cluster = || image.config(&ConfigResource::Broker(None), COMMIT_QUORUM);
+        let value = (own.or_else(of_cluster)).or_else(|| self.is_set(COMMIT_QUORUM).then(|| self.get(COMMIT_QUORUM)));
+        image.feature_level >= MAJORITY_LEVEL && value == Some("majority")
     }
 }
 

@@ -244,7 +244,7 @@ macro_rules! define_topic_settings {
         others {$(
             $other_group:literal {$(
                 $(#[doc = $other_doc:literal])+
-                $other:literal, $other_kind:expr, $other_default:literal;
+                $other:literal, $other_kind:expr, $other_default:literal $(, default in $other_broker:literal)?;
             )+}
         )+}
     ) => {
@@ -277,7 +277,7 @@ macro_rules! define_topic_settings {
                 name: $other,
                 kind: $other_kind,
                 default: $other_default,
-                scope: Scope::Topic { broker: None },
+                scope: Scope::Topic { broker: optional!($($other_broker)?) },
                 group: $other_group,
                 doc: concat!($($other_doc),+).trim_ascii(),
             },)+)+
@@ -288,6 +288,14 @@ macro_rules! define_topic_settings {
                 scope: Scope::Broker { dynamic: true },
                 group: "Defaults of topic settings",
                 doc: concat!("Default of the topic setting `", $name, "`."),
+            },)?)+)+
+            $($($(Entry {
+                name: $other_broker,
+                kind: $other_kind,
+                default: $other_default,
+                scope: Scope::Broker { dynamic: true },
+                group: "Defaults of topic settings",
+                doc: concat!("Default of the topic setting `", $other, "`."),
             },)?)+)+
         ];
     };

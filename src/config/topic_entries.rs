@@ -124,6 +124,13 @@ define_topic_settings! {
         }
     }
     others {
+        "Replication" {
+            /// The replicas that a record waits for before it is acknowledged under acks=all, and
+            /// visible. `isr` waits for all in-sync replicas. `majority` waits for a majority of
+            /// the replicas and for `min.insync.replicas` of them, or for the whole ISR if that is
+            /// smaller. Needs feature level 10.
+            "commit.quorum", OneOf(&["isr", "majority"]), "isr", default in "commit.quorum";
+        }
         "Throttling of followers that are not in sync" {
             /// Replicas that send no faster than `leader.replication.throttled.rate` while they
             /// lead.

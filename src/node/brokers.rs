@@ -533,6 +533,18 @@ pub async fn alter_isr<P: NodePlatform>(node: &Rc<Node<P>>, changes: Vec<IsrChan
     change(node, move |image| brokers::alter_isr(image, me, &changes)).await
 }
 
+/// As [`alter_isr`], with the slack that each ISR is to have.
+pub(super) async fn alter_isr_and_slack<P: NodePlatform>(
+    node: &Rc<Node<P>>,
+    changes: Vec<(IsrChange, Option<usize>)>,
+) -> Result<(), BrokerError> {
+    let me = node.context.shared.node_id;
+    change(node, move |image| {
+        brokers::alter_isr_and_slack(image, me, changes.iter().map(|(change, slack)| (change, *slack)))
+    })
+    .await
+}
+
 /// Hands the leadership of partitions to replicas that have more records. May be called on any
 /// shard.
 pub(super) async fn yield_leaderships<P: NodePlatform>(

@@ -63,6 +63,11 @@ impl<P: NodePlatform> Controller for Rc<Node<P>> {
         Box::pin(async move { brokers::alter_isr(&node, changes).await })
     }
 
+    fn alter_isr_and_slack(&self, changes: Vec<(IsrChange, Option<usize>)>) -> BoxedLocal<Result<(), BrokerError>> {
+        let node = Rc::clone(self);
+        Box::pin(async move { brokers::alter_isr_and_slack(&node, changes).await })
+    }
+
     fn give_up(&self, partitions: Vec<(Uuid, u32)>) -> BoxedLocal<Result<(), BrokerError>> {
         let node = Rc::clone(self);
         Box::pin(async move { brokers::give_up(&node, partitions).await })
@@ -91,6 +96,10 @@ impl<P: NodePlatform> Handle<P> {
 impl<P: NodePlatform> Controller for Handle<P> {
     fn alter_isr(&self, changes: Vec<IsrChange>) -> BoxedLocal<Result<(), BrokerError>> {
         self.node().alter_isr(changes)
+    }
+
+    fn alter_isr_and_slack(&self, changes: Vec<(IsrChange, Option<usize>)>) -> BoxedLocal<Result<(), BrokerError>> {
+        self.node().alter_isr_and_slack(changes)
     }
 
     fn give_up(&self, partitions: Vec<(Uuid, u32)>) -> BoxedLocal<Result<(), BrokerError>> {

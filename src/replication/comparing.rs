@@ -1,4 +1,4 @@
-//! Carries out the comparison of logs that follows an unclean stop
+//! Carries out the comparison of logs that follows an unclean stop, or an election with slack
 //! (`cluster/src/replica/comparison.rs`): begins the leadership, hands it over, or reports the wait.
 //!
 //! An orderly stop before the comparison has ended leaves the data folder marked as unclean.
@@ -51,6 +51,14 @@ pub(super) fn may_lose(context: &Context<impl Host>, topic: &TopicImage) -> bool
         || Level::of(&topic.name, &context.topic_settings(topic)) != Level::Flushed
 }
 
+/// Why a leader compares logs, for its log lines.
+fn occasion<P: Platform>(replication: &Replication<P>, key: &PartitionKey) -> &'static str {
+    match replication.context.view().image.slack(key) {
+        0 => "after an unclean stop",
+        _ => "under commit.quorum=majority",
+    }
+}
+
 /// The verdicts of one check of a shard's leaderships.
 #[derive(Default)]
 pub(super) struct Verdicts {
@@ -68,7 +76,10 @@ impl Verdicts {
         let Some((topic, image)) = found.filter(|_| slot.replica().is_comparing()) else {
             return false;
         };
+        let has_slack = view.image.slack(&slot.key) > 0;
         let wait = match replication.has_dropped_write.get() {
+            // With slack a replica lacks records although nothing has failed.
+            _ if has_slack && !leadership::unclean_allowed(&view.image, topic) => Wait::Briefly,
             _ if may_lose(context, topic) => Wait::Never,
             true => Wait::Always,
             false => Wait::Briefly,
@@ -81,7 +92,8 @@ impl Verdicts {
             Verdict::LeadWithout(nodes) => {
                 tracing::warn!(
                     partition = %slot.key, absent = ?nodes,
-                    "this broker leads after an unclean stop, although the replicas that could confirm its log are down"
+                    "this broker leads {}, although the replicas that could confirm its log are down",
+                    occasion(replication, &slot.key)
                 );
                 return true;
             }
@@ -101,16 +113,19 @@ impl Verdicts {
             replication.warned_of_waits.set(Some(now));
             tracing::warn!(
                 partitions = self.waiting.len(), partition = %key, waits_for = ?nodes,
-                "after an unclean stop this broker takes a partition's appends only once it has compared its log with \
-                 another replica's. Start the nodes that it waits for. If they are gone, \
-                 unclean.leader.election.enable=true ends the wait, and loses records if this disk has lost any"
+                "{} this broker takes a partition's appends only once it has compared its log with another \
+                 replica's. Start the nodes that it waits for. If they are gone, unclean.leader.election.enable=true \
+                 ends the wait, and loses the records that this log lacks",
+                occasion(replication, key)
             );
         }
         let yields = without_unreadable(replication, self.yields).await;
         if yields.is_empty() {
             return;
         }
-        for Yield { key, successor, .. } in &yields {
+        // With slack that happens in many elections, and is no sign of a bad disk.
+        let view = replication.context.view();
+        for Yield { key, successor, .. } in yields.iter().filter(|one| view.image.slack(&one.key) == 0) {
             tracing::warn!(
                 partition = %key, %successor,
                 "after an unclean stop another replica has records that this one lacks, and leads in its place"

@@ -189,7 +189,7 @@ pub(super) fn handle_response<P: Platform>(
         let leader = replica.leader_mut()?;
         let has_moved = leader.answered(from, round, status, log.epochs, log.log_start, now);
         let may_join = leader.may_join(from) && !replication.stragglers.borrow().is_suspect(from, now);
-        Some(has_moved && (may_join || replica.is_comparing()))
+        Some(has_moved && (may_join || leader.owes_slack() || replica.is_comparing()))
     });
     if has_news == Some(true) {
         replication.look_at_isrs();
@@ -263,7 +263,8 @@ async fn hand_over<P: Platform, E>(
     result
 }
 
-type Proposals = Vec<(Rc<Slot>, IsrChange)>;
+/// Each with its ISR, and the slack that goes with that.
+type Proposals = Vec<(Rc<Slot>, (IsrChange, Option<usize>))>;
 
 /// ISRs to propose, and partitions that another replica should lead because the
 /// log here takes no appends. Leaders that are comparing logs add to `verdicts`.
@@ -312,9 +313,14 @@ fn look_at_leaderships<P: Platform>(
             let incarnation = |node| brokers::incarnation(&view.image, node);
             let proposal = leader.isr_proposal_without(&replication.stragglers.borrow(), now, incarnation);
             let change = proposal.map(|proposal| {
-                let to = proposal.nodes();
-                tracing::info!(partition = %slot.key, from = ?leader.isr(), ?to, "proposes another ISR");
-                IsrChange::new((slot.key.topic, slot.key.partition), leader.epoch(), proposal)
+                let (to, slack) = (proposal.nodes(), leader.proposed_slack());
+                if to != leader.isr() || slack.is_none() {
+                    tracing::info!(partition = %slot.key, from = ?leader.isr(), ?to, "proposes another ISR");
+                }
+                (
+                    IsrChange::new((slot.key.topic, slot.key.partition), leader.epoch(), proposal),
+                    slack,
+                )
             });
             let mut idle: Vec<NodeId> = leader.followers().collect();
             idle.retain(|follower| leader.schedule_note(*follower));
@@ -346,7 +352,12 @@ async fn propose<P: Platform>(replication: &Rc<Replication<P>>, proposals: Propo
         partition.is_some_and(|p| p.removing.contains(&view.me))
     };
     let leaving: Vec<Rc<Slot>> = slots.iter().filter(is_removed).cloned().collect();
-    let result = hand_over(replication, &leaving, replication.controller().alter_isr(changes)).await;
+    let result = hand_over(
+        replication,
+        &leaving,
+        replication.controller().alter_isr_and_slack(changes),
+    )
+    .await;
     if let Err(error) = &result {
         tracing::warn!(
             %error,

@@ -34,7 +34,7 @@ use std::{
 use millrace_cluster::{
     controller::{leadership, slow_disks},
     metadata::{NodeId, PartitionImage},
-    replica::{Assignment, Rebuilds, Stragglers},
+    replica::{Assignment, CommitRule, Rebuilds, Stragglers},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, PartitionMap, host::Host, shard::Partition, sync::WaitList};
 use millrace_net::quic::PathStats;
@@ -229,12 +229,15 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
         (replication.slots.borrow_mut().entry(partition.key))
             .or_insert_with(|| Rc::new(Slot::new(&replication.context, partition))),
     );
-    let min_insync = min_insync(&replication.context, &slot, image);
+    let (min_insync, rule) = replicas_needed(&replication.context, &slot, image);
     let assignment = slot.update(replication, |replica, _| {
         if !replication.trusts_logs.get() && replica.epoch() == LeaderEpoch::NONE {
             replica.distrust_log();
+            if replication.has_dropped_write.get() {
+                replica.note_dropped_write();
+            }
         }
-        replica.assign(image, min_insync, replication.context.monotonic_ms())
+        replica.assign_with(image, min_insync, rule, replication.context.monotonic_ms())
     });
     replication
         .context
@@ -294,11 +297,15 @@ pub fn resume<P: Platform>(replication: &Rc<Replication<P>>, key: &PartitionKey)
     }
 }
 
-/// How many replicas must be in sync for the high watermark to move.
-fn min_insync<H: Host>(context: &Context<H>, slot: &Slot, image: &PartitionImage) -> usize {
+/// How many replicas must be in sync for the high watermark to move, and which of them it waits for.
+fn replicas_needed<H: Host>(context: &Context<H>, slot: &Slot, image: &PartitionImage) -> (usize, CommitRule) {
     let view = context.view();
-    let topic = view.image.topic_by_id(&slot.key.topic);
-    topic.map_or(usize::MAX, |topic| leadership::min_insync(&view.image, topic, image))
+    let Some(topic) = view.image.topic_by_id(&slot.key.topic) else {
+        return (usize::MAX, CommitRule::default());
+    };
+    let at_majority = (context.shared.static_settings).commits_at_majority(&view.image, Some(&topic.name));
+    let rule = CommitRule::new(view.image.slack(&slot.key), at_majority);
+    (leadership::min_insync(&view.image, topic, image), rule)
 }
 
 /// Waits until `due`, which is asked whenever `wake` is woken, and for `pause` at most.

@@ -106,12 +106,12 @@ impl Slot {
         let (high_watermark, low_after) = (replica.high_watermark(), low_watermark(&replica));
         // Asked once between two looks of `leading::run`, not for every batch.
         let needs_watching = !self.is_unsettled.get() && replica.leader().is_some_and(|l| !l.is_settled());
+        let (engine, leads) = (&replication.context.engine, replica.leader().is_some());
         drop(replica);
-        if let Some(high_watermark) = high_watermark {
-            replication
-                .context
-                .engine
-                .advance_high_watermark(&self.partition, high_watermark);
+        match high_watermark {
+            Some(to) if leads => engine.commit_up_to(&self.partition, to),
+            Some(to) => engine.advance_high_watermark(&self.partition, to),
+            None => {}
         }
         if low_after > low_before {
             self.partition.waits.events.wake_all();
@@ -281,7 +281,7 @@ impl Slot {
         BrokerError::NotLeader
     }
 
-    /// Waits until everything below `end` is durable on all replicas in sync.
+    /// Waits until everything below `end` is committed.
     ///
     /// # Errors
     /// The leadership is over, the log has failed, or fewer than `min_insync` replicas are in sync.

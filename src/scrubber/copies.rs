@@ -71,12 +71,15 @@ async fn damage(
     let view = node.context.view();
     let shard = view.placement.get(&key)?.index();
     let epoch = view.image.partition(&key.topic, key.partition)?.leader_epoch;
+    let has_slack = view.image.slack(&key) > 0;
     let scope = Scope { epoch, until };
     // Checked first, so that the marks below include all that the verification has found.
     let is_verified = proofs.borrow().covers(key, scope, node.context.host.uptime());
     let is_damaged = node.router.call(node, shard, move |node| async move {
         let is_damaged = node.context.engine.partition(&key)?.is_damaged_below(until);
-        (is_damaged || node.context.scrubber_stats.get().has_recalled_damage).then_some(is_damaged)
+        // With slack a replica may lack committed records until it serves as the leader.
+        let may_lack = has_slack && node.replication.slot(&key)?.check_leads(epoch).is_err();
+        (is_damaged || node.context.scrubber_stats.get().has_recalled_damage && !may_lack).then_some(is_damaged)
     });
     if is_damaged.await.ok()?? {
         return Some(repair_call::DAMAGED);

@@ -49,7 +49,9 @@ impl<H: Host> Context<H> {
             old.image.version
         );
         let changed = changed.since(old.image.version);
-        let has_new_defaults = self.update_settings(&old.image, &view.image, changed);
+        let at_majority = |view: &View| self.shared.static_settings.commits_at_majority(&view.image, None);
+        let has_new_defaults =
+            self.update_settings(&old.image, &view.image, changed) || at_majority(&old) != at_majority(&view);
         for listener in self.view_listeners.borrow().iter() {
             listener(&old, &view);
         }
