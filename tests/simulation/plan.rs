@@ -45,6 +45,8 @@ pub(crate) struct Plan {
     pub(crate) has_bit_rot: bool,
     /// Disks are slow or hang, nodes stop in order or stay away for long, and leaders are reassigned.
     pub(crate) has_slow_faults: bool,
+    /// Topics commit at a majority, and the operator switches that off and on.
+    pub(crate) has_majorities: bool,
     /// Counts the faults and repairs of the history. Clones share it.
     pub(crate) tally: Rc<RefCell<Tally>>,
 }
@@ -106,6 +108,7 @@ impl Plan {
             bad_disk: None,
             has_bit_rot: false,
             has_slow_faults: false,
+            has_majorities: false,
             tally: Rc::default(),
         }
     }
@@ -158,11 +161,20 @@ impl Plan {
         if rng.below(4) < if plan.has_bit_rot { 3 } else { 1 } {
             plan = plan.patient();
         }
+        if SimRng::new(seed ^ 0x3a70).below(2) == 0 {
+            plan = plan.at_majority();
+        }
         plan.set("log.scrubber.interval.ms", one_of(rng, &[300, 1_000, 2_000]))
             .set("max.incremental.fetch.session.cache.slots", one_of(rng, &[1, 1_000]))
             .set("max.inflight.requests.per.connection", one_of(rng, &[1, 100]))
             .set("replica.lag.time.max.ms", one_of(rng, &[2_500, 10_000]))
             .set("broker.failover.timeout.ms", one_of(rng, &[300, SESSION_MS]))
+    }
+
+    /// All topics commit at a majority, the internal ones too.
+    pub(crate) fn at_majority(mut self) -> Self {
+        self.has_majorities = true;
+        self.set("commit.quorum", "majority")
     }
 
     /// Stragglers and slow disks are waited for, so partitions stall for longer.

@@ -8,6 +8,7 @@ mod group;
 mod group_modern;
 mod group_transactions;
 mod images;
+mod majority;
 mod patterns;
 mod quorum;
 mod removed_leader;

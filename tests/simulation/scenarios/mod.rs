@@ -7,6 +7,7 @@ mod deleted_topics;
 mod elections;
 mod leases;
 mod load;
+mod majority;
 mod repairs;
 mod slow_nodes;
 mod steps;

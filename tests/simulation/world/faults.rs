@@ -3,6 +3,7 @@
 
 use std::{rc::Rc, time::Duration};
 
+use millrace_cluster::metadata::ConfigResource;
 use millrace_engine::{PartitionKey, disk::sim::Fault, host::Host};
 
 use super::{TURNS_MAX, World};
@@ -10,7 +11,7 @@ use crate::{
     admin,
     clients::plain,
     cluster::{Life, Member, NODES},
-    node::{PARTITIONS, SESSION_MS, key},
+    node::{self, PARTITIONS, SESSION_MS, key},
     startup::{self, Folder},
 };
 
@@ -163,6 +164,20 @@ impl World {
             38..=41 => self.admin.elect_preferred(member),
             42..=141 if self.elects_uncleanly => self.admin.elect_unclean(member),
             142..=145 => self.move_any_replica(member.context.shared.node_id.0 as usize),
+            146..=148 if self.cluster.plan.has_majorities => {
+                let quorum = if operation == 146 { "isr" } else { "majority" };
+                let setting = node::setting(ConfigResource::Broker(None), "commit.quorum", quorum);
+                self.admin.apply(member, vec![setting]);
+            }
+            // A short stall leaves a replica behind the majority, and in the ISR.
+            149..=154 if self.cluster.plan.has_majorities => {
+                let node = member.context.shared.node_id.0 as usize;
+                let (to, ms) = (self.rng.below(NODES as u64 + 1) as usize, self.rng.below(200));
+                match to {
+                    NODES => self.host(node).hang_disk(Duration::from_millis(ms)),
+                    _ => self.cluster.network.hold(node, to, ms as i64),
+                }
+            }
             _ => {}
         }
     }

@@ -304,7 +304,7 @@ impl World {
     }
 
     /// Log end offset and high watermark of a replica.
-    fn log_ends(&self, node: usize, key: PartitionKey) -> Option<(Offset, Offset)> {
+    pub(crate) fn log_ends(&self, node: usize, key: PartitionKey) -> Option<(Offset, Offset)> {
         let status = self
             .cluster
             .replica(node, key)?

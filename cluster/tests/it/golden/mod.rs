@@ -45,7 +45,7 @@ fn stored(file: &str, make: impl FnOnce() -> Samples) -> Samples {
 }
 
 /// Checks that the file has these values: each is written as its bytes, and read from them.
-fn check<T: PartialEq + Debug>(
+pub(crate) fn check<T: PartialEq + Debug>(
     file: &str,
     values: &[(impl AsRef<str>, T)],
     encode: impl Fn(&T) -> Vec<u8>,
