@@ -6,9 +6,10 @@ usage() {
 usage: scripts/soak.sh [MINUTES]
        scripts/soak.sh programs [ROUNDS [PYTEST ARGUMENTS…]]
 
-The first form runs scripts/check-api.sh, builds the client's packages, tests its POSIX backend and
-runs one round of the second form. Then it looks for seeds that fail in the engine's crash tests and
-in the simulations, for 60 minutes unless stated. A failure names its seed.
+The first form runs scripts/check-api.sh, builds the client's packages, tests its POSIX backend,
+checks the model of majority commits with large bounds and runs one round of the second form. Then
+it looks for seeds that fail in the engine's crash tests and in the simulations, for 60 minutes
+unless stated. A failure names its seed.
 
 The second runs the client tests that have the marker `soak`:
   - Streams, Connect, Flink and other programs on one node and three, while brokers and programs are
@@ -36,6 +37,8 @@ fi
 scripts/check-api.sh
 scripts/check-client.sh package
 scripts/check-client.sh portable
+scripts/test-tools.sh "${CARGO_TARGET_DIR:-target}/test-tools" model
+scripts/check-model.sh large
 scripts/soak.sh programs 1
 until=$((SECONDS + ${1:-60} * 60))
 # More of the first seeds than CI runs.

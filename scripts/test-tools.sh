@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what scripts/test.sh needs into a folder, or by apt-get. What is there already stays.
 #
-# usage: scripts/test-tools.sh FOLDER [lint] [clients] [release] [api]
+# usage: scripts/test-tools.sh FOLDER [lint] [clients] [release] [api] [model]
 set -euo pipefail
 WORK=$(realpath -m "$1")
 shift
@@ -39,6 +39,8 @@ npm_packages() { # FOLDER WITH A package.json, FOLDER TO MAKE
 
 lint() {
   need_package shellcheck shellcheck
+  # Without it the check of the model is skipped.
+  need_package spin spin || echo "test-tools.sh: spin could not be installed" >&2
   if command -v npm >/dev/null; then npm_packages scripts/javascript "$WORK/js-lint"; fi
   if ! cmp -s scripts/lint-requirements.txt "$WORK/lint-requirements.txt"; then
     python_packages "$WORK/lint" scripts/lint-requirements.txt
@@ -154,6 +156,7 @@ for part in "$@"; do
     clients) clients ;;
     release) previous_release ;;
     api) semver_checks ;;
-    *) echo "test-tools.sh: there are lint, clients, release and api, and no $part" >&2; exit 2 ;;
+    model) need_package spin spin ;;
+    *) echo "test-tools.sh: there are lint, clients, release, api and model, and no $part" >&2; exit 2 ;;
   esac
 done

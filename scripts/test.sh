@@ -7,7 +7,7 @@ usage: scripts/test.sh [all | lint | rust | clients [PYTEST ARGUMENTS…]]
 
   all       everything, as CI does (default)
   lint      formatting, licences and banned crates; ruff, mypy, shellcheck, ESLint and tsc;
-            the client for macOS, and its packages
+            the client for macOS, and its packages; the model of majority commits
   rust      clippy, docs; unit, property, crash and simulation tests
   clients   real clients and tools against brokers of this checkout
 
@@ -161,6 +161,12 @@ lint() {
   else
     skipped=$((skipped + 1))
     remarks+=("SKIPPED ESLint and tsc: they need npm")
+  fi
+  if command -v spin >/dev/null; then
+    check "the model of majority commits" scripts/check-model.sh
+  else
+    skipped=$((skipped + 1))
+    remarks+=("SKIPPED the model of majority commits: it needs spin")
   fi
 }
 
