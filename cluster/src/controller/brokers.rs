@@ -310,7 +310,7 @@ pub(super) fn change_each<'a, A: Fn(NodeId) -> bool + Copy>(
     changes_of(image, partitions, may_lead, make).collect()
 }
 
-fn changes_of<'a, A: Fn(NodeId) -> bool + Copy>(
+pub(super) fn changes_of<'a, A: Fn(NodeId) -> bool + Copy>(
     image: &'a Image,
     partitions: impl Iterator<Item = PartitionOf<'a>>,
     may_lead: A,

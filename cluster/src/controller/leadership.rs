@@ -238,7 +238,7 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
         p.elr.dedup();
     }
 
-    fn min_insync(&self) -> usize {
+    pub(super) fn min_insync(&self) -> usize {
         min_insync(self.image, self.topic, &self.next)
     }
 

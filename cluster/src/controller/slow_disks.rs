@@ -2,7 +2,7 @@
 //!
 //! Invariant: this never takes an ISR below `min.insync.replicas`, and elects only in-sync replicas.
 
-use super::{brokers::change_each, leadership, size};
+use super::{brokers::changes_of, size};
 use crate::metadata::{ConfigResource, Image, MetadataRecord, NodeId, RECOVERY_LEVEL};
 
 /// The broker setting that is `true` while the broker's disk is slow.
@@ -48,25 +48,19 @@ pub fn hand_over(image: &Image, node: NodeId) -> Vec<MetadataRecord> {
     }
     let healthy: Vec<NodeId> = image.active().filter(|n| !is_slow(image, *n)).collect();
     let may_lead = |n: NodeId| healthy.contains(&n);
-    let mut records = Vec::new();
-    for (topic, index, p) in image.partitions().filter(|(_, _, p)| p.isr.contains(&node)) {
+    let held = image.partitions().filter(|(_, _, p)| p.isr.contains(&node));
+    let changes = changes_of(image, held, may_lead, |change| {
+        let p = &change.next;
         let (others, leads) = (p.isr.iter().filter(|n| may_lead(**n)).count(), p.leader == Some(node));
         // A follower is not worth an ISR of less than a majority: its leader removes it if it stops.
-        let may_leave = others >= leadership::min_insync(image, topic, p) && (leads || others > p.replicas.len() / 2);
-        let partition = std::iter::once((topic, index, p));
-        records.extend(change_each(image, partition, may_lead, |change| {
-            if may_leave {
-                change.leave(node);
-            } else if leads && others > 0 {
-                change.elect();
-            }
-        }));
-        // The change is made in parts, and each part is decided again.
-        if records.len() > size::RECORDS_MAX {
-            break;
+        if others >= change.min_insync() && (leads || others > p.replicas.len() / 2) {
+            change.leave(node);
+        } else if leads && others > 0 {
+            change.elect();
         }
-    }
-    records
+    });
+    // The change is made in parts, and each part is decided again.
+    changes.take(size::RECORDS_MAX + 1).collect()
 }
 
 #[cfg(test)]
