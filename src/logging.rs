@@ -82,7 +82,9 @@ pub fn start(format: LogFormat, audit: Option<AuditFile>) -> Buffers {
     };
     let (audit, of_audit) = audit.map(audit_lines).unzip();
     let has_own_file = audit.is_some();
-    let is_for_lines = filter_fn(move |event| !(has_own_file && event.target() == AUDIT));
+    // Without a hint no level is ruled out in advance, and quinn would make its spans for every packet.
+    let is_for_lines =
+        filter_fn(move |event| !(has_own_file && event.target() == AUDIT)).with_max_level_hint(Level::TRACE);
     tracing_subscriber::registry()
         .with(lines.with_filter(levels.and(is_for_lines)))
         .with(audit)
