@@ -7,7 +7,7 @@
 
 mod carry_forward;
 
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{hint, mem::MaybeUninit, rc::Rc, sync::Arc, time::Duration};
 
 use futures_lite::future;
 
@@ -39,6 +39,8 @@ const PARTITIONS_AT_ONCE_HURRIED: usize = 16;
 /// Partitions made durable by one [`Host::sync_all`]: the file system's own writes for them go out
 /// at once, and the journal's next write queues behind them.
 const SYNC_ALL_MAX: usize = 64;
+/// Unwritten batches of a partition whose list takes some twenty pages.
+const TOUCHED_BATCHES_MIN: usize = 512;
 
 /// What a pass wrote of one partition.
 struct Written {
@@ -217,6 +219,8 @@ impl<H: Host> Shard<H> {
     /// Writes what a partition has in memory; it counts as written once it is flushed and
     /// [`finish_partition`](Self::finish_partition) was called.
     async fn write_partition(&self, partition: &Rc<Partition>, flush_later: bool) -> Result<Written, StorageError> {
+        let mut batches = self.room_for_unwritten(partition).await;
+        partition.check_here()?;
         partition.check_healthy()?;
         // Later appends begin in a block of their own, so that no block is written twice.
         let (end, captured) = {
@@ -230,11 +234,11 @@ impl<H: Host> Shard<H> {
         partition.check_healthy()?;
         // Batches that the journal has not seen yet are written, too: being durable early does no
         // harm.
-        let batches: Vec<Batch> = {
+        {
             let recent = partition.recent.borrow();
             let unwritten = recent.unwritten_from(partition.unpersisted.borrow().written_end());
-            unwritten.take_while(|b| b.header.base_offset < end).cloned().collect()
-        };
+            batches.extend(unwritten.take_while(|b| b.header.base_offset < end).cloned());
+        }
         self.write_to_segments(partition, &batches, Some(&self.0.pace), flush_later)
             .await?;
         Ok(Written {
@@ -243,6 +247,23 @@ impl<H: Host> Shard<H> {
             captured,
             markers,
         })
+    }
+
+    /// An empty list with room for a partition's unwritten batches. A helper thread touches a long list
+    /// first, because its page faults would stall the shard (kernel-notes.md#page-faults).
+    async fn room_for_unwritten(&self, partition: &Partition) -> Vec<Batch> {
+        let written_end = partition.unpersisted.borrow().written_end();
+        let count = partition.recent.borrow().unwritten_from(written_end).count();
+        if count < TOUCHED_BATCHES_MIN {
+            return Vec::with_capacity(count);
+        }
+        let touched = move || {
+            // The eighth is for appends that arrive meanwhile.
+            let mut room = hint::black_box(Vec::with_capacity(count + count / 8));
+            room.spare_capacity_mut().fill_with(MaybeUninit::zeroed);
+            room
+        };
+        self.0.host.spawn_blocking(touched).await
     }
 
     fn finish_partition(&self, partition: &Partition, written: Written) {
