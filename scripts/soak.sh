@@ -43,6 +43,7 @@ scripts/soak.sh programs 1
 until=$((SECONDS + ${1:-60} * 60))
 # More of the first seeds than CI runs.
 MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace --test simulation
+MILLRACE_STUTTER_SECONDS=3600 cargo test --quiet --release -p millrace --test simulation stutters_for_long
 # Other seeds in each run.
 from=$(date +%s)
 while [ "$SECONDS" -lt "$until" ]; do

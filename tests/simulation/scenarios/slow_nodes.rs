@@ -249,6 +249,55 @@ fn a_follower_that_stutters_costs_ever_fewer_waits_and_still_stands_in() {
 }
 
 #[test]
+fn a_node_that_stutters_for_long_costs_one_wait_per_quiet_period() {
+    // scripts/soak.sh makes it an hour.
+    let seconds = crate::number_in("MILLRACE_STUTTER_SECONDS").unwrap_or(40);
+    let scene = &mut with_default_timeouts(1);
+    let stuttering = (quorum_leader(scene) + 1) % NODES;
+    let load = Load::start(scene, &[led_by(stuttering + 1)]);
+    scene.wait(2_300);
+    let elections = scene.cluster.elections();
+    let mut waits = 0;
+    for _ in 0..seconds {
+        (0..NODES).for_each(|other| scene.cluster.network.hold(stuttering, other, 400));
+        let wait = load.longest_wait(scene, 1_000);
+        assert!(wait <= 450, "{wait} ms");
+        waits += u64::from(wait > 100);
+    }
+    // The quiet periods double from 2 s, up to 300 s.
+    assert!(
+        waits <= u64::from(seconds.min(300).ilog2()) + 1 + seconds / 300,
+        "{waits}"
+    );
+    assert_eq!(scene.cluster.elections(), elections);
+    load.finish(scene);
+}
+
+#[test]
+fn wall_clocks_that_jump_move_nothing_and_lengthen_no_lease() {
+    const HALF_AN_HOUR_MS: i64 = 1_800_000;
+    let scene = &mut with_default_timeouts(1);
+    let load = Load::start(scene, &[key(0), key(1), key(2)]);
+    load.progress(scene);
+    let before = scene.cluster.image().version;
+    for error_ms in [HALF_AN_HOUR_MS, -HALF_AN_HOUR_MS, 0] {
+        for node in 0..NODES {
+            // A follower is behind at the jump, but for less than a straggler.
+            hang(scene, (node + 1) % NODES, 130);
+            scene.wait(50);
+            scene.host(node).set_wall_clock_error(error_ms);
+            assert!(load.longest_wait(scene, 300) <= 150);
+        }
+    }
+    assert_eq!(scene.cluster.image().version, before);
+    (0..NODES).for_each(|other| scene.cluster.network.cut_for(0, other, 3_000));
+    scene.host(0).set_wall_clock_error(-HALF_AN_HOUR_MS);
+    scene.until("another node leads", |world| world.cluster.leader_of(key(0)) != Some(0));
+    assert_eq!(latest_offset(scene, 0, key(0)), Err(NotLeaderOrFollower));
+    load.finish(scene);
+}
+
+#[test]
 fn a_broker_gets_the_whole_session_timeout_after_a_large_change() {
     let scene = &mut with_default_timeouts(1);
     let (coordinating, paused) = (quorum_leader(scene), (quorum_leader(scene) + 1) % NODES);

@@ -196,11 +196,12 @@ impl Host for SimHost {
     }
 
     fn now_ms(&self) -> i64 {
-        self.0.borrow().now_ms
+        let state = self.0.borrow();
+        state.now_ms + state.wall_clock_error_ms
     }
 
     fn uptime(&self) -> Duration {
-        Duration::from_millis(self.now_ms().unsigned_abs())
+        Duration::from_millis(self.0.borrow().now_ms.unsigned_abs())
     }
 
     fn now(&self) -> Instant {
@@ -215,7 +216,7 @@ impl Host for SimHost {
     }
 
     async fn sleep(&self, time: Duration) {
-        let at = self.now_ms() + time.as_millis().max(1) as i64;
+        let at = self.0.borrow().now_ms + time.as_millis().max(1) as i64;
         let mut is_known = false;
         poll_fn(|cx| {
             let mut s = self.0.borrow_mut();

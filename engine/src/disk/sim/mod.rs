@@ -94,6 +94,8 @@ struct State {
     capacity: u64,
     lacks_descriptors: bool,
     now_ms: i64,
+    /// How far the wall clock is ahead of that time.
+    wall_clock_error_ms: i64,
     /// Sleeping tasks, by the time at which they wake.
     timers: BTreeMap<i64, Vec<Waker>>,
     spawned: VecDeque<Pin<Box<dyn Future<Output = ()>>>>,
@@ -167,6 +169,7 @@ impl SimHost {
             capacity: u64::MAX,
             lacks_descriptors: false,
             now_ms: 1_700_000_000_000,
+            wall_clock_error_ms: 0,
             timers: BTreeMap::new(),
             spawned: VecDeque::new(),
         })))
@@ -385,6 +388,11 @@ impl SimHost {
     /// Makes all [spoiled](Self::spoil_block) blocks readable again, as after a passing fault.
     pub fn mend_blocks(&self) {
         self.0.borrow_mut().unreadable.clear();
+    }
+
+    /// Sets the wall clock so far ahead of the true time, or behind it. Timers and the uptime do not change.
+    pub fn set_wall_clock_error(&self, ms: i64) {
+        self.0.borrow_mut().wall_clock_error_ms = ms;
     }
 
     /// Moves the clock forward.
