@@ -1,4 +1,4 @@
-"""A node whose disk hangs. tests/simulation/scenarios/slow_nodes.rs has the times."""
+"""Nodes that hang. tests/simulation/scenarios/slow_nodes.rs has the times."""
 
 import json
 import signal
@@ -50,3 +50,24 @@ def test_a_node_whose_disk_hangs_hands_over_and_says_why(make_cluster):
             sick.signal(signal.SIGKILL)
             sick.process.wait(30)
         subprocess.run(["umount", "--lazy", sick.folder], check=True)
+
+
+def test_a_majority_commits_without_the_paused_follower_and_an_election_finds_those_records(make_cluster):
+    cluster = make_cluster(settings={"commit.quorum": "majority", "broker.session.timeout.ms": 60_000})
+    cluster.create("t")
+    load = Load(cluster, "t", digits=2_000)
+    cluster.wait("records are acknowledged", lambda: len(load.acked) > 300)
+    led_by_first = {index for index, partition in cluster.partitions("t").items() if partition.leader == 1}
+
+    def acked_by_first():
+        return sum(index in led_by_first for index, _ in list(load.acked))
+
+    cluster.node(2).signal(signal.SIGSTOP)
+    acked = acked_by_first()
+    cluster.wait("node 1 goes on", lambda: acked_by_first() > acked + 20)
+    assert "fencing a broker" not in cluster.node(1).log_text() + cluster.node(3).log_text()
+    cluster.node(1).kill()
+    cluster.node(2).signal(signal.SIGCONT)
+    acked = acked_by_first()
+    cluster.wait("the others take over", lambda: acked_by_first() > acked + 20, timeout=60)
+    load.finish()

@@ -1,8 +1,9 @@
 //! Producers without idempotence, deletions of records, and the checks of the log.
 
+use millrace_cluster::metadata::PartitionImage;
 use millrace_engine::Offset;
 
-use super::{Bug, MIN_INSYNC, TOPIC, Waiting, World};
+use super::{Bug, KEY, MIN_INSYNC, TOPIC, Waiting, World, node::Node};
 
 impl World {
     /// A producer sends a record to a node that leads or believes that it does.
@@ -13,7 +14,9 @@ impl World {
         }
         let value = self.next_value;
         let n = &mut self.nodes[node];
-        let Some(leader) = n.replica.leader() else { return };
+        let Some(leader) = n.replica.leader().filter(|_| n.leads()) else {
+            return;
+        };
         // Producers with acks=1 are served even so.
         let all = leader.isr().len() >= MIN_INSYNC;
         if !all && !self.rng.chance(4) {
@@ -122,9 +125,12 @@ impl World {
         }
     }
 
-    /// Fails if a node has joined the ISR that lacks the last acknowledged record.
+    /// Fails if a node has joined the ISR that lacks the last acknowledged record, or if more holders
+    /// lack it than the slack allows.
     fn check_isr(&mut self) -> Result<(), String> {
-        let isr = self.partition().isr;
+        let (PartitionImage { mut isr, elr, .. }, slack) = (self.partition(), self.image.slack(&KEY));
+        // With slack an eligible replica may be elected although it lacks records.
+        isr.extend(elr.iter().filter(|_| slack > 0));
         if let Some((offset, value)) = self.acknowledged.last_key_value() {
             for node in isr.iter().filter(|n| !self.in_sync.contains(n)) {
                 let n = &self.nodes[node.0 as usize];
@@ -135,6 +141,15 @@ impl World {
                         "record {value} was acknowledged at {offset}, and node {node} joins the ISR without it"
                     )));
                 }
+            }
+            let lacks = |n: &&Node| {
+                n.log[..n.durable]
+                    .get(offset.0 as usize)
+                    .is_none_or(|(_, found)| found != value)
+            };
+            let holders = self.nodes.iter().filter(|n| isr.contains(&n.id) && !n.emptied);
+            if self.at_majority.is_some() && holders.filter(lacks).count() > slack {
+                return Err(self.fail(format!("more than {slack} holders lack record {value} at {offset}")));
             }
         }
         self.in_sync = isr;

@@ -2,7 +2,7 @@
 
 use millrace_engine::Offset;
 
-use super::World;
+use super::{KEY, World};
 use millrace_cluster::metadata::NodeId;
 
 impl World {
@@ -42,6 +42,10 @@ impl World {
             // Not while the loss of a disk is still unknown: nobody would give up a replica then.
             9 if self.rng.chance(2) && !self.nodes.iter().any(|n| n.emptied) => self.reassign(),
             10 if self.rng.chance(2) && !self.nodes.iter().any(|n| n.emptied) => self.replace_replica(),
+            11 if self.at_majority.is_some() => {
+                self.at_majority = Some(!self.rng.chance(3));
+                self.commit(self.image.clone());
+            }
             4..7 => {
                 let other = self.rng.below(self.nodes.len() as u64) as usize;
                 self.cut_link(node, other);
@@ -57,6 +61,9 @@ impl World {
         n.truncate(Offset(kept as i64));
         n.durable = n.log.len();
         n.forget();
+        if self.at_majority.is_some() {
+            n.replica.distrust_log();
+        }
         self.unread.retain(|(_, to, _)| *to != node);
         for other in 0..self.nodes.len() {
             self.cut_link(node, other);
@@ -67,12 +74,12 @@ impl World {
         self.log(|w| format!("node {node} crashes, its log ends at {}", w.nodes[node].log.len()));
     }
 
-    /// A node loses its disk if another replica is in sync or eligible, one node at a time: more is
-    /// not survivable.
+    /// A node loses its disk if another replica is sure to have all committed records, one node at a
+    /// time: more is not survivable.
     pub(super) fn lose_disk(&mut self, node: usize) {
         let p = self.partition();
-        let others = p.isr.iter().chain(&p.elr).any(|n| n.0 as usize != node);
-        if !others || self.nodes.iter().any(|n| n.emptied) {
+        let others = p.isr.iter().chain(&p.elr).filter(|n| n.0 as usize != node);
+        if others.count() <= self.image.slack(&KEY) || self.nodes.iter().any(|n| n.emptied) {
             return;
         }
         self.crash(node);

@@ -8,7 +8,7 @@
 //! and read later what was in them, learn of metadata late, and lose their disks while other
 //! replicas are eligible. Replicas are reassigned, or removed and taken on again at once; consumers
 //! pause and return; idle producers are forgotten. Then the faults end, and everything has to make
-//! progress.
+//! progress. From seed [`MAJORITY_SEEDS`] on, every odd one commits at a majority most of the time.
 //!
 //! Checked after every step:
 //!
@@ -39,7 +39,7 @@ mod replication;
 
 use std::collections::BTreeMap;
 
-use millrace_engine::{LeaderEpoch, Offset};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
 use uuid::Uuid;
 
 use self::{
@@ -47,9 +47,15 @@ use self::{
     node::{Logger, Node, Queue, Rng},
     producers::Producers,
 };
-use millrace_cluster::metadata::{Image, MetadataRecord, NodeId, PartitionImage};
+use millrace_cluster::metadata::{Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PartitionImage};
 
 const TOPIC: Uuid = Uuid::from_u128(1);
+const KEY: PartitionKey = PartitionKey {
+    topic: TOPIC,
+    partition: 0,
+};
+/// The first seed whose history can commit at a majority.
+pub const MAJORITY_SEEDS: u64 = 1_000_001;
 const MIN_INSYNC: usize = 2;
 /// Time without a heartbeat after which the controller fences a node.
 const SESSION_MS: i64 = 100;
@@ -146,7 +152,7 @@ struct World {
     deleted: Offset,
     next_value: u64,
     acknowledged: BTreeMap<Offset, u64>,
-    /// The ISR when it was checked last.
+    /// The ISR when it was checked last, and the ELR if there was slack.
     in_sync: Vec<NodeId>,
     visible: BTreeMap<Offset, u64>,
     leaders: BTreeMap<LeaderEpoch, usize>,
@@ -155,6 +161,8 @@ struct World {
     groups: Groups,
     producers: Producers,
     faults: bool,
+    /// Whether `commit.quorum` is `majority`; `None` if it never is.
+    at_majority: Option<bool>,
     outcome: Outcome,
     logger: Option<Logger>,
 }
@@ -225,6 +233,8 @@ impl World {
             partition: 0,
             state: PartitionImage::new(replicas),
         });
+        let at_majority = (seed >= MAJORITY_SEEDS && seed % 2 == 1).then_some(true);
+        records.extend(at_majority.map(|_| MetadataRecord::FeatureLevel { level: MAJORITY_LEVEL }));
         let image = Image::default().apply(&records);
         let mut world = Self {
             rng,
@@ -249,6 +259,7 @@ impl World {
             groups: Groups::new(3),
             producers: Producers::new(2),
             faults: true,
+            at_majority,
             outcome: Outcome::default(),
             logger,
         };
@@ -309,6 +320,7 @@ impl World {
                 self.heard[node] = self.now;
                 self.apply_metadata(node)?;
                 self.flush(node);
+                self.compare(node);
                 self.tick(node)?;
                 self.store_checkpoint(node);
             }

@@ -1,13 +1,14 @@
 //! The controller: what is committed, and when nodes learn of it.
 
-use super::{Bug, MIN_INSYNC, SESSION_MS, TOPIC, World};
+use super::{Bug, KEY, MIN_INSYNC, SESSION_MS, TOPIC, World};
 use millrace_cluster::{
     controller::{
         brokers, failed_replicas,
         reassign::{self, Reassignment},
+        yielding::{self, Yield},
     },
-    metadata::{Image, MetadataRecord, NodeId, Registration},
-    replica::Assignment,
+    metadata::{Image, MAJORITY_LEVEL, MetadataRecord, NodeId, Registration},
+    replica::{Assignment, CommitRule, Verdict, Wait},
 };
 use millrace_engine::Offset;
 
@@ -21,7 +22,7 @@ pub(super) fn registration(node: NodeId, start: u64, directory: u8) -> Registrat
         rack: None,
         min_insync: MIN_INSYNC as u32,
         start,
-        levels: (0, 1),
+        levels: (0, MAJORITY_LEVEL),
     }
 }
 
@@ -31,9 +32,10 @@ impl World {
         self.image = image;
         self.version += 1;
         let partition = self.partition();
+        let rule = CommitRule::new(self.image.slack(&KEY), self.at_majority == Some(true));
         self.log(|w| {
             format!(
-                "committed {:?}, active {:?}",
+                "committed {:?}, {rule:?}, active {:?}",
                 w.partition(),
                 w.image.active().collect::<Vec<_>>()
             )
@@ -45,10 +47,10 @@ impl World {
                 continue;
             }
             let delay = self.rng.below(if self.faults { 25 } else { 3 }) as i64;
-            let last = self.nodes[node].metadata.back().map_or(0, |(at, _)| *at);
+            let last = self.nodes[node].metadata.back().map_or(0, |(at, ..)| *at);
             self.nodes[node]
                 .metadata
-                .push_back(((self.now + delay).max(last), partition.clone()));
+                .push_back(((self.now + delay).max(last), partition.clone(), rule));
         }
     }
 
@@ -74,12 +76,19 @@ impl World {
 
     /// Applies the metadata that has arrived at a node.
     pub(super) fn apply_metadata(&mut self, node: usize) -> Result<(), String> {
-        while self.nodes[node].metadata.front().is_some_and(|(at, _)| *at <= self.now) {
-            let Some((_, image)) = self.nodes[node].metadata.pop_front() else {
+        while self.nodes[node]
+            .metadata
+            .front()
+            .is_some_and(|(at, ..)| *at <= self.now)
+        {
+            let Some((_, image, rule)) = self.nodes[node].metadata.pop_front() else {
                 break;
             };
             // Brokers install the latest image only.
-            let has_next = self.nodes[node].metadata.front().is_some_and(|(at, _)| *at <= self.now);
+            let has_next = self.nodes[node]
+                .metadata
+                .front()
+                .is_some_and(|(at, ..)| *at <= self.now);
             if has_next && self.rng.chance(2) {
                 continue;
             }
@@ -102,7 +111,8 @@ impl World {
                 continue;
             }
             let followed = (n.replica.following(), n.epoch());
-            match n.replica.assign(&image, min_insync, now) {
+            n.image = image.clone();
+            match n.replica.assign_with(&image, min_insync, rule, now) {
                 Assignment::Leads | Assignment::Sole => {}
                 Assignment::Elected => {
                     // What was appended as a follower is made durable first.
@@ -128,6 +138,25 @@ impl World {
             self.nodes[node].publish();
         }
         Ok(())
+    }
+
+    /// An elected replica that compares logs begins to lead, or asks for another leader.
+    pub(super) fn compare(&mut self, node: usize) {
+        let (n, image) = (&mut self.nodes[node], &self.image);
+        if !n.replica.is_comparing() {
+            return;
+        }
+        let verdict = n
+            .replica
+            .compare(&n.image, |other| image.is_active(other), Wait::Briefly, self.now);
+        if let Verdict::YieldTo(successor) = verdict {
+            let records = yielding::elect(image, n.id, &[Yield::new(KEY, n.epoch(), successor)]);
+            // Only in-sync and eligible replicas are sure to know of a deletion (docs/limits.md).
+            if !n.image.isr.contains(&successor) && !n.image.elr.contains(&successor) {
+                self.deleted = Offset(0);
+            }
+            self.ask(records);
+        }
     }
 
     /// Fences nodes without heartbeats; nodes that were fenced and are back register again.

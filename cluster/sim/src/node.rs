@@ -11,7 +11,7 @@ use millrace_engine::{
 use super::{GAP_GRACE_MS, LAG_MS, groups::Coordinating};
 use millrace_cluster::{
     metadata::{NodeId, PartitionImage},
-    replica::{Answer, Replica, Request, Timing, follower::Log},
+    replica::{Answer, CommitRule, Replica, Request, Timing, follower::Log},
 };
 
 /// xorshift64*.
@@ -55,7 +55,9 @@ pub(super) struct Node {
     /// The state machine that brokers run.
     pub replica: Replica,
     /// Committed metadata on its way to the node, and when it arrives.
-    pub metadata: VecDeque<(i64, PartitionImage)>,
+    pub metadata: VecDeque<(i64, PartitionImage, CommitRule)>,
+    /// The metadata that has arrived last.
+    pub image: PartitionImage,
     pub started: u64,
     /// Id of its data folder: a new one after each loss of the disk.
     pub directory: u8,
@@ -84,6 +86,7 @@ impl Node {
             checked: Offset(0),
             replica: replica(id),
             metadata: VecDeque::new(),
+            image: PartitionImage::default(),
             started: 0,
             directory: 0,
             emptied: false,
@@ -93,17 +96,22 @@ impl Node {
     }
 
     pub(super) fn leads(&self) -> bool {
-        self.replica.leader().is_some()
+        self.replica.leader().is_some() && !self.replica.is_comparing()
     }
 
     pub(super) fn epoch(&self) -> LeaderEpoch {
         self.replica.epoch()
     }
 
-    /// Hands the replica's high watermark to the log, as far as that is durable.
+    /// Hands the replica's high watermark to the log; a follower's as far as that is durable.
     pub(super) fn publish(&mut self) {
         if let Some(high_watermark) = self.replica.high_watermark() {
-            self.high_watermark = self.high_watermark.max(high_watermark.min(self.durable_end()));
+            let bound = if self.leads() {
+                self.log_end()
+            } else {
+                self.durable_end()
+            };
+            self.high_watermark = self.high_watermark.max(high_watermark.min(bound));
         }
     }
 

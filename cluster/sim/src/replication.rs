@@ -95,6 +95,7 @@ impl World {
         leader.local(log_start, log_end, durable);
         let is_settled = leader.is_settled();
         let proposal = leader.isr_proposal(now, |other| brokers::incarnation(image, other));
+        let slack = leader.proposed_slack();
         n.publish();
         if bug == Bug::HighWatermarkEarly {
             n.high_watermark = n.high_watermark.max(durable);
@@ -106,7 +107,7 @@ impl World {
             return Err(self.fail(format!("leader {node} is settled, and proposes {proposal:?}")));
         }
         let change = IsrChange::new((TOPIC, 0), epoch, proposal);
-        let records = brokers::alter_isr(&self.image, NodeId(node as i32), &[change]);
+        let records = brokers::alter_isr_and_slack(&self.image, NodeId(node as i32), [(&change, slack)].into_iter());
         let refused = records.is_empty();
         let answered = self.ask(records);
         let n = &mut self.nodes[node];

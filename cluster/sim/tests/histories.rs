@@ -3,26 +3,24 @@
 
 use std::thread;
 
-use millrace_sim::{Bug, Outcome, run};
+use millrace_sim::{Bug, MAJORITY_SEEDS, Outcome, run};
 
-/// Runs the seeds 1 to `seeds`, on all cores.
-fn histories(seeds: u64) -> Vec<Outcome> {
-    let threads = thread::available_parallelism().map_or(1, |cores| cores.get()) as u64;
-    let run_from = |first: u64| {
+/// Runs these seeds, on all cores.
+fn histories(seeds: impl Iterator<Item = u64> + Clone + Sync) -> Vec<Outcome> {
+    let threads = thread::available_parallelism().map_or(1, |cores| cores.get());
+    let run_from = |first: usize| {
         let run_seed = |seed| {
             run(seed, Bug::None).unwrap_or_else(|violation| {
                 panic!("seed {seed}: {violation}\nrepeat it: cargo run -p millrace-sim -- --seed {seed}")
             })
         };
-        (first..=seeds)
-            .step_by(threads as usize)
+        (seeds.clone().skip(first))
+            .step_by(threads)
             .map(run_seed)
             .collect::<Vec<_>>()
     };
     thread::scope(|scope| {
-        let running: Vec<_> = (1..=threads)
-            .map(|first| scope.spawn(move || run_from(first)))
-            .collect();
+        let running: Vec<_> = (0..threads).map(|first| scope.spawn(move || run_from(first))).collect();
         running
             .into_iter()
             .flat_map(|thread| thread.join().expect("no violation"))
@@ -34,7 +32,7 @@ fn histories(seeds: u64) -> Vec<Outcome> {
 fn nothing_acknowledged_is_lost_in_any_history() {
     let (mut acknowledged, mut elections, mut truncations, mut commits) = (0, 0, 0, 0);
     let (mut duplicates, mut renumberings, mut deletions) = (0, 0, 0);
-    for outcome in histories(1_500) {
+    for outcome in histories(1..=1_500) {
         acknowledged += outcome.acknowledged;
         elections += outcome.elections;
         truncations += outcome.truncations;
@@ -50,6 +48,13 @@ fn nothing_acknowledged_is_lost_in_any_history() {
     );
     assert!(duplicates > 4_000 && deletions > 40_000, "{duplicates} {deletions}");
     assert_eq!(renumberings, 0, "nobody is told of a gap that closes by itself");
+}
+
+#[test]
+fn nothing_acknowledged_at_a_majority_is_lost_in_any_history() {
+    let outcomes = histories((MAJORITY_SEEDS..).step_by(2).take(1_000));
+    let sum = |count: fn(&Outcome) -> usize| outcomes.iter().map(count).sum::<usize>();
+    assert!(sum(|one| one.acknowledged) > 250_000 && sum(|one| one.elections) > 4_000);
 }
 
 #[test]

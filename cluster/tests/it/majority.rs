@@ -4,6 +4,7 @@ use millrace_cluster::{
     controller::{
         brokers::{self, IsrChange},
         failed_replicas,
+        reassign::{self, Reassignment},
     },
     metadata::{Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PartitionImage, record},
     replica::{
@@ -329,6 +330,22 @@ fn with_slack_only_the_leader_and_a_loss_of_records_end_an_eligibility() {
     let records = proposal(&image, &[0, 1, 2], Some(0));
     assert_eq!(state(&image.apply(&records[..1])), (2, vec![]), "a part is safe");
     assert_eq!(state(&image.apply(&records)), (0, vec![]));
+}
+
+#[test]
+fn a_reassignment_ends_only_without_slack() {
+    let replicas = |image: &Image| image.partition(&KEY.topic, 0).expect("it exists").replicas.clone();
+    let mut image = cluster(MAJORITY_LEVEL);
+    image.extend(&proposal(&image, ALL, Some(2)));
+    let fewer = Reassignment {
+        topic: KEY.topic,
+        partition: 0,
+        replicas: Some(nodes(&[0, 1])),
+    };
+    image.extend(reassign::alter(&image, &fewer).expect("it is valid").as_slice());
+    assert_eq!(replicas(&image), nodes(ALL));
+    image.extend(&proposal(&image, ALL, Some(0)));
+    assert_eq!(replicas(&image), nodes(&[0, 1]));
 }
 
 #[test]

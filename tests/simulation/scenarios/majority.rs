@@ -18,6 +18,8 @@ use crate::{
     cluster::NODES,
     node::{self, TOPIC_NAME, key},
     plan::Plan,
+    requests,
+    wire::To,
 };
 
 /// Node 0 leads it, and node 1 is next in line.
@@ -104,6 +106,15 @@ fn a_record_that_the_leaders_disk_lacks_is_visible_and_survives_its_power_failur
 }
 
 #[test]
+fn records_that_the_leaders_disk_lacks_are_deleted_once_it_has_them() {
+    let scene = &mut at_majority(1);
+    hang(scene, 0, 100);
+    assert_eq!(scene.produce(0, partition(), "x"), Ok(Offset(0)));
+    let deleted = scene.run(async |wire| requests::delete_records(wire, To::Node(0), (TOPIC_NAME, 0), Offset(1)).await);
+    assert_eq!(deleted, Some(Offset(1)));
+}
+
+#[test]
 fn an_election_ends_at_the_replica_that_has_all_records() {
     for lagging in [1, 2] {
         let scene = &mut at_majority(1);
@@ -120,7 +131,7 @@ fn an_election_ends_at_the_replica_that_has_all_records() {
 
 #[test]
 fn a_restored_snapshot_does_not_outvote_the_only_replica_with_a_record() {
-    for (restored, lagging) in [(0, 1), (2, 1), (0, 2), (1, 2)] {
+    for (restored, lagging, all_crash) in [(0, 1, true), (2, 1, true), (0, 2, true), (2, 1, false), (1, 2, false)] {
         let scene = &mut at_majority(1);
         assert!(scene.produce(0, partition(), "x").is_ok());
         scene.wait(100);
@@ -128,7 +139,9 @@ fn a_restored_snapshot_does_not_outvote_the_only_replica_with_a_record() {
         scene.cluster.network.hold(0, lagging, 500);
         assert!(scene.produce(0, partition(), "y").is_ok());
         assert!(scene.restore_snapshot(restored));
-        (0..NODES).for_each(|node| scene.kill(node));
+        (0..NODES)
+            .filter(|node| all_crash || *node != lagging)
+            .for_each(|node| scene.kill(node));
         [restored, lagging].iter().for_each(|node| scene.start(*node));
         scene.wait(3_000);
         recover(scene);
