@@ -64,6 +64,8 @@ impl Choice {
 const CORES: &str = "Millrace, core endpoints";
 /// Name in reports of Millrace with `durability=memory`.
 const MEMORY: &str = "Millrace, memory";
+/// Name in reports of Millrace with `commit.quorum=majority`.
+const MAJORITY: &str = "Millrace, majority";
 /// Name in reports of the binary that `--baseline` gives.
 const BASELINE: &str = "Millrace, baseline";
 /// Name of NATS in reports.
@@ -151,6 +153,13 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
             in_memory,
         ],
     )];
+    if choice.is_cluster() {
+        let mut at_majority = variant(MAJORITY, None);
+        at_majority
+            .configs
+            .push(("commit.quorum".to_owned(), "majority".to_owned()));
+        all[0].variants.push(at_majority);
+    }
     if let Some(binary) = &choice.baseline {
         all.push(entrant(
             "baseline",
@@ -247,6 +256,13 @@ pub(crate) fn pairs(choice: &Choice) -> Vec<(String, String, String)> {
                 "equal durability: neither flushes before it acknowledges",
             ),
         ]);
+    }
+    if !alone {
+        pairs.push(pair(
+            MAJORITY,
+            "Millrace",
+            "a record waits for two of three replicas, or for all",
+        ));
     }
     if kafka && alone {
         pairs.extend([

@@ -25,6 +25,8 @@ pub(super) enum Case {
     LeaderPaused,
     /// The leader's disk hangs
     LeaderDiskHangs,
+    /// The leader's disk stalls for 200 ms each second
+    LeaderDiskStalls,
     /// 1 % of the packets between nodes are lost
     PacketLoss,
 }
@@ -60,6 +62,7 @@ impl Case {
             Self::QuorumLeaderPaused => Some((Role::QuorumLeader, Fault::Pause)),
             Self::LeaderPaused => Some((Role::Leader, Fault::Pause)),
             Self::LeaderDiskHangs => Some((Role::Leader, Fault::DiskHang)),
+            Self::LeaderDiskStalls => Some((Role::Leader, Fault::DiskStalls)),
         }
     }
 

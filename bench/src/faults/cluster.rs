@@ -33,16 +33,46 @@ pub(super) fn client_address(node: u8) -> String {
 
 /// The program that the nodes run.
 pub(super) enum Broker {
-    Millrace { binary: PathBuf, version: String },
-    Kafka { lib: PathBuf },
+    Millrace {
+        binary: PathBuf,
+        version: String,
+        at_majority: bool,
+    },
+    Kafka {
+        lib: PathBuf,
+    },
 }
 
 impl Broker {
     pub(super) fn name(&self) -> &'static str {
         match self {
+            Self::Millrace { at_majority: true, .. } => "Millrace, majority",
             Self::Millrace { .. } => "Millrace",
             Self::Kafka { .. } => "Kafka",
         }
+    }
+
+    /// The number of its colour in charts: blue, green and orange.
+    pub(super) fn colour(&self) -> usize {
+        match self {
+            Self::Millrace { at_majority: true, .. } => 4,
+            Self::Millrace { .. } => 0,
+            Self::Kafka { .. } => 2,
+        }
+    }
+
+    /// Seconds of load before the fault.
+    pub(super) fn warm_up(&self, options: &Options) -> u64 {
+        match self {
+            Self::Millrace { .. } => options.warm_up,
+            Self::Kafka { .. } => options.kafka_warm_up.unwrap_or(options.warm_up),
+        }
+    }
+
+    /// The settings of its nodes that the options give.
+    fn settings<'a>(&self, options: &'a Options) -> impl Iterator<Item = &'a str> {
+        let majority = matches!(self, Self::Millrace { at_majority: true, .. }).then_some("commit.quorum=majority");
+        options.settings.iter().map(String::as_str).chain(majority)
     }
 
     pub(super) fn takes(&self, case: Case) -> bool {
@@ -51,16 +81,17 @@ impl Broker {
 
     /// Version and settings, for reports.
     pub(super) fn describe(&self, options: &Options) -> String {
-        match self {
+        let nodes = match self {
             Self::Millrace { version, .. } => {
-                let settings: String = options.settings.iter().map(|s| format!(", `{s}`")).collect();
+                let settings: String = self.settings(options).map(|s| format!(", `{s}`")).collect();
                 format!(
                     "{version}, 3 nodes with TLS between them, memory {}{settings}",
                     options.memory
                 )
             }
             Self::Kafka { .. } => kafka::describe(&options.kafka_version, &options.memory, NODES.len()),
-        }
+        };
+        format!("{nodes}; {} s of load before each fault", self.warm_up(options))
     }
 }
 
@@ -105,7 +136,7 @@ impl Cluster {
             )?;
         }
         // Twice the records' size leaves room for batch headers and indexes.
-        let records_bytes = 2 * options.rate * (options.warm_up + options.seconds) * RECORD_BYTES as u64;
+        let records_bytes = 2 * options.rate * (broker.warm_up(options) + options.seconds) * RECORD_BYTES as u64;
         let mut commands = Vec::new();
         for id in NODES {
             interrupt.check()?;
@@ -113,7 +144,11 @@ impl Cluster {
             let data = disk.data_dir();
             cluster.disks.push(disk);
             commands.push(match broker {
-                Broker::Millrace { binary, .. } => cluster.millrace(options, binary, id, &data)?,
+                Broker::Millrace { binary, .. } => {
+                    let mut command = cluster.millrace(options, binary, id, &data)?;
+                    command.args(broker.settings(options).flat_map(|setting| ["--set", setting]));
+                    command
+                }
                 Broker::Kafka { lib } => cluster.kafka(options, lib, id, &data)?,
             });
         }
@@ -159,7 +194,7 @@ impl Cluster {
             .args(["--memory", &format!("{}iB", options.memory.to_uppercase())])
             .arg("--data-dir")
             .arg(data)
-            .args(settings.iter().chain(&options.settings).flat_map(|s| ["--set", s]))
+            .args(settings.iter().flat_map(|s| ["--set", s]))
             .stdout(log.try_clone()?)
             .stderr(log);
         Ok(command)

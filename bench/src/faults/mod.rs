@@ -40,6 +40,9 @@ pub(crate) struct Options {
     /// Setting of the Millrace nodes. May be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<String>,
+    /// Run Millrace with commit.quorum=majority, too.
+    #[arg(long)]
+    majority: bool,
     /// Leave Apache Kafka out.
     #[arg(long)]
     no_kafka: bool,
@@ -55,9 +58,12 @@ pub(crate) struct Options {
     /// Seconds that each fault lasts.
     #[arg(long, default_value_t = 6, value_parser = value_parser!(u64).range(1..=3600))]
     seconds: u64,
-    /// Seconds of load before each fault. Kafka needs about 120 to reach its full speed.
+    /// Seconds of load before each fault.
     #[arg(long, default_value_t = 2, value_parser = value_parser!(u64).range(1..=3600))]
     warm_up: u64,
+    /// The same for Kafka, which needs about 120 to reach its full speed [default: as --warm-up]
+    #[arg(long, value_parser = value_parser!(u64).range(1..=3600))]
+    kafka_warm_up: Option<u64>,
     /// Records per second, of 1,000 bytes each.
     #[arg(long, default_value_t = 1000, value_parser = value_parser!(u64).range(10..=100_000))]
     rate: u64,
@@ -109,7 +115,13 @@ fn brokers(options: &Options) -> Outcome<Vec<Broker>> {
         let binary = binary.display();
         return Err(format!("{binary} does not run; build it with `cargo build --release`, or give --millrace").into());
     }
-    let mut brokers = vec![Broker::Millrace { binary, version }];
+    let millrace = |at_majority| Broker::Millrace {
+        binary: binary.clone(),
+        version: version.clone(),
+        at_majority,
+    };
+    let mut brokers = vec![millrace(false)];
+    brokers.extend(options.majority.then(|| millrace(true)));
     if !options.no_kafka {
         let lib = kafka::fetch(&options.cache, &options.kafka_version)?;
         brokers.push(Broker::Kafka { lib });

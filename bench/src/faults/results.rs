@@ -33,6 +33,8 @@ recovery. A pause is a time without acknowledgements, and is the figure to compa
 struct Row {
     case: Case,
     broker: &'static str,
+    #[serde(skip)]
+    colour: usize,
     #[serde(flatten)]
     measured: Measured,
 }
@@ -82,14 +84,19 @@ impl Results {
 
     /// Notes a trial, and prints a line of progress.
     pub(super) fn add(&mut self, case: Case, broker: &Broker, measured: Outcome<Measured>) {
-        let broker = broker.name();
+        let (colour, broker) = (broker.colour(), broker.name());
         match measured {
             Ok(measured) => {
                 eprintln!(
                     "{case} | {broker}: longest wait {:.0} ms",
                     measured.summary.longest_wait_ms
                 );
-                self.runs.push(Row { case, broker, measured });
+                self.runs.push(Row {
+                    case,
+                    broker,
+                    colour,
+                    measured,
+                });
             }
             Err(error) => {
                 let text = format!("{case} | {broker}: FAILED: {error}");
@@ -120,7 +127,6 @@ impl Results {
         for line in self.failures.iter().chain(&self.machine).chain(&self.brokers) {
             writeln!(page, "- {line}")?;
         }
-        writeln!(page, "- {} s of load before each fault", self.warm_up_s)?;
         for rows in self.runs.chunk_by(|a, b| a.case == b.case) {
             let case = rows[0].case;
             fs::write(dir.join(format!("{case}.svg")), self.chart(case, rows)?)?;
@@ -132,8 +138,7 @@ impl Results {
     fn chart(&self, case: Case, rows: &[Row]) -> Outcome<String> {
         let line = |row: &Row| Series {
             name: row.broker.to_owned(),
-            // Blue and orange.
-            variant: if row.broker == "Millrace" { 0 } else { 2 },
+            variant: row.colour,
             points: row.measured.curve.clone(),
         };
         let series: Vec<Series> = rows.iter().map(line).collect();

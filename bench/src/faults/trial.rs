@@ -45,7 +45,10 @@ pub(super) struct Measured {
 
 /// Runs a case on a new cluster, and removes the cluster.
 pub(super) fn run(options: &Options, broker: &Broker, case: Case, interrupt: &Interrupt) -> Outcome<Measured> {
-    let logs = options.dir.join("logs").join(format!("{case}-{}", broker.name()));
+    let logs = options
+        .dir
+        .join("logs")
+        .join(format!("{case}-{}", broker.name().replace(", ", "-")));
     let network = Network::new()?;
     let mut trial = Trial {
         options,
@@ -53,7 +56,7 @@ pub(super) fn run(options: &Options, broker: &Broker, case: Case, interrupt: &In
         network: &network,
         cluster: Cluster::start(options, broker, &network, &logs, interrupt)?,
     };
-    network.client.within(|| trial.measure(case))
+    network.client.within(|| trial.measure(case, broker.warm_up(options)))
 }
 
 struct Trial<'a> {
@@ -64,7 +67,7 @@ struct Trial<'a> {
 }
 
 impl Trial<'_> {
-    fn measure(&mut self, case: Case) -> Outcome<Measured> {
+    fn measure(&mut self, case: Case, warm_up_s: u64) -> Outcome<Measured> {
         roles::create_topic(self.retry(roles::quorum_leader)?)?;
         self.retry(Roles::read)?;
         let producer = Producer::new(case)?;
@@ -75,7 +78,7 @@ impl Trial<'_> {
                     .then_some(())
                     .ok_or("no record was acknowledged")?)
             })?;
-            self.sleep(Duration::from_secs(self.options.warm_up))?;
+            self.sleep(Duration::from_secs(warm_up_s))?;
             let roles = Roles::read()?;
             let began = producer.now();
             let victim = self.apply(case, roles)?;
