@@ -231,10 +231,10 @@ pub fn alter_isr_and_slack<'a>(
         change.set_isr(wish.isr.iter().map(|(n, _)| *n).collect());
         if let Some(slack) = new_slack.filter(|_| image.feature_level >= MAJORITY_LEVEL) {
             change.confirm_slack(slack);
+            // The leader acts on its slack with the next record of the partition, so there must be one.
+            change.next.partition_epoch += 1;
         }
         change.end_reassignment();
-        // Another slack alone is a change of the partition, too.
-        change.next.partition_epoch += i32::from(change.slack != before);
         let partition = record(topic, wish.partition, p, change.next);
         let slack = (change.slack != before).then(|| slack::record(topic.key(wish.partition), change.slack));
         // A part may end between the two records, and only too much slack is safe.

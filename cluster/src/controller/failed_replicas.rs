@@ -7,7 +7,7 @@ use super::{
     brokers::{change_each, lead_anew, record},
     leadership::Change,
 };
-use crate::metadata::{Image, MetadataRecord, NodeId, PartitionImage, TopicImage};
+use crate::metadata::{Image, MetadataRecord, NodeId, PartitionImage, PartitionOf, TopicImage};
 
 /// A broker may lack acknowledged records of the topics for which `may_lack` says so, because its
 /// machine has lost power before they were flushed. It is not eligible there, and others that
@@ -47,14 +47,14 @@ pub fn has_better_replica(image: &Image, node: NodeId, may_lack: impl Fn(&TopicI
         .any(|(topic, _, p)| p.isr.contains(&node) && p.isr.iter().chain(&p.elr).any(|n| *n != node) && may_lack(topic))
 }
 
-/// Partitions whose acknowledged records only this broker is sure to have.
+/// Partitions whose acknowledged records only this broker is sure to have, or may be alone in having.
 #[must_use]
 pub fn only_copies(image: &Image, node: NodeId) -> usize {
-    let is_only = |p: &PartitionImage| {
-        let mut holders = p.isr.iter().chain(&p.elr);
-        holders.next() == Some(&node) && holders.all(|n| *n == node)
+    let is_only = |(topic, index, p): &PartitionOf<'_>| {
+        let holders = || p.isr.iter().chain(&p.elr);
+        holders().any(|n| *n == node) && holders().filter(|n| **n != node).count() <= image.slack(&topic.key(*index))
     };
-    image.partitions().filter(|(_, _, p)| is_only(p)).count()
+    image.partitions().filter(is_only).count()
 }
 
 /// A broker has lost all that it held.
