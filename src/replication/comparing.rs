@@ -3,7 +3,7 @@
 //!
 //! An orderly stop before the comparison has ended leaves the data folder marked as unclean.
 
-use std::{rc::Rc, time::Duration};
+use std::{cell::Cell, rc::Rc, time::Duration};
 
 use millrace_cluster::{
     controller::{leadership, yielding::Yield},
@@ -13,7 +13,7 @@ use millrace_cluster::{
         repair_call::{self, Assembly, RepairRequest},
     },
 };
-use millrace_engine::{Offset, PartitionKey, host::Host};
+use millrace_engine::{Offset, PartitionKey, host::Host, sync::concurrently};
 
 use super::{
     Replication,
@@ -26,6 +26,8 @@ use crate::shard::{context::Context, durability::Level};
 
 /// Time between two warnings about partitions that wait for other replicas.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// Successors' logs that a shard checks at once. With slack, one failover can have thousands.
+const CHECKS_AT_ONCE: usize = 16;
 
 impl<P: Platform> Replication<P> {
     /// Says whether the logs of the replicas that this shard opens from now on are complete. Set it
@@ -79,7 +81,9 @@ impl Verdicts {
         let has_slack = view.image.slack(&slot.key) > 0;
         let wait = match replication.has_dropped_write.get() {
             // With slack a replica lacks records although nothing has failed.
-            _ if has_slack && !leadership::unclean_allowed(&view.image, topic) => Wait::Briefly,
+            _ if may_lose(context, topic) && has_slack && !leadership::unclean_allowed(&view.image, topic) => {
+                Wait::ForMajority
+            }
             _ if may_lose(context, topic) => Wait::Never,
             true => Wait::Always,
             false => Wait::Briefly,
@@ -139,25 +143,31 @@ impl Verdicts {
 
 /// Removes the yields to successors that could not fill the other replicas. After one failed call the rest
 /// stay, so that a node that hangs costs one timeout.
-async fn without_unreadable<P: Platform>(replication: &Rc<Replication<P>>, mut yields: Vec<Yield>) -> Vec<Yield> {
-    for index in (0..yields.len()).rev() {
+async fn without_unreadable<P: Platform>(replication: &Rc<Replication<P>>, yields: Vec<Yield>) -> Vec<Yield> {
+    let has_failed = &Cell::new(false);
+    let check = |one: Yield| async move {
         let Yield {
             key, epoch, successor, ..
-        } = yields[index];
-        let Some(slot) = replication.slot(&key) else { continue };
-        let offset = slot.partition.status().log_end;
-        let Ok(is_unreadable) = is_unreadable(replication, key, successor, offset).await else {
-            break;
+        } = one;
+        let Some(slot) = replication.slot(&key).filter(|_| !has_failed.get()) else {
+            return Some(one);
         };
-        if is_unreadable && slot.update(replication, |replica, _| replica.note_unreadable(epoch, successor)) {
+        let offset = slot.partition.status().log_end;
+        let unreadable = is_unreadable(replication, key, successor, offset).await;
+        has_failed.set(has_failed.get() || unreadable.is_err());
+        if matches!(unreadable, Ok(true))
+            && slot.update(replication, |replica, _| replica.note_unreadable(epoch, successor))
+        {
             tracing::warn!(
                 partition = %key, replica = %successor, %offset,
                 "another replica's log is longer, but damaged where this one ends: its further records are not used"
             );
-            yields.swap_remove(index);
+            return None;
         }
-    }
-    yields
+        Some(one)
+    };
+    let checked = concurrently(CHECKS_AT_ONCE, yields.into_iter().map(check)).await;
+    checked.into_iter().flatten().collect()
 }
 
 /// Whether another replica returns no batch for `offset`, and says that it is damaged.

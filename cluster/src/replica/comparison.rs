@@ -58,6 +58,9 @@ pub enum Wait {
     Briefly,
     /// Recovery dropped a write that may have been acknowledged.
     Always,
+    /// The partition has slack, and its topic accepts a loss of unflushed records. After a few seconds the
+    /// longest log among a majority of the replicas leads.
+    ForMajority,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -148,6 +151,11 @@ impl Comparison {
         image.isr.iter().chain(&image.elr).copied().filter(move |n| *n != me)
     }
 
+    /// A replica that is being added may have a stale log from an earlier assignment.
+    fn others(me: NodeId, image: &PartitionImage) -> impl Iterator<Item = NodeId> {
+        (image.replicas.iter().copied()).filter(move |n| *n != me && !image.adding.contains(n))
+    }
+
     fn tip_of(&self, node: NodeId) -> Option<Tip> {
         (*self.responses.get(&node)?).filter(|_| !self.unreadable.contains(&node))
     }
@@ -167,11 +175,19 @@ impl Comparison {
         wait: Wait,
         now_ms: i64,
     ) -> Verdict {
-        let holders = || Self::holders(me, image);
+        let (holders, others) = (|| Self::holders(me, image), || Self::others(me, image));
+        let may_still_wait = now_ms - self.began_ms < OPTIONAL_WAIT_MS;
+        let compared = 1 + others().filter(|n| self.tip_of(*n).is_some()).count();
+        let is_majority = 2 * compared > 1 + others().count();
         if self.slack > 0 && self.is_first() {
-            return match holders().count() < self.slack {
-                true => self.verdict_of_all(me, image, is_active, wait),
-                false => self.verdict_with_slack(me, image, is_active, wait, now_ms),
+            let verdict = match holders().count() < self.slack {
+                true => self.verdict_of_all(me, image, &is_active, wait),
+                false => self.verdict_with_slack(me, image, &is_active, wait, now_ms),
+            };
+            let gives_up = wait == Wait::ForMajority && !may_still_wait && is_majority;
+            return match verdict {
+                Verdict::WaitFor(_) if gives_up => self.verdict_of_all(me, image, is_active, Wait::Never),
+                verdict => verdict,
             };
         }
         let is_ahead = |n: &NodeId| self.tip_of(*n) > Some(self.own);
@@ -181,22 +197,17 @@ impl Comparison {
             return Verdict::YieldTo(best);
         }
         let is_confirmed = self.is_confirmed(me, image);
-        // A replica that is being added may have a stale log from an earlier assignment.
-        let others = || (image.replicas.iter().copied()).filter(|n| *n != me && !image.adding.contains(n));
         let mut needed = Vec::new();
         if self.phase == Phase::Comparing {
-            let may_still_wait = now_ms - self.began_ms < OPTIONAL_WAIT_MS;
             let is_expected = |n: NodeId| has_not_responded(&n) && is_active(n);
             let expects_more = holders().any(is_expected) || !is_confirmed && others().any(is_expected);
             if expects_more && may_still_wait {
                 return Verdict::Pending;
             }
             needed.extend(holders().filter(|n| is_ahead(n) || !is_confirmed && has_not_responded(n)));
-            let compared = 1 + others().filter(|n| self.tip_of(*n).is_some()).count();
-            let is_majority = 2 * compared > 1 + others().count();
             let must_wait = match wait {
                 Wait::Never => false,
-                Wait::Briefly => may_still_wait || !is_majority || needed.iter().any(is_ahead),
+                Wait::Briefly | Wait::ForMajority => may_still_wait || !is_majority || needed.iter().any(is_ahead),
                 Wait::Always => true,
             };
             if !needed.is_empty() && must_wait {
@@ -239,15 +250,19 @@ impl Comparison {
         if votes(Doubt::None) > self.slack || all_votes > self.slack + 1 || others.is_empty() {
             return Verdict::Lead;
         }
-        let may_still_wait = now_ms - self.began_ms < OPTIONAL_WAIT_MS;
-        if may_still_wait && others.iter().any(|n| !self.responses.contains_key(n) && is_active(*n)) {
-            return Verdict::Pending;
-        }
         let is_ahead = |n: &NodeId| self.tip_of(*n) > Some(self.own);
         let mut ahead = Vec::from_iter(others.iter().copied().filter(|n| is_ahead(n) && is_active(*n)));
         // The shortest log that gets enough votes: the longest is that of a leader that is handing over.
         ahead.sort_by_key(|n| (self.tip_of(*n), !image.isr.contains(n)));
-        if let Some(successor) = ahead.get(self.slack.saturating_sub(all_votes)).or(ahead.last()) {
+        let sufficient = ahead.get(self.slack.saturating_sub(all_votes));
+        // A replica outside the ISR may have a hanging disk, so an in-sync successor does not wait for it.
+        let is_awaited = |n: &NodeId| image.isr.contains(n) || !sufficient.is_some_and(|n| image.isr.contains(n));
+        let is_expected = |n: &NodeId| !self.responses.contains_key(n) && is_active(*n) && is_awaited(n);
+        let may_still_wait = now_ms - self.began_ms < OPTIONAL_WAIT_MS;
+        if may_still_wait && others.iter().any(is_expected) {
+            return Verdict::Pending;
+        }
+        if let Some(successor) = sufficient.or(ahead.last()) {
             return Verdict::YieldTo(*successor);
         }
         // A holder whose log has failed has the bad disk, so the dropped writes of others were torn.
@@ -271,8 +286,8 @@ impl Comparison {
         is_active: impl Fn(NodeId) -> bool,
         wait: Wait,
     ) -> Verdict {
-        let others = || (image.replicas.iter().copied()).filter(|n| *n != me && !image.adding.contains(n));
-        let (known, unknown): (Vec<_>, Vec<_>) = others().partition(|n| self.tip_of(*n).is_some() && is_active(*n));
+        let is_known = |n: &NodeId| self.tip_of(*n).is_some() && is_active(*n);
+        let (known, unknown): (Vec<_>, Vec<_>) = Self::others(me, image).partition(is_known);
         let best = known.into_iter().max_by_key(|n| self.tip_of(*n));
         match best.filter(|n| self.tip_of(*n) > Some(self.own)) {
             _ if !unknown.is_empty() && wait != Wait::Never => Verdict::WaitFor(unknown),

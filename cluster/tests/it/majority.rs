@@ -233,6 +233,31 @@ fn all_replicas_are_compared_if_too_few_holders_are_left() {
 }
 
 #[test]
+fn an_in_sync_successor_does_not_wait_for_a_node_that_has_handed_over() {
+    for (first, expected) in [(1, Verdict::YieldTo(NodeId(1))), (2, Verdict::Pending)] {
+        let image = partition(&[0, 1], &[2]);
+        let mut elected = Elected::new(&image, CommitRule::new(1, true));
+        elected.state(first, (3, 101), 0);
+        assert_eq!(elected.0.compare(&image, |_| true, Wait::Briefly, 0), expected);
+    }
+}
+
+#[test]
+fn a_topic_that_does_not_flush_goes_on_with_a_majority_of_any_replicas() {
+    let absent = Verdict::WaitFor(nodes(&[3, 4]));
+    for (wait, now_ms, expected) in [
+        (Wait::Briefly, 60_000, &absent),
+        (Wait::ForMajority, 0, &absent),
+        (Wait::ForMajority, 60_000, &Verdict::YieldTo(NodeId(2))),
+    ] {
+        let image = partition(&[0], &[3, 4]);
+        let mut elected = Elected::new(&image, CommitRule::new(2, true));
+        (1..=2).for_each(|node| elected.state(node, (3, END + i64::from(node)), 0));
+        assert_eq!(elected.0.compare(&image, |node| node.0 < 3, wait, now_ms), *expected);
+    }
+}
+
+#[test]
 fn a_leader_compares_again_only_if_another_may_have_led_meanwhile() {
     for (epoch, compares) in [(6, false), (7, true)] {
         let (mut image, rule) = (partition(ALL, &[]), CommitRule::new(2, true));
@@ -327,6 +352,13 @@ fn with_slack_only_the_leader_and_a_loss_of_records_end_an_eligibility() {
     assert_eq!(state(&image), (2, nodes(&[3])));
     let epoch = image.partition(&KEY.topic, 0).expect("it exists").leader_epoch;
     assert_eq!(epoch, EPOCH.next(), "the vote of the emptied replica must not count");
+    assert_eq!(failed_replicas::only_copies(&image, NodeId(0)), 0);
+    let second_loss = image.apply(&failed_replicas::emptied(&image, NodeId(3)));
+    assert_eq!(
+        failed_replicas::only_copies(&second_loss, NodeId(0)),
+        1,
+        "the others may lack a record"
+    );
     let records = proposal(&image, &[0, 1, 2], Some(0));
     assert_eq!(state(&image.apply(&records[..1])), (2, vec![]), "a part is safe");
     assert_eq!(state(&image.apply(&records)), (0, vec![]));
@@ -352,7 +384,9 @@ fn a_reassignment_ends_only_without_slack() {
 fn the_slack_is_stored_until_its_topic_is_deleted() {
     let image = cluster(MAJORITY_LEVEL);
     let records = proposal(&image, ALL, Some(2));
-    assert_eq!(image.apply(&records[..1]).slack(&KEY), 2, "a part is safe");
+    let part = image.apply(&records[..1]);
+    assert_eq!(part.slack(&KEY), 2, "a part is safe");
+    assert_eq!(proposal(&part, ALL, Some(2)), records[1..], "the leader learns of it");
     golden::check(
         "slack-10",
         &[("two", records[0].clone())],
