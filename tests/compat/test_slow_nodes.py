@@ -53,7 +53,7 @@ def test_a_node_whose_disk_hangs_hands_over_and_says_why(make_cluster):
 
 
 def test_a_majority_commits_without_the_paused_follower_and_an_election_finds_those_records(make_cluster):
-    cluster = make_cluster(settings={"commit.quorum": "majority", "broker.session.timeout.ms": 60_000})
+    cluster = make_cluster(settings={"commit.quorum": "majority", "broker.session.timeout.ms": 10_000})
     cluster.create("t")
     load = Load(cluster, "t", digits=2_000)
     cluster.wait("records are acknowledged", lambda: len(load.acked) > 300)
