@@ -262,13 +262,12 @@ fn a_node_that_stutters_for_long_costs_one_wait_per_quiet_period() {
         (0..NODES).for_each(|other| scene.cluster.network.hold(stuttering, other, 400));
         let wait = load.longest_wait(scene, 1_000);
         assert!(wait <= 450, "{wait} ms");
-        waits += u64::from(wait > 100);
+        // A straggler costs more than `replica.straggler.time.min.ms`. Simulated disks alone reach 110 ms.
+        waits += u64::from(wait > 150);
     }
     // The quiet periods double from 2 s, up to 300 s.
-    assert!(
-        waits <= u64::from(seconds.min(300).ilog2()) + 1 + seconds / 300,
-        "{waits}"
-    );
+    let periods = u64::from(seconds.min(300).ilog2()) + seconds.saturating_sub(510) / 300;
+    assert!(waits <= 1 + periods, "{waits}");
     assert_eq!(scene.cluster.elections(), elections);
     load.finish(scene);
 }
