@@ -9,19 +9,16 @@ import time
 import urllib.request
 
 import pytest
+import streams_smoke
 from confluent_kafka import Consumer, TopicPartition
 from conftest import free_port
 from faults import INTERNAL, ROUNDS, Faults, Program, start_cluster
-from kafka_tools import JAVA, JAVA_OPTIONS, LIB, TOOLS, needs_java, run
+from kafka_tools import JAVA, TOOLS, needs_java, run
 from programs import GO
 from transaction_requests import ABORT, COMMIT, OK, Client, Writer, batch, wait
 
 # The cleaner then works on the programs' state topics within the seconds of a test.
 EAGER_CLEANER = {"log.cleaner.backoff.ms": 500, "log.cleaner.min.cleanable.ratio": 0.1, "log.segment.bytes": 1 << 16}
-STREAMS_TOPICS = [
-    "data", "echo", "max", "min", "min-suppressed", "min-raw", "dif", "sum", "sws-raw", "sws-suppressed", "cnt", "avg",
-    "tagg", "fk",
-]
 
 
 def properties(path, settings):
@@ -35,28 +32,12 @@ def properties(path, settings):
 def test_streams_smoke_test_with_exactly_once(make_cluster, nodes):
     cluster = start_cluster(make_cluster, nodes, EAGER_CLEANER)
     faults = Faults(cluster)
-    for topic in STREAMS_TOPICS:
-        faults.client.create(3, name=topic)
-    settings = properties(cluster.dir / "streams.properties", {
-        "bootstrap.servers": cluster.bootstrap,
-        "processing.guarantee": "exactly_once_v2",
-        "replication.factor": nodes,
-        "commit.interval.ms": 500,
-        "consumer.session.timeout.ms": 6_000,
-        "consumer.heartbeat.interval.ms": 1_000,
-    })
-    java = [*JAVA_OPTIONS, f"-Djava.io.tmpdir={cluster.dir}", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-            "-cp", f"{LIB}/streams/*:{LIB}/streams"]
-    smoke_test = "org.apache.kafka.streams.tests.StreamsSmokeTest"
-    processors = [Program(cluster, f"streams-{n}", *java, smoke_test, settings, "process") for n in range(2)]
-    for processor in processors:
-        processor.wait("its start", lambda processor=processor: "CLIENT-STARTED" in processor.printed())
+    for topic in streams_smoke.TOPICS:
+        faults.client.create(streams_smoke.PARTITIONS, name=topic)
+    processors = streams_smoke.start_processors(cluster, 2, cluster.bootstrap)
     keys, records, seconds = 20, 1_000, 60 * ROUNDS
-    driver = Program(cluster, "driver", *java, "SmokeDriver", cluster.bootstrap, keys, records, seconds)
-
-    def processed():
-        offsets = [faults.client.group_offset("SmokeTest", "data", p, stable=False) for p in range(3)]
-        return sum(max(offset, 0) for offset in offsets)
+    driver = streams_smoke.start_driver(cluster, cluster.bootstrap, keys, records, seconds)
+    processed = functools.partial(streams_smoke.processed, faults.client)
 
     def goes_on():
         before = processed()
@@ -66,7 +47,6 @@ def test_streams_smoke_test_with_exactly_once(make_cluster, nodes):
         goes_on()
         faults.kill()
         goes_on()
-        # Each start has a new folder, so it restores its stores from their compacted changelogs.
         victim = faults.rng.choice(processors)
         victim.close()
         victim.start()
@@ -76,10 +56,7 @@ def test_streams_smoke_test_with_exactly_once(make_cluster, nodes):
     goes_on()
     driver.wait("all input", lambda: "GENERATED" in driver.printed(), 120 + 2 * seconds)
     processors[0].wait("all is processed", lambda: processed() >= keys * records, 300)
-    verdict = driver.finish(300)
-    assert "ALL-RECORDS-DELIVERED" in verdict and "\nSUCCESS" in verdict and "PROCESSED-MORE" not in verdict, verdict[-3000:]
-    for processor in processors:
-        assert "CLIENT-EXCEPTION" not in processor.printed(), processor.context()
+    streams_smoke.check(driver, processors)
 
 
 @needs_java
