@@ -76,15 +76,20 @@ python_clients() {
   cp tests/compat/requirements.txt "$WORK/"
 }
 
-# Fetches the jars of a folder's pom.xml, and compiles programs with them.
-java_programs() { # FOLDER IN tests/compat, SOURCES…
+# Fetches the jars of a folder's pom.xml.
+jars() { # FOLDER IN tests/compat
   local pom="tests/compat/$1/pom.xml" lib="$WORK/$1"
   if ! cmp -s "$pom" "$lib/pom.xml"; then
     rm -f "$lib"/*.jar
     mvn -q -B -f "$pom" dependency:copy-dependencies -DoutputDirectory="$lib" -DincludeScope=runtime
     cp "$pom" "$lib/"
   fi
-  javac -cp "$lib/*" -d "$lib" "${@:2}"
+}
+
+# Fetches them, and compiles programs with them.
+java_programs() { # FOLDER IN tests/compat, SOURCES…
+  jars "$1"
+  javac -cp "$WORK/$1/*" -d "$WORK/$1" "${@:2}"
 }
 
 apicurio() {
@@ -98,8 +103,9 @@ apicurio() {
 
 java_clients() {
   java_programs java tests/compat/java/{Tools,Zombie}.java
+  java_programs java/streams tests/compat/java/streams/SmokeDriver.java
+  jars java/broker
   if [ -n "${MILLRACE_TEST_SOAK:-}" ]; then
-    java_programs java/streams tests/compat/java/streams/SmokeDriver.java
     java_programs java/flink tests/compat/java/flink/FlinkCopy.java
     apicurio
   fi
@@ -138,6 +144,8 @@ previous_release() {
 clients() {
   need_package kcat kcat
   need_package dict-gcide /usr/share/dictd/gcide.dict.dz
+  need_package curl curl
+  need_package jq jq
   need_package faketime faketime
   need_package openssl openssl
   need_package iproute2 /usr/sbin/ip
