@@ -1,8 +1,10 @@
 //! The host that a broker runs on: its cores ([`cpus`], [`placement`]), its [`memory`], the limits
 //! of a [`container`], and what a killed process still holds ([`leftovers`]). [`sizing`] chooses
 //! the defaults of `cores` and `memory`, [`doctor`] checks whether the host has what a broker
-//! needs, and [`priority`] keeps side work from delaying requests.
+//! needs, and [`priority`] keeps side work from delaying requests. [`client`] is the thread of a
+//! mirror's connections.
 
+pub(crate) mod client;
 pub(crate) mod clock;
 pub mod container;
 pub mod cpus;

@@ -11,6 +11,7 @@ use millrace_cluster::{
 use millrace_engine::{AppendError, BatchError, ReadError, StorageError};
 use millrace_net::kafka::errors::ResponseError;
 
+use crate::shard::view::Guarded;
 use crate::{
     error::{BrokerError, MetadataError},
     router::Stopping,
@@ -100,6 +101,17 @@ impl<E: Into<BrokerError>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error = error.into();
         Self::new(broker_code(&error), error.to_string())
+    }
+}
+
+impl From<Guarded> for Failure {
+    fn from(error: Guarded) -> Self {
+        let code = match error {
+            Guarded::Copy { .. } => ResponseError::PolicyViolation,
+            // Every producer retries it, and the switch may be called off.
+            Guarded::Frozen { .. } => ResponseError::NotEnoughReplicas,
+        };
+        Self::new(code, error.to_string())
     }
 }
 

@@ -1,13 +1,19 @@
 //! What a node's drivers need beyond a shard: other nodes and the data folder. Brokers have them in
 //! `linux.rs`, and `tests/simulation` has models.
 
-use std::{io, rc::Rc};
+use std::{io, path::PathBuf, rc::Rc, task::Waker};
 
+use millrace_client::{
+    Config, Error,
+    network::{Machine, Network},
+};
 use millrace_cluster::metadata::{NodeId, Registration};
+use millrace_engine::host::Host;
 use millrace_net::quic::LinkError;
 
 use super::{quorum::QuorumLink, state::Node};
 use crate::{
+    host::client,
     peers::Members,
     replication::{
         Replication,
@@ -51,4 +57,19 @@ pub trait Surroundings<P: NodePlatform>: 'static {
     /// # Errors
     /// The folder cannot be written.
     fn begin_registration(&self, registration: &Registration) -> io::Result<Option<Vec<[u8; 16]>>>;
+
+    /// Runs a client of another cluster, with the security settings of `file`. The result makes the
+    /// client take a step, and the client runs as long as the result has a clone. The default uses
+    /// real sockets.
+    ///
+    /// # Errors
+    /// The file cannot be read, or a setting is invalid.
+    fn run_client<M: Machine>(
+        &self,
+        config: Config,
+        file: Option<PathBuf>,
+        build: impl FnOnce(Network) -> M + Send + 'static,
+    ) -> impl Future<Output = Result<Waker, Error>> {
+        (self.replication().context.host).spawn_blocking(move || client::start(config, file, build))
+    }
 }

@@ -88,6 +88,26 @@ pub struct Request {
     pub(super) payload: Bytes,
 }
 
+/// The handler of a call: its kind, and for a call to a node the number that it has in place of a
+/// partition's index. [`CallKind`] is exhaustive and released, so new calls to nodes take a number.
+pub(crate) type Channel = (CallKind, u32);
+
+/// The calls of mirrors, from feature level 11 on.
+pub(crate) const MIRRORS: Channel = (CallKind::Scrub, 1);
+
+impl Request {
+    pub(super) fn channel(&self) -> Channel {
+        (
+            self.kind,
+            if self.kind.is_for_nodes() {
+                self.partition.partition
+            } else {
+                0
+            },
+        )
+    }
+}
+
 /// The other shards of this node.
 pub trait Shards {
     /// Runs [`handle`] for a call on another shard, to completion.
@@ -103,7 +123,7 @@ pub(super) struct Handler {
 /// The calls that a shard makes and serves.
 #[derive(Default)]
 pub struct Calls {
-    pub(super) handlers: RefCell<BTreeMap<CallKind, Rc<Handler>>>,
+    pub(super) handlers: RefCell<BTreeMap<Channel, Rc<Handler>>>,
     shards: OnceCell<Box<dyn Shards>>,
     pub(super) streams: Rc<Streams>,
     /// Where other nodes have redirected calls. Others go to a node's first shard.
@@ -123,12 +143,20 @@ impl Calls {
     where
         F: Future<Output = Bytes> + 'static,
     {
+        self.serve_channel((kind, 0), handler);
+    }
+
+    /// As [`serve`](Self::serve), for one channel of a kind.
+    pub(crate) fn serve_channel<F>(&self, channel: Channel, handler: impl Fn(PartitionKey, Bytes) -> F + 'static)
+    where
+        F: Future<Output = Bytes> + 'static,
+    {
         let handler = Handler {
             run: Box::new(move |partition, request| Box::pin(handler(partition, request))),
             room: Budget::new(KIND_BYTES),
         };
-        let before = self.handlers.borrow_mut().insert(kind, Rc::new(handler));
-        assert!(before.is_none(), "{kind:?} has one handler");
+        let before = self.handlers.borrow_mut().insert(channel, Rc::new(handler));
+        assert!(before.is_none(), "{channel:?} has one handler");
     }
 
     /// As [`serve`](Self::serve), for a kind of call to nodes. Only the first shard gets those.

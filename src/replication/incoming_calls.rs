@@ -28,7 +28,7 @@ struct Accepted {
 }
 
 fn accept<P: Platform>(replication: &Replication<P>, request: Request) -> Result<Accepted, Refusal> {
-    let handler = (replication.calls.handlers.borrow().get(&request.kind).cloned()).ok_or(Refusal::NotServed)?;
+    let handler = (replication.calls.handlers.borrow().get(&request.channel()).cloned()).ok_or(Refusal::NotServed)?;
     let bytes = charge(&request.payload);
     if handler.room.free() < bytes {
         return Err(Refusal::Busy);

@@ -75,6 +75,16 @@ pub async fn call_node<P: Platform>(
     node: NodeId,
     request: Bytes,
 ) -> Result<Bytes, NodeCallError> {
+    call_channel(replication, (kind, 0), node, request).await
+}
+
+/// As [`call_node`], for one channel of a kind.
+pub(crate) async fn call_channel<P: Platform>(
+    replication: &Rc<Replication<P>>,
+    (kind, number): calls::Channel,
+    node: NodeId,
+    request: Bytes,
+) -> Result<Bytes, NodeCallError> {
     assert!(kind.is_for_nodes(), "{kind:?} is for partitions");
     if request.len() > PAYLOAD_MAX {
         return Err(NodeCallError::TooLarge { bytes: request.len() });
@@ -92,7 +102,7 @@ pub async fn call_node<P: Platform>(
         kind,
         partition: PartitionKey {
             topic: Uuid::nil(),
-            partition: 0,
+            partition: number,
         },
         epoch: LeaderEpoch::NONE,
         payload: request,

@@ -1,5 +1,6 @@
 //! The state of one shard that all layers share.
 
+use millrace_cluster::metadata::mirror::WriteGuard;
 use std::{
     cell::{Cell, RefCell},
     collections::HashMap,
@@ -160,6 +161,11 @@ impl<H: Host> Context<H> {
     #[must_use]
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.borrow())
+    }
+
+    /// Why clients cannot write to a topic now; `None` if they can.
+    pub(crate) fn write_guard(&self, topic: &Uuid) -> Option<WriteGuard> {
+        self.view.borrow().image.mirrored().guard_of(topic)
     }
 
     /// Has `listener` called at every new view, with the one before and the new one.

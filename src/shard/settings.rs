@@ -1,5 +1,6 @@
 //! Typed settings of the broker, of topics and of groups, as the latest metadata has them.
 
+use millrace_cluster::metadata::mirror::WriteGuard;
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
@@ -101,8 +102,10 @@ impl<H: Host> Context<H> {
     pub(super) fn log_config(&self, topic: &TopicImage) -> LogConfig {
         let settings = self.topic_settings(topic);
         let is_internal = InternalTopic::find(&topic.name).is_some();
+        // A copy follows the log start of its source.
+        let is_copy = self.write_guard(&topic.id) == Some(WriteGuard::Copy);
         // An empty policy keeps everything, as since Kafka 4.2.
-        let has_retention = !is_internal && settings.cleanup_policy.contains(&CleanupPolicy::Delete);
+        let has_retention = !is_internal && !is_copy && settings.cleanup_policy.contains(&CleanupPolicy::Delete);
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         LogConfig {
             segment_bytes: settings.segment_bytes.0,

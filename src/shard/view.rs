@@ -1,5 +1,6 @@
 //! The metadata as a shard sees it, and the resolution of partitions to shards.
 
+use millrace_cluster::metadata::mirror::WriteGuard;
 use std::sync::Arc;
 
 use millrace_cluster::{
@@ -78,6 +79,34 @@ impl View {
             Err(BrokerError::NotLeader)
         }
     }
+}
+
+/// Why clients cannot change a topic.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Guarded {
+    #[error(
+        "topic {topic} is a read-only copy that mirror {mirror} fills: write to its source, or make the copy \
+         writable with `millrace mirror promote {mirror}`"
+    )]
+    Copy { topic: String, mirror: String },
+    #[error(
+        "topic {topic} is frozen, because mirror {mirror} moves it to another cluster: write to that cluster, or \
+         release the topic with `millrace mirror delete {mirror}`"
+    )]
+    Frozen { topic: String, mirror: String },
+}
+
+/// Fails unless clients may change a topic's logs and its number of partitions.
+pub(crate) fn check_unguarded(image: &Image, topic: &TopicImage) -> Result<(), Guarded> {
+    let Some(guard) = image.mirrored().guard_of(&topic.id) else {
+        return Ok(());
+    };
+    let mirror = image.mirrored().mirror_of(&topic.id).unwrap_or_default().to_owned();
+    let topic = topic.name.clone();
+    Err(match guard {
+        WriteGuard::Frozen => Guarded::Frozen { topic, mirror },
+        _ => Guarded::Copy { topic, mirror },
+    })
 }
 
 /// Compares the leader epoch that a client knows, if any, with this node's (KIP-320).

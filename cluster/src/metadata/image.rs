@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::{
     Delta, NodeId, RECOVERY_LEVEL,
+    mirror::{self, Mirrored},
     record::{ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Registration},
     slack, unclean,
 };
@@ -101,6 +102,7 @@ pub struct Image {
     credentials: Arc<BTreeMap<String, BTreeMap<ScramMechanism, ScramCredential>>>,
     decoy_secret: Option<[u8; 32]>,
     quotas: Arc<Quotas>,
+    mirrored: Mirrored,
 }
 
 /// Bytes of a configuration entry, about.
@@ -289,6 +291,12 @@ impl Image {
         &self.quotas
     }
 
+    /// The topics that belong to mirrors.
+    #[must_use]
+    pub fn mirrored(&self) -> &Mirrored {
+        &self.mirrored
+    }
+
     /// The image that results from more records.
     #[must_use]
     pub fn apply(&self, records: &[MetadataRecord]) -> Self {
@@ -320,6 +328,10 @@ impl Image {
             MetadataRecord::RemoveTopic { id } => self.remove_topic(&Uuid::from_bytes(*id), delta),
             MetadataRecord::Config { resource, name, value } => {
                 self.set_config(resource, name, value.as_ref());
+                let guarded = self.mirrored.note(resource, name, value.as_deref());
+                for topic in guarded.iter().filter_map(|id| self.topic_by_id(id)) {
+                    note_all(topic, delta);
+                }
                 if let ConfigResource::Topic(name) = resource
                     && let Some(topic) = self.topic(name)
                 {
@@ -438,6 +450,8 @@ impl Image {
             self.remove_configs(&ConfigResource::Topic(topic.name.clone()));
             self.remove_configs(&unclean::resource(id));
             self.remove_configs(&slack::resource(id));
+            self.remove_configs(&mirror::of_topic(id));
+            self.mirrored.remove_topic(id);
         }
     }
 

@@ -6,6 +6,7 @@
 
 pub mod delta;
 pub mod image;
+pub mod mirror;
 mod node_id;
 pub mod record;
 pub(crate) mod slack;
@@ -21,7 +22,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 10);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 11);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -40,3 +41,5 @@ pub const CLUSTER_WIDE_LEVEL: u16 = 8;
 pub const RECOVERY_LEVEL: u16 = 9;
 /// Since this level a topic can commit records at a majority of its replicas.
 pub const MAJORITY_LEVEL: u16 = 10;
+/// Since this level there are mirrors.
+pub const MIRROR_LEVEL: u16 = 11;

@@ -35,7 +35,7 @@ pub use self::{
         time_lookup::{FoundTime, RecordTimes},
     },
     state::{Counters, Shard},
-    writing::append::Appended,
+    writing::{append::Appended, mirrored::FetchedBatch},
 };
 pub use crate::config::ShardConfig;
 use crate::{

@@ -12,6 +12,7 @@ use millrace_cluster::{
 use millrace_engine::{AppendError, PartitionKey, host::Host, kafka_batch::Marker, sync::concurrently};
 
 use super::{Ids, Machine, Transactions, check_enabled};
+use crate::replication::partition_operations::append;
 use crate::{
     error::BrokerError,
     replication::{
@@ -63,6 +64,9 @@ impl<P: Platform> Transactions<P> {
         let min_insync = leadership::min_insync(&view.image, topic, partition);
         let epoch = partition.leader_epoch;
         drop(view);
+        if append::is_marker_needless(replication, key, epoch, &marker)? {
+            return Ok(());
+        }
         let request = AppendRequest::marker(key, epoch, marker, min_insync);
         let appended = request.submit(replication).await?;
         (appended.committed_within(&replication.context.host, COMMIT_PATIENCE)).await

@@ -16,6 +16,7 @@ use millrace_net::kafka::{
     },
 };
 
+use crate::shard::view::check_unguarded;
 use crate::{
     kafka::{
         common::repeats::{Named, Repeats},
@@ -63,6 +64,7 @@ pub async fn handle(
                 "The number of partitions of an internal topic cannot change: coordinators find records by it.";
             return Err(Failure::new(ResponseError::InvalidPartitions, reason));
         }
+        (image.topic(&topic.name)).map_or(Ok(()), |topic| check_unguarded(image, topic))?;
         Ok((records, ()))
     };
     let grown = propose_each(&service.node, asked, request.validate_only, grow).await;

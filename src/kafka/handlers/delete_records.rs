@@ -18,6 +18,7 @@ use millrace_net::kafka::{
 };
 use uuid::Uuid;
 
+use crate::shard::view::check_unguarded;
 use crate::{
     config::CleanupPolicy,
     error::BrokerError,
@@ -52,7 +53,8 @@ pub async fn handle(
                 Ok(image) if service.context.topic_settings(image).cleanup_policy == [CleanupPolicy::Compact] => {
                     Err(Failure::from(ResponseError::PolicyViolation))
                 }
-                Ok(image) => view.resolve_leader(image, asked.partition_index).map_err(Failure::from),
+                Ok(image) => (check_unguarded(&view.image, image).map_err(Failure::from))
+                    .and_then(|()| Ok(view.resolve_leader(image, asked.partition_index)?)),
                 Err(failure) => Err(failure.clone()),
             };
             let mut result = DeleteRecordsPartitionResult {

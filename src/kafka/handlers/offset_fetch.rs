@@ -64,7 +64,8 @@ impl Stored {
         let without = |code| (-1, -1, Some(ByteString::new()), code);
         match self {
             Self::Nothing => without(0),
-            Self::Committed(c) => (c.offset.0, c.leader_epoch.0, Some(c.metadata.into()), 0),
+            // Mirrors mark the offsets that they copy with an epoch below -1.
+            Self::Committed(c) => (c.offset.0, c.leader_epoch.0.max(-1), Some(c.metadata.into()), 0),
             Self::Unstable => without(ResponseError::UnstableOffsetCommit.code()),
         }
     }

@@ -23,6 +23,7 @@ use millrace_net::kafka::{
     },
 };
 
+use crate::shard::view::check_unguarded;
 use crate::{
     config::{TimestampType, TopicSettings},
     kafka::{
@@ -329,6 +330,7 @@ async fn prepare_one(
             "only brokers write to this topic",
         )));
     }
+    check_unguarded(&view.image, topic).map_err(Failure::from)?;
     let records = records.filter(|r| !r.is_empty()).ok_or(BatchError::Invalid {
         reason: "a produce request must hold a record batch for each partition",
     })?;

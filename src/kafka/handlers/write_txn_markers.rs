@@ -13,6 +13,7 @@ use millrace_net::kafka::{
 };
 use uuid::Uuid;
 
+use crate::shard::view::{Guarded, check_unguarded};
 use crate::{
     kafka::{
         common::transactions,
@@ -65,7 +66,11 @@ async fn write(
     }
     let found = {
         let view = service.context.view();
-        view.resolve_leader(view.find(topic, Uuid::nil(), false)?, index)?
+        let topic = view.find(topic, Uuid::nil(), false)?;
+        if let Err(copy @ Guarded::Copy { .. }) = check_unguarded(&view.image, topic) {
+            return Err(copy.into());
+        }
+        view.resolve_leader(topic, index)?
     };
     let written = service.router.call(service, found.shard, move |service| async move {
         service.node.transactions.write_marker(found.key, marker).await

@@ -2,15 +2,19 @@
 //!
 //! Every append is an [`AppendRequest`]. [`append_each`] runs those of one Produce request
 //! together, and waits for their acknowledgements.
+//!
+//! Invariant: a topic's [`WriteGuard`] is checked in the same step as the append. So once a shard has
+//! installed a guard, no record of a client gets into that topic's logs there.
 
-use std::{rc::Rc, time::Duration};
+use std::{ops::Range, rc::Rc, time::Duration};
 
 use bytes::Bytes;
+use millrace_cluster::metadata::mirror::WriteGuard;
 use millrace_engine::{
     AppendError, LeaderEpoch, Offset, PartitionKey,
     host::Host,
     kafka_batch::{BatchInfo, Marker},
-    shard,
+    shard::{self, FetchedBatch},
     sync::concurrently,
 };
 
@@ -151,6 +155,47 @@ struct Target {
 enum Content {
     Batches(Vec<(BatchInfo, Bytes)>, Origin),
     Marker(Marker),
+    /// The batches of a mirror's source, with the offsets that they cover.
+    Mirrored(Range<Offset>, Vec<FetchedBatch>),
+    /// The marker with which a failover ends a transaction of a mirror's source.
+    MirrorAbort(Marker),
+}
+
+impl Content {
+    /// Whether a topic's guard keeps this out of the log.
+    fn is_stopped_by(&self, guard: WriteGuard, slot: &Slot) -> bool {
+        match self {
+            Self::Batches(..) => true,
+            Self::Marker(marker) => guard != WriteGuard::Frozen || !has_transaction(slot, marker),
+            Self::Mirrored(..) | Self::MirrorAbort(_) => guard != WriteGuard::Copy,
+        }
+    }
+}
+
+fn has_transaction(slot: &Slot, marker: &Marker) -> bool {
+    (slot.partition).with_state(|log| log.transactions.open_of(marker.producer_id).is_some())
+}
+
+/// Whether a coordinator's marker has nothing to end in a guarded topic, whose log must not grow by
+/// it. A transaction can name such a partition without having records in it.
+pub(crate) fn is_marker_needless<P: Platform>(
+    replication: &Replication<P>,
+    key: PartitionKey,
+    epoch: LeaderEpoch,
+    marker: &Marker,
+) -> Result<bool, BrokerError> {
+    match replication.context.write_guard(&key.topic) {
+        None => Ok(false),
+        Some(WriteGuard::Frozen) => {
+            let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
+            slot.check_leads(epoch)?;
+            slot.check_not_deposed(replication)?;
+            // The marker of an earlier attempt counts only once it is committed.
+            let status = slot.partition.status();
+            Ok(status.high_watermark == status.log_end && !has_transaction(&slot, marker))
+        }
+        Some(_) => Ok(true),
+    }
 }
 
 impl AppendRequest<'static> {
@@ -163,6 +208,22 @@ impl AppendRequest<'static> {
     /// An append of a transaction's marker.
     pub(crate) fn marker(key: PartitionKey, epoch: LeaderEpoch, marker: Marker, min_insync: usize) -> Self {
         Self::new(key, epoch, Content::Marker(marker), min_insync)
+    }
+
+    /// An append of a source's batches to its copy, whose log must end at `offsets.start`.
+    pub(crate) fn mirrored(
+        key: PartitionKey,
+        epoch: LeaderEpoch,
+        offsets: Range<Offset>,
+        batches: Vec<FetchedBatch>,
+        min_insync: usize,
+    ) -> Self {
+        Self::new(key, epoch, Content::Mirrored(offsets, batches), min_insync)
+    }
+
+    /// An append to a copy of the marker that aborts a transaction of its source.
+    pub(crate) fn mirror_abort(key: PartitionKey, epoch: LeaderEpoch, marker: Marker, min_insync: usize) -> Self {
+        Self::new(key, epoch, Content::MirrorAbort(marker), min_insync)
     }
 
     fn new(key: PartitionKey, epoch: LeaderEpoch, content: Content, min_insync: usize) -> Self {
@@ -206,7 +267,8 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
         let (engine, client) = (&replication.context.engine, self.client);
         let bytes = match &self.content {
             Content::Batches(batches, _) => batches.iter().map(|(_, batch)| batch.len()).sum(),
-            Content::Marker(_) => MARKER_BYTES,
+            Content::Mirrored(_, batches) => batches.iter().map(|batch| batch.payload().len()).sum(),
+            Content::Marker(_) | Content::MirrorAbort(_) => MARKER_BYTES,
         };
         let (Target { key, epoch, .. }, content) = (self.target, self.content);
         let admitted = async { Ok(engine.admit_to(&key, bytes, || client.hold_back()).await) };
@@ -218,8 +280,15 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
             }
         };
         let permit = futures_lite::future::or(admitted, handed_over).await?;
+        let guard = replication.context.write_guard(&key.topic);
         as_leader(replication, self.target, self.check, |slot, now| match content {
-            Content::Marker(marker) => Ok(engine.append_marker(key, epoch, marker, permit)?),
+            // The guard is newer than the request's metadata. The retry gets the error that explains it.
+            _ if guard.is_some_and(|guard| content.is_stopped_by(guard, slot)) => Err(BrokerError::NotLeader),
+            Content::Mirrored(..) | Content::MirrorAbort(_) if guard.is_none() => Err(BrokerError::NotLeader),
+            Content::Mirrored(offsets, batches) => Ok(engine.append_mirrored(key, epoch, offsets, batches, permit)?),
+            Content::Marker(marker) | Content::MirrorAbort(marker) => {
+                Ok(engine.append_marker(key, epoch, marker, permit)?)
+            }
             Content::Batches(batches, Origin::Coordinator) => Ok(engine.append_own(key, epoch, batches, permit)?),
             Content::Batches(batches, origin) => {
                 slot.check_sequence(now, &batches)?;

@@ -15,6 +15,7 @@ use millrace_engine::{
 };
 
 use super::{DeadLetters, refused, unavailable};
+use crate::shard::view::check_unguarded;
 use crate::{
     config::TopicSettings,
     error::BrokerError,
@@ -74,6 +75,7 @@ impl<P: Platform> DeadLetters<P> {
         let (topic, partition) = found.ok_or_else(|| unavailable(BrokerError::UnknownPartition))?;
         // This node's metadata may lag. If the topic has really opted out, the sender finds that itself.
         let settings = self.accepting(topic).map_err(unavailable)?;
+        check_unguarded(&view.image, topic).map_err(unavailable)?;
         let (epoch, min_insync) = (
             partition.leader_epoch,
             leadership::min_insync(&view.image, topic, partition),

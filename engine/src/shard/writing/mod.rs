@@ -8,9 +8,11 @@
 //! 4. [`write_back`] copies batches from memory to segments, which frees the journal's files.
 //!
 //! [`transactions`] appends markers, and [`replica`] has a follower's appends and truncations.
+//! [`mirrored`] appends the batches of another cluster.
 
 pub(super) mod append;
 mod commit;
+pub(super) mod mirrored;
 mod replica;
 mod segment_writes;
 mod staging;

@@ -174,7 +174,8 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
     }
 
     /// Makes the machine take a step, from any thread and without its lock.
-    pub(crate) fn waker(&self) -> Waker {
+    #[must_use]
+    pub fn waker(&self) -> Waker {
         Waker::from(Arc::clone(&self.handle.shared.bell))
     }
 
