@@ -25,6 +25,7 @@ pub mod host;
 pub mod kafka;
 pub mod log_rate_limiter;
 pub mod logging;
+mod mirror;
 pub mod monitoring;
 pub mod node;
 pub mod peers;

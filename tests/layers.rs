@@ -32,6 +32,7 @@ const LAYERS: &[&str] = &[
     "coordinator",
     "node",
     "scrubber",
+    "mirror",
     "kafka",
 ];
 

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use millrace_cluster::metadata::MetadataRecord;
+use millrace_cluster::metadata::{Image, MetadataRecord};
 
 use super::{services::NodePlatform, state::Node};
 use crate::{error::BrokerError, random};
@@ -15,6 +15,8 @@ pub struct ProducerIds {
 
 /// Ids in a block, as in Kafka: one record of the metadata log serves a thousand producers.
 const BLOCK: i64 = 1000;
+/// Kafka counts producer ids from 0, and so do data folders from before version 0.1.
+const LOW_IDS: i64 = 1 << 32;
 
 /// First id of the next block; `next` is what the metadata says, 0 if no id was given out yet. A
 /// new cluster begins at a random one: clients may still have ids of the cluster that was at its
@@ -28,6 +30,18 @@ fn begin_block(next: i64, random: [u8; 32]) -> i64 {
     below_2_to_48 / BLOCK * BLOCK
 }
 
+/// The record that ends the use of ids below [`LOW_IDS`], if this cluster hands those out. A mirror
+/// keeps the ids of Kafka's producers, and a producer here with the same id could lose a batch as
+/// a duplicate.
+pub(crate) fn leave_low_ids(image: &Image) -> Vec<MetadataRecord> {
+    let next = 2 * LOW_IDS + begin_block(0, random::bytes());
+    Vec::from_iter(
+        (1..LOW_IDS)
+            .contains(&image.next_producer_id)
+            .then_some(MetadataRecord::ProducerIds { next }),
+    )
+}
+
 impl ProducerIds {
     /// Returns an id that no other producer of the cluster has.
     ///
@@ -35,7 +49,8 @@ impl ProducerIds {
     /// [`BrokerError`]: the controller cannot assign a block.
     pub async fn next<P: NodePlatform>(&self, node: &Rc<Node<P>>) -> Result<i64, BrokerError> {
         let (next, end) = self.free.get();
-        if next < end {
+        let is_left = end < LOW_IDS && node.context.view().image.next_producer_id > 2 * LOW_IDS;
+        if next < end && !is_left {
             self.free.set((next + 1, end));
             return Ok(next);
         }

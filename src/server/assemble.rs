@@ -32,6 +32,7 @@ use crate::{
         service::{Buffers, Clients, Service, idle},
     },
     logging,
+    mirror::{self, Mirrors},
     node::{Node, brokers, member, services::NodePlatform, slow_disk},
     replication::{Replication, high_watermark_checkpoints},
     router::{self, Job, Router},
@@ -104,6 +105,7 @@ pub struct Setup<P: NodePlatform> {
     pub(super) clients: Arc<Clients>,
     pub(super) nodes: Router<Node<P>>,
     pub(super) services: Router<Service<P>>,
+    mirrors: Router<Mirrors<P>>,
     /// Each shard replaces `shard` and `incarnation`.
     storage: ShardConfig,
     buffers: Buffers,
@@ -119,6 +121,7 @@ pub struct NewShard<P: NodePlatform> {
     number: usize,
     node_mailbox: flume::Receiver<Job<Node<P>>>,
     service_mailbox: flume::Receiver<Job<Service<P>>>,
+    mirror_mailbox: flume::Receiver<Job<Mirrors<P>>>,
 }
 
 /// Shard 0, before it runs.
@@ -157,22 +160,29 @@ pub fn shards<P: NodePlatform>(
 ) -> (Arc<Setup<P>>, FirstShard<P>, Vec<OtherShard<P>>) {
     let (nodes, node_mailboxes) = Router::new(shared.shards);
     let (services, service_mailboxes) = Router::new(shared.shards);
+    let (mirrors, mirror_mailboxes) = Router::new(shared.shards);
     let setup = Arc::new(Setup {
         shared: Arc::new(shared),
         clients: Arc::new(clients),
         nodes,
         services,
+        mirrors,
         storage,
         buffers,
         was_unclean,
         has_unchecked_logs: AtomicBool::new(false),
     });
-    let mailboxes = node_mailboxes.into_iter().zip(service_mailboxes).enumerate();
-    let mut shards = mailboxes.map(|(number, (node_mailbox, service_mailbox))| NewShard {
+    let mailboxes = node_mailboxes
+        .into_iter()
+        .zip(service_mailboxes)
+        .zip(mirror_mailboxes)
+        .enumerate();
+    let mut shards = mailboxes.map(|(number, ((node_mailbox, service_mailbox), mirror_mailbox))| NewShard {
         setup: Arc::clone(&setup),
         number,
         node_mailbox,
         service_mailbox,
+        mirror_mailbox,
     });
     let shard = shards.next().expect("a node has a shard");
     let (is_ready, ready) = flume::unbounded();
@@ -275,6 +285,7 @@ impl<P: NodePlatform> FirstShard<P> {
         member::coordinate(node, registration, &view);
         member::balance_cores(node);
         slow_disk::start(node);
+        mirror::start(service.mirrors());
         startup.accept(&service, recovered.replayed).await?;
         wait_and_stop(&setup, &service, transport).await
     }
@@ -302,6 +313,7 @@ impl<P: NodePlatform> OtherShard<P> {
         compaction::start(&service.replication);
         scrubber::start(&service.node);
         slow_disk::start(&service.node);
+        mirror::start(service.mirrors());
         self.ready.send_async(()).await.map_err(|_| ServeError::Other)?;
         // The first shard notices that a shard has failed when all senders are gone.
         drop(self.ready);
@@ -333,6 +345,7 @@ impl<P: NodePlatform> NewShard<P> {
         let (router, clients) = (setup.services.on(shard), Arc::clone(&setup.clients));
         let service = Service::new(Rc::clone(&node), router, clients, setup.buffers);
         dead_letters::validate_with(&service);
+        let mirrors = service.connect_mirrors(setup.mirrors.on(shard));
 
         let s = Rc::clone(&service);
         host.spawn(async move { s.context.engine.run_commits().await });
@@ -343,6 +356,7 @@ impl<P: NodePlatform> NewShard<P> {
         });
         host.spawn(router::run_on(host.clone(), self.node_mailbox, node));
         host.spawn(router::run_on(host.clone(), self.service_mailbox, Rc::clone(&service)));
+        host.spawn(router::run_on(host.clone(), self.mirror_mailbox, mirrors));
         let s = Rc::clone(&service);
         host.spawn_background(async move { s.context.engine.run_housekeeping().await });
         let s = Rc::clone(&service);

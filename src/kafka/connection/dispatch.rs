@@ -9,6 +9,7 @@ use millrace_net::kafka::{
     versions::ApiKey,
 };
 
+use crate::mirror::api::Command;
 use crate::{
     kafka::{
         access,
@@ -174,6 +175,10 @@ async fn respond(
             unreachable!("the connection's log-in handles these")
         }
         RequestBody::Subscribe(_) | RequestBody::GrantCredit(_) => unreachable!("the connection's pushes handle these"),
+        RequestBody::DescribeConfigs(r) if Command::is_in(&r) => {
+            let response = h::mirrors::handle(service, peer, &r).await;
+            Reply::of(service, api, encoder(&r)(&response, version, id), Reply::Bytes)
+        }
         RequestBody::DescribeConfigs(mut r) => answer!(r, h::describe_configs::handle(service, version, &r).await),
         RequestBody::AlterConfigs(mut r) => answer!(r, h::alter_configs::handle(service, r).await),
         RequestBody::IncrementalAlterConfigs(mut r) => {

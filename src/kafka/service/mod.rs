@@ -19,7 +19,7 @@ pub(crate) mod subscriptions;
 mod unappended;
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     net::IpAddr,
     rc::Rc,
     sync::Arc,
@@ -44,6 +44,7 @@ use super::{
         request_memory::RequestMemory, response_memory::UnreadResponses, unpacking_memory::UnpackingMemory,
     },
 };
+use crate::mirror::{AccessControl, Mirrors};
 use crate::{
     hangups::Hangups,
     log_rate_limiter::LogRateLimiter,
@@ -164,6 +165,7 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     pub refused_creations: LogRateLimiter,
     /// Limits log lines about slow requests.
     pub slow_requests: LogRateLimiter,
+    mirrors: OnceCell<Rc<Mirrors<P>>>,
 }
 
 impl<P: NodePlatform> Service<P> {
@@ -213,11 +215,27 @@ impl<P: NodePlatform> Service<P> {
             bad_connections: LogRateLimiter::default(),
             refused_creations: LogRateLimiter::default(),
             slow_requests: LogRateLimiter::default(),
+            mirrors: OnceCell::new(),
         });
         if shards > 1 {
             context.host.spawn_background(Rc::clone(&service).release_sessions());
         }
         service
+    }
+
+    /// Gives the shard its mirrors, which reach those of other shards by `router`. Call it once.
+    pub(crate) fn connect_mirrors(&self, router: Router<Mirrors<P>>) -> Rc<Mirrors<P>> {
+        let access = AccessControl {
+            is_on: self.clients.authorizer.is_on,
+            allows_without_acl: self.clients.authorizer.allows_without_acl,
+        };
+        Rc::clone(self.mirrors.get_or_init(|| Mirrors::new(&self.node, router, access)))
+    }
+
+    pub(crate) fn mirrors(&self) -> &Rc<Mirrors<P>> {
+        self.mirrors
+            .get()
+            .expect("a shard has its mirrors before its first request")
     }
 
     /// Returns unused fetch sessions to the node's pool while the broker runs.

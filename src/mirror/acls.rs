@@ -1,0 +1,293 @@
+//! Which of the source's ACLs a mirror creates here, and removes again.
+//!
+//! Invariant: an ACL from the source allows nothing on a topic that is not the mirror's, and nobody
+//! is allowed anything before every denial is in force. Only ACLs that a mirror has created are removed.
+
+use std::collections::BTreeSet;
+
+use millrace_client::ResponseError;
+use millrace_cluster::{
+    access::acl::{ANY, ANYONE, Acl, Operation, PatternType, Permission, ResourceType, canonical_host},
+    controller::access,
+    metadata::{Image, MetadataRecord},
+};
+use millrace_net::kafka::messages::{
+    DescribeAclsRequest,
+    describe_acls::{AclDescription, DescribeAclsResource},
+};
+
+use super::{
+    error::MirrorError,
+    source::Source,
+    stored::{self, Link},
+};
+
+/// A filter's number for any value.
+const ANY_CODE: i8 = 1;
+
+/// The source's ACLs.
+#[derive(Default)]
+pub(super) struct Listed {
+    pub has_authorizer: bool,
+    acls: Vec<Acl>,
+    /// Those that this cluster cannot enforce, each with whether it denies.
+    unknown: Vec<(String, bool)>,
+}
+
+fn read(resource: &DescribeAclsResource, entry: &AclDescription) -> Option<Acl> {
+    // A range of addresses would match no client here.
+    let is_range = entry.host.contains('/');
+    Some(Acl {
+        resource: ResourceType::from_code(resource.resource_type)?,
+        pattern: PatternType::from_code(resource.pattern_type)?,
+        name: resource.resource_name.to_string(),
+        principal: entry.principal.to_string(),
+        host: (!is_range).then(|| canonical_host(&entry.host))?,
+        operation: Operation::from_code(entry.operation)?,
+        permission: Permission::from_code(entry.permission_type)?,
+    })
+}
+
+fn covers(acl: &Acl, topic: &str) -> bool {
+    acl.resource == ResourceType::Topic
+        && match acl.pattern {
+            PatternType::Literal => acl.name == ANY || acl.name == topic,
+            PatternType::Prefixed => topic.starts_with(&acl.name),
+        }
+}
+
+fn covered<'a>(acl: &'a Acl, topics: &'a BTreeSet<String>) -> impl Iterator<Item = &'a String> {
+    let first = if acl.name == ANY {
+        String::new()
+    } else {
+        acl.name.clone()
+    };
+    topics.range(first..).take_while(|topic| covers(acl, topic))
+}
+
+/// The ACLs that a mirror should have.
+#[derive(Default)]
+pub(super) struct Wanted {
+    pub acls: BTreeSet<Acl>,
+    pub notes: Vec<String>,
+    /// Denials that cannot be copied. Nothing more may be allowed then, and no topic created.
+    pub errors: Vec<MirrorError>,
+}
+
+impl Listed {
+    pub(super) async fn read(source: &Source) -> Result<Self, MirrorError> {
+        let request = DescribeAclsRequest {
+            resource_type_filter: ANY_CODE,
+            resource_name_filter: None,
+            pattern_type_filter: ANY_CODE,
+            principal_filter: None,
+            host_filter: None,
+            operation: ANY_CODE,
+            permission_type: ANY_CODE,
+        };
+        let (response, mut listed) = (source.ask(None, 1..=3, request).await?, Self::default());
+        if response.error_code == ResponseError::SecurityDisabled.code() {
+            return Ok(listed);
+        }
+        MirrorError::check(response.error_code, || "its ACLs".into())?;
+        listed.has_authorizer = true;
+        for resource in &response.resources {
+            for entry in &resource.acls {
+                if let Some(acl) = read(resource, entry) {
+                    listed.acls.push(acl);
+                } else {
+                    let (principal, host, name) = (&entry.principal, &entry.host, &resource.resource_name);
+                    let denies = entry.permission_type != Permission::Allow.code();
+                    (listed.unknown).push((format!("the ACL of {principal} from {host} on {name}"), denies));
+                }
+            }
+        }
+        Ok(listed)
+    }
+
+    /// What a mirror of `topics` gets. `is_whole` says that this cluster stands in for all of the source.
+    pub(super) fn wanted(&self, topics: &BTreeSet<String>, is_whole: bool) -> Wanted {
+        let mut wanted = Wanted::default();
+        let users = (self.acls.iter())
+            .filter(|acl| acl.permission == Permission::Allow && covered(acl, topics).next().is_some());
+        let users: BTreeSet<&str> = users.map(|acl| &*acl.principal).collect();
+        let is_user = |acl: &Acl| users.contains(&*acl.principal) || users.contains(ANYONE) || acl.principal == ANYONE;
+        for acl in &self.acls {
+            let is_of_clients = matches!(acl.resource, ResourceType::Group | ResourceType::TransactionalId);
+            let is_copied = match (acl.resource, acl.permission) {
+                _ if is_whole => true,
+                (ResourceType::Topic, Permission::Deny) => covered(acl, topics).next().is_some(),
+                (ResourceType::Topic, Permission::Allow) => {
+                    wanted.acls.extend(covered(acl, topics).map(|topic| Acl {
+                        pattern: PatternType::Literal,
+                        name: topic.clone(),
+                        ..acl.clone()
+                    }));
+                    continue;
+                }
+                (_, Permission::Deny) if is_of_clients => true,
+                _ => is_of_clients && acl.name != ANY && is_user(acl),
+            };
+            if is_copied {
+                wanted.acls.insert(acl.clone());
+            } else if acl.resource != ResourceType::Topic && is_user(acl) {
+                let (permission, operation) = (acl.permission.name(), acl.operation.name());
+                wanted.notes.push(format!(
+                    "the ACL {permission} {} {operation} on {} {} is not copied, because it reaches beyond the mirror: \
+                     add it with `millrace acl add` if it is needed",
+                    acl.principal,
+                    acl.resource.name(),
+                    acl.name
+                ));
+            }
+        }
+        for (acl, denies) in &self.unknown {
+            match denies {
+                true => wanted.errors.push(MirrorError::refused(format!(
+                    "{acl} is a denial that this cluster cannot enforce: replace it at the source, or use --no-acls"
+                ))),
+                false => wanted
+                    .notes
+                    .push(format!("{acl} is not copied, because this cluster cannot enforce it")),
+            }
+        }
+        wanted
+    }
+}
+
+/// The name of the entry by which a mirror owns an ACL.
+fn entry_name(acl: &Acl) -> String {
+    let codes = (
+        acl.resource.code(),
+        acl.pattern.code(),
+        acl.operation.code(),
+        acl.permission.code(),
+    );
+    serde_json::to_string(&(codes, &acl.name, &acl.principal, &acl.host)).expect("texts and numbers are JSON")
+}
+
+/// The ACLs that a mirror has created.
+pub(super) fn owned(image: &Image, mirror: &str) -> BTreeSet<Acl> {
+    let read = |(entry, _)| {
+        let ((resource, pattern, operation, permission), name, principal, host) = serde_json::from_str(entry).ok()?;
+        Some(Acl {
+            resource: ResourceType::from_code(resource)?,
+            pattern: PatternType::from_code(pattern)?,
+            name,
+            principal,
+            host,
+            operation: Operation::from_code(operation)?,
+            permission: Permission::from_code(permission)?,
+        })
+    };
+    image.configs(&stored::acls_of(mirror)).filter_map(read).collect()
+}
+
+/// A change of one ACL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Add(Acl),
+    Remove(Acl),
+    /// The ACL stays, and is this cluster's own.
+    Disown(Acl),
+}
+
+impl Change {
+    pub(super) fn records(&self, image: &Image, mirror: &str) -> Result<Vec<MetadataRecord>, MirrorError> {
+        let (Self::Add(acl) | Self::Remove(acl) | Self::Disown(acl)) = self;
+        let name = entry_name(acl);
+        let owns = |mirror: &str| image.config(&stored::acls_of(mirror), &name).is_some();
+        let is_shared = Link::names(image).iter().any(|other| other != mirror && owns(other));
+        let entry = |value: Option<&str>| stored::entry(stored::acls_of(mirror), &name, value.map(str::to_owned));
+        Ok(match self {
+            Self::Add(_) if image.acls().contains(acl) && (owns(mirror) || !is_shared) => Vec::new(),
+            Self::Add(_) => [access::create_acl(image, acl)?, vec![entry(Some("owned"))]].concat(),
+            _ if !owns(mirror) => Vec::new(),
+            Self::Remove(_) if !is_shared => vec![MetadataRecord::RemoveAcl(acl.clone()), entry(None)],
+            Self::Remove(_) | Self::Disown(_) => vec![entry(None)],
+        })
+    }
+}
+
+/// The changes that take rights away, and those that give rights, from `owned` to `wanted`. Denials
+/// on `orphans` stay: these copies have no original any more.
+pub(super) fn changes(owned: &BTreeSet<Acl>, wanted: &BTreeSet<Acl>, orphans: &BTreeSet<String>) -> [Vec<Change>; 2] {
+    let denies = |acl: &&Acl| acl.permission == Permission::Deny;
+    let (denials, allows): (Vec<_>, Vec<_>) = wanted.iter().partition(denies);
+    let (lifted, revoked): (Vec<_>, Vec<_>) = owned.difference(wanted).partition(denies);
+    let lifted = lifted.into_iter().filter(|acl| covered(acl, orphans).next().is_none());
+    let (add, remove) = (
+        |acl: &Acl| Change::Add(acl.clone()),
+        |acl: &Acl| Change::Remove(acl.clone()),
+    );
+    [
+        denials
+            .into_iter()
+            .map(add)
+            .chain(revoked.into_iter().map(remove))
+            .collect(),
+        allows.into_iter().map(add).chain(lifted.map(remove)).collect(),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use Permission::{Allow, Deny};
+    use ResourceType::{Cluster, Group, Topic};
+
+    use super::*;
+
+    /// A name that ends with `+` is a prefix.
+    fn acl(permission: Permission, user: &str, resource: ResourceType, name: &str) -> Acl {
+        let prefix = name.strip_suffix('+');
+        Acl {
+            resource,
+            pattern: prefix.map_or(PatternType::Literal, |_| PatternType::Prefixed),
+            name: prefix.unwrap_or(name).into(),
+            principal: format!("User:{user}"),
+            host: ANY.into(),
+            operation: Operation::Read,
+            permission,
+        }
+    }
+
+    #[test]
+    fn allows_are_narrowed_to_the_mirror_and_denials_stay_whole() {
+        let kept = [
+            acl(Deny, "eve", Topic, "or+"),
+            acl(Deny, "eve", Group, "*"),
+            acl(Allow, "ann", Group, "app+"),
+        ];
+        let dropped = [
+            acl(Allow, "ann", Topic, "*"),
+            acl(Allow, "ann", Group, "*"),
+            acl(Allow, "ann", Cluster, "kafka-cluster"),
+            acl(Allow, "bob", Topic, "other"),
+            acl(Allow, "bob", Group, "bobs"),
+            acl(Deny, "eve", Topic, "order"),
+        ];
+        let listed = Listed {
+            acls: [&kept[..], &dropped].concat(),
+            ..Listed::default()
+        };
+        let topics = BTreeSet::from(["orders".to_owned()]);
+        let (wanted, narrowed) = (listed.wanted(&topics, false), acl(Allow, "ann", Topic, "orders"));
+        assert_eq!(wanted.acls, kept.into_iter().chain([narrowed]).collect());
+        assert_eq!(wanted.notes.len(), 2);
+        assert_eq!(listed.wanted(&topics, true).acls.len(), listed.acls.len());
+    }
+
+    #[test]
+    fn rights_are_taken_first_and_the_denials_of_orphans_stay() {
+        let [revoked, lifted, of_orphan] =
+            [(Allow, "a"), (Deny, "a"), (Deny, "gone")].map(|(p, t)| acl(p, "ann", Topic, t));
+        let [allowed, denied] = [Allow, Deny].map(|permission| acl(permission, "bob", Topic, "a"));
+        let owned = BTreeSet::from([revoked.clone(), lifted.clone(), of_orphan]);
+        let wanted = BTreeSet::from([allowed.clone(), denied.clone()]);
+        let expected = [
+            vec![Change::Add(denied), Change::Remove(revoked)],
+            vec![Change::Add(allowed), Change::Remove(lifted)],
+        ];
+        assert_eq!(changes(&owned, &wanted, &BTreeSet::from(["gone".into()])), expected);
+    }
+}

@@ -1,0 +1,230 @@
+//! `mirror create`: reads the source, says what would not work here, and stores the mirror.
+
+use std::rc::Rc;
+
+use millrace_client::ResponseError;
+use millrace_cluster::{
+    controller::topics::Defaults,
+    metadata::{Image, MetadataRecord},
+};
+use millrace_engine::{host::Host, sync::concurrently};
+use millrace_net::kafka::messages::{DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest};
+
+use super::{
+    acls::Listed,
+    api::Plan,
+    calls::{self, Kind, Results},
+    error::{MirrorError, abridged},
+    groups,
+    selection::Selection,
+    source::Source,
+    state::Mirrors,
+    steward,
+    stored::{Copied, Link, Phase, Spec},
+    topics::{Original, Survey},
+};
+use crate::node::{controller, producer_ids, services::NodePlatform};
+
+/// Groups whose offsets are read at the same time.
+const AT_ONCE: usize = 32;
+
+fn check_spec(spec: &Spec) -> Result<(), MirrorError> {
+    let reason = if spec.topics.is_empty() && spec.patterns.is_empty() && !spec.is_all {
+        "a mirror needs topics: choose them with --topic, --pattern or --all"
+    } else if spec.bytes_per_second == Some(0) {
+        "a rate of 0 copies nothing: leave it out, or use `millrace mirror pause`"
+    } else if spec.since_ms.is_some_and(|ms| ms < 0) || spec.keep_ms.is_some_and(|ms| ms < 0) {
+        "--since and --keep cannot be negative"
+    } else {
+        return Ok(());
+    };
+    Err(MirrorError::refused(reason))
+}
+
+/// Creates a mirror, or changes the spec of one that copies or is paused.
+pub(super) async fn create<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    name: &str,
+    spec: Spec,
+    is_dry_run: bool,
+) -> Result<Plan, MirrorError> {
+    check_spec(&spec)?;
+    let before = mirrors.link(name).ok();
+    match &before {
+        Some(link) if matches!(link.phase, Phase::Copying | Phase::Paused) => {}
+        Some(link) => return Err(link.refuse(name, "choose another name, or delete that mirror first")),
+        None => Link::check_room(&mirrors.context.view().image, name)?,
+    }
+    let source = Source::start::<P>(&mirrors.node.peers, &spec).await?;
+    let known_id = before.as_ref().map(|link| &*link.cluster_id);
+    let mut plan = plan(mirrors, (name, known_id), &spec, &source)
+        .await
+        .map_err(MirrorError::unless_connected)?;
+    if is_dry_run || !plan.problems.is_empty() {
+        return Ok(plan);
+    }
+    let leave_low_ids =
+        |_: &_, image: &Image| Ok::<Vec<MetadataRecord>, MirrorError>(producer_ids::leave_low_ids(image));
+    controller::propose_on(&mirrors.node, false, leave_low_ids).await?;
+    let link = match &before {
+        Some(link) => Link {
+            spec,
+            ..Link::clone(link)
+        },
+        None => Link::new(spec, plan.cluster_id.clone(), Phase::Copying),
+    };
+    mirrors.replace(name, before.as_deref(), Some(&link)).await?;
+    // The steward tries again, and `status` has what remains.
+    let followed = steward::follow(mirrors, name, &link, &source).await;
+    let errors = followed.map_or_else(|error| vec![error], |followed| followed.errors);
+    plan.notes
+        .extend(abridged(errors.iter().map(ToString::to_string).collect()));
+    Ok(plan)
+}
+
+async fn plan<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    (name, known_id): (&str, Option<&str>),
+    spec: &Spec,
+    source: &Source,
+) -> Result<Plan, MirrorError> {
+    let (selection, view) = (Selection::of(spec)?, mirrors.context.view());
+    let survey = Survey::take(source, (name, known_id), &selection, &Copied::all(&view.image, name)).await?;
+    check_other_cluster(&view.image, &survey.cluster_id)?;
+    let mut plan = Plan {
+        cluster_id: survey.cluster_id.clone(),
+        topics: survey.topics.iter().map(|topic| topic.name.clone()).collect(),
+        partitions: survey.topics.iter().map(|topic| topic.partitions).sum(),
+        notes: survey.notes().collect(),
+        ..Plan::default()
+    };
+    let mut errors = Vec::new();
+    for error in survey.errors {
+        // A copy without an original must not keep an operator from changing the mirror.
+        match error {
+            MirrorError::Orphan { .. } => plan.notes.push(error.to_string()),
+            _ => errors.push(error),
+        }
+    }
+    match steward::wanted_acls(mirrors, (name, spec), source, &survey.topics).await {
+        Ok(wanted) => {
+            let wanted = wanted.unwrap_or_default();
+            plan.acls = wanted.acls.len();
+            plan.notes.extend(wanted.notes);
+            errors.extend(wanted.errors);
+        }
+        Err(error) => errors.push(error),
+    }
+    if spec.skips_acls && Listed::read(source).await.is_err() {
+        (plan.notes).push("the mirror's user lacks Describe on the cluster, so it finds only some groups".into());
+    }
+    let groups = groups::list(source, &plan.cluster_id, &selection).await?;
+    for offsets in concurrently(AT_ONCE, groups.iter().map(|group| groups::read(source, group, false))).await {
+        let offsets = offsets
+            .inspect_err(|error| errors.push(error.clone()))
+            .unwrap_or_default();
+        let has_copy = offsets
+            .iter()
+            .any(|((topic, _), ..)| plan.topics.binary_search(topic).is_ok());
+        plan.groups += usize::from(has_copy);
+    }
+    if source.is_millrace().await? {
+        (plan.notes).extend(source.check_freezes(name).await.err().map(|error| error.to_string()));
+    }
+    plan.notes.extend(users_and_quotas(source, &view.image).await);
+    errors.extend(try_topics(mirrors, name, survey.topics).await);
+    errors.extend(check_nodes(mirrors, name, spec, &plan.cluster_id).await);
+    if errors.iter().all(MirrorError::is_passing) {
+        MirrorError::all(&errors)?;
+    }
+    plan.problems = errors.iter().map(ToString::to_string).collect();
+    Ok(plan)
+}
+
+pub(super) fn check_other_cluster(image: &Image, cluster_id: &str) -> Result<(), MirrorError> {
+    match image.cluster_id == cluster_id {
+        true => Err(MirrorError::refused(
+            "the source is this cluster: give --from the address of the other one",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Why copies of these topics could not be created.
+async fn try_topics<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, topics: Vec<Original>) -> Vec<MirrorError> {
+    let topics = topics
+        .into_iter()
+        .map(|topic| (topic, mirrors.context.host.random_id()))
+        .collect();
+    let mirror = name.to_owned();
+    let decide = move |defaults: &Defaults, image: &Image, (topic, id): &(Original, _)| {
+        Ok((topic.follow((defaults, image), &mirror, (*id, 0))?, ()))
+    };
+    let results = controller::propose_each(&mirrors.node, topics, true, decide).await;
+    results.into_iter().filter_map(Result::err).collect()
+}
+
+/// Why nodes cannot read the client file or reach the source.
+pub(super) async fn check_nodes<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    name: &str,
+    spec: &Spec,
+    cluster_id: &str,
+) -> Vec<MirrorError> {
+    let (view, item) = (mirrors.context.view(), (&spec.brokers, &spec.client_file, cluster_id));
+    let others: Vec<_> = view.image.active().filter(|node| *node != view.me).collect();
+    let items: Vec<_> = others.iter().map(|node| (Some(*node), item)).collect();
+    let results: Results<()> = calls::scatter(mirrors, (name, None), Kind::Reach, &items).await;
+    let failed = others
+        .iter()
+        .zip(results)
+        .filter_map(|(node, result)| Some((node, result.err()?)));
+    failed
+        .map(|(node, error)| error.about(format!("node {node}")))
+        .collect()
+}
+
+/// Serves a call of [`check_nodes`].
+pub(super) async fn reach<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    (brokers, client_file, cluster_id): (String, Option<String>, String),
+) -> Result<(), MirrorError> {
+    let spec = Spec {
+        brokers,
+        client_file,
+        ..Spec::default()
+    };
+    let source = Source::start::<P>(&mirrors.node.peers, &spec).await?;
+    let reached = source.metadata(Some(&cluster_id), Some(Vec::new())).await;
+    reached.map(drop).map_err(MirrorError::unless_connected)
+}
+
+/// Notes on what no broker hands out, or no mirror copies.
+async fn users_and_quotas(source: &Source, image: &Image) -> Vec<String> {
+    let mut notes = Vec::new();
+    let users = source
+        .ask(None, 0..=0, DescribeUserScramCredentialsRequest { users: None })
+        .await;
+    match users.ok().filter(|users| users.error_code == 0) {
+        Some(users) => {
+            let is_here = |user: &str| image.credentials().any(|(name, ..)| name == user);
+            let missing: Vec<&str> = (users.results.iter().map(|r| &*r.user).filter(|user| !is_here(user))).collect();
+            if !missing.is_empty() {
+                let names = missing.join(", ");
+                notes.push(format!(
+                    "passwords cannot be copied: create these users with `millrace user`: {names}"
+                ));
+            }
+        }
+        None => notes.push("passwords cannot be copied, and the source does not list its users".into()),
+    }
+    let quotas = source
+        .ask(None, 0..=1, DescribeClientQuotasRequest::default())
+        .await
+        .ok();
+    let is_hidden = |code| code == ResponseError::ClusterAuthorizationFailed.code();
+    if quotas.is_some_and(|q| is_hidden(q.error_code) || q.entries.is_some_and(|entries| !entries.is_empty())) {
+        notes.push("client quotas are not copied: set them with `millrace quota`".into());
+    }
+    notes
+}

@@ -1,0 +1,305 @@
+//! Copies the committed offsets of groups, and the start offsets of share groups.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+
+use millrace_client::{Lane, Route};
+use millrace_cluster::group::{GroupError, classic::Group, coordinator::Caller};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, sync::concurrently};
+use millrace_net::kafka::messages::{
+    DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest,
+    describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup, list_groups::ListedGroup,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    calls::{self, Key, Kind, Results, Subject},
+    error::MirrorError,
+    selection::Selection,
+    source::{Named, Source},
+    state::Mirrors,
+    stored::{Link, Phase},
+};
+use crate::{
+    coordinator::groups::{RequestedOffset, partition_of},
+    node::services::NodePlatform,
+    shard::topics::OFFSETS_TOPIC,
+};
+
+/// Marks a stored offset as a copy. The source's leader epochs mean nothing here, so clients get -1.
+const COPY_EPOCH: LeaderEpoch = LeaderEpoch(-2);
+/// Groups that are read or committed at the same time.
+const AT_ONCE: usize = 32;
+
+/// A group's offset in one partition.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct GroupOffset {
+    group: String,
+    is_share: bool,
+    /// The group has no members at the source.
+    is_idle: bool,
+    key: Key,
+    offset: i64,
+    metadata: String,
+}
+
+/// What became of an offset.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Outcome {
+    Committed,
+    /// The group has moved to this cluster: it has members here, or has read further.
+    Moved,
+}
+
+/// The copies that offsets are wanted for, by the source's names, each with its high watermark.
+pub(super) type Ends = BTreeMap<Named, (PartitionKey, i64)>;
+
+/// The chosen groups, each with its coordinator.
+pub(super) async fn list(
+    source: &Source,
+    cluster_id: &str,
+    selection: &Selection,
+) -> Result<Vec<(i32, ListedGroup)>, MirrorError> {
+    // A group whose coordinator moves meanwhile is on no broker's list.
+    let coordinators = async || {
+        let metadata = source.metadata(Some(cluster_id), Some(vec![OFFSETS_TOPIC])).await?;
+        let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+        let leaders: BTreeSet<_> = partitions
+            .map(|p| (p.partition_index, p.leader_id, p.leader_epoch))
+            .collect();
+        let brokers: BTreeSet<i32> = metadata.brokers.iter().map(|broker| broker.node_id).collect();
+        Ok::<_, MirrorError>((brokers, leaders))
+    };
+    let (before, mut groups) = (coordinators().await?, Vec::new());
+    for broker in &before.0 {
+        let route = Some(Route::new(*broker, Lane::Coordinator));
+        let response = source.ask(route, 4..=5, ListGroupsRequest::default()).await?;
+        MirrorError::check(response.error_code, || "its groups".into())?;
+        let chosen = response
+            .groups
+            .into_iter()
+            .filter(|group| selection.has_group(&group.group_id));
+        groups.extend(chosen.map(|group| (*broker, group)));
+    }
+    if before.1.iter().any(|(_, leader, _)| !before.0.contains(leader)) || coordinators().await? != before {
+        return Err(MirrorError::not_yet("the source's group coordinators are moving"));
+    }
+    Ok(groups)
+}
+
+/// A group's offsets at the source, with their metadata. `is_last` waits for open transactions.
+pub(super) async fn read(
+    source: &Source,
+    (broker, group): &(i32, ListedGroup),
+    is_last: bool,
+) -> Result<Vec<(Named, i64, String)>, MirrorError> {
+    let (route, group_id) = (Some(Route::new(*broker, Lane::Coordinator)), group.group_id.clone());
+    let (check, mut offsets) = (
+        |code| MirrorError::check(code, || format!("group {}", group.group_id)),
+        Vec::new(),
+    );
+    if group.group_type.eq_ignore_ascii_case("share") {
+        let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id, topics: None }];
+        for found in source
+            .ask(route, 0..=1, DescribeShareGroupOffsetsRequest { groups })
+            .await?
+            .groups
+        {
+            check(found.error_code)?;
+            for (topic, p) in (found.topics.iter()).flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p))) {
+                check(p.error_code)?;
+                offsets.push((
+                    (topic.topic_name.to_string(), p.partition_index),
+                    p.start_offset,
+                    String::new(),
+                ));
+            }
+        }
+        return Ok(offsets);
+    }
+    let request = OffsetFetchRequest {
+        group_id,
+        topics: None,
+        require_stable: is_last,
+        ..Default::default()
+    };
+    let found = source.ask(route, 7..=7, request).await?;
+    check(found.error_code)?;
+    for (topic, p) in (found.topics.iter()).flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p))) {
+        check(p.error_code)?;
+        let metadata = p.metadata.as_deref().unwrap_or_default().to_owned();
+        offsets.push((
+            (topic.name.to_string(), p.partition_index),
+            p.committed_offset,
+            metadata,
+        ));
+    }
+    Ok(offsets)
+}
+
+/// The outcome of one round.
+#[derive(Default)]
+pub(super) struct Round {
+    /// The offsets that the groups here have from the source.
+    pub copied: BTreeSet<GroupOffset>,
+    pub notes: BTreeSet<String>,
+    pub errors: Vec<MirrorError>,
+}
+
+/// Commits the source's offsets here, at most up to `ends`, except those that are `copied` already.
+/// Runs on the first shard.
+pub(super) async fn copy<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    (name, link): (&str, &Link),
+    source: &Source,
+    ends: &Ends,
+    copied: &BTreeSet<GroupOffset>,
+) -> Result<Round, MirrorError> {
+    let groups = list(source, &link.cluster_id, &Selection::of(&link.spec)?).await?;
+    let is_last = matches!(link.phase, Phase::Sealed { .. });
+    let found = concurrently(AT_ONCE, groups.iter().map(|group| read(source, group, is_last))).await;
+    let (mut round, mut new) = (Round::default(), Vec::new());
+    for ((_, group), offsets) in groups.iter().zip(found) {
+        let offsets = offsets.inspect_err(|error| round.errors.push(error.clone()));
+        for (named, offset, metadata) in offsets.unwrap_or_default() {
+            let Some((key, end)) = ends.get(&named).filter(|_| offset >= 0) else {
+                continue;
+            };
+            let offset = GroupOffset {
+                group: group.group_id.to_string(),
+                is_share: group.group_type.eq_ignore_ascii_case("share"),
+                is_idle: matches!(&*group.group_state, "Empty" | "Dead"),
+                key: (*key).into(),
+                offset: offset.min(*end),
+                metadata,
+            };
+            if !offset.is_idle {
+                round.notes.insert(format!(
+                    "group {} still has members at the source: it reads here again what they read from now on",
+                    offset.group
+                ));
+            }
+            match copied.contains(&offset) {
+                true => _ = round.copied.insert(offset),
+                false => new.push(offset),
+            }
+        }
+    }
+    if !new.is_empty() && mirrors.context.view().image.topic(OFFSETS_TOPIC).is_none() {
+        mirrors
+            .node
+            .coordinator()
+            .groups
+            .create_topic(&mirrors.node.replication)
+            .await?;
+    }
+    let view = mirrors.context.view();
+    let coordinator = |group: &str| {
+        let partitions = &view.image.topic(OFFSETS_TOPIC)?.partitions;
+        partitions.get(partition_of(group, partitions.len()) as usize)?.leader
+    };
+    let new: Vec<_> = new
+        .into_iter()
+        .map(|offset| (coordinator(&offset.group), offset))
+        .collect();
+    let outcomes = calls::scatter(mirrors, (name, Some(link.phase)), Kind::Commit, &new).await;
+    for ((_, offset), outcome) in new.into_iter().zip(outcomes) {
+        let group = &offset.group;
+        match outcome {
+            Ok(Outcome::Committed) => _ = round.copied.insert(offset),
+            Ok(Outcome::Moved) => {
+                _ = round
+                    .notes
+                    .insert(format!("group {group} keeps the offsets that it has here"))
+            }
+            Err(error) => round.errors.push(error.about(format!("group {group}"))),
+        }
+    }
+    Ok(round)
+}
+
+/// Serves a call with offsets of groups that this node coordinates.
+pub(super) async fn commit<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    subject: Subject,
+    offsets: Vec<GroupOffset>,
+) -> Results<Outcome> {
+    let (_turn, subject) = (mirrors.committing.acquire(1).await, &subject);
+    let one = |offsets| async move {
+        match commit_group(mirrors, subject, offsets).await {
+            Ok(outcomes) => outcomes.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error); offsets.len()],
+        }
+    };
+    let groups = offsets.chunk_by(|a, b| a.group == b.group);
+    concurrently(AT_ONCE, groups.map(one))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+fn refusal(error: GroupError) -> MirrorError {
+    match error {
+        GroupError::NoRoom | GroupError::NoRoomForOffsets | GroupError::GroupNotFound => MirrorError::refused(error),
+        _ => MirrorError::not_yet(error),
+    }
+}
+
+/// Commits offsets of one group.
+async fn commit_group<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    subject: &Subject,
+    offsets: &[GroupOffset],
+) -> Result<Vec<Outcome>, MirrorError> {
+    let (coordinator, replication) = (mirrors.node.coordinator(), &mirrors.node.replication);
+    let (groups, group, view) = (&coordinator.groups, &*offsets[0].group, mirrors.context.view());
+    let outcome = |here: Option<&Group>, offset: &GroupOffset| {
+        let key = PartitionKey::from(offset.key);
+        let topic = view.image.topic_by_id(&key.topic);
+        let own = (here.zip(topic)).and_then(|(here, topic)| here.offsets.get(&topic.name, key.partition as i32));
+        let is_ahead = own.is_some_and(|own| own.leader_epoch != COPY_EPOCH && own.offset.0 > offset.offset);
+        let has_moved = here.is_some_and(|here| here.member_count() > 0) || is_ahead && offset.is_idle;
+        if has_moved { Outcome::Moved } else { Outcome::Committed }
+    };
+    let look = |here: Option<&Group>| offsets.iter().map(|offset| outcome(here, offset)).collect();
+    let outcomes: Vec<Outcome> = groups.read(replication, group, look).await.map_err(refusal)?;
+    if mirrors.phase(&subject.name) != subject.phase {
+        return Err(MirrorError::Overtaken {
+            name: subject.name.clone(),
+        });
+    }
+    let due = (offsets.iter().zip(&outcomes)).filter(|(_, outcome)| **outcome == Outcome::Committed);
+    let due: Vec<(PartitionKey, &GroupOffset)> = due.map(|(offset, _)| (offset.key.into(), offset)).collect();
+    if offsets[0].is_share && !due.is_empty() {
+        let starts = due.iter().map(|(key, start)| (*key, Offset(start.offset))).collect();
+        let altered = groups.alter_share_offsets(replication, &"".into(), group, starts).await;
+        (altered.map_err(refusal)?.into_iter()).try_for_each(|altered| altered.map_err(MirrorError::not_yet))?;
+        return Ok(outcomes);
+    }
+    let accept = |(key, offset): &(PartitionKey, &GroupOffset)| {
+        let requested = RequestedOffset {
+            topic: "",
+            topic_id: Some(key.topic),
+            partition: key.partition as i32,
+            offset: offset.offset,
+            leader_epoch: COPY_EPOCH.0,
+            metadata: Some(&offset.metadata),
+        };
+        groups.accept(&view.image, &requested, mirrors.context.wall_ms())
+    };
+    let accepted = due.iter().map(accept).collect::<Result<_, _>>()?;
+    // The coordinator refuses this caller if a member has joined meanwhile.
+    let nobody = Caller {
+        member_id: "",
+        instance_id: None,
+        generation: -1,
+    };
+    groups
+        .commit(replication, group, nobody, accepted)
+        .await
+        .map_err(refusal)?;
+    Ok(outcomes)
+}

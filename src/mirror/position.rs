@@ -1,0 +1,298 @@
+//! Where a partition's copy goes on at the source, and what a fetch's response means for it. Does no I/O.
+//!
+//! Invariant: a batch is appended only behind an end that is known to be the source's, too. A new
+//! leader proves that by fetching its last batch again. From then on each fetch names the source's
+//! leader epoch of that batch, and the source reports any divergence (KIP-595).
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use millrace_engine::{
+    BatchError, Offset,
+    kafka_batch::{self, BatchInfo, rewrite},
+    shard::FetchedBatch,
+};
+use millrace_net::kafka::messages::fetch::PartitionData;
+use thiserror::Error;
+
+/// Bytes of a batch's header that have the leader epoch, and the CRC.
+const EPOCH: Range<usize> = 12..16;
+const CRC: Range<usize> = 17..21;
+
+fn field(batch: &[u8], at: Range<usize>) -> i32 {
+    (batch.get(at).and_then(|bytes| bytes.try_into().ok())).map_or(-1, i32::from_be_bytes)
+}
+
+/// What tells a batch from any other at its offsets.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fingerprint {
+    pub base_offset: Offset,
+    info: BatchInfo,
+    crc: i32,
+}
+
+/// How two batches compare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Likeness {
+    Equal,
+    /// They have the same offsets and producer, and compaction has changed one of them.
+    Compacted,
+    Different,
+}
+
+impl Fingerprint {
+    /// `None` unless the payload is a Kafka batch with records.
+    pub(super) fn of(base_offset: Offset, payload: &[u8]) -> Option<Self> {
+        let info = kafka_batch::header(payload).ok().filter(|info| info.record_count > 0)?;
+        let crc = field(payload, CRC);
+        Some(Self { base_offset, info, crc })
+    }
+
+    pub(super) fn end_offset(&self) -> Offset {
+        self.base_offset + i64::from(self.info.last_offset_delta) + 1
+    }
+
+    pub(super) fn compare(&self, other: &Self) -> Likeness {
+        let identity = |f: &Self| {
+            let info = &f.info;
+            (
+                f.base_offset,
+                f.end_offset(),
+                info.producer_id,
+                info.producer_epoch,
+                info.base_sequence,
+            )
+        };
+        // Our cleaner also clears the transactional attribute of batches that keep all their records.
+        let is_rewritten = is_cleaned(&self.info)
+            || is_cleaned(&other.info)
+            || self.info.is_transactional() != other.info.is_transactional();
+        match identity(self) == identity(other) {
+            true if self.crc == other.crc => Likeness::Equal,
+            true if is_rewritten => Likeness::Compacted,
+            _ => Likeness::Different,
+        }
+    }
+}
+
+fn is_cleaned(info: &BatchInfo) -> bool {
+    info.record_count <= info.last_offset_delta || rewrite::delete_horizon(info).is_some()
+}
+
+/// Why a response cannot be appended.
+#[derive(Debug, Error)]
+pub(super) enum Fault {
+    #[error("the source has lost records, and differs from the copy at offset {at} or before it")]
+    Diverged { at: Offset },
+    #[error(
+        "the source's batch at offset {at} has the message format {magic}, of Kafka 0.10 or earlier: begin later \
+         with `millrace mirror create --since`, and resync the topic"
+    )]
+    OldFormat { at: Offset, magic: i8 },
+    #[error("the source's batch at offset {at} cannot be read: {error}")]
+    Unreadable { at: Offset, error: BatchError },
+}
+
+/// What to append.
+#[derive(Debug)]
+pub(super) struct Step {
+    /// From the copy's end to its new end; empty if there is nothing to append.
+    pub offsets: Range<Offset>,
+    pub batches: Vec<FetchedBatch>,
+    /// The source has compacted some of these offsets.
+    pub is_compacted: bool,
+    /// The position after the append.
+    pub next: Position,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Position {
+    /// The copy's log end.
+    pub end: Offset,
+    /// The source has nothing to copy between `end` and this offset.
+    from: Offset,
+    /// The copy's last batch, until it has been compared with the source's.
+    unchecked: Option<Fingerprint>,
+    /// The source's leader epoch of that batch, or -1.
+    pub last_epoch: i32,
+}
+
+impl Position {
+    /// The position of a log that ends at `end`, with the batch `last` if it has one there.
+    pub(super) fn new(end: Offset, last: Option<Fingerprint>) -> Self {
+        Self {
+            end,
+            from: end,
+            unchecked: last,
+            last_epoch: -1,
+        }
+    }
+
+    pub(super) fn is_checked(&self) -> bool {
+        self.unchecked.is_none()
+    }
+
+    pub(super) fn fetch_offset(&self) -> Offset {
+        if self.is_checked() { self.from } else { self.end - 1 }
+    }
+
+    /// The position if nothing below `start` is to be copied, or can be compared.
+    pub(super) fn starting_at(self, start: Offset) -> Self {
+        match start > self.fetch_offset() {
+            true => Self {
+                from: start,
+                ..Self::new(self.end, None)
+            },
+            false => self,
+        }
+    }
+
+    /// Takes the response to a fetch from this position, which has no error code. `None` if the source
+    /// does not know the last epoch, so that the last batch has to be compared again.
+    pub(super) fn take(&self, response: &PartitionData) -> Result<Option<Step>, Fault> {
+        match Offset(response.diverging_epoch.end_offset) {
+            Offset(..0) => {}
+            at if at < self.end => return Err(Fault::Diverged { at }),
+            // A replica that was copied from a compacted or trimmed log lacks some epochs.
+            _ => return Ok(None),
+        }
+        let (mut next, mut batches, mut is_compacted) = (*self, Vec::new(), false);
+        let mut records: Bytes = response.records.clone().unwrap_or_default();
+        loop {
+            let batch = match FetchedBatch::take(&mut records) {
+                Ok(Some(batch)) => batch,
+                Ok(None) => break,
+                // The next fetch begins with it.
+                Err(_) if next.end > self.end => break,
+                Err(BatchError::UnsupportedMagic { magic }) => return Err(Fault::OldFormat { at: next.from, magic }),
+                Err(error) => return Err(Fault::Unreadable { at: next.from, error }),
+            };
+            if batch.end_offset() <= next.fetch_offset() {
+                continue;
+            }
+            let (base, end) = (batch.base_offset(), batch.end_offset());
+            let fingerprint = Fingerprint::of(base, batch.payload());
+            // An empty batch may stand for any run of removed ones, and have the epoch of any of them.
+            let last_epoch = fingerprint.map_or(-1, |_| field(batch.payload(), EPOCH));
+            if let Some(theirs) = fingerprint.filter(|_| base < next.end)
+                && (next.unchecked).is_none_or(|ours| ours.compare(&theirs) == Likeness::Different)
+            {
+                return Err(Fault::Diverged { at: next.end - 1 });
+            }
+            if end > next.end {
+                is_compacted |= base > next.from || is_cleaned(batch.info());
+                batches.push(batch);
+            }
+            next = Self {
+                last_epoch,
+                ..Self::new(end, None)
+            };
+        }
+        // A log that retention has emptied has no batch to show where it ends.
+        if next.from > next.end && next.from.0 == response.high_watermark {
+            next = Self::new(next.from, None);
+        }
+        Ok(Some(Step {
+            offsets: self.end..next.end,
+            batches,
+            is_compacted,
+            next,
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_engine::kafka_batch::NewRecord;
+
+    use super::*;
+
+    /// A batch of two records, as a source serves it in leader epoch 5.
+    fn batch(base: i64, value: &'static str) -> Vec<u8> {
+        let record = || NewRecord {
+            value: Some(value.into()),
+            ..NewRecord::default()
+        };
+        placed(&kafka_batch::build(&[record(), record()], (-1, -1, -1)), base)
+    }
+
+    fn placed(batch: &[u8], base: i64) -> Vec<u8> {
+        let mut bytes = batch.to_vec();
+        bytes[..8].copy_from_slice(&base.to_be_bytes());
+        bytes[EPOCH].copy_from_slice(&5_i32.to_be_bytes());
+        bytes
+    }
+
+    fn response(batches: &[Vec<u8>]) -> PartitionData {
+        PartitionData {
+            records: Some(batches.concat().into()),
+            high_watermark: 100,
+            ..Default::default()
+        }
+    }
+
+    fn after_old() -> Position {
+        Position::new(Offset(12), Fingerprint::of(Offset(10), &batch(10, "old")))
+    }
+
+    fn step(position: Position, batches: &[Vec<u8>]) -> Step {
+        position.take(&response(batches)).expect("no fault").expect("a step")
+    }
+
+    #[test]
+    fn a_new_leader_goes_on_behind_an_equal_batch() {
+        assert_eq!(after_old().fetch_offset(), Offset(11));
+        assert!(!step(after_old(), &[]).next.is_checked());
+        let taken = step(after_old(), &[batch(10, "old"), batch(12, "new")]);
+        assert_eq!((taken.offsets, taken.batches.len()), (Offset(12)..Offset(14), 1));
+        assert_eq!((taken.next.last_epoch, taken.is_compacted), (5, false));
+    }
+
+    #[test]
+    fn another_batch_at_the_end_is_a_divergence() {
+        for other in [batch(10, "new"), batch(11, "old")] {
+            let taken = after_old().take(&response(&[other]));
+            assert!(matches!(taken, Err(Fault::Diverged { .. })), "{taken:?}");
+        }
+    }
+
+    #[test]
+    fn only_an_epoch_that_ends_before_the_copy_is_a_divergence() {
+        let diverging = |end_offset| {
+            let mut response = response(&[]);
+            response.diverging_epoch.end_offset = end_offset;
+            Position::new(Offset(12), None).take(&response)
+        };
+        assert!(matches!(diverging(11), Err(Fault::Diverged { at: Offset(11) })));
+        assert!(matches!(diverging(12), Ok(None)));
+    }
+
+    #[test]
+    fn holes_and_empty_batches_are_passed() {
+        let taken = step(after_old(), &[placed(&rewrite::filler(19), 0)]);
+        assert_eq!((taken.offsets, taken.next.last_epoch), (Offset(12)..Offset(20), -1));
+        assert!(taken.is_compacted && step(after_old(), &[batch(40, "new")]).is_compacted);
+    }
+
+    #[test]
+    fn a_log_start_inside_a_batch_or_at_the_end_is_reached() {
+        let empty = Position::new(Offset(0), None);
+        let taken = step(empty.starting_at(Offset(51)), &[batch(50, "new")]);
+        assert_eq!((taken.offsets, taken.is_compacted), (Offset(0)..Offset(52), false));
+        assert!(step(empty.starting_at(Offset(51)), &[]).offsets.is_empty());
+        assert_eq!(
+            step(empty.starting_at(Offset(100)), &[]).offsets,
+            Offset(0)..Offset(100)
+        );
+    }
+
+    #[test]
+    fn an_old_format_or_damage_stops_the_copy_at_its_offset() {
+        let (mut old, mut damaged) = (batch(2, "old"), batch(2, "old"));
+        (old[16], damaged[70]) = (1, 99);
+        let next = step(Position::new(Offset(0), None), &[batch(0, "new"), old.clone()]).next;
+        let at = Offset(2);
+        assert!(matches!(next.take(&response(&[old])), Err(Fault::OldFormat { at: o, magic: 1 }) if o == at));
+        assert!(matches!(next.take(&response(&[damaged])), Err(Fault::Unreadable { at: o, .. }) if o == at));
+    }
+}

@@ -1,0 +1,89 @@
+//! Which topics and groups a mirror's spec chooses.
+
+use std::collections::BTreeSet;
+
+use regex_lite::{Regex, RegexBuilder};
+
+use super::{error::MirrorError, stored::Spec};
+
+/// Patterns of each kind.
+const PATTERNS_MAX: usize = 64;
+/// Bytes of a compiled pattern.
+const COMPILED_MAX: usize = 256 << 10;
+
+pub(super) struct Selection {
+    pub named: BTreeSet<String>,
+    is_all: bool,
+    patterns: Vec<Regex>,
+    excluded: Vec<Regex>,
+    groups: Vec<Regex>,
+}
+
+fn compile(patterns: &[String]) -> Result<Vec<Regex>, MirrorError> {
+    if patterns.len() > PATTERNS_MAX {
+        return Err(MirrorError::refused(format!(
+            "a mirror takes at most {PATTERNS_MAX} patterns of a kind: join some with `|`"
+        )));
+    }
+    let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(COMPILED_MAX).build();
+    // Alone first, so that `a)|(b` cannot leave the anchors.
+    let whole = |pattern: &String| {
+        (build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))).map_err(|error| {
+            MirrorError::refused(format!(
+                "the pattern {pattern} is no regular expression ({error}): write it like `orders-.*`"
+            ))
+        })
+    };
+    patterns.iter().map(whole).collect()
+}
+
+fn matches(patterns: &[Regex], name: &str) -> bool {
+    patterns.iter().any(|pattern| pattern.is_match(name))
+}
+
+impl Selection {
+    pub(super) fn of(spec: &Spec) -> Result<Self, MirrorError> {
+        Ok(Self {
+            named: spec.topics.iter().cloned().collect(),
+            is_all: spec.is_all,
+            patterns: compile(&spec.patterns)?,
+            excluded: compile(&spec.excluded)?,
+            groups: compile(&spec.groups)?,
+        })
+    }
+
+    /// Whether it can choose a topic that it does not name.
+    pub(super) fn is_open(&self) -> bool {
+        self.is_all || !self.patterns.is_empty()
+    }
+
+    pub(super) fn has_topic(&self, name: &str) -> bool {
+        self.named.contains(name) || (self.is_all || matches(&self.patterns, name)) && !matches(&self.excluded, name)
+    }
+
+    pub(super) fn has_group(&self, name: &str) -> bool {
+        self.groups.is_empty() || matches(&self.groups, name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_match_whole_names_and_a_named_topic_is_never_excluded() {
+        let spec = Spec {
+            topics: vec!["a-old".into()],
+            patterns: vec!["a-.*|b".into()],
+            excluded: vec![".*-old".into()],
+            ..Spec::default()
+        };
+        let selection = Selection::of(&spec).expect("valid");
+        let names = ["a-1", "b", "bb", "xa-1", "a-old", "a-2-old"];
+        assert_eq!(
+            names.map(|name| selection.has_topic(name)),
+            [true, true, false, false, true, false]
+        );
+        assert!(compile(&["a)|(b".into()]).is_err());
+    }
+}

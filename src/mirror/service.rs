@@ -1,0 +1,94 @@
+//! Starts a shard's tasks for each mirror, and serves the calls of other nodes.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_lite::future;
+use millrace_cluster::metadata::Image;
+use millrace_engine::{host::Host, sync::concurrently};
+
+use super::{
+    calls::{self, Kind, Subject},
+    create, fetcher, groups, reports,
+    state::{Mirror, Mirrors},
+    steward,
+    stored::Link,
+    verify,
+};
+use crate::{node::services::NodePlatform, replication::calls::MIRRORS};
+
+/// Runs a shard's mirrors until the broker stops. Call it once, after the first view.
+pub(crate) fn start<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>) {
+    let weak = Rc::downgrade(mirrors);
+    if mirrors.context.shard == 0 {
+        let weak = weak.clone();
+        (mirrors.node.replication.calls).serve_channel(MIRRORS, move |_, call: Bytes| {
+            let mirrors = weak.upgrade();
+            async move {
+                match mirrors {
+                    Some(mirrors) => serve(&mirrors, &call).await,
+                    None => Bytes::new(),
+                }
+            }
+        });
+    }
+    start_new(mirrors, &mirrors.context.view().image);
+    mirrors.context.on_new_view(move |_, view| {
+        if let Some(mirrors) = weak.upgrade() {
+            start_new(&mirrors, &view.image);
+            mirrors.views.wake_all();
+        }
+    });
+}
+
+fn start_new<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, image: &Image) {
+    let names = Link::names(image);
+    mirrors.running.borrow_mut().retain(|name, _| names.contains(name));
+    for name in names {
+        if mirrors.running.borrow().contains_key(&name) {
+            continue;
+        }
+        let (own, mirror) = (Rc::clone(mirrors), Mirror::new(&name));
+        mirrors.running.borrow_mut().insert(name, Rc::clone(&mirror));
+        let version = image.version;
+        mirrors.context.host.spawn_background(async move {
+            own.views
+                .wait(|| (own.context.view().image.version >= version).then_some(()))
+                .await;
+            let steward = async {
+                if own.context.shard == 0 {
+                    steward::run(&own, &mirror).await;
+                }
+            };
+            future::zip(fetcher::run(&own, &mirror), steward).await;
+        });
+    }
+}
+
+async fn serve<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, call: &[u8]) -> Bytes {
+    match Kind::of(call) {
+        Some(Kind::Report) => calls::respond_on_shards(mirrors, call, reports::report).await,
+        Some(Kind::Abort) => calls::respond_on_shards(mirrors, call, reports::abort).await,
+        Some(Kind::Compare) => calls::respond_on_shards(mirrors, call, verify::compare).await,
+        Some(Kind::Commit) => {
+            let commit = async |subject, offsets| groups::commit(mirrors, subject, offsets).await;
+            calls::respond(mirrors, call, commit).await
+        }
+        Some(Kind::Problems) => {
+            let problems = async |subject: Subject, _: Vec<()>| {
+                let mirror = mirrors.running.borrow().get(&subject.name).cloned();
+                vec![Ok(mirror
+                    .map(|mirror| mirror.problems.borrow().clone())
+                    .unwrap_or_default())]
+            };
+            calls::respond(mirrors, call, problems).await
+        }
+        Some(Kind::Reach) => {
+            let reach = async |_, items: Vec<_>| {
+                concurrently(1, items.into_iter().map(|item| create::reach(mirrors, item))).await
+            };
+            calls::respond(mirrors, call, reach).await
+        }
+        None => Bytes::new(),
+    }
+}

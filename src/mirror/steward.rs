@@ -1,0 +1,279 @@
+//! Copies everything but records: ACLs, topics, settings and the offsets of groups. The quorum's
+//! leader does so in rounds, and commands do once more when they need it.
+
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
+
+use millrace_cluster::metadata::Image;
+use millrace_engine::host::Host;
+
+use super::{
+    acls::{self, Change, Listed, Wanted},
+    api::{Action, Command, Status},
+    error::{MirrorError, abridged},
+    groups::{self, Ends, GroupOffset},
+    reports::{self, OfTopic, Report},
+    selection::Selection,
+    source::{self, Source, Wanted as WantedOffset},
+    state::{Mirror, Mirrors},
+    stored::{Copied, Link, Phase, Spec},
+    topics::{Original, Survey},
+};
+use crate::{node::services::NodePlatform, shard::topics::is_internal};
+
+/// Time between two rounds.
+const PAUSE: Duration = Duration::from_secs(5);
+/// Offsets that have not changed are committed again after this time, so that they do not expire.
+const RENEWAL: Duration = Duration::from_hours(1);
+/// Bounds of the time between two updates of a topic's `current_ms`.
+const CURRENT_PAUSE: (Duration, Duration) = (PAUSE, Duration::from_mins(10));
+
+/// Runs on the first shard until the mirror is deleted.
+pub(super) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Mirror) {
+    let (context, name) = (&mirrors.context, &mirror.name);
+    let (mut copied, mut renewed) = (BTreeSet::new(), context.now());
+    while let Some(link) = mirrors.link_of(mirror) {
+        let leads = mirrors.node.coordinator().controller.quorum.is_leader();
+        if !leads || link.phase != Phase::Copying || context.now() >= renewed + RENEWAL {
+            (copied, renewed) = (BTreeSet::new(), context.now());
+        }
+        let mut errors = match link.phase {
+            Phase::Copying if leads => (round(mirrors, name, &link, &mut copied).await).unwrap_or_else(|e| vec![e]),
+            // A source that has been shut down is no problem.
+            Phase::Promoted if leads => watch(mirrors, name, &link).await.unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        errors.retain(|_| mirrors.link(name).is_ok_and(|now| now == link));
+        let problems = abridged(errors.iter().map(ToString::to_string).collect());
+        let before = mirror.problems.replace(problems.clone());
+        for problem in problems.iter().filter(|problem| !before.contains(problem)) {
+            tracing::warn!(mirror = name, problem, "a mirror has a problem");
+        }
+        context.sleep(PAUSE).await;
+    }
+}
+
+async fn round<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    name: &str,
+    link: &Link,
+    copied: &mut BTreeSet<GroupOffset>,
+) -> Result<Vec<MirrorError>, MirrorError> {
+    let source = mirrors.source(name).await?;
+    let mut followed = follow(mirrors, name, link, &source).await?;
+    let reports = reports::gather(mirrors, name).await;
+    followed
+        .errors
+        .extend(note_current(mirrors, name, link, &reports).await);
+    let mut ends = Ends::new();
+    // The offsets of a topic that was created anew, or has diverged, are not the copy's.
+    for (topic, reports) in reports
+        .iter()
+        .filter(|(topic, _)| followed.originals.contains(topic.name()))
+    {
+        for (key, report) in topic.keys().zip(reports) {
+            if let Some(report) = report.as_ref().ok().filter(|r| r.is_checked && r.problem.is_none()) {
+                ends.insert((topic.name().into(), key.partition as i32), (key, report.end));
+            }
+        }
+    }
+    match groups::copy(mirrors, (name, link), &source, &ends, copied).await {
+        Ok(round) => {
+            *copied = round.copied;
+            followed.errors.extend(round.errors);
+        }
+        Err(error) => followed.errors.push(error),
+    }
+    Ok(followed.errors)
+}
+
+/// Stores when each copy last had all of its source, for its next leaders.
+async fn note_current<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    name: &str,
+    link: &Link,
+    reports: &[OfTopic<Report>],
+) -> Vec<MirrorError> {
+    let now_ms = mirrors.context.monotonic_ms();
+    let newer = |(topic, reports): &OfTopic<Report>| {
+        let lags = reports.iter().map(|report| report.as_ref().ok()?.lag_ms);
+        let current_ms = now_ms.saturating_sub_unsigned(lags.collect::<Option<Vec<u64>>>()?.into_iter().max()?);
+        let kept = mirrors.context.topic_settings(&topic.image).delete_retention;
+        let pause = (kept / 8).clamp(CURRENT_PAUSE.0, CURRENT_PAUSE.1);
+        (current_ms - topic.current_ms >= pause.as_millis() as i64).then_some((topic.image.id, current_ms))
+    };
+    let newer = reports.iter().filter_map(newer).collect();
+    let changed = mirrors.change_each(name, link, newer, |_, image, (id, ms)| {
+        Ok(Vec::from_iter(
+            image.topic_by_id(id).map(|_| Copied::set_current(id, *ms)),
+        ))
+    });
+    changed.await
+}
+
+/// Finds records that the source has got since the promotion.
+async fn watch<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    name: &str,
+    link: &Link,
+) -> Result<Vec<MirrorError>, MirrorError> {
+    let (source, copies) = (
+        mirrors.source(name).await?,
+        Copied::all(&mirrors.context.view().image, name),
+    );
+    let metadata = source
+        .metadata(Some(&link.cluster_id), Some(copies.iter().map(Copied::name).collect()))
+        .await?;
+    let (found, mut errors) = (source::by_name(&metadata.topics), Vec::new());
+    let same = |copy: &Copied| {
+        found
+            .get(copy.name())
+            .filter(|topic| topic.topic_id == copy.source_id)
+            .copied()
+    };
+    let ends = source
+        .offsets_of(copies.iter().filter_map(same), WantedOffset::HighWatermark)
+        .await?;
+    for ((topic, index), end) in ends {
+        let copy = copies.binary_search_by(|copy| copy.name().cmp(&topic)).ok();
+        let switch = copy
+            .and_then(|at| copies[at].switch_offsets.get(index as usize))
+            .unwrap_or(&0);
+        if end > *switch {
+            errors.push(MirrorError::refused(format!(
+                "{topic}-{index} has grown at the source beyond the switch: move its producers here, and copy the \
+                 records from offset {switch} on by hand"
+            )));
+        }
+    }
+    if !errors.is_empty() && source.is_millrace().await? {
+        // After a reversal the source grows by this cluster's records.
+        let status = Command {
+            name: name.into(),
+            action: Action::Status,
+        };
+        let there: Vec<Status> = source.command(&status).await.unwrap_or_default();
+        let own_id = mirrors.context.view().image.cluster_id.clone();
+        errors.retain(|_| {
+            !there
+                .iter()
+                .any(|there| there.cluster_id == own_id && there.state != Phase::Frozen.name())
+        });
+    }
+    Ok(errors)
+}
+
+/// The ACLs that a mirror of these topics should have here; `None` if it copies none.
+pub(super) async fn wanted_acls<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    (name, spec): (&str, &Spec),
+    source: &Source,
+    originals: &[Original],
+) -> Result<Option<Wanted>, MirrorError> {
+    let listed = if spec.skips_acls {
+        Listed::default()
+    } else {
+        Listed::read(source).await?
+    };
+    if !listed.has_authorizer {
+        return Ok(None);
+    }
+    let image: &Image = &mirrors.context.view().image;
+    let free = originals
+        .iter()
+        .filter(|topic| !topic.is_taken(image, name))
+        .map(|topic| topic.name.clone());
+    let topics = free
+        .chain(Copied::all(image, name).iter().map(|copy| copy.name().to_owned()))
+        .collect();
+    let is_alone = (image.topics()).all(|t| is_internal(&t.name) || image.mirrored().mirror_of(&t.id) == Some(name));
+    let mut wanted = listed.wanted(&topics, spec.is_all && is_alone);
+    if !mirrors.access.is_on {
+        wanted.errors.push(MirrorError::refused(
+            "the source restricts access, and this cluster has no authorizer: set authorizer.class.name on its \
+             brokers, or use --no-acls",
+        ));
+    } else if mirrors.access.allows_without_acl {
+        (wanted.notes).push("allow.everyone.if.no.acl.found lets everybody use a copy that has no ACL".into());
+    }
+    Ok(Some(wanted))
+}
+
+/// The outcome of [`follow`].
+pub(super) struct Followed {
+    /// The topics that the source has, and that have no error.
+    pub originals: BTreeSet<String>,
+    pub errors: Vec<MirrorError>,
+}
+
+/// Makes the ACLs, topics, partitions and settings here like the source's.
+pub(super) async fn follow<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    name: &str,
+    link: &Link,
+    source: &Source,
+) -> Result<Followed, MirrorError> {
+    let (context, selection) = (&mirrors.context, Selection::of(&link.spec)?);
+    let copies = Copied::all(&context.view().image, name);
+    let mut survey = Survey::take(source, (name, Some(&link.cluster_id)), &selection, &copies).await?;
+    let originals: BTreeSet<String> = survey.topics.iter().map(|topic| topic.name.clone()).collect();
+    let orphans = copies
+        .iter()
+        .map(|copy| copy.name().to_owned())
+        .filter(|copy| !originals.contains(copy));
+    let mut errors = match wanted_acls(mirrors, (name, &link.spec), source, &survey.topics).await {
+        Ok(Some(wanted)) => follow_acls(mirrors, name, link, wanted, &orphans.collect()).await,
+        Ok(None) => Vec::new(),
+        Err(error) => vec![error],
+    };
+    if !errors.is_empty() {
+        // A new copy would not be protected as its original is.
+        survey
+            .topics
+            .retain(|topic| context.view().image.topic(&topic.name).is_some());
+    }
+    let topics = (survey.topics.into_iter().map(|topic| (topic, context.host.random_id()))).collect();
+    let (mirror, now_ms) = (name.to_owned(), context.monotonic_ms());
+    let changed = mirrors.change_each(
+        name,
+        link,
+        topics,
+        move |defaults, image, (topic, id): &(Original, _)| topic.follow((defaults, image), &mirror, (*id, now_ms)),
+    );
+    errors.extend(changed.await.into_iter().chain(survey.errors));
+    Ok(Followed { originals, errors })
+}
+
+async fn follow_acls<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    name: &str,
+    link: &Link,
+    wanted: Wanted,
+    orphans: &BTreeSet<String>,
+) -> Vec<MirrorError> {
+    let owned = acls::owned(&mirrors.context.view().image, name);
+    let [taking, giving] = acls::changes(&owned, &wanted.acls, orphans);
+    let errors = [wanted.errors, change_acls(mirrors, name, link, taking).await].concat();
+    if errors.is_empty() {
+        change_acls(mirrors, name, link, giving).await
+    } else {
+        errors
+    }
+}
+
+pub(super) async fn change_acls<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    name: &str,
+    link: &Link,
+    mut changes: Vec<Change>,
+) -> Vec<MirrorError> {
+    let (mirror, view) = (name.to_owned(), mirrors.context.view());
+    changes.retain(|change| {
+        !change
+            .records(&view.image, name)
+            .is_ok_and(|records| records.is_empty())
+    });
+    (mirrors.change_each(name, link, changes, move |_, image, change| {
+        change.records(image, &mirror)
+    }))
+    .await
+}

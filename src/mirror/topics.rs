@@ -1,0 +1,280 @@
+//! The source's topics with their settings, and the records that make the copies like them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_cluster::{
+    access::acl::Operation as Right,
+    controller::{
+        configs::{self, Operation, Registry},
+        topics::{self, Defaults, NewTopic},
+    },
+    metadata::{ConfigResource, Image, MetadataRecord},
+};
+use millrace_net::kafka::messages::{
+    DescribeConfigsRequest,
+    describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult},
+    metadata::MetadataResponseTopic,
+};
+use uuid::Uuid;
+
+use super::{
+    error::MirrorError,
+    selection::Selection,
+    source::{self, Source},
+    stored::Copied,
+};
+use crate::{config::Alterable, shard::topics::is_internal};
+
+/// These decide which records a topic takes and keeps, so the source's defaults are copied, too.
+const ALWAYS: &[&str] = &[
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+/// Beginnings of the settings of replication, flushing and tiering, which are this cluster's own.
+const OWN: &[&str] = &[
+    "commit.quorum",
+    "durability",
+    "flush.",
+    "follower.replication.",
+    "leader.replication.",
+    "local.retention.",
+    "min.insync.replicas",
+    "remote.",
+    "unclean.leader.election.enable",
+];
+/// Numbers of DescribeConfigs: the resource type, and the source of a value that nobody has set.
+const TOPIC: i8 = 2;
+const DEFAULT: i8 = 5;
+/// Topics in one request for settings.
+const DESCRIBED_AT_ONCE: usize = 200;
+
+/// A topic of the source.
+#[derive(Clone, Debug)]
+pub(super) struct Original {
+    pub name: String,
+    pub id: Uuid,
+    pub partitions: usize,
+    replicas: usize,
+    /// `None` for a setting that has this cluster's default.
+    settings: BTreeMap<String, Option<String>>,
+}
+
+/// What the source has for a mirror.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub cluster_id: String,
+    pub topics: Vec<Original>,
+    /// Why topics that are chosen cannot be copied.
+    pub errors: Vec<MirrorError>,
+    /// Each setting that is not copied, as `name=value`, with a topic that has it and their number.
+    left_out: BTreeMap<String, (String, usize)>,
+}
+
+fn check_usable(topic: &MetadataResponseTopic) -> Result<(), MirrorError> {
+    let (name, rights) = (source::name_of(topic), topic.topic_authorized_operations);
+    let reason = if topic.is_internal || is_internal(name) {
+        "is internal: leave it out. The offsets of groups are copied without it"
+    } else if topic.topic_id.is_nil() {
+        "has no id at the source: set inter.broker.protocol.version to 2.8 or later there"
+    } else if rights != i32::MIN && rights & (1 << Right::Read.code()) == 0 {
+        "cannot be read: allow the mirror's user Read and DescribeConfigs on it at the source"
+    } else {
+        return Ok(());
+    };
+    Err(MirrorError::refused(format!("topic {name} {reason}")))
+}
+
+impl Survey {
+    /// Reads the topics that `selection` chooses, and those that have `copies`.
+    pub(super) async fn take(
+        source: &Source,
+        (mirror, cluster_id): (&str, Option<&str>),
+        selection: &Selection,
+        copies: &[Copied],
+    ) -> Result<Self, MirrorError> {
+        let ids: BTreeMap<&str, Uuid> = copies.iter().map(|copy| (copy.name(), copy.source_id)).collect();
+        let mut names: BTreeSet<&str> =
+            (selection.named.iter().map(String::as_str).chain(ids.keys().copied())).collect();
+        let asked = (!selection.is_open()).then(|| names.iter().copied().collect());
+        let metadata = source.metadata_with_rights(cluster_id, asked).await?;
+        let found = source::by_name(&metadata.topics);
+        let chosen = |(name, topic): (&&str, &&MetadataResponseTopic)| {
+            !topic.is_internal && !is_internal(name) && selection.has_topic(name)
+        };
+        names.extend(found.iter().filter(|entry| chosen(*entry)).map(|(name, _)| *name));
+        let mut survey = Self {
+            cluster_id: metadata.cluster_id.as_deref().unwrap_or_default().into(),
+            ..Self::default()
+        };
+        let mut usable = Vec::new();
+        for name in names {
+            let topic = match ids.get(name) {
+                Some(id) => source::check_same(mirror, name, *id, found.get(name).copied()),
+                None => source::check_exists(name, found.get(name).copied()),
+            };
+            match topic.and_then(|topic| check_usable(topic).map(|()| topic)) {
+                Ok(topic) => usable.push(topic),
+                Err(error) => survey.errors.push(error),
+            }
+        }
+        for some in usable.chunks(DESCRIBED_AT_ONCE) {
+            survey.describe(source, some).await?;
+        }
+        Ok(survey)
+    }
+
+    async fn describe(&mut self, source: &Source, topics: &[&MetadataResponseTopic]) -> Result<(), MirrorError> {
+        let resource = |topic: &&MetadataResponseTopic| DescribeConfigsResource {
+            resource_type: TOPIC,
+            resource_name: source::name_of(topic).into(),
+            configuration_keys: None,
+        };
+        let request = DescribeConfigsRequest {
+            resources: topics.iter().map(resource).collect(),
+            ..Default::default()
+        };
+        let results = source.ask(None, 2..=4, request).await?.results;
+        for topic in topics {
+            let name = source::name_of(topic);
+            let result = results.iter().find(|result| result.resource_name == name);
+            let result =
+                result.ok_or_else(|| MirrorError::not_yet(format!("the source tells no settings of {name}")))?;
+            if let Err(error) = MirrorError::check(result.error_code, || name.into()) {
+                self.errors.push(error);
+                continue;
+            }
+            let settings = (result
+                .configs
+                .iter()
+                .filter_map(|setting| self.take_setting(name, setting)))
+            .collect();
+            self.topics.push(Original {
+                name: name.into(),
+                id: topic.topic_id,
+                partitions: topic.partitions.len(),
+                replicas: topic
+                    .partitions
+                    .iter()
+                    .map(|p| p.replica_nodes.len())
+                    .min()
+                    .unwrap_or(1),
+                settings,
+            });
+        }
+        Ok(())
+    }
+
+    /// What a copy gets of a setting; `None` if it keeps what it has.
+    fn take_setting(
+        &mut self,
+        topic: &str,
+        setting: &DescribeConfigsResourceResult,
+    ) -> Option<(String, Option<String>)> {
+        let (name, value) = (&*setting.name, setting.value.as_deref()?);
+        // Operators stop the writers of a Kafka topic with this limit.
+        let is_own = OWN.iter().any(|own| name.starts_with(own)) || (name, value) == ("max.message.bytes", "0");
+        if setting.config_source == DEFAULT && !ALWAYS.contains(&name) {
+            return (!is_own).then(|| (name.into(), None));
+        }
+        let accepted = Alterable.read_topic(name, value).ok().filter(|_| !is_own);
+        if accepted.is_none() {
+            self.left_out
+                .entry(format!("{name}={value}"))
+                .or_insert_with(|| (topic.into(), 0))
+                .1 += 1;
+        }
+        Some((name.into(), Some(accepted?)))
+    }
+
+    /// A sentence for each setting that is not copied.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        self.left_out.iter().map(|(setting, (topic, count))| match count - 1 {
+            0 => format!("the setting {setting} of topic {topic} is not copied"),
+            others => format!("the setting {setting} of topic {topic} and {others} more is not copied"),
+        })
+    }
+}
+
+impl Original {
+    /// The records that create its copy, with the id `id`.
+    pub(super) fn create(
+        &self,
+        (defaults, image): (&Defaults, &Image),
+        mirror: &str,
+        (id, now_ms): (Uuid, i64),
+    ) -> Result<Vec<MetadataRecord>, MirrorError> {
+        let replicas = i16::try_from(self.replicas.min(defaults.brokers.len())).unwrap_or(1);
+        let topic = NewTopic {
+            name: self.name.clone(),
+            partitions: i32::try_from(self.partitions).unwrap_or(i32::MAX),
+            replication_factor: replicas.max(defaults.replication_factor),
+            assignments: Vec::new(),
+            configs: (self.settings.clone().into_iter().filter(|(_, value)| value.is_some())).collect(),
+        };
+        let mut records = topics::create(image, defaults, &Alterable, &topic, id)?;
+        records.extend(Copied::join(image, &id, mirror, self.id, now_ms));
+        Ok(records)
+    }
+
+    /// Adds the settings that its copy has of its own, such as `min.insync.replicas`.
+    pub(super) fn with_own_settings(&self, image: &Image) -> Self {
+        let mut all = self.clone();
+        for (name, value) in image.configs(&ConfigResource::Topic(self.name.clone())) {
+            all.settings.entry(name.into()).or_insert_with(|| Some(value.into()));
+        }
+        all
+    }
+
+    /// Whether a topic of this name is here, and is not of this mirror.
+    pub(super) fn is_taken(&self, image: &Image, mirror: &str) -> bool {
+        (image.topic(&self.name)).is_some_and(|topic| image.mirrored().mirror_of(&topic.id) != Some(mirror))
+    }
+
+    /// The records that create its copy, or bring the copy's partitions and settings up to date.
+    pub(super) fn follow(
+        &self,
+        (defaults, image): (&Defaults, &Image),
+        mirror: &str,
+        new: (Uuid, i64),
+    ) -> Result<Vec<MetadataRecord>, MirrorError> {
+        let name = &self.name;
+        if self.is_taken(image, mirror) {
+            return Err(MirrorError::refused(format!(
+                "topic {name} exists in this cluster: delete it here, or leave it out of the mirror"
+            )));
+        }
+        let about = |error: MirrorError| error.about(format!("topic {name}"));
+        let Some(copy) = image.topic(name) else {
+            return self.create((defaults, image), mirror, new).map_err(about);
+        };
+        if Copied::of(image, copy).source_id != self.id {
+            return Err(MirrorError::Overtaken { name: mirror.into() });
+        }
+        let resource = ConfigResource::Topic(name.clone());
+        let changed = (self.settings.iter()).filter(|(name, value)| image.config(&resource, name) != value.as_deref());
+        let operation = |value: &Option<String>| {
+            if value.is_some() {
+                Operation::Set
+            } else {
+                Operation::Delete
+            }
+        };
+        let changes: Vec<_> = (changed.map(|(name, value)| (name.clone(), operation(value), value.clone()))).collect();
+        let mut records = Vec::new();
+        if !changes.is_empty() {
+            records =
+                configs::alter_incrementally(image, &Alterable, &resource, &changes).map_err(|e| about(e.into()))?;
+        }
+        if self.partitions > copy.partitions.len() {
+            let count = i32::try_from(self.partitions).unwrap_or(i32::MAX);
+            records.extend(topics::grow(image, defaults, name, count, None).map_err(|e| about(e.into()))?);
+        }
+        Ok(records)
+    }
+}

@@ -1,0 +1,172 @@
+//! `mirror verify`: each partition's leader compares its batches with the source's, by offsets and CRC.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use millrace_engine::{Offset, PartitionKey, shard::FetchedBatch};
+use millrace_net::kafka::messages::fetch::FetchPartition;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    api::{Compared, Cursor},
+    calls::{self, Kind},
+    error::MirrorError,
+    position::{Fingerprint, Likeness},
+    reports,
+    source::{self, Wanted},
+    state::Mirrors,
+    stored::{Copied, Phase},
+};
+use crate::{error::BrokerError, node::services::NodePlatform};
+
+/// Cursors of one command.
+const CURSORS_MAX: usize = 16;
+/// Bytes of each side in one step.
+const STEP_BYTES: usize = 512 << 10;
+
+/// One step for a partition's leader.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Comparison {
+    cursor: Cursor,
+    /// The source's leader, and its leader epoch.
+    leader: (i32, i32),
+}
+
+/// Takes one step from each cursor.
+pub(super) async fn verify<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    name: &str,
+    cursors: Vec<Cursor>,
+) -> Result<Vec<Compared>, MirrorError> {
+    if cursors.len() > CURSORS_MAX {
+        return Err(MirrorError::refused(format!(
+            "one command compares at most {CURSORS_MAX} partitions"
+        )));
+    }
+    let (link, view) = (mirrors.link(name)?, mirrors.context.view());
+    if link.phase == Phase::Frozen {
+        return Err(link.refuse(name, "verify it in the cluster that has the copies"));
+    }
+    let (source, names) = (mirrors.source(name).await?, cursors.iter().map(|cursor| &*cursor.topic));
+    let metadata = source
+        .metadata(Some(&link.cluster_id), Some(Vec::from_iter(BTreeSet::from_iter(names))))
+        .await?;
+    let (found, mut steps) = (source::by_name(&metadata.topics), Vec::new());
+    for mut cursor in cursors {
+        let copy = Copied::named(&view.image, name, &cursor.topic)?;
+        let original = source::check_same(name, copy.name(), copy.source_id, found.get(copy.name()).copied())?;
+        cursor.until = cursor.until.or(copy
+            .switch_offsets
+            .get(cursor.partition as usize)
+            .copied()
+            .filter(|_| !link.phase.has_copies()));
+        let leader = source::leader_of(original, cursor.partition)?;
+        steps.push((copy.image.key(cursor.partition), Comparison { cursor, leader }));
+    }
+    let named = |cursor: &Cursor| (cursor.topic.clone(), cursor.partition as i32);
+    let led = steps.iter().map(|(_, step)| (named(&step.cursor), step.leader));
+    let starts = source.offsets(led, Wanted::LogStart).await?;
+    for (_, step) in &mut steps {
+        step.cursor.offset = step.cursor.offset.max(starts[&named(&step.cursor)]);
+    }
+    calls::to_leaders(mirrors, name, Kind::Compare, steps.into_iter())
+        .await
+        .into_iter()
+        .collect()
+}
+
+/// The batches with records by their first offsets, and the offset after the last batch.
+fn fingerprints(mut records: Bytes) -> Result<(BTreeMap<Offset, Fingerprint>, Offset), MirrorError> {
+    let (mut all, mut end) = (BTreeMap::new(), Offset(-1));
+    while let Some(batch) = FetchedBatch::take(&mut records).map_err(MirrorError::refused)? {
+        all.extend(Fingerprint::of(batch.base_offset(), batch.payload()).map(|found| (found.base_offset, found)));
+        end = batch.end_offset();
+    }
+    Ok((all, end))
+}
+
+/// Serves a call of [`verify`].
+pub(super) async fn compare<P: NodePlatform>(
+    mirrors: Rc<Mirrors<P>>,
+    name: String,
+    key: PartitionKey,
+    Comparison { cursor, leader }: Comparison,
+) -> Result<Compared, MirrorError> {
+    let (context, status) = (&mirrors.context, reports::led(&mirrors, key)?.0.partition.status());
+    let copy = Copied::named(&context.view().image, &name, &cursor.topic)?;
+    let (from, until) = (
+        status.log_start.max(Offset(cursor.offset)),
+        cursor.until.map_or(status.high_watermark, Offset),
+    );
+    let mut compared = Compared::default();
+    if from >= until {
+        return Ok(compared);
+    }
+    let (ours, our_end) = fingerprints(
+        context
+            .engine
+            .read(key, from, STEP_BYTES, true)
+            .await
+            .map_err(BrokerError::from)?
+            .bytes
+            .into(),
+    )?;
+    // A copy that began at a time has nothing to compare before its first batch.
+    let is_late = mirrors.link(&name)?.spec.since_ms.is_some() && cursor.until.is_none_or(|_| from == status.log_start);
+    let from = if is_late {
+        from.max(ours.keys().next().copied().unwrap_or(our_end - 1))
+    } else {
+        from
+    };
+    let partition = FetchPartition {
+        partition: key.partition as i32,
+        current_leader_epoch: leader.1,
+        fetch_offset: from.0,
+        partition_max_bytes: STEP_BYTES as i32,
+        ..Default::default()
+    };
+    let (source, asked) = (
+        mirrors.source(&name).await?,
+        vec![(copy.name(), copy.source_id, partition)],
+    );
+    let data = source
+        .fetch((leader.0, None), asked, STEP_BYTES as i32, Duration::ZERO)
+        .await
+        .remove(0)?;
+    MirrorError::check(data.error_code, || {
+        format!("{}-{} at offset {from}", cursor.topic, key.partition)
+    })?;
+    let (theirs, their_end) = fingerprints(data.records.unwrap_or_default())?;
+    let end = our_end.min(their_end).min(until);
+    if end <= from {
+        compared.difference = Some(format!("only one side has offset {from}"));
+        return Ok(compared);
+    }
+    let bases: BTreeSet<&Offset> = ours.keys().chain(theirs.keys()).filter(|base| **base < end).collect();
+    for base in bases {
+        let likeness = ours
+            .get(base)
+            .zip(theirs.get(base))
+            .map(|(ours, theirs)| ours.compare(theirs));
+        match likeness {
+            Some(Likeness::Equal) => compared.equal_batches += 1,
+            Some(Likeness::Compacted) => compared.compacted_batches += 1,
+            None if is_late && ours.is_empty() => {}
+            None if context.is_compact(&copy.image) => compared.compacted_batches += 1,
+            _ => {
+                compared.difference = Some(format!("the batches at offset {base} differ"));
+                return Ok(compared);
+            }
+        }
+    }
+    compared.next = (end < until).then_some(Cursor {
+        offset: end.0,
+        until: Some(until.0),
+        ..cursor
+    });
+    Ok(compared)
+}
