@@ -2,12 +2,13 @@
 //! histories with a cut at every write, and [`rules`] has one case for each rule. [`repairs`] has the
 //! repair of damaged segments, which are swapped in as cleaned ones are,
 //! [`repaired_aborts`] that of abort markers, and [`damaged_truncations`] their truncation. These
-//! three use [`replicas`].
+//! three use [`replicas`]. [`mirrored`] has copies of another cluster's compacted log.
 
 mod damaged_truncations;
 mod expired_producers;
 mod formats;
 mod histories;
+mod mirrored;
 mod model;
 mod repaired_aborts;
 mod repairs;
