@@ -18,9 +18,9 @@ use millrace::{
     cli::{
         command_line::{
             BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, acl::Acl, cert::Cert, chosen_cluster, cluster::Cluster,
-            cluster_wait::Wait, config::Config, consume::Consume, core::Core, group::Group, name_and_value,
-            produce::Produce, profile::Profile, quota::Quota, support_bundle::SupportBundle, topic::Topic, txn::Txn,
-            user::User,
+            cluster_wait::Wait, config::Config, consume::Consume, core::Core, group::Group, mirror::Mirror,
+            name_and_value, produce::Produce, profile::Profile, quota::Quota, support_bundle::SupportBundle,
+            topic::Topic, txn::Txn, user::User,
         },
         exposure,
         offline::{Log, Stored},
@@ -100,6 +100,8 @@ enum Command {
     /// Shows transactions, finds those that hang, and aborts them.
     #[command(subcommand)]
     Txn(Txn),
+    /// Copies topics of another cluster with the same offsets, and switches over to the copies.
+    Mirror(Mirror),
     /// Manages users: who may log in.
     #[command(subcommand)]
     User(User),
@@ -317,6 +319,7 @@ fn main() -> ExitCode {
         Command::Consume(consume) => finish(consume.run().map(|()| String::new())),
         Command::Group(group) => finish(group.run()),
         Command::Txn(txn) => finish(txn.run()),
+        Command::Mirror(mirror) => finish(mirror.run()),
         Command::User(user) => finish(user.run()),
         Command::Acl(acl) => finish(acl.run()),
         Command::Cert(cert) => match cert.run() {

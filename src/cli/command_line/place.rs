@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// How far the clock that a time comes from may be ahead of this machine's.
-const CLOCK_MARGIN_MS: i64 = 60_000;
+pub(super) const CLOCK_MARGIN_MS: i64 = 60_000;
 
 /// Why a text is not a valid position.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]

@@ -1,7 +1,6 @@
 //! `millrace topic`: topics and their partitions.
 
 mod delete;
-mod question;
 mod trim;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +23,7 @@ use super::{
     name_and_value,
     partitions::tell_of_missing_offsets,
     place::place,
+    question,
 };
 use crate::{
     cli::{

@@ -3,8 +3,9 @@
 use bytestring::ByteString;
 use millrace_net::kafka::messages::DeleteTopicsRequest;
 
-use super::{TIMEOUT_MS, question};
+use super::TIMEOUT_MS;
 use crate::{
+    cli::command_line::question,
     client::{ClientError, Cluster, Target},
     shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC},
 };
@@ -37,7 +38,7 @@ fn confirm(target: &Target, name: &str) -> Result<(), ClientError> {
         _ => "state that the brokers need",
     };
     let loss = format!("{name} is an internal topic. Deleting it loses {lost}.\n");
-    match question::agrees(target, &loss, "it")? {
+    match question::agrees(target, &loss, "Delete it")? {
         true => Ok(()),
         false => Err(ClientError::Refused(format!("topic {name} is not deleted"))),
     }

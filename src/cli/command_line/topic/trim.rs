@@ -12,13 +12,14 @@ use millrace_net::kafka::{
 };
 use serde::Serialize;
 
-use super::{TIMEOUT_MS, question};
+use super::TIMEOUT_MS;
 use crate::{
     cli::{
         admin::replicas::ids,
         command_line::{
             config::{self, Kind},
             partitions::select,
+            question,
         },
         output::table,
         progress::Progress,
@@ -170,7 +171,7 @@ fn confirm(
         old.len(),
         table(["partition", "first offset", "last offset"], &rows)
     );
-    match rows.is_empty() || question::agrees(target, &loss, "them")? {
+    match rows.is_empty() || question::agrees(target, &loss, "Delete them")? {
         true => Ok(()),
         false => Err(ClientError::Refused(format!("topic {topic} is not trimmed"))),
     }

@@ -1,0 +1,89 @@
+//! Sends the commands of a mirror to any broker, and repeats them while they may succeed soon. Every
+//! command can be repeated, so one whose response was lost is sent again, too.
+
+use std::{
+    io, thread,
+    time::{Duration, Instant},
+};
+
+use serde::de::DeserializeOwned;
+
+use crate::{
+    cli::progress::Progress,
+    client::{
+        ClientError, Cluster, Target,
+        cluster::PATIENCE,
+        terminal::{self, escaped},
+    },
+    mirror::api::{self, Action, Command, Refusal},
+};
+
+/// Time between two attempts.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Time between two messages about what the command is waiting for.
+const TELL_EVERY: Duration = Duration::from_secs(30);
+
+/// A connection for the commands of one mirror, with the line that shows their progress.
+pub(super) struct Session {
+    cluster: Cluster,
+    name: String,
+    pub(super) progress: Progress,
+}
+
+impl Session {
+    pub(super) fn open(target: &Target, name: &str, work: &str) -> Result<Self, ClientError> {
+        Ok(Self {
+            cluster: Cluster::connect(target)?,
+            name: name.to_owned(),
+            progress: Progress::waiting(work),
+        })
+    }
+
+    /// Tries for as long as other commands wait for a leader.
+    pub(super) fn ask<T: DeserializeOwned>(&mut self, action: Action) -> Result<T, ClientError> {
+        self.ask_for(action, PATIENCE)?.map_err(ClientError::Refused)
+    }
+
+    /// Begins no attempt after `patience`. The inner error is the reason why the last one has failed.
+    pub(super) fn ask_for<T: DeserializeOwned>(
+        &mut self,
+        action: Action,
+        patience: Duration,
+    ) -> Result<Result<T, String>, ClientError> {
+        let name = self.name.clone();
+        let (command, began) = (Command { name, action }, Instant::now());
+        let mut told_at = began;
+        loop {
+            let reason = match self.attempt(&command) {
+                Ok(Ok(response)) => return Ok(Ok(response)),
+                Ok(Err(refusal)) if refusal.is_passing => escaped(&refusal.reason).into_owned(),
+                Ok(Err(refusal)) => return Err(ClientError::Refused(escaped(&refusal.reason).into_owned())),
+                Err(error) if error.passes() => error.to_string(),
+                Err(error) => return Err(error),
+            };
+            if began.elapsed() + PAUSE > patience {
+                return Ok(Err(reason));
+            }
+            self.progress.describe(&reason);
+            if told_at.elapsed() >= TELL_EVERY {
+                told_at = Instant::now();
+                self.progress.tell(format_args!("millrace: still waiting: {reason}"));
+            }
+            thread::sleep(PAUSE);
+        }
+    }
+
+    fn attempt<T: DeserializeOwned>(&mut self, command: &Command) -> Result<Result<T, Refusal>, ClientError> {
+        // This learns of the other brokers, and turns to one of them if the first is gone.
+        self.cluster.metadata(Some(&[]))?;
+        Ok(api::from_response(&self.cluster.any().call(4, &command.to_request())?))
+    }
+}
+
+/// Returns `text` if there is no `failure`. Otherwise prints it, and fails.
+pub(super) fn unless(text: String, failure: Option<String>) -> Result<String, ClientError> {
+    let Some(failure) = failure else { return Ok(text) };
+    // The error matters more than a failure to print.
+    _ = terminal::write(io::stdout(), &text);
+    Err(ClientError::Refused(escaped(&failure).into_owned()))
+}
