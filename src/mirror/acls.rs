@@ -1,7 +1,9 @@
 //! Which of the source's ACLs a mirror creates here, and removes again.
 //!
-//! Invariant: an ACL from the source allows nothing on a topic that is not the mirror's, and nobody
-//! is allowed anything before every denial is in force. Only ACLs that a mirror has created are removed.
+//! Allows are narrowed to the mirror's topics, unless it stands in for all of the source.
+//!
+//! Invariant: nobody is allowed anything before every denial is in force. Only ACLs that a mirror has
+//! created are removed.
 
 use std::collections::BTreeSet;
 

@@ -83,7 +83,7 @@ fn explain(error: &millrace_client::Error) -> String {
     let next = match (error, error.code()) {
         (millrace_client::Error::Authentication { .. }, _) => "check the user and the password in the client file",
         (millrace_client::Error::UnsupportedVersion { .. }, _) => "a source must be Kafka 2.8 or later",
-        (millrace_client::Error::Connect { .. } | millrace_client::Error::TimedOut { .. }, _) => {
+        (millrace_client::Error::TimedOut { .. }, _) => {
             "check that it runs, and that every node here reaches the addresses that it advertises"
         }
         (_, Some(TopicAuthorizationFailed)) => "allow the mirror's user Read and DescribeConfigs on the topic there",

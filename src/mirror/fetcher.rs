@@ -89,6 +89,12 @@ pub(super) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Rc<M
                 );
             }
         }
+        if !is_copying {
+            (mirrors
+                .views
+                .wait(|| (!Arc::ptr_eq(&followed, &context.view())).then_some(())))
+            .await;
+        }
         context.sleep(TICK).await;
     }
     mirror.tracks.take();
@@ -152,7 +158,7 @@ async fn find_leaders<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Mirror
             Ok(_) if track.leader.is_some() => {}
             Ok(_) => track.note_error(MirrorError::not_yet("the source tells an earlier leader epoch"), now_ms),
             Err(error) => {
-                track.leader = None;
+                track.lose_leader();
                 track.note_error(error, now_ms);
             }
         }
@@ -182,10 +188,14 @@ impl<P: NodePlatform> Lane<P> {
         let (context, name) = (&self.mirrors.context, &self.mirror.name);
         let has_tracks = || (self.mirror.tracks.borrow().values()).any(|track| track.leader == Some(self.broker));
         if let Ok(source) = self.mirrors.source(name).await {
+            for track in self.mirror.tracks.borrow_mut().values_mut() {
+                track.is_doubted |= track.leader == Some(self.broker);
+            }
             let (pacer, mut uncommitted) = (Pacer::new(&source.rate, &context.host, TICK), Vec::new());
             while let Some(link) = self.mirrors.link_of(&self.mirror)
                 && link.phase == Phase::Copying
                 && source.serves(&link.spec)
+                && !source.is_rejected()
                 && has_tracks()
                 && !context.is_stop_wanted()
             {
@@ -222,7 +232,7 @@ impl<P: NodePlatform> Lane<P> {
                 return;
             };
             if matches!(error, MirrorError::Source(_)) {
-                track.leader = None;
+                track.lose_leader();
             }
             track.note_error(error, self.now_ms());
             if let Some(problem) = track.problem()
@@ -302,7 +312,12 @@ impl<P: NodePlatform> Lane<P> {
                     position: track.position.unwrap_or(Position::new(Offset(0), None)),
                 };
                 let is_out_of_range = std::mem::take(&mut track.is_out_of_range);
-                due.push((track.served_ms, track.position.is_some(), is_out_of_range, asked));
+                due.push((
+                    track.served_ms,
+                    track.position.is_some() && !track.is_doubted,
+                    is_out_of_range,
+                    asked,
+                ));
             }
         }
         due.sort_by_key(|(served_ms, ..)| *served_ms);
@@ -310,7 +325,11 @@ impl<P: NodePlatform> Lane<P> {
         for (_, is_loaded, is_out_of_range, mut asked) in due {
             if !is_loaded {
                 match self.load(&asked).await {
-                    Ok(position) => asked.position = position,
+                    Ok(position) => {
+                        asked.position = position.with_epoch_of(&asked.position);
+                        let loaded = Some(asked.position).filter(|position| position.end > Offset(0));
+                        self.update(&asked, |track| (track.position, track.is_doubted) = (loaded, false));
+                    }
                     Err(error) => {
                         self.finish(&asked, Err(error));
                         continue;
@@ -318,12 +337,10 @@ impl<P: NodePlatform> Lane<P> {
                 }
             }
             let is_new = !is_loaded && asked.position.end == Offset(0);
-            if is_new || is_out_of_range {
-                &mut unplaced
-            } else {
-                &mut ready
+            match is_new || is_out_of_range {
+                true => unplaced.push(asked),
+                false => ready.push(asked),
             }
-            .push(asked);
         }
         match self.place(link, source, &mut unplaced).await {
             Ok(()) => ready.extend(unplaced),
@@ -401,6 +418,7 @@ impl<P: NodePlatform> Lane<P> {
         asked_ms: i64,
     ) -> Result<Option<Appended>, MirrorError> {
         let shorter = || {
+            self.update(asked, |track| track.is_doubted = true);
             let (end, mirror, topic) = (asked.position.end, &self.mirror.name, &asked.topic);
             MirrorError::not_yet(format!(
                 "the source's log does not reach offset {end}, where the copy ends. If it has lost records for good, \
@@ -408,9 +426,7 @@ impl<P: NodePlatform> Lane<P> {
             ))
         };
         if data.error_code == ResponseError::OffsetOutOfRange.code() {
-            self.update(asked, |track| {
-                (track.is_out_of_range, track.position) = (true, Some(asked.position))
-            });
+            self.update(asked, |track| track.is_out_of_range = true);
             return Err(shorter());
         }
         MirrorError::check(data.error_code, || asked.topic.to_string())?;

@@ -1,8 +1,8 @@
 //! Where a partition's copy goes on at the source, and what a fetch's response means for it. Does no I/O.
 //!
-//! Invariant: a batch is appended only behind an end that is known to be the source's, too. A new
-//! leader proves that by fetching its last batch again. From then on each fetch names the source's
-//! leader epoch of that batch, and the source reports any divergence (KIP-595).
+//! Invariant: a batch is appended only behind an end that is known to be the source's, too. After
+//! an election or a lost connection, the leader proves that by fetching its last batch again. Each
+//! fetch also names the source's leader epoch of that batch, and the source reports any divergence (KIP-595).
 
 use std::ops::Range;
 
@@ -126,6 +126,16 @@ impl Position {
             unchecked: last,
             last_epoch: -1,
         }
+    }
+
+    /// Keeps the source's leader epoch of an earlier position at the same end.
+    pub(super) fn with_epoch_of(self, earlier: &Self) -> Self {
+        let last_epoch = if earlier.end == self.end {
+            earlier.last_epoch
+        } else {
+            -1
+        };
+        Self { last_epoch, ..self }
     }
 
     pub(super) fn is_checked(&self) -> bool {

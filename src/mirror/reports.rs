@@ -108,7 +108,6 @@ pub(super) fn led<P: NodePlatform>(
     ))
 }
 
-#[expect(clippy::unused_async, reason = "all calls to leaders have one signature")]
 pub(super) async fn report<P: NodePlatform>(
     mirrors: Rc<Mirrors<P>>,
     name: String,
@@ -119,12 +118,11 @@ pub(super) async fn report<P: NodePlatform>(
     let (status, mirror) = (slot.partition.status(), mirrors.running.borrow().get(&name).cloned());
     let tracks = mirror.as_ref().map(|mirror| mirror.tracks.borrow());
     let track = (tracks.as_ref().and_then(|tracks| tracks.get(&key))).filter(|track| track.epoch == epoch);
-    let position = track.and_then(|track| track.position);
     Ok(Report {
         end: status.high_watermark.0,
         is_settled: status.high_watermark == status.log_end && slot.check_end_known().is_ok() && slot.is_followed(),
         has_open_transaction: slot.partition.with_state(|log| log.transactions.open().len() > 0),
-        is_checked: position.is_some_and(|position| position.is_checked()),
+        is_checked: track.is_some_and(Track::is_checked),
         source_end: track.and_then(Track::source_end).map(|end| end.0),
         still_ms: track.map_or(0, Track::still_ms),
         lag_ms: track.map(|track| track.lag_ms(mirrors.context.monotonic_ms())),

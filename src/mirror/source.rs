@@ -139,7 +139,11 @@ impl Source {
 
     /// Whether a mirror with this spec can go on using it.
     pub(super) fn serves(&self, spec: &Spec) -> bool {
-        !self.is_rejected.load(Ordering::Relaxed) && self.reach.0 == spec.brokers && self.reach.1 == spec.client_file
+        self.reach.0 == spec.brokers && self.reach.1 == spec.client_file
+    }
+
+    pub(super) fn is_rejected(&self) -> bool {
+        self.is_rejected.load(Ordering::Relaxed)
     }
 
     /// Sends a request once, in the highest common version of `versions`. No route means any broker.

@@ -4,7 +4,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures_lite::future;
@@ -32,6 +32,8 @@ use crate::{
 
 /// Longest wait for metadata that another node has. It is below the timeout of a call between nodes.
 const METADATA_PATIENCE: Duration = Duration::from_secs(2);
+/// Time between two logins that the source rejects. Each reads the client file anew.
+const LOGIN_PAUSE: Duration = Duration::from_secs(5);
 
 /// How this broker uses ACLs.
 #[derive(Clone, Copy, Debug)]
@@ -51,8 +53,8 @@ pub(super) struct Mirror {
     pub fetched_bytes: Cell<u64>,
     /// What the steward could not copy in its last round, on the first shard of the quorum's leader.
     pub problems: RefCell<Vec<String>>,
-    /// The node's connections, on the first shard.
-    source: RefCell<Option<Source>>,
+    /// The node's connections and the time of their start, on the first shard.
+    source: RefCell<Option<(Source, Instant)>>,
 }
 
 impl Mirror {
@@ -139,20 +141,19 @@ impl<P: NodePlatform> Mirrors<P> {
             let (link, mirror) = (first.link(&name)?, first.running.borrow().get(&name).cloned());
             let mirror = mirror.ok_or(MirrorError::Unknown { name })?;
             let usable = || {
-                mirror
-                    .source
-                    .borrow()
-                    .clone()
-                    .filter(|source| source.serves(&link.spec))
+                let (source, started) = mirror.source.borrow().clone()?;
+                let is_spent = source.is_rejected() && first.context.now() >= started + LOGIN_PAUSE;
+                (source.serves(&link.spec) && !is_spent).then_some(source)
             };
             if let Some(source) = usable() {
                 return Ok(source);
             }
             let started = Source::start::<P>(&first.node.peers, &link.spec).await?;
             // Another task may have started one meanwhile.
-            let source = usable().unwrap_or(started);
-            mirror.source.replace(Some(source.clone()));
-            Ok(source)
+            Ok(usable().unwrap_or_else(|| {
+                mirror.source.replace(Some((started.clone(), first.context.now())));
+                started
+            }))
         };
         self.router.call(self, 0, on_first_shard).await?
     }

@@ -340,10 +340,10 @@ fn losses(topic: &Copied, reports: &[Report]) -> Vec<String> {
     let mut notes = vec![
         match reports.iter().map(|report| report.lag_ms).collect::<Option<Vec<_>>>() {
             Some(lags) => format!(
-                "{name}: {known} records are known to be missing, and any of the last {} s may be",
+                "{name}: records that are known to be missing: {known}; any of the last {} s may be missing, too",
                 lags.into_iter().max().unwrap_or(0).max(FREEZE_LAG_MS).div_ceil(1_000)
             ),
-            None => format!("{name}: {known} records are known to be missing, and more may be"),
+            None => format!("{name}: records that are known to be missing: {known}; more may be missing"),
         },
     ];
     for (index, (report, switch)) in switched()

@@ -28,6 +28,9 @@ pub(super) struct Track {
     pub source_epoch: i32,
     /// The source has said that the position is outside of its log.
     pub is_out_of_range: bool,
+    /// The source has been out of sight, so the last batch must be compared again. A source that was
+    /// restored from a backup repeats its leader epochs with other records.
+    pub is_doubted: bool,
     /// A fetch of it is in flight.
     pub is_busy: bool,
     /// Only a resync mends it.
@@ -54,6 +57,7 @@ impl Track {
             leader: None,
             source_epoch: -1,
             is_out_of_range: false,
+            is_doubted: false,
             is_busy: false,
             is_failed: false,
             served_ms: 0,
@@ -68,6 +72,15 @@ impl Track {
     pub(super) fn is_due(&self, broker: i32, now_ms: i64) -> bool {
         let has_rested = (self.trouble.as_ref()).is_none_or(|(.., last_ms)| now_ms >= last_ms + RETRY_MS);
         self.leader == Some(broker) && !self.is_busy && !self.is_failed && has_rested
+    }
+
+    pub(super) fn lose_leader(&mut self) {
+        (self.leader, self.is_doubted) = (None, true);
+    }
+
+    /// Whether the copy's last batch is known to be the source's.
+    pub(super) fn is_checked(&self) -> bool {
+        !self.is_doubted && self.position.is_some_and(|position| position.is_checked())
     }
 
     /// Notes the source's high watermark, from a fetch that began at `asked_ms`.
