@@ -371,6 +371,7 @@ fn comes_before_the_append(error: &Error) -> bool {
                     | E::UnknownProducerId
                     | E::InvalidProducerEpoch
                     | E::NotEnoughReplicas
+                    | E::PolicyViolation
                     | E::CorruptMessage
                     | E::TopicAuthorizationFailed
                     | E::TransactionalIdAuthorizationFailed

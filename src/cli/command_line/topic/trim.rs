@@ -203,6 +203,18 @@ impl Deletions {
     }
 }
 
+/// What a code of DeleteRecords means, whose response has no messages.
+fn cause(code: i16) -> Option<ByteString> {
+    let cause = match ResponseError::from_code(code)? {
+        ResponseError::PolicyViolation => {
+            "the topic is a read-only copy of a mirror: trim its source, or run `millrace mirror promote`"
+        }
+        ResponseError::NotEnoughReplicas => "a mirror has frozen the topic: see `millrace mirror status`",
+        _ => return None,
+    };
+    Some(cause.into())
+}
+
 /// After success all `wanted` partitions are done.
 fn delete_records(
     cluster: &mut Cluster,
@@ -242,7 +254,7 @@ fn delete_records(
             progress.reach(done.len());
             for result in results() {
                 let about = format!("partition {} of topic {topic}", result.partition_index);
-                match ClientError::check_about(&about, result.error_code, None) {
+                match ClientError::check_about(&about, result.error_code, cause(result.error_code).as_ref()) {
                     Err(error) if is_passing(result.error_code) => failure = Some(error),
                     checked => checked?,
                 }
