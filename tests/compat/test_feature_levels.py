@@ -148,8 +148,11 @@ def test_new_capabilities_wait_for_their_levels(make_cluster):
     assert cluster.command("upgrade", "--to", 9) == "the feature level is now 9: checks for lost records (level 9)\n"
     for resource in (of_all, ["config", "set", "topic", "history"]):
         assert "needs feature level 10" in command(cluster, *resource, "commit.quorum=majority", code=1)
-    assert cluster.command("upgrade") == "the feature level is now 10: commits at a majority (level 10)\n"
+    assert cluster.command("upgrade", "--to", 10) == "the feature level is now 10: commits at a majority (level 10)\n"
     command(cluster, *of_all, "commit.quorum=majority")
+    mirror = ["mirror", "create", "move", "--from", cluster.bootstrap, "--all"]
+    assert "mirrors need feature level 11" in command(cluster, *mirror, code=1)
+    assert cluster.command("upgrade") == "the feature level is now 11: mirrors (level 11)\n"
     wait_for(cluster, "state", latest(written["state"]))
     assert read(cluster, "history") == written["history"]
     assert "feature level" not in cluster.command("status")
