@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Writes docs/metrics.md from what brokers report.
 
-It starts two nodes on loopback, and gives them a topic of each replication factor and a group, because a
-broker omits metrics without samples. It scrapes until it has seen every metric that src/monitoring/ names.
+It starts two nodes on loopback, and gives them a topic of each replication factor, a group and a mirror of a
+third node, because a broker omits metrics without samples. It scrapes until it has seen every metric that
+src/monitoring/ names.
 """
 
 import argparse
@@ -33,6 +34,7 @@ SECTIONS = {
     "transaction_metrics.rs": "Transactions",
     "cleaner_metrics.rs": "Compaction",
     "scrubber_metrics.rs": "Scrubber",
+    "mirror_metrics.rs": "Mirrors",
 }
 # Labels that appear only in a state that this script does not produce.
 RARE_LABELS = {"millrace_partition_damaged_segments": ["topic", "partition", "offsets"]}
@@ -95,16 +97,17 @@ def free_addresses(count: int) -> list[str]:
 
 
 @contextlib.contextmanager
-def cluster(binary: str) -> Iterator[tuple[str, list[str]]]:
-    """Runs two nodes, and yields a bootstrap address and their admin addresses."""
-    addresses = free_addresses(6)
-    kafka, peers, admin = addresses[:2], addresses[2:4], addresses[4:]
+def cluster(binary: str, count: int) -> Iterator[tuple[str, list[str]]]:
+    """Runs `count` nodes, and yields a bootstrap address and their admin addresses."""
+    addresses = free_addresses(3 * count)
+    kafka, peers, admin = addresses[0::3], addresses[1::3], addresses[2::3]
+    founders = ",".join(f"{node}@{address}" for node, address in enumerate(peers))
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="millrace-metrics-"))
-        for node in range(2):
+        for node in range(count):
             serve = [binary, "serve", "--node-id", str(node), "--data-dir", f"{folder}/{node}", "--cores", "1", "--memory", "128MiB",
                      "--kafka-listen", kafka[node], "--cluster-listen", peers[node], "--admin-listen", admin[node],
-                     "--peers", f"0@{peers[0]},1@{peers[1]}", "--set", "logging.level=error",
+                     "--peers", founders, "--set", "logging.level=error",
                      "--set", "offsets.topic.replication.factor=1"]
             stack.callback(stack.enter_context(subprocess.Popen(serve, stdout=subprocess.DEVNULL)).kill)
         for address in kafka:
@@ -115,9 +118,9 @@ def cluster(binary: str) -> Iterator[tuple[str, list[str]]]:
 
 def reported(binary: str, names: set[str]) -> dict[str, Metric]:
     metrics: dict[str, Metric] = {}
-    with cluster(binary) as (bootstrap, admin):
-        def run(*command: str, check: bool = True) -> None:
-            subprocess.run([binary, *command, "--bootstrap", bootstrap], input=b"record\n", check=check, timeout=TIMEOUT_S,
+    with cluster(binary, 2) as (bootstrap, admin), cluster(binary, 1) as (source, _):
+        def run(*command: str, at: str = bootstrap, check: bool = True) -> None:
+            subprocess.run([binary, *command, "--bootstrap", at], input=b"record\n", check=check, timeout=TIMEOUT_S,
                            stdout=subprocess.DEVNULL, stderr=None if check else subprocess.DEVNULL)
 
         run("topic", "create", "copied", "--replicas", "2")
@@ -125,6 +128,8 @@ def reported(binary: str, names: set[str]) -> dict[str, Metric]:
         # One of these partitions has no replica on the group's coordinator.
         run("topic", "create", "spread", "--partitions", "2", "--replicas", "1")
         run("group", "seek", "readers", "--topic", "spread", "--to", "beginning")
+        run("topic", "create", "mirrored", at=source)
+        run("mirror", "create", "standby", "--from", source, "--topic", "mirrored")
         # The topic exists, so the response has an error.
         run("topic", "create", "copied", check=False)
         deadline = time.monotonic() + TIMEOUT_S

@@ -113,6 +113,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} replicas of {{ $labels.instance }} keep expired tombstones for another replica"
+      # Set the threshold to what a failover may lose. A new mirror lags until it has caught up.
+      - alert: MillraceMirrorFallsBehind
+        expr: max by (mirror) (millrace_mirror_lag_seconds) > 300
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source"
+      - alert: MillraceMirrorProblems
+        expr: sum by (mirror) (millrace_mirror_problems) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "mirror {{ $labels.mirror }} has problems: `millrace mirror status` says what to do"
       - alert: MillraceHangingDisk
         expr: millrace_slow_disk == 1
         for: 1m

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::{
     cleaner_metrics, group_metrics,
     group_report::Groups,
-    limit_metrics,
+    limit_metrics, mirror_metrics,
     page::{Labels, Page},
     process,
     report::{CoordinatorReport, PartitionReport, ShardReport},
@@ -133,6 +133,7 @@ pub(super) fn broker(
         transaction_metrics::add(&mut page, reports);
         share_metrics::add(&mut page, reports);
         cleaner_metrics::add(&mut page, reports);
+        mirror_metrics::add(&mut page, reports.iter().flatten().flat_map(|report| &report.mirrors));
         let scrubbers = reports.iter().flatten().map(|report| &report.scrubber);
         scrubber_metrics::add(&mut page, scrubbers, coordinator.map(|c| &*c.view));
         if let Some(coordinator) = coordinator {
@@ -495,6 +496,7 @@ mod tests {
             share_sessions: 0,
             cleaner: Default::default(),
             scrubber: Default::default(),
+            mirrors: Vec::new(),
             requests: vec![RequestReport {
                 api: ApiKey::Produce,
                 latencies,

@@ -14,6 +14,7 @@ mod group_metrics;
 mod group_report;
 mod limit_metrics;
 mod metrics;
+mod mirror_metrics;
 mod monitor;
 mod page;
 mod process;

@@ -20,6 +20,7 @@ use crate::{
         common::usage::{self, LimitUsage},
         service::{Service, api_stats::RequestReport, subscriptions::SubscriptionCounts},
     },
+    mirror,
     node::Node,
     replication::Replication,
     shard::{cleaner_stats::CleanerStats, topics::METADATA_KEY, view::View},
@@ -75,6 +76,8 @@ pub(super) struct ShardReport {
     pub cleaner: CleanerStats,
     /// What its scrubber has done, and its damaged replicas.
     pub scrubber: ScrubberReport,
+    /// Its share of each mirror.
+    pub mirrors: Vec<mirror::Stats>,
     /// Requests by API.
     pub requests: Vec<RequestReport>,
     /// Its partitions.
@@ -207,6 +210,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         share_sessions: service.clients.share_sessions.count(),
         cleaner: service.context.cleaner_stats.get(),
         scrubber: ScrubberReport::of(&service.context),
+        mirrors: service.mirrors().stats(),
         requests: service.stats.report(),
         partitions,
         coordinator: service.node.is_coordinator().then(|| of_coordinator(&service.node)),

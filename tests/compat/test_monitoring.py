@@ -15,6 +15,7 @@ import urllib.request
 
 import pytest
 from cluster import Cluster
+from commands import run
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BINARY, ROOT, fail_writes_beyond, free_port
@@ -155,8 +156,12 @@ def test_metrics_show_followers_and_the_way_to_them(monitored_cluster):
     assert found["millrace_quorum_elections_total",] >= 1
 
 
-def test_dashboard_and_alerts_use_metrics_that_exist(monitored_cluster):
+def test_dashboard_and_alerts_use_metrics_that_exist(monitored_cluster, make_broker):
     cluster, port = monitored_cluster
+    source = make_broker()
+    run(source, "topic", "create", "mirrored")
+    run(cluster, "mirror", "create", "standby", "--from", source.bootstrap, "--all")
+    wait("the mirror has metrics", lambda: ("millrace_mirror_problems", ("mirror", "standby")) in samples(port))
     produce(cluster, "t", 1)
     consumer = Consumer({"bootstrap.servers": f"127.0.0.1:{cluster.node(1).port}", "group.id": "g"})
     consumer.list_topics("not-there", 10)
