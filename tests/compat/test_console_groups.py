@@ -289,7 +289,7 @@ def test_users_are_shown_to_those_who_may_describe_the_cluster(make_broker, cert
     # Clients need a password, and the console asks for none.
     port = free_port()
     start(make_broker, "SASL_PLAINTEXT", admin_listen=f"127.0.0.1:{port}")
-    for route in ["users", "acls", "transactions", "group?id=none"]:
+    for route in ["users", "acls", "transactions", "mirrors", "group?id=none"]:
         status, text = get(port, f"/console/{route}")
         assert status == 403 and "must log in" in text
     # The list of groups shows no more than the metrics do.

@@ -35,6 +35,7 @@ use super::{
 };
 use crate::{
     kafka::service::Service,
+    mirror::api::Status,
     monitoring::monitor::{Monitor, PATIENCE, Unavailable},
     replication::calls::CallKind,
     shard::view::View,
@@ -71,6 +72,7 @@ pub(in crate::monitoring) struct Console {
     pub(super) groups: Recent<(), Coordinated<GroupCopy>>,
     pub(super) group: Recent<(NodeId, String), Coordinated<GroupCopy>>,
     pub(super) transactions: Recent<(), Coordinated<TransactionCopy>>,
+    pub(super) mirrors: Recent<(), Result<Vec<Status>, Failure>>,
     pub(super) history: History,
     pub(super) histories: Recent<(), Gathered<NodeHistory>>,
     pub(super) summaries: Recent<Question, Gathered<Partial<NodeSummary>>>,
@@ -100,6 +102,7 @@ impl Console {
             groups: Recent::default(),
             group: Recent::default(),
             transactions: Recent::default(),
+            mirrors: Recent::default(),
             history: History::default(),
             histories: Recent::default(),
             summaries: Recent::default(),

@@ -18,6 +18,7 @@ mod groups;
 mod history;
 mod http;
 mod load;
+mod mirrors;
 mod nodes;
 mod overview;
 mod parts;

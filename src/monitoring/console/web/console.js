@@ -4,6 +4,7 @@ import { aclsPage, usersPage } from './pages/access.js'
 import { coresPage } from './pages/cores.js'
 import { groupPage } from './pages/group.js'
 import { groupsPage } from './pages/groups.js'
+import { mirrorsPage } from './pages/mirrors.js'
 import { overviewPage } from './pages/overview.js'
 import { showRecords } from './pages/records.js'
 import { topicGroupsPage, topicPage, topicRecordsPage, topicSettingsPage } from './pages/topic.js'
@@ -50,6 +51,7 @@ const ROUTES = new Map(/** @type {[string, Route][]} */ ([
   ['groups', { menu: 'Groups', page: groupsPage }],
   ['group', { menu: 'Groups', page: groupPage }],
   ['transactions', { menu: 'Transactions', page: transactionsPage }],
+  ['mirrors', { menu: 'Mirrors', page: mirrorsPage }],
   ['users', { menu: 'Users', page: usersPage }],
   ['acls', { menu: 'ACLs', page: aclsPage }],
 ]))
