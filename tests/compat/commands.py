@@ -4,6 +4,7 @@ import json
 import os
 import pty
 import subprocess
+import termios
 
 from conftest import BINARY, clean_environment
 
@@ -85,6 +86,26 @@ def on_terminal_with_errors(broker, *arguments):
     os.close(screen)
     process.communicate(timeout=30)
     return printed.decode().replace("\r\n", "\n")
+
+
+def interactive(*arguments, typed=""):
+    """The exit code, standard output, and what a terminal with the other two streams shows."""
+    screen, terminal = pty.openpty()
+    termios.tcsetwinsize(terminal, (24, 120))
+    streams = {"stdin": terminal, "stdout": subprocess.PIPE, "stderr": terminal}
+    process = subprocess.Popen([BINARY, *map(str, arguments)], env=clean_environment() | {"TERM": "xterm"}, **streams)
+    os.close(terminal)
+    os.write(screen, typed.encode())
+    printed = b""
+    try:
+        while piece := os.read(screen, 65536):
+            printed += piece
+    except OSError:
+        # Linux ends a terminal with EIO.
+        pass
+    os.close(screen)
+    out, _ = process.communicate(timeout=90)
+    return process.returncode, out.decode(), printed.decode()
 
 
 def refused(cluster, *arguments):

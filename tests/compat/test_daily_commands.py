@@ -1,11 +1,8 @@
 """`group seek`, `topic trim` and `topic delete`; JSON from every command; progress; nodes that hang."""
 
 import json
-import os
-import pty
 import signal
 import subprocess
-import termios
 import time
 import types
 
@@ -13,7 +10,7 @@ import interface
 import pytest
 from clients import consumer
 from cluster import Cluster
-from commands import rows, run, shown, start
+from commands import interactive, rows, run, shown, start
 from confluent_kafka import Producer
 from conftest import BINARY, clean_environment, free_port
 from group_requests import GroupClient, Member, settle
@@ -55,26 +52,6 @@ def start_offsets(cluster, topic):
     return [p["start_offset"] for p in shown(cluster, "topic", "describe", topic)["partitions"]]
 
 
-def on_terminal(*arguments, typed=""):
-    """The exit code, standard output, and what a terminal with the other two streams shows."""
-    screen, terminal = pty.openpty()
-    termios.tcsetwinsize(terminal, (24, 120))
-    streams = {"stdin": terminal, "stdout": subprocess.PIPE, "stderr": terminal}
-    process = subprocess.Popen([BINARY, *map(str, arguments)], env=clean_environment() | {"TERM": "xterm"}, **streams)
-    os.close(terminal)
-    os.write(screen, typed.encode())
-    printed = b""
-    try:
-        while piece := os.read(screen, 65536):
-            printed += piece
-    except OSError:
-        # Linux ends a terminal with EIO.
-        pass
-    os.close(screen)
-    code, out, _ = outcome(process)
-    return code, out.decode(), printed.decode()
-
-
 def test_seek_by_partition_by_age_and_to_another_group(cluster):
     fill(cluster, "a")
     fill(cluster, "b")
@@ -104,7 +81,7 @@ def test_seek_by_partition_by_age_and_to_another_group(cluster):
 
     code, _, error = outcome(start(cluster, "group", "seek", "biling", "--topic", "a", "--to", "end"))
     assert code == 0 and "did not exist" in error and "Did you mean billing?" in error
-    assert "did not exist" in on_terminal("group", "seek", "new", "--to-group", "audit", "-b", cluster.bootstrap)[2]
+    assert "did not exist" in interactive("group", "seek", "new", "--to-group", "audit", "-b", cluster.bootstrap)[2]
 
 
 def test_groups_of_all_types_on_three_nodes(cluster):
@@ -179,13 +156,13 @@ def test_trim_of_all_partitions_asks_on_a_terminal(cluster):
     fill(cluster, "asked")
     trim = ["topic", "trim", "asked", "-b", cluster.bootstrap, "--before"]
     for place, flags in [(4, ["--partition", 0]), (1, ["--yes"]), ("end", ["--dry-run"]), ("beginning", [])]:
-        code, _, screen = on_terminal(*trim, place, *flags, typed="n\n")
+        code, _, screen = interactive(*trim, place, *flags, typed="n\n")
         assert code == 0 and "[y/N]" not in screen
-    code, out, screen = on_terminal(*trim, "end", typed="\n")
+    code, out, screen = interactive(*trim, "end", typed="\n")
     assert (code, out) == (1, "") and "2 of 3 partitions of topic asked" in screen and cluster.bootstrap in screen
     assert [row for row in rows(screen) if row and row[0].isdigit()] == [["1", "1", "4"], ["2", "1", "5"]]
     assert start_offsets(cluster, "asked") == [4, 1, 1]
-    code, out, _ = on_terminal(*trim, "end", "--output", "json", typed="y\n")
+    code, out, _ = interactive(*trim, "end", "--output", "json", typed="y\n")
     assert code == 0 and [p["start_offset"] for p in json.loads(out)["partitions"]] == [4, 5, 6]
     assert start_offsets(cluster, "asked") == [4, 5, 6]
 
@@ -198,12 +175,12 @@ def test_deleting_an_internal_topic_asks_on_a_terminal_only(broker):
 
     run(broker, "topic", "create", delete[-1])
     for typed in ("\n", "no\n", "\x04"):
-        code, _, screen = on_terminal(*delete, "-b", broker.bootstrap, typed=typed)
+        code, _, screen = interactive(*delete, "-b", broker.bootstrap, typed=typed)
         assert code == 1 and "committed offsets" in screen and broker.bootstrap in screen and exists()
-    assert on_terminal(*delete, "-b", broker.bootstrap, typed="y\n")[0] == 0 and not exists()
+    assert interactive(*delete, "-b", broker.bootstrap, typed="y\n")[0] == 0 and not exists()
     for name, flags in [(delete[-1], ["--yes"]), ("plain", [])]:
         run(broker, "topic", "create", name)
-        code, _, screen = on_terminal("topic", "delete", name, *flags, "-b", broker.bootstrap, typed="n\n")
+        code, _, screen = interactive("topic", "delete", name, *flags, "-b", broker.bootstrap, typed="n\n")
         assert code == 0 and "[y/N]" not in screen
     run(broker, "topic", "create", delete[-1])
     run(broker, *delete)
@@ -264,7 +241,7 @@ def test_other_commands_print_json_and_progress_only_on_a_terminal(tmp_path):
     assert verified[0]["records"] == 1
     assert printed("log", "export", "--data-dir", data, "--to", "one") == verified
     assert printed("export", "--data-dir", data, "--to", "two") == verified
-    code, out, screen = on_terminal("log", "verify", "--data-dir", data, "--output", "json")
+    code, out, screen = interactive("log", "verify", "--data-dir", data, "--output", "json")
     assert (code, json.loads(out)) == (0, verified) and "0 of 1 partitions read" in screen
 
     doctor = printed("doctor", "--data-dir", data)
