@@ -1,0 +1,371 @@
+#!/usr/bin/env python3
+"""Measures what a mirror costs, with Apache Kafka as its source:
+
+- the rate and CPU time of catching up, beside a warm MirrorSourceConnector. The CPU time is that
+  of the destination broker and the connector, without the source. Bytes count compressed;
+- the p99 of Produce to another topic during a catch-up, and without one;
+- the broker's largest resident memory during a catch-up, also with ten times the partitions;
+- the time of `mirror promote --quiet-for 0s` for those partitions.
+
+Everything runs on this machine, so it should be quiet. Use the Python and the jars that
+`scripts/test.sh clients` installs:
+
+    target/test-tools/venv/bin/python scripts/mirror-cost.py target/release/millrace
+"""
+
+import argparse
+import collections
+import contextlib
+import dataclasses
+import json
+import multiprocessing
+import os
+import pathlib
+import random
+import select
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from multiprocessing.connection import Connection
+from typing import Any
+
+ROOT = pathlib.Path(__file__).resolve().parents[1]
+sys.path.insert(0, str(ROOT / "tests/compat"))
+
+import conftest
+import kafka_cluster
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
+from frames import answer
+from kafka.protocol.producer import ProduceRequest
+from transaction_requests import Client, batch, build
+
+# As Kafka's start scripts have it. The JVMs of the tests are made to start soon, and run slowly.
+JVM = ["java", "-Xms1g", "-Xmx1g", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
+       "-XX:InitiatingHeapOccupancyPercent=35"]  # fmt: skip
+RECORD_BYTES = 1_000
+RECORDS_PER_BATCH = 100
+PROBES_PER_S = 500
+PATIENCE_S = 120
+POLL_S = 0.1
+
+# When a record was due, and how much later it was acknowledged.
+Sample = tuple[float, float]
+
+
+@dataclasses.dataclass(frozen=True)
+class Backlog:
+    """A topic of the source."""
+
+    name: str
+    partitions: int
+    records: int
+    stored_bytes: int
+
+
+@dataclasses.dataclass(frozen=True)
+class Cost:
+    began: float
+    seconds: float
+    cpu_seconds: float
+    gigabytes: float
+
+    @property
+    def megabytes_per_s(self) -> float:
+        return 1_000 * self.gigabytes / self.seconds
+
+    @property
+    def cpu_per_gigabyte(self) -> float:
+        return self.cpu_seconds / self.gigabytes
+
+
+def wait(what: str, holds: Callable[[], object]) -> None:
+    until = time.monotonic() + PATIENCE_S
+    while not holds():
+        if time.monotonic() > until:
+            raise SystemExit(f"{what}: not within {PATIENCE_S} s")
+        time.sleep(POLL_S)
+
+
+def cpu_seconds(pids: list[int]) -> float:
+    stats = (pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids)
+    return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
+
+
+def peak_mib(pid: int) -> float:
+    return int(pathlib.Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
+
+
+def fill(source: Any, name: str, partitions: int, options: argparse.Namespace) -> Backlog:
+    """Writes JSON records, and commits a group's offset in each partition."""
+    admin = source.admin()
+    admin.create_topics([NewTopic(name, partitions, 1)])[name].result(PATIENCE_S)
+    wait(f"{name} has leaders", lambda: records_in(admin, name, partitions) == 0)
+    choose = random.Random(0)
+    words = [choose.randbytes(5).hex() for _ in range(200)]
+    values = [json.dumps({"id": n, "text": " ".join(choose.choices(words, k=100))})[: RECORD_BYTES - 2].encode() + b'"}'
+              for n in range(100 * RECORDS_PER_BATCH)]  # fmt: skip
+    producer = Producer({"bootstrap.servers": source.bootstrap, "compression.type": options.codec, "linger.ms": 50,
+                         "batch.num.messages": RECORDS_PER_BATCH, "enable.idempotence": True, "log_level": 0})  # fmt: skip
+    for number in range(options.records):
+        if number % 50_000 == 0:
+            producer.flush(PATIENCE_S)
+        producer.produce(name, values[number % len(values)], partition=number // RECORDS_PER_BATCH % partitions)
+    producer.flush(PATIENCE_S)
+    wait(f"{name} is filled", lambda: records_in(admin, name, partitions) == options.records)
+    group = Consumer({"bootstrap.servers": source.bootstrap, "group.id": name})
+    group.committed([TopicPartition(name, 0)], PATIENCE_S)
+    group.commit(offsets=[TopicPartition(name, p, 0) for p in range(partitions)], asynchronous=False)
+    group.close()
+    stored_bytes = sum(file.stat().st_size for file in source.node(1).folder.glob(f"{name}-*/*.log"))
+    print(f"{name}: {partitions} partitions, {options.records} records, {stored_bytes / 1e6:.0f} MB", flush=True)
+    return Backlog(name, partitions, options.records, stored_bytes)
+
+
+def records_in(admin: Any, topic: str, partitions: int) -> int:
+    """-1 until all partitions are served."""
+    asked = admin.list_offsets({TopicPartition(topic, p): OffsetSpec.latest() for p in range(partitions)})
+    try:
+        return sum(int(end.result().offset) for end in asked.values())
+    except KafkaException:
+        return -1
+
+
+def wait_for_records(broker: Any, topic: str, partitions: int, count: int) -> Any:
+    """Returns the client that has seen them."""
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap, "log_level": 0, "retry.backoff.max.ms": 100})
+    wait(f"{topic} is created", lambda: topic in admin.list_topics(timeout=PATIENCE_S).topics)
+    wait(f"{topic} has {count} records", lambda: records_in(admin, topic, partitions) >= count)
+    return admin
+
+
+def catch_up(broker: Any, topic: str, backlog: Backlog, pids: list[int], seconds_max: float) -> Cost:
+    """The cost from the first copied records to the last, or for `seconds_max`."""
+    admin = wait_for_records(broker, topic, backlog.partitions, 1)
+    first = copied = records_in(admin, topic, backlog.partitions)
+    began, cpu_before = time.monotonic(), cpu_seconds(pids)
+    while copied < backlog.records and time.monotonic() - began < seconds_max:
+        time.sleep(POLL_S)
+        copied = records_in(admin, topic, backlog.partitions)
+    if copied <= first:
+        raise SystemExit(f"{topic} was copied too soon to be measured, or not at all: try more --records")
+    gigabytes = backlog.stored_bytes * (copied - first) / backlog.records / 1e9
+    return Cost(began, time.monotonic() - began, cpu_seconds(pids) - cpu_before, gigabytes)
+
+
+@contextlib.contextmanager
+def destination(options: argparse.Namespace) -> Iterator[Any]:
+    settings = {"memory": f"{options.memory_mib}MiB", "cores": options.cores, "auto.create.topics.enable": "false"}
+    broker = conftest.Broker(settings, args=["--admin-listen", "127.0.0.1:0"])
+    try:
+        yield broker.start()
+    finally:
+        broker.cleanup()
+
+
+def run(broker: Any, *arguments: str) -> None:
+    command = [conftest.BINARY, *arguments, "--bootstrap", broker.bootstrap]
+    done = subprocess.run(command, capture_output=True, text=True, env=conftest.clean_environment(), check=False)
+    if done.returncode != 0:
+        raise SystemExit(f"`millrace {' '.join(arguments)}` failed:\n{done.stdout}{done.stderr}")
+
+
+def mirror(broker: Any, source: Any, backlog: Backlog, seconds_max: float, *more: str) -> Cost:
+    run(broker, "mirror", "create", "move", "--from", source.bootstrap, "--topic", backlog.name, *more)
+    return catch_up(broker, backlog.name, backlog, [broker.pid], seconds_max)
+
+
+class Connect:
+    """A worker of Kafka Connect that writes to `broker`, and that `stack` stops."""
+
+    def __init__(self, broker: Any, options: argparse.Namespace, stack: contextlib.ExitStack) -> None:
+        self.broker, self.url = broker, f"http://127.0.0.1:{conftest.free_port()}"
+        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        converter = "org.apache.kafka.connect.converters.ByteArrayConverter"
+        settings = {
+            "bootstrap.servers": broker.bootstrap, "listeners": self.url,
+            "offset.storage.file.filename": folder / "offsets", "plugin.discovery": "service_load",
+            "key.converter": converter, "value.converter": converter, "header.converter": converter,
+            # Batches like the source's. The default of 16 KB would slow the connector down.
+            "producer.compression.type": options.codec, "producer.batch.size": 256 << 10, "producer.linger.ms": 20,
+            "producer.buffer.memory": 128 << 20,
+        }  # fmt: skip
+        (folder / "worker").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+        main = "org.apache.kafka.connect.cli.ConnectStandalone"
+        self.process = subprocess.Popen([*JVM, "-cp", f"{options.jars}/*", main, folder / "worker"])
+        stack.enter_context(self.process)
+        stack.callback(self.process.kill)
+        wait("Kafka Connect starts", self.is_ready)
+
+    def ask(self, method: str, path: str, body: object = None) -> None:
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(self.url + path, data, {"Content-Type": "application/json"}, method=method)
+        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=PATIENCE_S).close()
+
+    def is_ready(self) -> bool:
+        try:
+            self.ask("GET", "/connectors")
+        except OSError:
+            return False
+        return True
+
+    def copy(self, source: Any, backlog: Backlog, name: str, seconds_max: float) -> Cost:
+        config = {
+            "connector.class": "org.apache.kafka.connect.mirror.MirrorSourceConnector", "tasks.max": os.cpu_count(),
+            "topics": backlog.name, "replication.factor": 1, "sync.topic.acls.enabled": False,
+            "emit.offset-syncs.enabled": False,
+            "source.cluster.alias": name, "source.cluster.bootstrap.servers": source.bootstrap,
+            "target.cluster.alias": "millrace", "target.cluster.bootstrap.servers": self.broker.bootstrap,
+        }  # fmt: skip
+        self.ask("PUT", f"/connectors/{name}/config", config)
+        topic = f"{name}.{backlog.name}"
+        cost = catch_up(self.broker, topic, backlog, [self.broker.pid, self.process.pid], seconds_max)
+        self.ask("DELETE", f"/connectors/{name}")
+        run(self.broker, "topic", "delete", topic)
+        return cost
+
+
+def send_probes(port: int, frame: bytes, parent: Connection) -> None:
+    """Sends the request at a fixed rate, also while responses are missing, until `parent` says stop."""
+    samples: list[Sample] = []
+    unanswered: collections.deque[float] = collections.deque()
+    with socket.create_connection(("127.0.0.1", port)) as connection:
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        due, is_stopped = time.monotonic(), False
+        while unanswered or not is_stopped:
+            if is_stopped or select.select([connection], [], [], max(0, due - time.monotonic()))[0]:
+                answer(connection)
+                sent = unanswered.popleft()
+                samples.append((sent, time.monotonic() - sent))
+            else:
+                connection.sendall(frame)
+                unanswered.append(due)
+                due, is_stopped = due + 1 / PROBES_PER_S, parent.poll()
+    parent.send(samples)
+
+
+@contextlib.contextmanager
+def probe(broker: Any) -> Iterator[list[Sample]]:
+    """Produces to a topic of its own, in another process. The list is filled at the end."""
+    client = Client(broker.bootstrap)
+    topic = client.create(1)
+    data = [{"name": topic, "partition_data": [{"index": 0, "records": batch(["x" * RECORD_BYTES])}]}]
+    request = build(ProduceRequest, {"acks": -1, "timeout_ms": 30_000, "topic_data": data}, version=9)
+    request.with_header(client_id="probe")
+    frame, (child, parent) = request.encode(header=True, framed=True), multiprocessing.Pipe()
+    process = multiprocessing.get_context("fork").Process(target=send_probes, args=(broker.port, frame, parent), daemon=True)
+    process.start()
+    parent.close()
+    samples: list[Sample] = []
+    yield samples
+    child.send("stop")
+    samples += child.recv()
+    process.join()
+    if client.offset_at(topic, -1, False) != len(samples):
+        raise SystemExit("the broker has refused records of the probe")
+
+
+def spread(values: list[float]) -> str:
+    return f"{statistics.median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
+
+
+def compare_with_connector(source: Any, backlog: Backlog, options: argparse.Namespace) -> list[str]:
+    with contextlib.ExitStack() as stack:
+        broker = stack.enter_context(destination(options))
+        connect = Connect(broker, options, stack)
+        connect.copy(source, backlog, "warm-up", 2 * options.seconds)
+        rounds = []
+        for number in range(options.rounds):
+            theirs = connect.copy(source, backlog, f"round-{number}", options.seconds)
+            ours = mirror(broker, source, backlog, options.seconds)
+            run(broker, "mirror", "delete", "move", "--with-topics", "--yes")
+            rounds.append((ours, theirs))
+            for who, cost in (("connector", theirs), ("mirror", ours)):
+                print(f"{who:9} {cost.megabytes_per_s:6.1f} MB/s for {cost.seconds:4.1f} s, "
+                      f"{cost.cpu_per_gigabyte:6.2f} CPU s per GB", flush=True)  # fmt: skip
+    return [
+        f"rate, mirror / connector: {spread([a.megabytes_per_s / b.megabytes_per_s for a, b in rounds])}",
+        f"CPU per GB, mirror / connector: {spread([a.cpu_per_gigabyte / b.cpu_per_gigabyte for a, b in rounds])}",
+    ]
+
+
+def measure_memory_and_promotion(source: Any, backlog: Backlog, options: argparse.Namespace) -> list[str]:
+    peaks, promotions = [], []
+    for _ in range(options.rounds):
+        with destination(options) as broker:
+            idle = peak_mib(broker.pid)
+            run(broker, "mirror", "create", "move", "--from", source.bootstrap, "--topic", backlog.name)
+            wait_for_records(broker, backlog.name, backlog.partitions, backlog.records)
+            peaks.append(peak_mib(broker.pid) / options.memory_mib)
+            began = time.monotonic()
+            run(broker, "mirror", "promote", "move", "--quiet-for", "0s")
+            promotions.append(time.monotonic() - began)
+        print(f"{backlog.partitions} partitions: {idle:.0f} MiB before, at most {peaks[-1] * options.memory_mib:.0f} MiB; "
+              f"promoted in {promotions[-1]:.2f} s", flush=True)  # fmt: skip
+    return [
+        f"{backlog.partitions} partitions, resident memory / `memory`: {spread(peaks)}",
+        f"{backlog.partitions} partitions, seconds to promote: {spread(promotions)}",
+    ]
+
+
+def measure_other_topic(source: Any, backlog: Backlog, options: argparse.Namespace) -> list[str]:
+    # A real source takes no CPU time from the broker. Threads have a priority each.
+    for thread in os.listdir(f"/proc/{source.node(1).process.pid}/task"):
+        with contextlib.suppress(ProcessLookupError):
+            os.setpriority(os.PRIO_PROCESS, int(thread), 19)
+    ratios: dict[tuple[str, ...], list[float]] = {(): [], ("--rate", options.rate): []}
+    seconds = options.seconds / 3
+    for _ in range(options.rounds):
+        for limit, of_limit in ratios.items():
+            with destination(options) as broker, probe(broker) as samples:
+                time.sleep(0.5)
+                idle_from = time.monotonic()
+                time.sleep(seconds)
+                cost = mirror(broker, source, backlog, seconds, *limit)
+            idle, busy = (
+                statistics.quantiles([took for due, took in samples if 0 <= due - began < length], n=100)[98]
+                for began, length in ((idle_from, seconds), (cost.began, cost.seconds))
+            )
+            of_limit.append(busy / idle)
+            print(f"p99 {1e3 * idle:.2f} ms alone, {1e3 * busy:.2f} ms beside {cost.megabytes_per_s:.0f} MB/s", flush=True)
+    return [f"p99 of another topic, catch-up {' '.join(limit) or 'without a limit'} / none: {spread(each)}"
+            for limit, each in ratios.items()]  # fmt: skip
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=pathlib.Path, help="the broker, such as target/release/millrace")
+    parser.add_argument("--jars", default=ROOT / "target/test-tools/java", help="default: those of scripts/test.sh")
+    parser.add_argument("--records", type=int, default=2_000_000, help="of 1 KB, in each topic; default: %(default)s")
+    parser.add_argument("--partitions", type=int, default=100, help="and ten times as many; default: %(default)s")
+    parser.add_argument("--codec", default="lz4", choices=["gzip", "snappy", "lz4", "zstd"], help="default: %(default)s")
+    parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
+    parser.add_argument("--seconds", type=float, default=12, help="longest comparison in a round; default: %(default)s")
+    parser.add_argument("--rate", default="20MiB", help="for a second measurement of the p99; default: %(default)s")
+    parser.add_argument("--memory-mib", type=int, default=512, help="of the broker; default: %(default)s")
+    parser.add_argument("--cores", type=int, default=1, help="of the broker; default: %(default)s")
+    parser.add_argument("--dir", help="for the data, on a disk; default: that for temporary files")
+    options = parser.parse_args()
+    if not pathlib.Path(options.jars, "broker").is_dir():
+        parser.error(f"{options.jars} has no Kafka: run `scripts/test.sh clients` once, or pass --jars")
+    tempfile.tempdir = options.dir
+    conftest.BINARY = options.binary
+    kafka_cluster.JAVA = [*JVM, "-cp", f"{options.jars}/broker/*"]
+    with kafka_cluster.KafkaCluster() as source:
+        narrow, wide = (fill(source, name, factor * options.partitions, options) for name, factor in [("narrow", 1), ("wide", 10)])
+        # Otherwise the kernel writes the source's files during the first rounds.
+        os.sync()
+        results = compare_with_connector(source, narrow, options)
+        for backlog in (narrow, wide):
+            results += measure_memory_and_promotion(source, backlog, options)
+        results += measure_other_topic(source, narrow, options)
+    print("\nmedian and range of the rounds", *results, sep="\n")
+
+
+if __name__ == "__main__":
+    main()
