@@ -108,7 +108,8 @@ impl Listed {
     }
 
     /// What a mirror of `topics` gets. `is_whole` says that this cluster stands in for all of the source.
-    pub(super) fn wanted(&self, topics: &BTreeSet<String>, is_whole: bool) -> Wanted {
+    /// A denial that it has `owned` stays for as long as the source has it.
+    pub(super) fn wanted(&self, topics: &BTreeSet<String>, owned: &BTreeSet<Acl>, is_whole: bool) -> Wanted {
         let mut wanted = Wanted::default();
         let users = (self.acls.iter())
             .filter(|acl| acl.permission == Permission::Allow && covered(acl, topics).next().is_some());
@@ -118,6 +119,7 @@ impl Listed {
             let is_of_clients = matches!(acl.resource, ResourceType::Group | ResourceType::TransactionalId);
             let is_copied = match (acl.resource, acl.permission) {
                 _ if is_whole => true,
+                (_, Permission::Deny) if owned.contains(acl) => true,
                 (ResourceType::Topic, Permission::Deny) => covered(acl, topics).next().is_some(),
                 (ResourceType::Topic, Permission::Allow) => {
                     wanted.acls.extend(covered(acl, topics).map(|topic| Acl {
@@ -206,17 +208,23 @@ impl Change {
             Self::Add(_) => [access::create_acl(image, acl)?, vec![entry(Some("owned"))]].concat(),
             _ if !owns(mirror) => Vec::new(),
             Self::Remove(_) if !is_shared => vec![MetadataRecord::RemoveAcl(acl.clone()), entry(None)],
-            Self::Remove(_) | Self::Disown(_) => vec![entry(None)],
+            Self::Remove(_) => vec![entry(None)],
+            // No other mirror may remove it later.
+            Self::Disown(_) => (Link::names(image).iter().filter(|mirror| owns(mirror)))
+                .map(|mirror| stored::entry(stored::acls_of(mirror), &name, None))
+                .collect(),
         })
     }
 }
 
-/// The changes that take rights away, and those that give rights, from `owned` to `wanted`. Denials
-/// on `orphans` stay: these copies have no original any more.
+/// The changes that take rights away, and those that give rights, from `owned` to `wanted`. `orphans`
+/// are copies without an original: they keep their denials, and get no allows of a new topic of their name.
 pub(super) fn changes(owned: &BTreeSet<Acl>, wanted: &BTreeSet<Acl>, orphans: &BTreeSet<String>) -> [Vec<Change>; 2] {
     let denies = |acl: &&Acl| acl.permission == Permission::Deny;
     let (denials, allows): (Vec<_>, Vec<_>) = wanted.iter().partition(denies);
     let (lifted, revoked): (Vec<_>, Vec<_>) = owned.difference(wanted).partition(denies);
+    let is_of_orphan = |acl: &Acl| acl.resource == ResourceType::Topic && orphans.contains(&acl.name);
+    let allows = allows.into_iter().filter(|acl| !is_of_orphan(acl));
     let lifted = lifted.into_iter().filter(|acl| covered(acl, orphans).next().is_none());
     let (add, remove) = (
         |acl: &Acl| Change::Add(acl.clone()),
@@ -228,7 +236,7 @@ pub(super) fn changes(owned: &BTreeSet<Acl>, wanted: &BTreeSet<Acl>, orphans: &B
             .map(add)
             .chain(revoked.into_iter().map(remove))
             .collect(),
-        allows.into_iter().map(add).chain(lifted.map(remove)).collect(),
+        allows.map(add).chain(lifted.map(remove)).collect(),
     ]
 }
 
@@ -273,10 +281,16 @@ mod tests {
             ..Listed::default()
         };
         let topics = BTreeSet::from(["orders".to_owned()]);
-        let (wanted, narrowed) = (listed.wanted(&topics, false), acl(Allow, "ann", Topic, "orders"));
+        let (wanted, narrowed) = (
+            listed.wanted(&topics, &[].into(), false),
+            acl(Allow, "ann", Topic, "orders"),
+        );
         assert_eq!(wanted.acls, kept.into_iter().chain([narrowed]).collect());
         assert_eq!(wanted.notes.len(), 2);
-        assert_eq!(listed.wanted(&topics, true).acls.len(), listed.acls.len());
+        let whole = listed.wanted(&topics, &[].into(), true).acls;
+        assert_eq!(whole.len(), listed.acls.len());
+        let narrowed_later = listed.wanted(&topics, &whole, false).acls;
+        assert_eq!(Vec::from_iter(narrowed_later.difference(&wanted.acls)), [&dropped[5]]);
     }
 
     #[test]
@@ -285,7 +299,7 @@ mod tests {
             [(Allow, "a"), (Deny, "a"), (Deny, "gone")].map(|(p, t)| acl(p, "ann", Topic, t));
         let [allowed, denied] = [Allow, Deny].map(|permission| acl(permission, "bob", Topic, "a"));
         let owned = BTreeSet::from([revoked.clone(), lifted.clone(), of_orphan]);
-        let wanted = BTreeSet::from([allowed.clone(), denied.clone()]);
+        let wanted = BTreeSet::from([allowed.clone(), denied.clone(), acl(Allow, "bob", Topic, "gone")]);
         let expected = [
             vec![Change::Add(denied), Change::Remove(revoked)],
             vec![Change::Add(allowed), Change::Remove(lifted)],

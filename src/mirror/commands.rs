@@ -67,7 +67,9 @@ async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, command: Command) -> Res
 async fn pause<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<Link, MirrorError> {
     let link = mirrors.link(name)?;
     match link.phase {
-        Phase::Copying | Phase::Paused | Phase::Sealed { .. } => mirrors.enter(name, &link, Phase::Paused).await,
+        Phase::Copying | Phase::Paused | Phase::Sealed { .. } | Phase::FailingOver { has_offsets: false } => {
+            mirrors.enter(name, &link, Phase::Paused).await
+        }
         _ => Err(link.refuse(name, "it copies no more")),
     }
 }
@@ -139,7 +141,13 @@ async fn delete<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, with_topi
         }
         (true, _) => {}
     }
-    let paused = pause(mirrors, name).await?;
+    let paused = match link.phase {
+        // Such copies have aborts of their own, and must never be resumed.
+        Phase::FailingOver { has_offsets: true } => {
+            return Err(link.refuse(name, "finish that first, after deleting any topic that holds it up"));
+        }
+        _ => pause(mirrors, name).await?,
+    };
     // The steward may have created the first copy meanwhile.
     if !with_topics && !copies().is_empty() {
         return Err(MirrorError::Overtaken { name: name.into() });

@@ -115,6 +115,9 @@ async fn plan<P: NodePlatform>(
         }
         Err(error) => errors.push(error),
     }
+    if spec.keep_ms.is_some() {
+        (plan.notes).push("the copies get a retention.ms of at least --keep, and no retention.bytes".into());
+    }
     if spec.skips_acls && Listed::read(source).await.is_err() {
         (plan.notes).push("the mirror's user lacks Describe on the cluster, so it finds only some groups".into());
     }

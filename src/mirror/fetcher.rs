@@ -430,6 +430,9 @@ impl<P: NodePlatform> Lane<P> {
             return Err(shorter());
         }
         MirrorError::check(data.error_code, || asked.topic.to_string())?;
+        if data.high_watermark > i64::MAX / 2 {
+            return Err(MirrorError::refused("the source tells an impossible high watermark"));
+        }
         let step = match asked.position.take(data) {
             Ok(Some(step)) => step,
             Ok(None) => {
@@ -451,7 +454,13 @@ impl<P: NodePlatform> Lane<P> {
             self.update(asked, |track| track.current_ms = asked_ms);
         } else if step.is_compacted && self.may_miss_tombstones(asked) {
             let reason = "the copy was behind for longer than delete.retention.ms, and the source has compacted \
-                          offsets that it lacks, so tombstones may be missing";
+                          offsets that it lacks, so tombstones may be missing. If a new copy takes that long, raise the \
+                          setting at the source";
+            return Err(self.fail(link, asked, reason.into()).await);
+        }
+        if asked.position.skips() && slot.partition.with_state(|log| log.transactions.open().len() > 0) {
+            let reason =
+                "the source has deleted offsets that the copy lacks, which may have ended its open transactions";
             return Err(self.fail(link, asked, reason.into()).await);
         }
         let appended = self.append(asked, step).await;

@@ -49,8 +49,10 @@ pub(super) struct GroupOffset {
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Outcome {
     Committed,
-    /// The group has moved to this cluster: it has members here, or has read further.
+    /// The group reads the partition here: it has members or has read further, and has an offset of its own.
     Moved,
+    /// The group has members here, which would begin elsewhere in the partition.
+    Blocked,
 }
 
 /// The copies that offsets are wanted for, by the source's names, each with its high watermark.
@@ -214,6 +216,9 @@ pub(super) async fn copy<P: NodePlatform>(
                     .notes
                     .insert(format!("group {group} keeps the offsets that it has here"))
             }
+            Ok(Outcome::Blocked) => round.errors.push(MirrorError::not_yet(format!(
+                "group {group} has members here, so its offsets cannot be copied: stop them until the promotion"
+            ))),
             Err(error) => round.errors.push(error.about(format!("group {group}"))),
         }
     }
@@ -260,9 +265,13 @@ async fn commit_group<P: NodePlatform>(
         let key = PartitionKey::from(offset.key);
         let topic = view.image.topic_by_id(&key.topic);
         let own = (here.zip(topic)).and_then(|(here, topic)| here.offsets.get(&topic.name, key.partition as i32));
-        let is_ahead = own.is_some_and(|own| own.leader_epoch != COPY_EPOCH && own.offset.0 > offset.offset);
-        let has_moved = here.is_some_and(|here| here.member_count() > 0) || is_ahead && offset.is_idle;
-        if has_moved { Outcome::Moved } else { Outcome::Committed }
+        let has_members = here.is_some_and(|here| here.member_count() > 0);
+        match own.map(|own| (own.leader_epoch == COPY_EPOCH, own.offset.0)) {
+            Some((false, own)) if has_members || own > offset.offset && offset.is_idle => Outcome::Moved,
+            _ if !has_members => Outcome::Committed,
+            Some((true, own)) if own == offset.offset => Outcome::Moved,
+            _ => Outcome::Blocked,
+        }
     };
     let look = |here: Option<&Group>| offsets.iter().map(|offset| outcome(here, offset)).collect();
     let outcomes: Vec<Outcome> = groups.read(replication, group, look).await.map_err(refusal)?;

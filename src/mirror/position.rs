@@ -142,6 +142,11 @@ impl Position {
         self.unchecked.is_none()
     }
 
+    /// Whether offsets behind the copy's end are left out.
+    pub(super) fn skips(&self) -> bool {
+        self.from > self.end
+    }
+
     pub(super) fn fetch_offset(&self) -> Offset {
         if self.is_checked() { self.from } else { self.end - 1 }
     }

@@ -180,7 +180,10 @@ impl<P: NodePlatform> Mirrors<P> {
         let (name, from, to) = (name.to_owned(), from.cloned(), to.cloned());
         let decide = move |_: &Node<P>, image: &Image| match Link::find(image, &name) {
             found if found == to => Ok(Vec::new()),
-            found if found != from => Err(MirrorError::Overtaken { name: name.clone() }),
+            // A topic that has joined meanwhile would become part of the next mirror of this name.
+            found if found != from || to.is_none() && image.mirrored().topics_of(&name).next().is_some() => {
+                Err(MirrorError::Overtaken { name: name.clone() })
+            }
             found => {
                 if found.is_none() {
                     Link::check_room(image, &name)?;

@@ -41,7 +41,7 @@ impl<P: NodePlatform> Mirrors<P> {
                     .source_end()
                     .zip(end)
                     .map_or(0, |(source_end, end)| source_end - end);
-                stats.lag_records += lag.max(0).unsigned_abs();
+                stats.lag_records = stats.lag_records.saturating_add(lag.max(0).unsigned_abs());
                 stats.lag_ms = stats.lag_ms.max(track.lag_ms(self.context.monotonic_ms()));
                 stats.problems += u64::from(track.problem().is_some());
             }
@@ -107,7 +107,7 @@ async fn one<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, link: &Link) -> 
 fn of_topic(topic: &Copied, reports: &Results<Report>) -> TopicStatus {
     let reports = || reports.iter().map(|report| report.as_ref().ok());
     let lags_ms: Option<Vec<u64>> = reports().map(|report| report?.lag_ms).collect();
-    let lag_records: Option<i64> = reports().map(|report| report?.lag_records()).sum();
+    let lag_records = reports().try_fold(0_i64, |sum, report| Some(sum.saturating_add(report?.lag_records()?)));
     TopicStatus {
         name: topic.name().into(),
         partitions: topic.image.partitions.len(),

@@ -186,7 +186,7 @@ pub(super) async fn wanted_acls<P: NodePlatform>(
         .chain(Copied::all(image, name).iter().map(|copy| copy.name().to_owned()))
         .collect();
     let is_alone = (image.topics()).all(|t| is_internal(&t.name) || image.mirrored().mirror_of(&t.id) == Some(name));
-    let mut wanted = listed.wanted(&topics, spec.is_all && is_alone);
+    let mut wanted = listed.wanted(&topics, &acls::owned(image, name), spec.is_all && is_alone);
     if !mirrors.access.is_on {
         wanted.errors.push(MirrorError::refused(
             "the source restricts access, and this cluster has no authorizer: set authorizer.class.name on its \
@@ -203,6 +203,8 @@ pub(super) struct Followed {
     /// The topics that the source has, and that have no error.
     pub originals: BTreeSet<String>,
     pub errors: Vec<MirrorError>,
+    /// The ACLs that are not copied.
+    pub notes: Vec<String>,
 }
 
 /// Makes the ACLs, topics, partitions and settings here like the source's.
@@ -220,8 +222,12 @@ pub(super) async fn follow<P: NodePlatform>(
         .iter()
         .map(|copy| copy.name().to_owned())
         .filter(|copy| !originals.contains(copy));
+    let mut notes = Vec::new();
     let mut errors = match wanted_acls(mirrors, (name, &link.spec), source, &survey.topics).await {
-        Ok(Some(wanted)) => follow_acls(mirrors, name, link, wanted, &orphans.collect()).await,
+        Ok(Some(wanted)) => {
+            notes.clone_from(&wanted.notes);
+            follow_acls(mirrors, name, link, wanted, &orphans.collect()).await
+        }
         Ok(None) => Vec::new(),
         Err(error) => vec![error],
     };
@@ -231,6 +237,7 @@ pub(super) async fn follow<P: NodePlatform>(
             .topics
             .retain(|topic| context.view().image.topic(&topic.name).is_some());
     }
+    survey.keep(link.spec.keep_ms);
     let topics = (survey.topics.into_iter().map(|topic| (topic, context.host.random_id()))).collect();
     let (mirror, now_ms) = (name.to_owned(), context.monotonic_ms());
     let changed = mirrors.change_each(
@@ -240,7 +247,11 @@ pub(super) async fn follow<P: NodePlatform>(
         move |defaults, image, (topic, id): &(Original, _)| topic.follow((defaults, image), &mirror, (*id, now_ms)),
     );
     errors.extend(changed.await.into_iter().chain(survey.errors));
-    Ok(Followed { originals, errors })
+    Ok(Followed {
+        originals,
+        errors,
+        notes,
+    })
 }
 
 async fn follow_acls<P: NodePlatform>(

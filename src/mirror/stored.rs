@@ -58,8 +58,8 @@ pub(super) enum Phase {
     Sealed {
         attempt: u64,
     },
-    /// There is no way back to copying. Once the topics have their switch offsets, open
-    /// transactions are aborted.
+    /// Once the topics have their switch offsets, open transactions are aborted, and there is no way
+    /// back to copying.
     FailingOver {
         has_offsets: bool,
     },

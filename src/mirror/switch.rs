@@ -188,7 +188,9 @@ async fn attempt<P: NodePlatform>(
 ) -> Result<Switch, MirrorError> {
     let (source, reports) = (mirrors.source(name).await?, reports::complete(mirrors, name).await?);
     check_sound(&reports)?;
-    let behind: i64 = each(&reports).filter_map(|(_, report)| report.lag_records()).sum();
+    let behind: i64 = each(&reports)
+        .filter_map(|(_, report)| report.lag_records())
+        .fold(0, i64::saturating_add);
     if each(&reports).any(|(_, report)| report.lag_ms.is_none_or(|ms| ms > FREEZE_LAG_MS)) {
         return Err(MirrorError::not_yet(format!(
             "the copies are catching up, and lack {behind} records"
@@ -209,11 +211,32 @@ async fn attempt<P: NodePlatform>(
         mirrors.replace(name, Some(&link), Some(&freezing)).await?;
         link = freezing;
     }
-    let ends = final_ends(mirrors, (name, &link), &source).await?;
+    let outcome = seal(mirrors, (name, &link), &source).await;
+    if let Ok(now) = mirrors.link(name)
+        && can_freeze
+        && !now.may_have_frozen
+    {
+        // `resume` has thawed the source meanwhile, perhaps before this attempt's freeze arrived.
+        let freezing = Link {
+            may_have_frozen: true,
+            ..Link::clone(&now)
+        };
+        mirrors.replace(name, Some(&now), Some(&freezing)).await?;
+    }
+    outcome
+}
+
+/// Waits for the source's last records, and finishes the promotion under a seal.
+async fn seal<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    (name, link): (&str, &Link),
+    source: &Source,
+) -> Result<Switch, MirrorError> {
+    let ends = final_ends(mirrors, (name, link), source).await?;
     wait_for(mirrors, name, |reports| check_whole(reports, &ends)).await?;
     let attempt = mirrors.context.host.random_id().as_u64_pair().1;
-    let sealed = mirrors.enter(name, &link, Phase::Sealed { attempt }).await?;
-    let outcome = finish(mirrors, (name, &sealed), &source, &ends).await;
+    let sealed = mirrors.enter(name, link, Phase::Sealed { attempt }).await?;
+    let outcome = finish(mirrors, (name, &sealed), source, &ends).await;
     if outcome.is_err() {
         // If this fails, the next attempt lifts the seal.
         _ = mirrors.enter(name, &sealed, Phase::Copying).await;
@@ -228,7 +251,8 @@ async fn finish<P: NodePlatform>(
     source: &Source,
     ends: &[TopicEnds],
 ) -> Result<Switch, MirrorError> {
-    MirrorError::all(&steward::follow(mirrors, name, sealed, source).await?.errors)?;
+    let followed = steward::follow(mirrors, name, sealed, source).await?;
+    MirrorError::all(&followed.errors)?;
     let (reports, mut by_name) = (
         wait_for(mirrors, name, |reports| check_whole(reports, ends)).await?,
         Ends::new(),
@@ -248,7 +272,8 @@ async fn finish<P: NodePlatform>(
     }
     store_switch_offsets(mirrors, (name, sealed), &reports).await?;
     mirrors.enter(name, sealed, Phase::Promoted).await?;
-    Ok(switch_of(mirrors, name, abridged(round.notes.into_iter().collect())))
+    let notes = [abridged(round.notes.into_iter().collect()), abridged(followed.notes)].concat();
+    Ok(switch_of(mirrors, name, notes))
 }
 
 /// Where the source's logs end. It fails if they have uncommitted records or open transactions.
@@ -312,7 +337,16 @@ pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) 
             link = mirrors
                 .enter(name, &link, Phase::FailingOver { has_offsets: false })
                 .await?;
-            store_switch_offsets(mirrors, (name, &link), &wait_for(mirrors, name, check_settled).await?).await?;
+            let next = format!(
+                "Repair that or delete the topic, and repeat this; `millrace mirror resume {name}` calls it off"
+            );
+            let settled = wait_for(mirrors, name, check_settled).await;
+            store_switch_offsets(
+                mirrors,
+                (name, &link),
+                &settled.map_err(|error| error.with_note(&next))?,
+            )
+            .await?;
             link = mirrors
                 .enter(name, &link, Phase::FailingOver { has_offsets: true })
                 .await?;
@@ -336,7 +370,7 @@ fn losses(topic: &Copied, reports: &[Report]) -> Vec<String> {
     let (name, switched) = (topic.name(), || reports.iter().zip(&topic.switch_offsets));
     let known: i64 = switched()
         .filter_map(|(report, switch)| Some((report.source_end? - switch).max(0)))
-        .sum();
+        .fold(0, i64::saturating_add);
     let mut notes = vec![
         match reports.iter().map(|report| report.lag_ms).collect::<Option<Vec<_>>>() {
             Some(lags) => format!(

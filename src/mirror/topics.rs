@@ -192,6 +192,20 @@ impl Survey {
         Some((name.into(), Some(accepted?)))
     }
 
+    /// Raises the retention of all topics to `keep_ms`, so that a switch deletes nothing that the mirror has kept.
+    pub(super) fn keep(&mut self, keep_ms: Option<i64>) {
+        let Some(keep_ms) = keep_ms else { return };
+        for topic in &mut self.topics {
+            let ms = topic
+                .settings
+                .get("retention.ms")
+                .and_then(|ms| ms.as_ref()?.parse::<i64>().ok());
+            let ms = ms.filter(|ms| *ms >= 0).map_or(-1, |ms| ms.max(keep_ms));
+            topic.settings.insert("retention.ms".into(), Some(ms.to_string()));
+            topic.settings.insert("retention.bytes".into(), Some("-1".into()));
+        }
+    }
+
     /// A sentence for each setting that is not copied.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
         self.left_out.iter().map(|(setting, (topic, count))| match count - 1 {
