@@ -20,7 +20,7 @@ from commands import BOM, millrace
 from conftest import free_port
 from disks import KEPT_FREE, fill, loop_mounts_can_be_made
 from frozen_folders import PREVIOUS_LEVEL, RELEASE, open_broker
-from group_requests import Member
+from group_requests import LEAVE, Member
 from share_offsets import SETTINGS, Offsets, Worker
 from transaction_requests import ABORT, COMMIT, MOVED, OK, Writer, batch, wait
 
@@ -357,6 +357,16 @@ def test_since_begins_later_and_keep_outlasts_the_source(main, standby):
     assert standby.log("kept") == whole | main.log("kept")
 
 
+def test_keep_raises_the_retention_that_applies_after_a_switch(main, standby):
+    for topic, retention in [("short", "1h"), ("long", "2d")]:
+        main.run("topic", "create", topic, "--config", f"retention.ms={retention}", "--config", "retention.bytes=1000000")
+    standby.follow(main, "--all", "--keep", "1d")
+    standby.mirror("promote", "dr")
+    for topic, hours in [("short", 24), ("long", 48)]:
+        settings = standby.shown("topic", "describe", topic)["settings"]
+        assert (settings["retention.ms"], settings["retention.bytes"]) == (str(hours * HOUR_MS), "-1")
+
+
 def test_rate_limits_a_mirror_and_group_offsets_stay_within_the_copy(main, standby):
     main.create(1, name="large")
     for _ in range(80):
@@ -425,6 +435,17 @@ def test_a_group_with_members_here_keeps_its_own_offsets(main, standby):
     assert [main.commit(group, "orders", 9) for group in ("readers", "witness")] == [OK, OK]
     wait("the other group follows", lambda: standby.group_offset("witness", "orders") == 9)
     assert standby.group_offset("readers", "orders") == 2
+
+
+def test_a_group_that_has_members_here_and_no_offset_holds_a_promotion_up(main, standby):
+    main.fill("orders")
+    standby.follow(main)
+    member = Member(standby, "early", SubscribedTopicNames=["orders"]).joined()
+    assert main.commit("early", "orders", 9) == OK
+    standby.held_up_by("group early has members here", "stop them")
+    assert member.send(MemberEpoch=LEAVE) == OK
+    standby.mirror("promote", "dr")
+    assert standby.group_offset("early", "orders") == 9
 
 
 def test_three_nodes_copy_across_a_killed_leader_a_reassignment_and_a_restart(main, make_cluster):
@@ -568,6 +589,27 @@ def test_a_copy_outlives_its_deleted_recreated_or_diverged_source(main, standby,
     standby.wait_for(main, "recreated", "diverged")
     standby.delete("deleted")
     assert ends(standby.mirror("promote", "dr")) == {"diverged": [12], "recreated": [20], "sound": [12]}
+
+
+def test_a_copy_skips_trimmed_records_unless_they_may_have_ended_its_open_transaction(main, standby):
+    main.fill("plain", "torn")
+    writer = Writer(main, 2).started()
+    assert writer.write("torn", 0, "open") == OK
+    standby.follow(main)
+    standby.wait_for(main, "plain", "torn")
+    standby.run("mirror", "pause", "dr")
+    assert writer.end(COMMIT) == OK
+    for topic in ("plain", "torn"):
+        main.wait_until_stable(topic)
+        assert main.write(topic, "never copied") == OK
+        main.run("topic", "trim", topic, "--before", "end", "--yes")
+        assert main.write(topic, "after the trim") == OK
+    standby.run("mirror", "resume", "dr")
+    standby.wait_for(main, "plain")
+    assert has_all(standby.problem("torn-0"), "open transactions", "resync")
+    standby.run("mirror", "resync", "dr", "--topic", "torn", "--yes")
+    standby.wait_for(main, "torn")
+    assert standby.read("torn", offset=13).values == ["after the trim"]
 
 
 def test_a_deleted_topic_is_restored_from_its_copy(main, standby):
@@ -741,3 +783,30 @@ def test_acls_follow_with_their_denials_and_open_no_other_topic(make_site):
     main.run("acl", "delete", "--user", "both", "--topic", "orders", "--operation", "describe")
     allow(main, "intern", "--topic", "*", "--deny", "all")
     wait("the changes follow", lambda: standby.acls() == own | lasting | {"User:intern DENY ALL TOPIC *"})
+
+
+def test_the_acls_of_a_promoted_mirror_outlive_another_mirror_that_shares_them(make_site):
+    main, standby = make_site(WITH_ACLS), make_site(WITH_ACLS)
+    main.fill("moved", "copied", count=1)
+    allow(main, "guest", "--topic", "*", "--deny", "read")
+    standby.follow(main, "--topic", "moved", name="move")
+    standby.follow(main, "--topic", "copied")
+    allow(main, "billing", "--topic", "moved", "--group", "*", "read")
+    assert any(has_all(note, "billing", "GROUP *", "not copied") for note in standby.mirror("promote", "move")["notes"])
+    standby.run("mirror", "delete", "move", "--yes")
+    standby.run("mirror", "delete", "dr", "--with-topics", "--yes")
+    assert standby.acls() == {"User:guest DENY READ TOPIC *", "User:billing ALLOW READ TOPIC moved"}
+
+
+def test_copies_keep_their_denials_and_get_no_permissions_of_a_new_topic_with_their_name(make_site):
+    main, standby = make_site(WITH_ACLS), make_site(WITH_ACLS)
+    main.fill("orders", "witness", count=1)
+    allow(main, "guest", "--topic", "secret*", "--deny", "read")
+    standby.follow(main)
+    # With a topic of its own, the standby no longer gets every ACL.
+    standby.fill("secrets", count=1)
+    main.delete("orders")
+    main.fill("orders", count=1)
+    allow(main, "tenant", "--topic", "orders", "--topic", "witness", "read")
+    standby.follow(main)
+    assert standby.acls() == {"User:guest DENY READ TOPIC secret*", "User:tenant ALLOW READ TOPIC witness"}
