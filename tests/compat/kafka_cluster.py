@@ -14,7 +14,8 @@ from logins import AUTHORIZER
 from timing import limit, wait
 from transaction_requests import OK, Client
 
-JAVA = [*JAVA_OPTIONS, "-XX:-UsePerfData", "-cp", f"{LIB}/broker/*"]
+LOGGING = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-Dorg.slf4j.simpleLogger.log.kafka.server.KafkaRaftServer=info"]
+JAVA = [*JAVA_OPTIONS, *LOGGING, "-XX:-UsePerfData", "-cp", f"{LIB}/broker/*"]
 # Clients without a login may do everything.
 ACLS = {"authorizer.class.name": AUTHORIZER, "super.users": "User:ANONYMOUS"}
 
