@@ -166,10 +166,16 @@ impl Admin {
         });
     }
 
-    /// Lets any replica lead, whatever it lacks.
-    pub(crate) fn elect_unclean(&self, member: &Member) {
+    /// Lets any replica lead, whatever it lacks: in all topics, or only in this one.
+    pub(crate) fn elect_unclean(&self, member: &Member, only: Option<Uuid>) {
+        let elect = move |image: &Image| {
+            let chosen = image
+                .partitions()
+                .filter(|(topic, ..)| only.is_none_or(|id| topic.id == id));
+            brokers::elect_unclean(image, chosen)
+        };
         self.spawn(member, |member| async move {
-            change(&member, |image| brokers::elect_unclean(image, image.partitions())).await;
+            change(&member, elect).await;
         });
     }
 }

@@ -130,12 +130,7 @@ impl Bench {
         let engine = Shard::open(self.host.clone(), config(recovered.incarnation)).await;
         let (engine, shared) = (
             engine.expect("opened"),
-            Arc::new(startup::shared(
-                number / SHARDS,
-                1,
-                Plan::new(1).settings(),
-                Folder::new(0),
-            )),
+            Arc::new(startup::shared(number / SHARDS, &Plan::one_shard(), Folder::new(0))),
         );
         let shard = Replication::new(Context::new(number % SHARDS, shared, engine, self.host.clone(), 1));
         let wires = Wires(Rc::downgrade(self), number / SHARDS);

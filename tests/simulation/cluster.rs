@@ -3,7 +3,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
-    rc::Rc,
+    rc::{Rc, Weak},
 };
 
 use millrace::{kafka::service::Service, node::Node, server::ServeError};
@@ -15,6 +15,7 @@ use super::{
     network::{Network, Simulated},
     node::Broker,
     plan::Plan,
+    real_clients::sockets::Surroundings,
 };
 
 /// Brokers of the cluster.
@@ -53,6 +54,8 @@ pub(crate) struct Cluster {
     pub(crate) plan: Plan,
     pub(crate) network: Network,
     pub(crate) call_faults: Rc<CallFaults>,
+    /// The way to the cluster that mirrors here copy from.
+    pub(crate) remote: RefCell<Weak<Surroundings>>,
     nodes: RefCell<Vec<Reachable>>,
     /// Connections of clients so far.
     connections: Cell<usize>,
@@ -70,6 +73,7 @@ impl Cluster {
             network: Network::new(plan.seed ^ 0xae),
             call_faults: CallFaults::new(plan.seed ^ 0x64),
             plan,
+            remote: RefCell::default(),
             nodes: RefCell::new(vec![Reachable::default(); NODES]),
             connections: Cell::new(0),
             image: RefCell::default(),

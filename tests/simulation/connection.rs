@@ -152,13 +152,9 @@ impl Connection {
 
     /// The next response without its length prefix; `None` at the end of the connection.
     pub(crate) async fn next_frame(&self) -> Option<Bytes> {
-        let take = || {
-            let mut bytes = self.responses.bytes.borrow_mut();
-            let length = bytes.first_chunk().map(|prefix| u32::from_be_bytes(*prefix) as usize);
-            match length.filter(|length| bytes.len() >= 4 + length) {
-                Some(length) => Some(Some(bytes.split_to(4 + length).freeze().slice(4..))),
-                None => self.is_closed().then_some(None),
-            }
+        let take = || match take_frame(&mut self.responses.bytes.borrow_mut()) {
+            None => self.is_closed().then_some(None),
+            frame => Some(frame),
         };
         self.responses.changed.wait(take).await
     }
@@ -168,6 +164,12 @@ impl Connection {
         self.write(&encode(version, request));
         Some(decode::<Q>(version, &self.next_frame().await?))
     }
+}
+
+/// Takes the first frame without its length prefix, if it is whole.
+pub(crate) fn take_frame(bytes: &mut BytesMut) -> Option<Bytes> {
+    let length = u32::from_be_bytes(*bytes.first_chunk()?) as usize;
+    (bytes.len() >= 4 + length).then(|| bytes.split_to(4 + length).freeze().slice(4..))
 }
 
 pub(crate) fn encode(version: i16, request: &impl Request) -> Bytes {

@@ -71,7 +71,7 @@ impl Drop for Writing {
     }
 }
 
-fn id(group: usize) -> String {
+pub(crate) fn id(group: usize) -> String {
     format!("group-{group}")
 }
 

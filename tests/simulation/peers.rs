@@ -2,7 +2,10 @@
 
 use std::{
     io,
+    path::PathBuf,
     rc::{Rc, Weak},
+    sync::Arc,
+    task::{Wake, Waker},
     time::Duration,
 };
 
@@ -21,6 +24,10 @@ use millrace::{
     },
     server::{ServeError, assemble::Transport},
 };
+use millrace_client::{
+    Config, Error,
+    network::{Machine, Network},
+};
 use millrace_cluster::{
     metadata::{NodeId, Registration},
     peer::VERSIONS,
@@ -32,6 +39,7 @@ use super::{
     cluster::{Cluster, Life, NODES},
     network::{Ends, Simulated},
     node::Broker,
+    real_clients::sockets::Driven,
 };
 
 /// Time that a connection attempt takes.
@@ -161,6 +169,13 @@ impl Transport<Simulated> for Ports {
     async fn close(&self, _: &Peers) {}
 }
 
+/// Keeps a client of another cluster running. That takes a step every millisecond, so it needs no wake-up.
+struct Running;
+
+impl Wake for Running {
+    fn wake(self: Arc<Self>) {}
+}
+
 impl NodePlatform for Simulated {
     type Peers = Peers;
 }
@@ -223,5 +238,29 @@ impl Surroundings<Simulated> for Peers {
     fn begin_registration(&self, _: &Registration) -> io::Result<Option<Vec<[u8; 16]>>> {
         // A simulated folder is never a copy from before its last registration.
         Ok(None)
+    }
+
+    async fn run_client<M: Machine>(
+        &self,
+        config: Config,
+        _file: Option<PathBuf>,
+        build: impl FnOnce(Network) -> M + Send + 'static,
+    ) -> Result<Waker, Error> {
+        let around = self
+            .cluster()
+            .remote
+            .borrow()
+            .upgrade()
+            .expect("there is another cluster");
+        let mut client = Driven::new(&around, build(around.network_with(config)));
+        let (host, running) = (self.dialer.host.clone(), Arc::new(Running));
+        let wanted = Arc::downgrade(&running);
+        self.dialer.host.spawn(async move {
+            while wanted.strong_count() > 0 {
+                client.step();
+                host.sleep(Duration::from_millis(1)).await;
+            }
+        });
+        Ok(running.into())
     }
 }

@@ -25,6 +25,7 @@ pub(crate) const DATA: &str = "/data";
 #[derive(Clone)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
+    pub(crate) cluster_id: &'static str,
     pub(crate) shards: usize,
     /// The metadata that the cluster is founded with.
     pub(crate) founding: Vec<MetadataRecord>,
@@ -91,6 +92,7 @@ impl Plan {
         ));
         Self {
             seed,
+            cluster_id: "simulated",
             shards: 2,
             founding,
             overrides: Vec::new(),

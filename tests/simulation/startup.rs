@@ -41,13 +41,12 @@ use crate::{
     cluster::{Cluster, Life, Member, NODES},
     network::Simulated,
     peers::{Peers, Ports},
-    plan::{self, DATA},
+    plan::{self, DATA, Plan},
 };
 
 /// The host and the port that clients are told for node 0. The other nodes have the next ports.
 pub(crate) const HOST: &str = "simulated";
 pub(crate) const FIRST_PORT: usize = 9_000;
-const CLUSTER_ID: &str = "simulated";
 const LISTENER: &str = "PLAINTEXT";
 
 /// What a real data folder has in files of its own, which no fault damages.
@@ -96,14 +95,15 @@ fn endpoints(node: usize) -> Endpoints {
     Endpoints::one(LISTENER, NodeId(node as i32), HOST.into(), (FIRST_PORT + node) as u16)
 }
 
-pub(crate) fn shared(node: usize, shards: usize, static_settings: StaticSettings, folder: Folder) -> Shared {
+pub(crate) fn shared(node: usize, plan: &Plan, folder: Folder) -> Shared {
+    let shards = plan.shards;
     Shared {
         client_listeners: vec![ClientListener {
             name: LISTENER.into(),
             addresses: endpoints(node).addresses(),
         }],
-        static_settings,
-        own_cluster_id: CLUSTER_ID.into(),
+        static_settings: plan.settings(),
+        own_cluster_id: plan.cluster_id.into(),
         folder_is_new: folder.is_new(),
         node_id: NodeId(node as i32),
         directory_id: folder.directory,
@@ -135,13 +135,13 @@ fn clients(static_settings: &StaticSettings) -> Clients {
 
 /// Runs a broker until it stops by itself or is told to. Its [`Life`] then says how it has ended.
 pub(crate) async fn run(cluster: Rc<Cluster>, node: usize, host: SimHost, folder: Rc<Cell<Folder>>) {
-    let (plan, settings) = (&cluster.plan, cluster.plan.settings());
+    let plan = &cluster.plan;
     let storage = ShardConfig {
         unwritten: plan::storage(plan.shards).unwritten,
         ..plan.storage.clone()
     };
-    let clients = clients(&settings);
-    let shared = shared(node, plan.shards, settings, folder.get());
+    let shared = shared(node, plan, folder.get());
+    let clients = clients(&shared.static_settings);
     let (setup, first, others) = assemble::shards(shared, clients, storage, plan.buffers, folder.get().is_unclean);
     let (ports, (ended, ends)) = (Ports(Rc::clone(&cluster)), flume::unbounded());
     for shard in others {
@@ -192,6 +192,10 @@ struct Steps {
 }
 
 impl Steps {
+    fn cluster_id(&self) -> &'static str {
+        self.ports.0.plan.cluster_id
+    }
+
     fn set_generation(&self, generation: u32) {
         let generation = Some(generation);
         self.folder.update(|folder| Folder { generation, ..folder });
@@ -207,7 +211,12 @@ impl Steps {
             voter: true,
         };
         let records = self.ports.0.plan.founding.clone();
-        raft::found(CLUSTER_ID, (0..NODES).map(member).collect(), FEATURE_LEVELS.1, records)
+        raft::found(
+            self.cluster_id(),
+            (0..NODES).map(member).collect(),
+            FEATURE_LEVELS.1,
+            records,
+        )
     }
 
     /// Asks the other nodes to make this one a new member of the quorum, and returns its generation. A node
@@ -263,7 +272,7 @@ impl Startup<Simulated> for Steps {
         let is_founder = folder.directory.as_u128() < NODES as u128;
         match folder.generation {
             Some(_) if damage.is_some() => {
-                self.set_generation(self.ask_for_admission(node, CLUSTER_ID).await);
+                self.set_generation(self.ask_for_admission(node, self.cluster_id()).await);
                 quorum::clear_log(engine).await.map_err(JoinError::from)?;
                 self.ports.0.count("metadata logs replaced");
                 stored.clear();
@@ -308,7 +317,7 @@ impl Startup<Simulated> for Steps {
     }
 
     fn check_cluster(&mut self, image: &Image) -> Result<(), ServeError> {
-        assert_eq!(image.cluster_id, CLUSTER_ID);
+        assert_eq!(image.cluster_id, self.cluster_id());
         Ok(())
     }
 

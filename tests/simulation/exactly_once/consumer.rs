@@ -28,7 +28,7 @@ fn number(bytes: &[u8]) -> u64 {
 
 /// The records of a response from an offset on, and the next offset. A producer's batches are skipped
 /// from the first offset of its aborted transaction up to its abort marker, as Kafka's clients do.
-fn unpack(given: &PartitionData, from: Offset) -> (Vec<Found>, Offset) {
+pub(crate) fn unpack(given: &PartitionData, from: Offset) -> (Vec<Found>, Offset) {
     let (mut found, mut next, mut batches) = (Vec::new(), from, given.records.as_deref().unwrap_or_default());
     let (mut listed, mut aborting) = (given.aborted_transactions.iter().flatten().peekable(), BTreeSet::new());
     while !batches.is_empty() {
@@ -48,7 +48,7 @@ fn unpack(given: &PartitionData, from: Offset) -> (Vec<Found>, Offset) {
             } else if offset >= from {
                 found.push(Found {
                     offset,
-                    key: number(record.key.expect("all have one")),
+                    key: record.key.map_or(0, number),
                     value: record.value.map(|value| number(value) as usize),
                     is_aborted: info.attributes & TRANSACTIONAL != 0 && aborting.contains(&info.producer_id),
                 });

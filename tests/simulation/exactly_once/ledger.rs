@@ -34,13 +34,13 @@ pub(super) struct Written {
 
 /// A record as a `read_committed` consumer finds it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Found {
-    pub(super) offset: Offset,
-    pub(super) key: u64,
+pub(crate) struct Found {
+    pub(crate) offset: Offset,
+    pub(crate) key: u64,
     /// Its index in [`Ledger::records`]; `None` for a tombstone.
-    pub(super) value: Option<usize>,
+    pub(crate) value: Option<usize>,
     /// The consumer skips it.
-    pub(super) is_aborted: bool,
+    pub(crate) is_aborted: bool,
 }
 
 #[derive(Default)]

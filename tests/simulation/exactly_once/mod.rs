@@ -38,6 +38,7 @@ use millrace_engine::{Offset, PartitionKey, host::Host};
 use uuid::Uuid;
 
 use self::ledger::Ledger;
+pub(crate) use self::{consumer::unpack, ledger::Found};
 use crate::{
     cluster::NODES,
     node::{self, PARTITIONS, TABLE, key},
@@ -91,7 +92,7 @@ fn consumed() -> impl Iterator<Item = PartitionKey> {
     (0..PARTITIONS).map(key).chain([TABLE])
 }
 
-fn founding() -> Vec<MetadataRecord> {
+pub(crate) fn founding() -> Vec<MetadataRecord> {
     let small = ("segment.bytes", "16384");
     [
         node::table(),
@@ -112,6 +113,15 @@ struct Shared {
 }
 
 impl Shared {
+    fn new(wire: &Rc<Wire>) -> Rc<Self> {
+        Rc::new(Self {
+            wire: Rc::clone(wire),
+            ledger: RefCell::default(),
+            initialized: Default::default(),
+            purged: Cell::new(0),
+        })
+    }
+
     fn spawn<F: Future<Output = ()> + 'static>(self: &Rc<Self>, task: impl FnOnce(Rc<Self>) -> F) {
         self.wire.spawn(task(Rc::clone(self)));
     }
@@ -176,6 +186,15 @@ pub(crate) fn run(plan: Plan) -> Result<Outcome, String> {
     })
 }
 
+/// Starts the producers alone, in a cluster that has the topics of [`founding`]. Returns their groups, which
+/// commit offsets of the first partition.
+pub(crate) fn start_producers(wire: &Rc<Wire>, clients: usize) -> Vec<String> {
+    let shared = Shared::new(wire);
+    (0..clients).for_each(|client| producer::start(&shared, client, 1, 0));
+    shared.spawn(producer::write_plainly);
+    (0..clients).map(|client| identity(client).id.to_string()).collect()
+}
+
 /// The end of a partition, if it is the last stable offset of every replica.
 fn stable_end(world: &World, key: PartitionKey) -> Option<Offset> {
     let mut ends = (0..NODES).map(|node| {
@@ -189,12 +208,7 @@ fn stable_end(world: &World, key: PartitionKey) -> Option<Offset> {
 impl History {
     fn new(plan: Plan) -> Self {
         let stage = Stage::new(plan.with(founding()));
-        let shared = Rc::new(Shared {
-            wire: Rc::clone(&stage.wire),
-            ledger: RefCell::default(),
-            initialized: Default::default(),
-            purged: Cell::new(0),
-        });
+        let shared = Shared::new(&stage.wire);
         (0..CLIENTS).for_each(|client| producer::start(&shared, client, 1, 0));
         consumed().for_each(|key| shared.spawn(|shared| consumer::follow(shared, key)));
         shared.spawn(consumer::follow_offsets);

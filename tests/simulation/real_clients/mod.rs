@@ -17,7 +17,7 @@
 
 mod applications;
 mod ledger;
-mod sockets;
+pub(crate) mod sockets;
 
 use std::{
     cell::{Cell, RefCell},

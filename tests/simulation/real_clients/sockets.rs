@@ -18,55 +18,77 @@ use millrace_client::{
     network::{Action, ConnectionId, Endpoint, Machine, Network},
 };
 use millrace_engine::disk::sim::SimRng;
+use millrace_net::kafka::{codec, messages::RequestBody};
 
 use crate::{
     cluster::{Cluster, Life, NODES},
-    connection::{CLIENT_IP, Connection},
+    connection::{self, CLIENT_IP, Connection},
     startup::{FIRST_PORT, HOST},
 };
 
 /// What all clients share: the cluster, the time and chance.
-pub(super) struct Surroundings {
-    pub(super) cluster: Rc<Cluster>,
-    pub(super) now: Cell<Instant>,
+pub(crate) struct Surroundings {
+    pub(crate) cluster: Rc<Cluster>,
+    pub(crate) now: Cell<Instant>,
     /// Connections are cut, and clients do what is unusual.
-    pub(super) has_faults: Cell<bool>,
+    pub(crate) has_faults: Cell<bool>,
     /// Connections that were cut.
-    pub(super) cuts: Cell<usize>,
+    pub(crate) cuts: Cell<usize>,
+    /// No connection can be made, and those that are open break.
+    pub(crate) is_unreachable: Cell<bool>,
+    pub(crate) proxy: Cell<Proxy>,
     rng: RefCell<SimRng>,
 }
 
+/// Changes what passes between clients and brokers.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Proxy {
+    pub(crate) requests: Option<fn(&mut RequestBody)>,
+    /// Gets the bytes of responses as a broker has written them.
+    pub(crate) responses: Option<fn(&mut [u8])>,
+}
+
+/// The bootstrap addresses of any simulated cluster.
+pub(crate) fn addresses() -> String {
+    Vec::from_iter((0..NODES).map(|node| format!("{HOST}:{}", FIRST_PORT + node))).join(",")
+}
+
 impl Surroundings {
-    pub(super) fn new(seed: u64, cluster: &Rc<Cluster>) -> Rc<Self> {
+    pub(crate) fn new(seed: u64, cluster: &Rc<Cluster>) -> Rc<Self> {
         Rc::new(Self {
             cluster: Rc::clone(cluster),
             now: Cell::new(Instant::now()),
             has_faults: Cell::new(true),
             cuts: Cell::new(0),
+            is_unreachable: Cell::new(false),
+            proxy: Cell::default(),
             rng: RefCell::new(SimRng::new(seed)),
         })
     }
 
-    pub(super) fn below(&self, n: u64) -> u64 {
+    pub(crate) fn below(&self, n: u64) -> u64 {
         self.rng.borrow_mut().below(n)
     }
 
-    pub(super) fn one_in(&self, n: u64) -> bool {
+    pub(crate) fn one_in(&self, n: u64) -> bool {
         self.below(n) == 0
     }
 
     /// As [`one_in`](Self::one_in) while there are faults, and false afterwards.
-    pub(super) fn strikes(&self, n: u64) -> bool {
+    pub(crate) fn strikes(&self, n: u64) -> bool {
         self.has_faults.get() && self.one_in(n)
     }
 
     /// The network of a new client, with timeouts that fit the brokers'.
-    pub(super) fn network(&self) -> Network {
-        let addresses: Vec<_> = (0..NODES).map(|node| format!("{HOST}:{}", FIRST_PORT + node)).collect();
-        let config = Config::new(addresses.join(","))
-            .transport(Transport::Tcp)
+    pub(crate) fn network(&self) -> Network {
+        let config = Config::new(addresses()).transport(Transport::Tcp);
+        self.network_with(config.request_timeout(Duration::from_millis(500)))
+    }
+
+    /// As [`network`](Self::network), with the request timeout of `config`.
+    pub(crate) fn network_with(&self, config: Config) -> Network {
+        let config = config
             .connect_timeout(Duration::from_millis(200))
-            .request_timeout(Duration::from_millis(500))
             .retry_backoff(Duration::from_millis(5), Duration::from_millis(50));
         Network::new(&config, self.now.get(), self.below(u64::MAX)).expect("a valid configuration")
     }
@@ -76,17 +98,19 @@ struct Socket {
     connection: Connection,
     /// Sent by the broker, and not yet at the client.
     inbound: BytesMut,
+    /// The start of a request, whose rest the proxy waits for.
+    outbound: BytesMut,
 }
 
 /// A state machine with its connections. Dropping it is the death of its process.
-pub(super) struct Driven<M> {
-    pub(super) machine: M,
+pub(crate) struct Driven<M> {
+    pub(crate) machine: M,
     around: Rc<Surroundings>,
     sockets: BTreeMap<ConnectionId, Socket>,
 }
 
 impl<M: Machine> Driven<M> {
-    pub(super) fn new(around: &Rc<Surroundings>, machine: M) -> Self {
+    pub(crate) fn new(around: &Rc<Surroundings>, machine: M) -> Self {
         Self {
             machine,
             around: Rc::clone(around),
@@ -95,7 +119,7 @@ impl<M: Machine> Driven<M> {
     }
 
     /// A millisecond.
-    pub(super) fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         let (around, network) = (&self.around, self.machine.network());
         network.set_time(around.now.get());
         self.sockets.retain(|id, socket| {
@@ -123,6 +147,9 @@ impl<M: Machine> Driven<M> {
             port.expect("an address with a port") - FIRST_PORT,
             self.machine.network(),
         );
+        if self.around.is_unreachable.get() {
+            return;
+        }
         let connection = match Connection::open(&self.around.cluster, node, CLIENT_IP) {
             Some(connection) => connection,
             None if matches!(self.around.cluster.life(node), Life::Off) => return,
@@ -131,6 +158,7 @@ impl<M: Machine> Driven<M> {
         let socket = Socket {
             connection,
             inbound: BytesMut::new(),
+            outbound: BytesMut::new(),
         };
         self.sockets.insert(id, socket);
         network.connected(id);
@@ -138,10 +166,28 @@ impl<M: Machine> Driven<M> {
 }
 
 impl Socket {
+    fn write(&mut self, proxy: Proxy, bytes: &[u8]) {
+        let Some(change) = proxy.requests else {
+            return self.connection.write(bytes);
+        };
+        self.outbound.extend_from_slice(bytes);
+        while let Some(frame) = connection::take_frame(&mut self.outbound) {
+            let mut request = codec::check(frame).and_then(codec::Checked::decode).expect("a request");
+            change(&mut request.body);
+            self.connection
+                .write(&request.encode().expect("it has the same fields"));
+        }
+    }
+
     /// Moves some bytes in both directions.
     fn transfer(&mut self, around: &Surroundings, id: ConnectionId, network: &mut Network) -> Result<(), ErrorKind> {
         let has_unsent = network.has_unsent(id);
-        self.inbound.unsplit(self.connection.read());
+        if around.is_unreachable.get() {
+            return Err(ErrorKind::ConnectionReset);
+        }
+        let mut arrived = self.connection.read();
+        around.proxy.get().responses.inspect(|change| change(&mut arrived));
+        self.inbound.unsplit(arrived);
         // A response that is lost is what makes a client send a request twice.
         let is_busy = has_unsent || !self.inbound.is_empty();
         if around.strikes(if is_busy { 150 } else { 3_000 }) {
@@ -159,7 +205,7 @@ impl Socket {
             let unsent: Vec<&[u8]> = slices[..count].iter().map(|slice| &**slice).collect();
             let unsent = unsent.concat();
             let taken = some(unsent.len());
-            self.connection.write(&unsent[..taken]);
+            self.write(around.proxy.get(), &unsent[..taken]);
             network.sent(id, taken);
         }
         if !self.inbound.is_empty() {

@@ -106,7 +106,9 @@ fn a_replica_gets_what_an_unclean_leader_wrote_where_it_had_deleted_records() {
     scene.start(1);
     wait_for_leader(scene, PAIR, None);
     scene.until("node 1 is back", |world| world.cluster.serving(1).is_some());
-    scene.admin.elect_unclean(&scene.cluster.serving(1).expect("it runs"));
+    scene
+        .admin
+        .elect_unclean(&scene.cluster.serving(1).expect("it runs"), None);
     wait_for_leader(scene, PAIR, Some(1));
     scene.wait(100);
     produce(scene, 1, 8..16, "second");

@@ -11,7 +11,7 @@ use crate::{
     admin,
     clients::plain,
     cluster::{Life, Member, NODES},
-    node::{self, PARTITIONS, SESSION_MS, key},
+    node::{self, PARTITIONS, SESSION_MS, TOPIC_NAME, key},
     startup::{self, Folder},
 };
 
@@ -137,7 +137,8 @@ impl World {
     fn any_partition(&mut self) -> PartitionKey {
         let partition = self.rng.below(u64::from(PARTITIONS)) as u32;
         match self.cluster.plan.plain_interval_ms {
-            0 => key(partition),
+            // A mirror's copy of the topic has another id.
+            0 => (self.cluster.image().topic(TOPIC_NAME)).map_or(key(partition), |topic| topic.key(partition)),
             // The operator would remove sound copies.
             _ if self.cluster.plan.has_bit_rot => key(partition),
             _ => [key, plain, plain][self.rng.below(3) as usize](partition),
@@ -162,7 +163,7 @@ impl World {
             }
             34..=37 => self.admin.recreate_topic(member),
             38..=41 => self.admin.elect_preferred(member),
-            42..=141 if self.elects_uncleanly => self.admin.elect_unclean(member),
+            42..=141 if self.elects_uncleanly => self.admin.elect_unclean(member, None),
             142..=145 => self.move_any_replica(member.context.shared.node_id.0 as usize),
             146..=148 if self.cluster.plan.has_majorities => {
                 let quorum = if operation == 146 { "isr" } else { "majority" };

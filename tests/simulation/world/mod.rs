@@ -107,7 +107,7 @@ pub(crate) struct World {
     pub(crate) wire: Rc<Wire>,
     /// The tasks of the clients' machine.
     client_tasks: Process,
-    clients: Rc<Clients>,
+    pub(crate) clients: Rc<Clients>,
     groups: Rc<Groups>,
     pub(crate) runs_plain_clients: bool,
     pub(crate) admin: Admin,
