@@ -20,7 +20,7 @@
 //! `exactly_once` has histories with transactions and compaction, `real_clients` with the state
 //! machines of `millrace-client`, and `consumer_groups` and `share_groups` with those groups. A mixed
 //! history runs one of these beside the plain clients. `scenarios` has scripts of single faults, and
-//! `snapshots` cuts the coordinators' snapshots short.
+//! `snapshots` cuts the coordinators' snapshots short. In `mirrors` a second cluster copies the first.
 //!
 //! `cluster/sim` has the same histories of the state machines alone: hundreds of times as many in
 //! the same time, with consumer groups, idempotent producers and planted bugs.
@@ -41,6 +41,7 @@ mod exactly_once;
 mod groups;
 mod heartbeats;
 mod logs;
+mod mirrors;
 mod network;
 mod node;
 mod peers;
@@ -83,6 +84,8 @@ const BAD_DISK_SEEDS: u64 = 6;
 const GROUP_SEEDS: u64 = 16;
 /// The same for histories that mix everything.
 const MIXED_SEEDS: u64 = 20;
+/// The same for histories of two clusters and a mirror: one for each ending.
+const MIRROR_SEEDS: u64 = 3;
 
 fn number_in(variable: &str) -> Option<u64> {
     let number = std::env::var(variable).ok()?.parse();
@@ -311,6 +314,28 @@ fn mistakes_with_the_real_client_are_found() {
         let found = real_clients::run(Plan::new(4), mistake).expect_err("it is found");
         assert!(found.contains(finding), "{mistake:?}: {found}");
     }
+}
+
+#[test]
+fn a_mirror_copies_every_batch_to_its_offset_and_a_switch_loses_none() {
+    let Some(tallies) = histories(MIRROR_SEEDS, mirrors::run) else {
+        return;
+    };
+    let in_ten_histories = [
+        ("records compared", 5_000),
+        ("writes to copies refused", 1_000),
+        ("copied offsets read", 10),
+        ("reversals", 3),
+        ("core moves", 10),
+    ];
+    assert_happened(&tallies, &in_ten_histories);
+    let stalls = tallies.iter().filter(|tally| tally.get(world::STALLS) > 0).count();
+    assert!(stalls <= 1 + tallies.len() / 25, "{stalls} histories have ended early");
+}
+
+#[test]
+fn a_seed_gives_one_history_of_a_mirror() {
+    assert_eq!(history(2, mirrors::run), history(2, mirrors::run));
 }
 
 #[test]

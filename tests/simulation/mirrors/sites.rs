@@ -1,0 +1,310 @@
+//! Two clusters in lockstep, and the operator's commands for the mirror between them.
+
+use std::{cell::RefCell, rc::Rc, time::Duration};
+
+use millrace_cluster::metadata::MetadataRecord;
+use millrace_engine::{PartitionKey, host::Host};
+use millrace_net::kafka::messages::{DescribeConfigsRequest, describe_configs::DescribeConfigsResource};
+use serde_json::{Value, json};
+
+use crate::{
+    cluster::{Cluster, NODES},
+    plan::Plan,
+    real_clients::sockets::{self, Surroundings},
+    stage::Stage,
+    wire::{To, Wire},
+    world::{RECOVERY_MS, World},
+};
+
+const MIRROR: &str = "move";
+/// The resource type of a DescribeConfigs request that carries a command.
+const COMMAND: i8 = 100;
+/// Time after which the operator repeats a command that has no response, ms.
+const COMMAND_MS: u64 = 1_500;
+/// Mean time for which a cluster has faults, or has none, ms. A command needs both clusters to be whole.
+const WAVE_MS: u64 = 1_000;
+/// Pause before a command is repeated, ms.
+const RETRY_MS: u64 = 50;
+
+/// A topic's name and a partition's index. The two clusters have different topic ids.
+pub(super) type Named = (&'static str, u32);
+
+pub(super) fn key_in(cluster: &Cluster, (topic, partition): Named) -> Option<PartitionKey> {
+    Some(cluster.image().topic(topic)?.key(partition))
+}
+
+/// A command's result, or the reason of its lasting refusal.
+pub(super) type Outcome = Result<Value, String>;
+
+/// A command that is repeated until it has an outcome.
+#[derive(Default)]
+pub(super) struct Pending {
+    pub(super) outcome: RefCell<Option<Outcome>>,
+    /// The reason of the last passing refusal.
+    pub(super) progress: RefCell<String>,
+}
+
+impl Pending {
+    pub(super) fn has_ended(&self) -> bool {
+        self.outcome.borrow().is_some()
+    }
+
+    async fn ask(&self, wire: &Wire, command: &Value) -> Option<Outcome> {
+        let resource = DescribeConfigsResource {
+            resource_type: COMMAND,
+            configuration_keys: Some(vec![command.to_string().into()]),
+            ..Default::default()
+        };
+        let request = DescribeConfigsRequest {
+            resources: vec![resource],
+            ..Default::default()
+        };
+        let response = wire
+            .request(To::Node(wire.any_node()).within(COMMAND_MS), 4, &request)
+            .await?;
+        let pieces = response.results[0].configs.iter();
+        let text: String = pieces.filter_map(|piece| piece.value.as_deref()).collect();
+        tracing::info!(%command, response = text, "the operator has a response");
+        let refusal = match serde_json::from_str::<Result<Value, Value>>(&text).expect("a response") {
+            Ok(result) => return Some(Ok(result)),
+            Err(refusal) => refusal,
+        };
+        let reason = refusal["reason"].as_str().expect("a reason").to_owned();
+        self.progress.replace(reason.clone());
+        (refusal["is_passing"] == false).then_some(Err(reason))
+    }
+}
+
+pub(super) fn create(topics: &[&str]) -> Value {
+    let spec = json!({"brokers": sockets::addresses(), "topics": topics});
+    json!({"action": "create", "spec": spec, "is_dry_run": false})
+}
+
+pub(super) fn promote() -> Value {
+    json!({"action": "promote", "quiet_ms": 300})
+}
+
+pub(super) fn failover() -> Value {
+    json!({"action": "failover"})
+}
+
+pub(super) fn resync(topic: &str) -> Value {
+    json!({"action": "resync", "topic": topic})
+}
+
+/// A cluster without topics that can mirror `source`, with the sizes and faults of `plan`.
+pub(super) fn standby(plan: Plan, source: &Plan) -> Plan {
+    let is_of_acls = |(name, _): &(&str, String)| name.starts_with("authorizer.") || name.starts_with("allow.");
+    let overrides = plan.overrides.iter().filter(|setting| !is_of_acls(setting));
+    let overrides = overrides.chain(source.overrides.iter().filter(|setting| is_of_acls(setting)));
+    let plan = Plan {
+        cluster_id: "standby",
+        founding: vec![MetadataRecord::ProducerIds { next: 1 << 40 }],
+        overrides: overrides.cloned().collect(),
+        plain_interval_ms: 0,
+        has_acls: false,
+        has_bit_rot: false,
+        keeps_unflushed: false,
+        tally: Rc::clone(&source.tally),
+        ..plan
+    };
+    plan.set("default.replication.factor", NODES)
+}
+
+pub(super) struct Sites {
+    pub(super) source: Stage,
+    pub(super) copy: Stage,
+    /// How the copy's brokers reach the source.
+    pub(super) link: Rc<Surroundings>,
+    way_back: Rc<Surroundings>,
+    /// Each step injects the faults of `world.rs` into both clusters, and cuts the link now and then.
+    has_faults: bool,
+    /// The faults of the source, and those of the copy, pause.
+    is_spared: [bool; 2],
+    /// A fault has cut the link until then.
+    cut_until: Option<i64>,
+}
+
+impl Sites {
+    /// Two clusters that have started, without faults.
+    pub(super) fn new(source: Plan, copy: Plan) -> Result<Self, String> {
+        let (source, copy) = (Stage::new(source), Stage::new(copy));
+        let connect = |from: &Cluster, to: &Rc<Cluster>| {
+            let around = Surroundings::new(from.plan.seed ^ 0x51, to);
+            around.has_faults.set(false);
+            from.remote.replace(Rc::downgrade(&around));
+            around
+        };
+        let mut sites = Self {
+            link: connect(&copy.world.cluster, &source.world.cluster),
+            way_back: connect(&source.world.cluster, &copy.world.cluster),
+            source,
+            copy,
+            has_faults: false,
+            is_spared: [false; 2],
+            cut_until: None,
+        };
+        sites.step_until("the brokers start", Self::is_restored)?;
+        Ok(sites)
+    }
+
+    pub(super) fn count(&self, event: &'static str) {
+        self.source.world.cluster.count(event);
+    }
+
+    pub(super) fn now(&self) -> i64 {
+        self.source.world.now
+    }
+
+    pub(super) fn set_faults(&mut self, are_on: bool) {
+        self.has_faults = are_on;
+        self.link.has_faults.set(are_on);
+        for stage in [&mut self.source, &mut self.copy] {
+            stage.wire.cluster.call_faults.is_on.set(are_on);
+            if !are_on {
+                stage.world.heal();
+            }
+        }
+    }
+
+    /// Cuts or restores the link, until the next call.
+    pub(super) fn set_cut(&mut self, is_cut: bool) {
+        self.link.is_unreachable.set(is_cut);
+        self.cut_until = None;
+    }
+
+    /// Cuts the link for so long, unless it is cut.
+    pub(super) fn cut_for(&mut self, ms: i64) {
+        if !self.link.is_unreachable.replace(true) {
+            self.cut_until = Some(self.now() + ms);
+            self.count("outages of the link");
+        }
+    }
+
+    /// The clusters change their roles.
+    pub(super) fn swap(&mut self) {
+        std::mem::swap(&mut self.source, &mut self.copy);
+        std::mem::swap(&mut self.link, &mut self.way_back);
+    }
+
+    /// A millisecond.
+    pub(super) fn step(&mut self) -> Result<(), String> {
+        if self.cut_until.is_some_and(|until| until <= self.now()) {
+            self.set_cut(false);
+        }
+        if self.has_faults && self.copy.wire.one_in(3_000) {
+            self.cut_for(self.copy.wire.below(1_500) as i64);
+        }
+        let sides = [(&mut self.source, &self.link), (&mut self.copy, &self.way_back)];
+        for ((stage, around), is_spared) in sides.into_iter().zip(&mut self.is_spared) {
+            let site = stage.wire.cluster.plan.cluster_id;
+            let _logs = tracing::error_span!("", site).entered();
+            around.now.update(|now| now + Duration::from_millis(1));
+            if self.has_faults && stage.wire.one_in(WAVE_MS) && !std::mem::replace(is_spared, !*is_spared) {
+                stage.world.heal();
+            }
+            if self.has_faults && !*is_spared {
+                stage.world.inject_fault();
+                stage.repeat_messages();
+            }
+            stage.step().map_err(|found| format!("cluster {site}, {found}"))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn step_for(&mut self, ms: i64) -> Result<(), String> {
+        (0..ms).try_for_each(|_| self.step())
+    }
+
+    pub(super) fn step_until(&mut self, what: &str, is_reached: impl Fn(&Self) -> bool) -> Result<(), String> {
+        let until = self.now() + RECOVERY_MS;
+        while !is_reached(self) {
+            self.step()?;
+            if self.now() > until {
+                return Err(self.timed_out(what));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn timed_out(&self, what: &str) -> String {
+        let [source, copy] = self.worlds().map(|world| {
+            world.note_timeout();
+            world.state()
+        });
+        format!("it does not come about that {what}\nsource: {source}\ncopy: {copy}")
+    }
+
+    pub(super) fn worlds(&self) -> [&World; 2] {
+        [&self.source.world, &self.copy.world]
+    }
+
+    /// Whether all replicas of both clusters are in sync.
+    pub(super) fn is_restored(&self) -> bool {
+        self.worlds().map(World::is_restored) == [true; 2]
+    }
+
+    /// Runs a task on a clients' machine to its end.
+    pub(super) fn finish<T: 'static>(
+        &mut self,
+        what: &str,
+        wire: &Rc<Wire>,
+        task: impl AsyncFnOnce(&Wire) -> T + 'static,
+    ) -> Result<T, String> {
+        let (wire, result) = (Rc::clone(wire), Rc::new(RefCell::new(None)));
+        let (host, told) = (wire.host.clone(), Rc::clone(&result));
+        host.spawn(async move { drop(told.replace(Some(task(&wire).await))) });
+        self.step_until(what, |_| result.borrow().is_some())?;
+        Ok(result.take().expect("it has ended"))
+    }
+
+    /// Begins a command in the cluster of the copy.
+    pub(super) fn begin(&self, mut command: Value) -> Rc<Pending> {
+        command["name"] = MIRROR.into();
+        let (wire, pending) = (Rc::clone(&self.copy.wire), Rc::new(Pending::default()));
+        let told = Rc::clone(&pending);
+        self.copy.wire.spawn(async move {
+            while !told.has_ended() {
+                told.outcome.replace(told.ask(&wire, &command).await);
+                wire.sleep(RETRY_MS).await;
+            }
+        });
+        pending
+    }
+
+    /// Waits for a command's outcome.
+    pub(super) fn outcome(&mut self, pending: &Pending) -> Result<Outcome, String> {
+        let ended = self.step_until("a command ends", |_| pending.has_ended());
+        ended.map_err(|found| format!("after \"{}\", {found}", pending.progress.borrow()))?;
+        Ok(pending.outcome.borrow().clone().expect("it has ended"))
+    }
+
+    /// Waits for the result of a command that must succeed.
+    pub(super) fn result(&mut self, pending: &Pending) -> Result<Value, String> {
+        let result = self.outcome(pending)?;
+        let result = result.map_err(|reason| format!("a command is refused: {reason}"))?;
+        match result["problems"].as_array() {
+            Some(problems) if !problems.is_empty() => Err(format!("a plan has problems: {problems:?}")),
+            _ => Ok(result),
+        }
+    }
+
+    pub(super) fn run(&mut self, command: Value) -> Result<Value, String> {
+        self.result(&self.begin(command))
+    }
+
+    /// The problems in the mirror's status.
+    pub(super) fn problems(&mut self) -> Result<Vec<String>, String> {
+        let mut status = self.run(json!({"action": "status"}))?;
+        Ok(serde_json::from_value(status[0]["problems"].take()).expect("a list of texts"))
+    }
+
+    /// Whether the status says that a partition needs a resync.
+    pub(super) fn has_failed(&mut self, (topic, partition): Named) -> Result<bool, String> {
+        let name = format!("{topic}-{partition}");
+        let problems = self.problems()?;
+        Ok(problems
+            .iter()
+            .any(|text| text.contains(&name) && text.contains("resync")))
+    }
+}
