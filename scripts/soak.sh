@@ -14,6 +14,8 @@ unless stated. A failure names its seed.
 The second runs the client tests that have the marker `soak`:
   - Streams, Connect, Flink and other programs on one node and three, while brokers and programs are
     killed and partitions move
+  - Streams and a plain group that move from three nodes of Apache Kafka with a mirror, while leaders
+    are killed on both sides
   - the test suites of Kafka, franz-go and kafka-python, and a schema registry, Apicurio
   - the tests of the benchmark harness
   - very large requests, random requests and long waits

@@ -134,24 +134,38 @@ class Applications:
         with connect(served) as client:
             return streams_smoke.processed(client)
 
+    def wait_for_input(self, count):
+        self.driver.wait("input", lambda: sum(offsets(self.kafka, "data")) >= count, 300)
+
+    def pause_input(self):
+        self.driver.process.send_signal(signal.SIGSTOP)
+
+    def resume_input(self):
+        self.driver.process.send_signal(signal.SIGCONT)
+
     def work_at_kafka(self, seconds, faults=()):
         """Works while the faults come, and stops with input left over. Streams' input takes `seconds`."""
         kafka, cluster = self.kafka, self.cluster
         self.processors = streams_smoke.start_processors(cluster, min(len(cluster.nodes), 2), kafka.bootstrap, "at-kafka")
         self.driver = streams_smoke.start_driver(cluster, kafka.bootstrap, self.KEYS, self.RECORDS, seconds, cluster.bootstrap)
         with self.numbers.writing(kafka):
+            self.wait_for_input(1)
             for fault in faults:
+                # Input comes as each fault begins. However long they take, a part of it is left.
+                pause = threading.Timer(0.7 * seconds / len(faults), self.pause_input)
+                pause.start()
                 fault()
+                pause.join()
                 self.numbers.consume_half(kafka)
-            self.driver.wait("input", lambda: sum(offsets(kafka, "data")) > self.total // 3, 120 + seconds)
-            # However slowly Streams stops, it cannot finish its input.
-            self.driver.process.send_signal(signal.SIGSTOP)
+                self.resume_input()
+            self.wait_for_input(self.total // 3)
+            self.pause_input()
             self.processors[0].wait("Streams commits", lambda: self.processed(kafka) > self.total // 4)
             self.numbers.consume_half(kafka)
         for processor in self.processors:
             processor.process.terminate()
             processor.process.wait(120)
-        self.driver.process.send_signal(signal.SIGCONT)
+        self.resume_input()
         self.driver.wait("all input", lambda: "GENERATED" in self.driver.printed(), 120 + 2 * seconds)
 
     def finish_at_millrace(self):
