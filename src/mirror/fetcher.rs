@@ -51,8 +51,8 @@ const FETCH_WAIT: Duration = Duration::from_millis(500);
 const COMMIT_PATIENCE: Duration = Duration::from_secs(1);
 /// The fetches of a node have this fraction of `memory`.
 const MEMORY_SHARE: u64 = 16;
-/// Bounds of one response. A larger batch comes alone.
-const RESPONSE_BYTES: (u64, u64) = (64 << 10, 4 << 20);
+/// Bounds of one response. A larger batch comes alone. Appends to other topics wait for its write.
+const RESPONSE_BYTES: (u64, u64) = (64 << 10, 1 << 20);
 
 /// Runs until the mirror is deleted.
 pub(super) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Rc<Mirror>) {
