@@ -115,6 +115,11 @@ async fn plan<P: NodePlatform>(
         }
         Err(error) => errors.push(error),
     }
+    for (pattern, _) in (spec.patterns.iter().zip(selection.unmatched(&plan.topics))).filter(|(_, is_idle)| *is_idle) {
+        plan.notes.push(format!(
+            "the pattern {pattern} chooses no topic yet: it is a regular expression for whole names, like `orders-.*`"
+        ));
+    }
     if spec.keep_ms.is_some() {
         (plan.notes).push("the copies get a retention.ms of at least --keep, and no retention.bytes".into());
     }

@@ -61,6 +61,11 @@ impl Selection {
         self.named.contains(name) || (self.is_all || matches(&self.patterns, name)) && !matches(&self.excluded, name)
     }
 
+    /// For each pattern of topics, whether it matches none of these.
+    pub(super) fn unmatched(&self, topics: &[String]) -> impl Iterator<Item = bool> {
+        (self.patterns.iter()).map(|pattern| !topics.iter().any(|topic| pattern.is_match(topic)))
+    }
+
     pub(super) fn has_group(&self, name: &str) -> bool {
         self.groups.is_empty() || matches(&self.groups, name)
     }

@@ -138,8 +138,9 @@ impl<P: NodePlatform> Mirrors<P> {
     pub(super) async fn source(self: &Rc<Self>, name: &str) -> Result<Source, MirrorError> {
         let name = name.to_owned();
         let on_first_shard = move |first: Rc<Self>| async move {
-            let (link, mirror) = (first.link(&name)?, first.running.borrow().get(&name).cloned());
-            let mirror = mirror.ok_or(MirrorError::Unknown { name })?;
+            // The other shards start their mirrors before the first one does.
+            let found = first.link(&name).ok().zip(first.running.borrow().get(&name).cloned());
+            let (link, mirror) = found.ok_or_else(|| MirrorError::not_yet("this node does not run the mirror yet"))?;
             let usable = || {
                 let (source, started) = mirror.source.borrow().clone()?;
                 let is_spent = source.is_rejected() && first.context.now() >= started + LOGIN_PAUSE;

@@ -187,6 +187,9 @@ async fn attempt<P: NodePlatform>(
     quiet_ms: u64,
 ) -> Result<Switch, MirrorError> {
     let (source, reports) = (mirrors.source(name).await?, reports::complete(mirrors, name).await?);
+    if reports.is_empty() {
+        return Err(link.refuse(name, "it has no topics, so correct it with `millrace mirror create`"));
+    }
     check_sound(&reports)?;
     let behind: i64 = each(&reports)
         .filter_map(|(_, report)| report.lag_records())

@@ -334,6 +334,27 @@ def test_patterns_choose_whole_names_and_create_changes_the_choice(main, standby
     assert [standby.group_offset(group, "shop.orders") for group in ("billing", "billing-test")] == [2, -1]
 
 
+def test_a_pattern_that_chooses_nothing_is_named_and_its_mirror_is_not_promoted(main, standby):
+    main.fill("orders-eu")
+    (note,) = standby.follow(main, "--pattern", "orders-*")["notes"]
+    assert has_all(note, "orders-*", "regular expression")
+    assert has_all(standby.refusal("promote", "dr"), "no topics", "mirror create")
+
+
+def test_a_failover_that_a_copy_without_a_leader_holds_up_is_called_off(main, make_cluster):
+    main.fill("orders", partitions=3)
+    cluster = make_cluster(settings={"default.replication.factor": 1, "journal.bytes": 8 << 20})
+    standby = Site(cluster)
+    standby.follow(main)
+    standby.wait_for(main, "orders")
+    cluster.nodes[0].kill()
+    assert has_all(standby.run("mirror", "failover", "dr", code=1)[1], "orders-", "mirror resume dr")
+    standby.mirror("resume", "dr")
+    cluster.nodes[0].launch().wait_ready()
+    assert [main.write("orders", "later", partition=p) for p in range(3)] == [OK] * 3
+    assert ends(standby.mirror("promote", "dr")) == {"orders": [11] * 3}
+
+
 def test_since_begins_later_and_keep_outlasts_the_source(main, standby):
     now = int(time.time() * 1000)
     for topic in ("recent", "kept", "trimmed"):
