@@ -3,7 +3,7 @@
 
 - the rate and CPU time of catching up, beside a warm MirrorSourceConnector. The CPU time is that
   of the destination broker and the connector, without the source. Bytes count compressed;
-- the p99 of Produce to another topic during a catch-up, and without one;
+- the p99 of Produce to another topic during a catch-up, beside a producer of the same rate, and alone;
 - the broker's largest resident memory during a catch-up, also with ten times the partitions;
 - the time of `mirror promote --quiet-for 0s` for those partitions.
 
@@ -51,6 +51,8 @@ JVM = ["java", "-Xms1g", "-Xmx1g", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMil
 RECORD_BYTES = 1_000
 RECORDS_PER_BATCH = 100
 PROBES_PER_S = 500
+# Of one request of the producer that a catch-up is compared with.
+BULK_RECORDS = 500
 PATIENCE_S = 120
 POLL_S = 0.1
 
@@ -249,15 +251,30 @@ def send_probes(port: int, frame: bytes, parent: Connection) -> None:
     parent.send(samples)
 
 
+def produce_frame(topic: str, records: int) -> bytes:
+    data = [{"name": topic, "partition_data": [{"index": 0, "records": batch(["x" * RECORD_BYTES] * records)}]}]
+    request = build(ProduceRequest, {"acks": -1, "timeout_ms": 30_000, "topic_data": data}, version=9)
+    request.with_header(client_id="probe")
+    return bytes(request.encode(header=True, framed=True))
+
+
+def produce_like(broker: Any, frame: bytes, cost: Cost) -> Cost:
+    """Writes as much as a catch-up did, at its rate or as fast as the broker responds."""
+    with socket.create_connection(("127.0.0.1", broker.port)) as connection:
+        count, began = int(cost.gigabytes * 1e9 / len(frame)), time.monotonic()
+        for number in range(count):
+            time.sleep(max(0, began + cost.seconds * number / count - time.monotonic()))
+            connection.sendall(frame)
+            answer(connection)
+    return Cost(began, time.monotonic() - began, 0, cost.gigabytes)
+
+
 @contextlib.contextmanager
 def probe(broker: Any) -> Iterator[list[Sample]]:
     """Produces to a topic of its own, in another process. The list is filled at the end."""
     client = Client(broker.bootstrap)
     topic = client.create(1)
-    data = [{"name": topic, "partition_data": [{"index": 0, "records": batch(["x" * RECORD_BYTES])}]}]
-    request = build(ProduceRequest, {"acks": -1, "timeout_ms": 30_000, "topic_data": data}, version=9)
-    request.with_header(client_id="probe")
-    frame, (child, parent) = request.encode(header=True, framed=True), multiprocessing.Pipe()
+    frame, (child, parent) = produce_frame(topic, 1), multiprocessing.Pipe()
     process = multiprocessing.get_context("fork").Process(target=send_probes, args=(broker.port, frame, parent), daemon=True)
     process.start()
     parent.close()
@@ -318,23 +335,28 @@ def measure_other_topic(source: Any, backlog: Backlog, options: argparse.Namespa
     for thread in os.listdir(f"/proc/{source.node(1).process.pid}/task"):
         with contextlib.suppress(ProcessLookupError):
             os.setpriority(os.PRIO_PROCESS, int(thread), 19)
-    ratios: dict[tuple[str, ...], list[float]] = {(): [], ("--rate", options.rate): []}
+    rounds: dict[tuple[str, ...], list[list[float]]] = {(): [], ("--rate", options.rate): []}
     seconds = options.seconds / 3
     for _ in range(options.rounds):
-        for limit, of_limit in ratios.items():
-            with destination(options) as broker, probe(broker) as samples:
-                time.sleep(0.5)
-                idle_from = time.monotonic()
-                time.sleep(seconds)
-                cost = mirror(broker, source, backlog, seconds, *limit)
-            idle, busy = (
-                statistics.quantiles([took for due, took in samples if 0 <= due - began < length], n=100)[98]
-                for began, length in ((idle_from, seconds), (cost.began, cost.seconds))
-            )
-            of_limit.append(busy / idle)
-            print(f"p99 {1e3 * idle:.2f} ms alone, {1e3 * busy:.2f} ms beside {cost.megabytes_per_s:.0f} MB/s", flush=True)
-    return [f"p99 of another topic, catch-up {' '.join(limit) or 'without a limit'} / none: {spread(each)}"
-            for limit, each in ratios.items()]  # fmt: skip
+        for limit, of_limit in rounds.items():
+            with destination(options) as broker:
+                frame = produce_frame(Client(broker.bootstrap).create(1), BULK_RECORDS)
+                with probe(broker) as samples:
+                    time.sleep(0.5)
+                    idle = Cost(time.monotonic(), seconds, 0, 0)
+                    time.sleep(seconds)
+                    cost = mirror(broker, source, backlog, seconds, *limit)
+                    run(broker, "mirror", "pause", "move")
+                    time.sleep(1)
+                    plain = produce_like(broker, frame, cost)
+            p99s = [statistics.quantiles([took for due, took in samples if 0 <= due - part.began < part.seconds], n=100)[98]
+                    for part in (idle, cost, plain)]  # fmt: skip
+            of_limit.append(p99s)
+            print(f"p99 {1e3 * p99s[0]:.2f} ms alone, {1e3 * p99s[1]:.2f} ms beside a mirror at {cost.megabytes_per_s:.0f} MB/s, "
+                  f"{1e3 * p99s[2]:.2f} ms beside a producer at {plain.megabytes_per_s:.0f} MB/s", flush=True)  # fmt: skip
+    return [f"p99 of another topic, catch-up {' '.join(limit) or 'without a limit'} / {other}: "
+            f"{spread([p99s[1] / p99s[place] for p99s in each])}"
+            for limit, each in rounds.items() for place, other in [(0, "none"), (2, "a producer")]]  # fmt: skip
 
 
 def main() -> None:
