@@ -17,6 +17,7 @@ import argparse
 import collections
 import contextlib
 import dataclasses
+import gc
 import json
 import multiprocessing
 import os
@@ -234,6 +235,8 @@ class Connect:
 
 def send_probes(port: int, frame: bytes, parent: Connection) -> None:
     """Sends the request at a fixed rate, also while responses are missing, until `parent` says stop."""
+    # Freeing a client of the parent would wait for threads that a forked process lacks, and crash.
+    gc.disable()
     samples: list[Sample] = []
     unanswered: collections.deque[float] = collections.deque()
     with socket.create_connection(("127.0.0.1", port)) as connection:
