@@ -259,6 +259,10 @@ def test_a_failover_aborts_what_is_open_and_the_old_source_keeps_its_extra_recor
     standby.run("mirror", "pause", "dr")
     assert (writer.end(COMMIT), main.write("orders", "never copied")) == (OK, OK)
     assert main.settled("orders")[-2:] == ["open", "never copied"]
+    # The coordinator stores CompleteCommit some time after it reports that state, and until then a restart writes the
+    # marker again. A new epoch is stored before its response.
+    writer.wait_for("CompleteCommit")
+    assert writer.init() == OK
     before = main.log("orders")
     main.served.kill()
     standby.run("mirror", "resume", "dr")
