@@ -17,15 +17,10 @@ HELP
 fi
 checkout=$(cd "$(dirname "$0")/.." && pwd)
 work=$(mktemp -d)
-broker=
 cluster() { # COMMAND OF cluster-local.sh…
   CLUSTER_DIR="$work/cluster" CLUSTER_BIN="$work/installed/bin/millrace" "$checkout/scripts/cluster-local.sh" "$@"
 }
 clean_up() {
-  if [ -n "$broker" ]; then
-    kill -9 "$broker" 2>/dev/null || true
-    wait "$broker" 2>/dev/null || true
-  fi
   cluster down || true
   rm -rf "$work"
 }
@@ -35,26 +30,6 @@ cd "$work"
 fail() {
   echo "check-install.sh: $1" >&2
   exit 1
-}
-
-takes_and_returns_records() { # NAME, PROGRAM, ARGUMENTS OF SERVE…
-  local name=$1 program=$2 ready address
-  mkfifo "$name.out"
-  "$program" serve "${@:3}" --data-dir "$name.data" --kafka-listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 \
-    --cores 1 >"$name.out" 2>"$name.log" &
-  broker=$!
-  exec 3<"$name.out"
-  read -r -t 120 ready <&3 || fail "$name: the broker did not start: $(cat "$name.log")"
-  address=$(grep -m 1 -oE '127\.0\.0\.1:[0-9]+' <<<"$ready" | head -n 1) || fail "$name: no address in: $ready"
-  seq 10000 >written
-  "$program" topic create lines --partitions 1 --bootstrap "$address"
-  "$program" produce lines --bootstrap "$address" <written
-  "$program" consume lines --bootstrap "$address" >returned
-  cmp written returned || fail "$name: the broker returned other records than it took"
-  kill "$broker"
-  wait "$broker" || fail "$name: the broker did not stop in order: $(cat "$name.log")"
-  broker=
-  echo "check-install.sh: $name: the broker took and returned 10,000 records"
 }
 
 # Each partition has three replicas, so the records outlive any one node.
@@ -78,12 +53,12 @@ cluster_takes_and_returns_records() { # PROGRAM
 
 # A build script that asks for protoc fails, also where one is installed.
 PROTOC=/bin/false cargo install --git "file://$checkout" --locked --root installed "$@" millrace
-takes_and_returns_records cargo-install installed/bin/millrace
+"$checkout/scripts/check-program.sh" installed/bin/millrace
 cluster_takes_and_returns_records installed/bin/millrace
 
 "$checkout/scripts/package-deb.sh" "$work" "$work/installed/bin/millrace"
 dpkg-deb --extract millrace_*.deb package
-takes_and_returns_records debian-package package/usr/bin/millrace --config package/etc/millrace/millrace.toml
+"$checkout/scripts/check-program.sh" package/usr/bin/millrace --config package/etc/millrace/millrace.toml
 
 mkdir -p user/src
 cp "$checkout/examples/src/bin/hello.rs" user/src/main.rs
