@@ -25,6 +25,7 @@ pytest_plugins = ["console_cluster", "disks", "logins"]
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = pathlib.Path(os.environ.get("MILLRACE_TEST_BINARY", ROOT / "target" / "debug" / "millrace"))
+VERSION = re.search(r'(?m)^version = "(.*)"', (ROOT / "Cargo.toml").read_text())[1]
 
 # What test suites of clients expect, and two shards on any machine, so that requests cross between
 # them.

@@ -1,12 +1,16 @@
-"""The Debian package and the files for containers."""
+"""The files of a release, and those for containers."""
 
+import hashlib
 import pathlib
 import re
 import shutil
 import subprocess
+import tarfile
 
 import pytest
-from conftest import BINARY, ROOT, clean_environment
+from conftest import BINARY, ROOT, VERSION, clean_environment
+
+needs_dpkg = pytest.mark.skipif(not shutil.which("dpkg-deb"), reason="dpkg-deb is not on this machine")
 
 
 def test_the_container_files_name_settings_that_exist():
@@ -27,11 +31,25 @@ def test_the_container_files_name_settings_that_exist():
         assert name in known, name
 
 
-@pytest.mark.skipif(not shutil.which("dpkg-deb"), reason="dpkg-deb is not on this machine")
-def test_the_package_has_all_that_a_host_needs(tmp_path):
-    made = subprocess.run([ROOT / "scripts/package-deb.sh", tmp_path, BINARY], capture_output=True, text=True, timeout=200)
-    assert made.returncode == 0, made.stderr
-    (package,) = tmp_path.glob("millrace_*.deb")
+def release(program, folder):
+    command = [ROOT / "scripts/release.sh", "--program", program, "--to", folder]
+    # A debug build is large, and compressing it well would take most of the time.
+    fast = clean_environment() | {"DPKG_DEB_COMPRESSOR_LEVEL": "1", "GZIP": "-1"}
+    return subprocess.run(command, capture_output=True, text=True, timeout=280, check=False, env=fast)
+
+
+@needs_dpkg
+def test_a_release_has_all_that_a_host_needs(tmp_path):
+    made = release(BINARY, tmp_path)
+    assert made.returncode == 0 and made.stdout.count("took and returned") == 2, made
+    (package,) = tmp_path.glob(f"millrace_{VERSION}_*.deb")
+    (archive,) = tmp_path.glob(f"millrace-{VERSION}-linux-*.tar.gz")
+    sums = {f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}" for file in (package, archive)}
+    assert set((tmp_path / "SHA256SUMS").read_text().splitlines()) == sums
+    with tarfile.open(archive) as opened:
+        names = {name.partition("/")[2] for name in opened.getnames()}
+    assert names >= {"bin/millrace", "share/man/man1/millrace.1.gz", "share/doc/millrace/millrace.service"}
+
     files = tmp_path / "files"
     subprocess.run(["dpkg-deb", "--extract", package, files], check=True)
     for file in ["usr/share/man/man1/millrace-topic-create.1.gz", "usr/share/bash-completion/completions/millrace",
@@ -45,3 +63,13 @@ def test_the_package_has_all_that_a_host_needs(tmp_path):
     assert checked.returncode == 0 and "programs on this host" in checked.stdout, checked
     control = subprocess.run(["dpkg-deb", "--info", package], capture_output=True, text=True).stdout
     assert "Package: millrace" in control and "conffiles" in control
+
+
+@needs_dpkg
+def test_a_program_of_another_version_is_not_released(tmp_path):
+    program = tmp_path / "millrace"
+    program.write_text("#!/bin/sh\necho millrace 0.0.1\n")
+    program.chmod(0o755)
+    refused = release(program, tmp_path / "files")
+    assert refused.returncode == 1 and f"is millrace 0.0.1, but Cargo.toml has {VERSION}" in refused.stderr, refused
+    assert not (tmp_path / "files").exists()
