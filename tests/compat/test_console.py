@@ -9,7 +9,7 @@ import urllib.request
 import pytest
 from browser import console_tab, needs_chromium
 from confluent_kafka import Producer
-from conftest import free_port
+from conftest import VERSION, free_port
 from frames import connect
 from logins import ADMIN, AUTHORIZER, client, start
 from monitoring import get, records
@@ -40,7 +40,7 @@ def test_the_page_shows_the_state_and_records(console):
         expect(page.locator(".record-body")).to_contain_text("source: shop")
         for address, texts in {
             "#/": ["healthy", "(this one)", broker.bootstrap],
-            "#/cores": ["version 0.1.0, up for", "Core 1", "admin.listen"],
+            "#/cores": [f"version {VERSION}, up for", "Core 1", "admin.listen"],
             "#/topics": ["orders"],
             "#/groups": ["There are no groups. Start a consumer"],
             "#/acls": ["ACLs are off"],

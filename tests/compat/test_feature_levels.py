@@ -152,7 +152,9 @@ def test_new_capabilities_wait_for_their_levels(make_cluster):
     command(cluster, *of_all, "commit.quorum=majority")
     mirror = ["mirror", "create", "move", "--from", cluster.bootstrap, "--all"]
     assert "mirrors need feature level 11" in command(cluster, *mirror, code=1)
-    assert cluster.command("upgrade") == "the feature level is now 11: mirrors (level 11)\n"
+    assert cluster.command("upgrade", "--to", 11) == "the feature level is now 11: mirrors (level 11)\n"
+    assert "needs feature level 12" in command(cluster, "config", "set", "topic", "paid", "remote.storage.enable=true", code=1)
+    assert cluster.command("upgrade") == "the feature level is now 12: tiered storage (level 12)\n"
     wait_for(cluster, "state", latest(written["state"]))
     assert read(cluster, "history") == written["history"]
     assert "feature level" not in cluster.command("status")
