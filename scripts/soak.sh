@@ -17,6 +17,7 @@ The second runs the client tests that have the marker `soak`:
   - Streams and a plain group that move from three nodes of Apache Kafka with a mirror, while leaders
     are killed on both sides
   - the test suites of Kafka, franz-go and kafka-python, and a schema registry, Apicurio
+  - the tests of the object store against SeaweedFS, a real S3 server, which needs micromamba
   - the tests of the benchmark harness
   - very large requests, random requests and long waits
   - real processes under faults that CI has in the simulation
@@ -30,6 +31,9 @@ if [[ ${1:-} =~ ^(help|-h|--help)$ ]]; then
 fi
 if [ "${1:-}" = programs ] && [[ ${2:-5} =~ ^[1-9][0-9]*$ ]]; then
   export MILLRACE_TEST_SOAK=${2:-5}
+  tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/test-tools")
+  scripts/test-tools.sh "$tools" s3
+  export MILLRACE_TEST_WEED=$tools/seaweedfs/bin/weed
   exec scripts/test.sh clients -m soak "${@:3}"
 fi
 if [ $# -gt 1 ] || [[ ! "${1:-60}" =~ ^[0-9]+$ ]]; then

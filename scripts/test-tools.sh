@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Installs what scripts/test.sh needs into a folder, or by apt-get. What is there already stays.
 #
-# usage: scripts/test-tools.sh FOLDER [lint] [clients] [release] [api] [model]
+# usage: scripts/test-tools.sh FOLDER [lint] [clients] [release] [api] [model] [s3]
 set -euo pipefail
 WORK=$(realpath -m "$1")
 shift
 cd "$(dirname "$0")/.."
 mkdir -p "$WORK"
 CARGO_DENY=0.19.0
+SEAWEEDFS=4.18
 # Each version reads the rustdoc JSON of only a few versions of Rust. This one reads that of 1.95.
 CARGO_SEMVER_CHECKS=0.51.0
 
@@ -158,6 +159,18 @@ clients() {
   if command -v npm >/dev/null; then npm_packages tests/compat/js "$WORK/js"; fi
 }
 
+seaweedfs() {
+  if compgen -G "$WORK/seaweedfs/conda-meta/seaweedfs-$SEAWEEDFS-*" >/dev/null; then
+    return
+  fi
+  if ! command -v micromamba >/dev/null; then
+    echo "test-tools.sh: SeaweedFS comes from conda-forge; install micromamba to run its tests" >&2
+    return
+  fi
+  rm -rf "$WORK/seaweedfs"
+  micromamba create -q -y -p "$WORK/seaweedfs" -c conda-forge "seaweedfs=$SEAWEEDFS"
+}
+
 for part in "$@"; do
   case "$part" in
     lint) lint ;;
@@ -165,6 +178,7 @@ for part in "$@"; do
     release) previous_release ;;
     api) semver_checks ;;
     model) need_package spin spin ;;
-    *) echo "test-tools.sh: there are lint, clients, release, api and model, and no $part" >&2; exit 2 ;;
+    s3) seaweedfs ;;
+    *) echo "test-tools.sh: there are lint, clients, release, api, model and s3, and no $part" >&2; exit 2 ;;
   esac
 done
