@@ -49,3 +49,20 @@ def test_the_examples_of_security(tmp_path, title):
     printed = run(tmp_path, f"{serve.rstrip()} --cores 1 2> log &\nlistens 127.0.0.1:9092\n{use}")
     assert "topic orders is created" in printed
     assert title == "Certificates" or printed.endswith("hello\n"), printed
+
+
+def test_the_examples_of_tiered_storage(tmp_path):
+    page = (ROOT / "docs/tiered-storage.md").read_text()
+
+    def blocks_of(title):
+        return re.findall(r"```sh\n(.*?)```", page.split(f"\n## {title}\n")[1].split("\n## ")[0], re.DOTALL)
+
+    def until(pattern):
+        return f"until millrace topic describe history --output json | tr -d ' \\n' | grep '{pattern}'; do sleep 0.2; done >&2\n"
+
+    (serve, write, read), (stop, delete) = blocks_of("Try it"), blocks_of("Turning it off")
+    count = "millrace consume history | wc -l\n"
+    script = [f"{serve.rstrip()} --cores 1 2> log &\nlistens 127.0.0.1:9092\n", write, until('"local_start_offset":100000'),
+              read, stop, count, delete, until('"start_offset":100000'), count]
+    printed = run(tmp_path, "".join(script))
+    assert re.findall(r"(?m)^\d+$", printed) == ["100000", "100000", "0"], printed
