@@ -17,6 +17,7 @@ from fake_host import make_host
 from frozen_coordinators import JOBS, LETTERS, MODERN, PAYMENTS, PIPELINE, WORKERS
 from frozen_folders import AUTHORIZER, OPEN_TO_ALL
 from group_requests import APIS, GroupClient
+from tiering import Store, Topic
 from transaction_requests import wait
 
 ROUTES = ["/", "/console.css", "/console.js", "/console/state", "/delays", "/livez", "/readyz", "/metrics",
@@ -259,6 +260,72 @@ def of_a_broker():
         broker.cleanup()
 
 
+@contextlib.contextmanager
+def small_broker(settings=None):
+    """A broker, the option that names it, and its admin port."""
+    port = free_port()
+    small = {"memory": "256MiB", "offsets.topic.num.partitions": 1, "admin.listen": f"127.0.0.1:{port}"}
+    broker = Broker(settings=small | (settings or {}))
+    try:
+        yield broker.start(), ["--bootstrap", broker.bootstrap], port
+    finally:
+        broker.cleanup()
+
+
+def metrics_of(port, pattern):
+    """The metrics whose names match. A scrape lacks the totals if a shard on a busy machine misses its turn."""
+    def complete_scrape():
+        lines = routes(port, ["/metrics"])
+        return "metric /metrics millrace_transaction_commits_total" in lines and lines
+
+    lines = wait("every shard reports", complete_scrape) | routes(port, ["/metrics/partitions"])
+    return {line for line in lines if re.search(pattern, line)}
+
+
+def of_mirrors():
+    """Outputs of each command of mirrors, of their page in the console, and their metrics."""
+    with small_broker() as (source, at_source, _), small_broker() as (copy, at_copy, port):
+        millrace("topic", "create", "t", "--partitions", 1, *at_source)
+        millrace("produce", "t", *at_source, stdin="a line\n")
+        lines = printed("mirror create", "dr", "--from", source.bootstrap, "--all", *at_copy)
+
+        def has_caught_up():
+            (status,) = json.loads(millrace("mirror", "status", "--output", "json", *at_copy))
+            return [(topic["lag_records"], topic["lag_ms"] is None) for topic in status["topics"]] == [(0, False)]
+
+        wait("the mirror has caught up", has_caught_up)
+        lines |= console_keys(port, "/console/mirrors") | metrics_of(port, "millrace_mirror")
+        for command, *arguments in [
+            ("status", *at_copy), ("verify", *at_copy), ("pause", *at_copy), ("resume", *at_copy),
+            ("resync", "--topic", "t", "--yes", *at_copy), ("promote", *at_copy),
+            ("reverse", "--from", copy.bootstrap, *at_source), ("failover", "--yes", *at_source), ("delete", "--yes", *at_source),
+        ]:
+            lines |= printed(f"mirror {command}", "dr", *arguments)
+        # The lag is null while it is unknown.
+        return {line for line in lines if not re.search(r"\.lag_\w+ is ", line)}
+
+
+def of_tiered_storage():
+    """Outputs for a tiered topic, of commands, the console and metrics, and the report of its restore."""
+    with tempfile.TemporaryDirectory() as folder:
+        store = Store(folder)
+        with small_broker(store.settings()) as (broker, server, port):
+            topic = Topic.create(broker, name="t")
+            topic.add()
+            topic.wait_released()
+            topic.client.close()
+            millrace("group", "seek", "g", "--topic", "t", "--to", "end", *server)
+            for _ in range(2):
+                known = set(store.files("*/metadata/*"))
+                wait("there is another backup", lambda known=known: set(store.files("*/metadata/*")) - known)
+            lines = printed("topic describe", "t", *server) | metrics_of(port, "tiering|upload|local_start")
+            lines |= console_keys(port, "/console/topics?internal=false") | console_keys(port, "/console/topic?name=t")
+            assert broker.stop() == 0
+            lines |= printed("log verify", "--data-dir", broker.data_dir)
+        with small_broker(store.settings()) as (_, server, _):
+            return lines | printed("cluster restore", "--from", store.url, *server)
+
+
 def without_a_broker():
     """Outputs of the commands for profiles, certificates and documentation, and the file of profiles."""
     with tempfile.TemporaryDirectory() as folder:
@@ -291,4 +358,4 @@ def of_a_host():
 
 
 PARTS = {"commands": commands, "settings": settings, "cluster": of_a_cluster, "host": of_a_host,
-         "broker": of_a_broker, "offline": without_a_broker}
+         "broker": of_a_broker, "offline": without_a_broker, "mirrors": of_mirrors, "tiering": of_tiered_storage}

@@ -2,6 +2,7 @@
 
 import interface
 import pytest
+from conftest import VERSION
 from frozen_folders import FROZEN, RELEASE
 
 LISTINGS = sorted(FROZEN.glob("*-interface.txt"))
@@ -12,7 +13,7 @@ def test_nothing_that_a_release_offers_is_lost(part):
     offered = interface.PARTS[part]()
     # Earlier releases have fewer parts.
     listings = [listing for listing in LISTINGS if f"[{part}]\n" in listing.read_text()]
-    assert FROZEN / f"{RELEASE[:8]}-interface.txt" in listings
+    assert {FROZEN / f"{release}-interface.txt" for release in (RELEASE[:8], VERSION)} & set(listings)
     for listing in listings:
         section = listing.read_text().split(f"[{part}]\n")[1].split("\n\n")[0]
         lost = sorted(set(section.splitlines()) - offered)
