@@ -1,5 +1,6 @@
 """Brokers with a folder as their object store, tiered topics, and what the store holds."""
 
+import glob
 import pathlib
 import uuid
 
@@ -12,14 +13,21 @@ LATEST, EARLIEST, LARGEST_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PEN
 # Topic settings: records are uploaded and also stay on the disk, or leave the disk once they are uploaded.
 TIERED = {"remote.storage.enable": "true", "retention.ms": "-1"}
 REMOTE_ONLY = {**TIERED, "local.retention.ms": "1"}
+# Stops uploads. Kafka requires the last two with the first.
+PAUSED = {"remote.log.copy.disable": "true", "local.retention.ms": "-2", "local.retention.bytes": "-2"}
 # Broker settings with which everything happens within a second.
 INTERVALS = {
     "remote.storage.upload.interval.ms": 100,
     "remote.storage.backup.interval.ms": 200,
     "remote.log.manager.task.interval.ms": 20,
 }
-TOPIC_RESOURCE = 2
-SET, DELETE = 0, 1
+# What has not happened within this time does not happen: several of each interval.
+QUIET_S = 0.7
+TOPIC_RESOURCE, DELETE = 2, 1
+
+
+def split(batches):
+    return list(iter(MemoryRecords(bytes(batches)).next_batch, None))
 
 
 class Store:
@@ -35,11 +43,16 @@ class Store:
         return {"remote.storage.url": self.url, **INTERVALS, **(more or {})}
 
     def files(self, pattern="**/*"):
-        return sorted(path for path in self.folder.glob(pattern) if path.is_file())
+        # Unlike `Path.glob`, this passes over a folder that is deleted meanwhile.
+        found = (self.folder / name for name in glob.glob(pattern, root_dir=self.folder, recursive=True))
+        return sorted(path for path in found if path.is_file())
 
     def objects(self, topic, partition="*"):
         """The objects and pages of a `Topic`, oldest first in each partition."""
         return self.files(f"*/topics/{topic.id}/{partition}/{'[0-9]' * 12}-{'[0-9a-f]' * 16}")
+
+    def wait_until_gone(self, topic):
+        wait(f"the store has nothing of {topic.name}", lambda: not self.files(f"*/topics/{topic.id}/**/*"))
 
     def name(self, path):
         """As messages have it."""
@@ -52,7 +65,7 @@ class Topic:
     def __init__(self, served, name):
         self.served, self.name, self.client = served, name, GroupClient(served.bootstrap)
         self.id = uuid.UUID(bytes=self.client.topic_id(name))
-        self.values = {}
+        self.partitions, self.values = len(self.client.response.Topics[0].Partitions), {}
 
     @classmethod
     def create(cls, served, config=None, partitions=1, replicas=None, name=None):
@@ -70,7 +83,11 @@ class Topic:
         return cls(served, name)
 
     def configure(self, config):
-        """Sets all settings at once; None removes one. Returns the message of a refusal, or None."""
+        """Changes all these settings at once. None removes one."""
+        assert self.try_configure(config) is None
+
+    def try_configure(self, config):
+        """The message of a refusal, or None."""
         configs = [{"Name": key, "ConfigOperation": DELETE} if value is None else {"Name": key, "Value": str(value)}
                    for key, value in config.items()]
         resources = [{"ResourceType": TOPIC_RESOURCE, "ResourceName": self.name, "Configs": configs}]
@@ -121,6 +138,13 @@ class Topic:
         """Until the leader's disk has no record."""
         self.wait_for(EARLIEST_LOCAL, self.offset(LATEST, partition), partition)
 
+    def release(self):
+        """Moves all records of a `TIERED` topic off the leaders' disks. Later ones stay there."""
+        self.configure({"local.retention.ms": 1})
+        for partition in range(self.partitions):
+            self.wait_released(partition)
+        self.configure({"local.retention.ms": None})
+
     def fetched(self, offset, partition=0, committed=False):
         """The partition in the first Fetch response that has records or an error."""
         def answered():
@@ -130,20 +154,22 @@ class Topic:
 
         return wait(f"records of {self.name}-{partition} at {offset}", answered)[0]
 
-    def read(self, partition=0, offset=None):
-        """The values from an offset, or from the log start, to the end. Also those of aborted transactions."""
-        offset = self.offset(EARLIEST, partition) if offset is None else offset
-        values, end = [], self.offset(LATEST, partition)
+    def batches(self, partition=0, offset=0):
+        """The bytes of all batches from an offset to the end."""
+        found, end = b"", self.offset(LATEST, partition)
         while offset < end:
             told = self.fetched(offset, partition)
             assert told.error_code == 0, (offset, told)
-            records = MemoryRecords(bytes(told.records))
-            while found := records.next_batch():
-                assert found.validate_crc()
-                if not found.is_control_batch:
-                    values += [record.value.decode() for record in found if record.offset >= offset]
-                offset = found.last_offset + 1
-        return values
+            found += bytes(told.records)
+            offset = split(told.records)[-1].last_offset + 1
+        return found
+
+    def read(self, partition=0, offset=None):
+        """The values from an offset, or from the log start, to the end. Also those of aborted transactions."""
+        offset = self.offset(EARLIEST, partition) if offset is None else offset
+        batches = [found for found in split(self.batches(partition, offset)) if not found.is_control_batch]
+        assert all(found.validate_crc() for found in batches)
+        return [record.value.decode() for found in batches for record in found if record.offset >= offset]
 
     def delete_records(self, offset, partition=0):
         """The new log start offset, or the name of an error."""
@@ -153,3 +179,19 @@ class Topic:
             Topics=topics, TimeoutMs=30_000,
         )
         return self.client.response.Topics[0].Partitions[0].LowWatermark if error == OK else error
+
+    def described(self):
+        """The partitions in a Metadata response."""
+        return self.client.ask_any(APIS["Metadata"], 12, Topics=[{"Name": self.name}]).Topics[0].Partitions
+
+    def wait_for_isr(self, nodes):
+        wait(f"the ISR is {nodes}", lambda: all(sorted(told.IsrNodes) == nodes for told in self.described()))
+
+    def elect(self, node, unclean=False):
+        """Asks for elections until the node leads all partitions."""
+        def leads():
+            asked = [{"Topic": self.name, "Partitions": list(range(self.partitions))}]
+            self.client.ask_any(APIS["ElectLeaders"], 2, ElectionType=unclean, TopicPartitions=asked, TimeoutMs=10_000)
+            return all(told.LeaderId == node for told in self.described())
+
+        wait(f"node {node} leads", leads)
