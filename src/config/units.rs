@@ -5,6 +5,8 @@
 
 use std::{borrow::Cow, time::Duration};
 
+use time::OffsetDateTime;
+
 use super::value::{ByteSize, Unit};
 
 const SECOND_US: u64 = 1_000_000;
@@ -173,6 +175,15 @@ fn readable_size(bytes: u64) -> Option<String> {
         true => format!("{count}{unit}"),
         false => format!("about {count:.1}{unit}"),
     })
+}
+
+/// A time in ms since 1970, in UTC. Producers choose their timestamps: one that is no valid date stays a number.
+pub(crate) fn time_text(timestamp: i64) -> String {
+    let Ok(time) = OffsetDateTime::from_unix_timestamp(timestamp / 1000) else {
+        return timestamp.to_string();
+    };
+    let (hour, minute, second) = time.to_hms();
+    format!("{}T{hour:02}:{minute:02}:{second:02}Z", time.date())
 }
 
 #[cfg(test)]

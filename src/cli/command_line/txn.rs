@@ -7,7 +7,6 @@ use clap::{Subcommand, builder::PossibleValuesParser};
 use millrace_net::kafka::messages::{ListTransactionsRequest, describe_transactions::TransactionState};
 use serde::Serialize;
 use serde_json::json;
-use time::OffsetDateTime;
 
 use super::{At, text::topic_and_partition};
 use crate::{
@@ -17,6 +16,7 @@ use crate::{
         terminal::escaped,
         transactions::{self, Open, TopicPartition},
     },
+    config::units::time_text,
 };
 
 const ONGOING: &str = "Ongoing";
@@ -279,15 +279,6 @@ fn abort_hanging(cluster: &mut Cluster, partition: &TopicPartition, start_offset
 /// The protocol has -1 for a time that is not known.
 fn known(timestamp: i64) -> Option<i64> {
     (timestamp >= 0).then_some(timestamp)
-}
-
-/// Producers choose their timestamps: a timestamp that is not a valid date stays a number.
-fn time_text(timestamp: i64) -> String {
-    let Ok(time) = OffsetDateTime::from_unix_timestamp(timestamp / 1000) else {
-        return timestamp.to_string();
-    };
-    let (hour, minute, second) = time.to_hms();
-    format!("{}T{hour:02}:{minute:02}:{second:02}Z", time.date())
 }
 
 impl From<TransactionState> for Described {
