@@ -2,10 +2,10 @@
 
     git worktree add ../release COMMIT && (cd ../release && cargo build)
     MILLRACE_TEST_BINARY=$PWD/../release/target/debug/millrace \\
-      target/test-tools/venv/bin/python tests/compat/freeze.py COMMIT one-node three-nodes interface
+      target/test-tools/venv/bin/python tests/compat/freeze.py COMMIT one-node three-nodes tiered interface
 
-writes COMMIT-one-node.tar.xz, COMMIT-three-nodes.tar.xz and COMMIT-interface.txt. The tests find them
-by these names. The build must have feature level 8 or above.
+writes COMMIT-one-node.tar.xz, COMMIT-three-nodes.tar.xz, COMMIT-tiered.tar.xz and COMMIT-interface.txt. The
+tests find them by these names. The build must have feature level 8 or above, and 12 for `tiered`.
 """
 
 import argparse
@@ -28,7 +28,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BINARY, Broker
 from frozen_folders import EXPECTED, FROZEN, MEMORY, MEMORY_JOURNAL_DIR, OPEN_TO_ALL, PASSWORDS, SETTINGS
 from frozen_folders import digest, partition, read
-from transaction_requests import ABORT, COMMIT, OK, Client, batch
+from tiering import PAUSED, TIERED, Store, Topic
+from transaction_requests import ABORT, COMMIT, OK, Client, batch, wait
 from transaction_requests import Writer as TransactionalWriter
 
 # Kinds of journal records, and the byte of a batch's header that has the kind (engine/src/format/batch.rs).
@@ -290,13 +291,54 @@ def three_nodes(path):
         cluster.cleanup()
 
 
+def tiered(path):
+    """One node and its store: a page, objects with all codecs and with transactions, a start inside a batch, records
+    in both tiers and on the disk alone, and backups of the metadata, a group's offsets and a compacted topic."""
+    store = Store(pathlib.Path("store").resolve())
+    broker = Broker(settings=store.settings({**SETTINGS, **WHILE_WRITING})).start()
+    try:
+        writer = Writer(broker)
+        writer.create("history", [[0]], TIERED | {"durability": "memory"})
+        writer.create("state", [[0]], {"cleanup.policy": "compact", "min.compaction.lag.ms": str(10**15)})
+        topic = Topic(broker, "history")
+        writer.produce("state/0", 20)
+        for codec in CODECS * 2:
+            writer.produce("history/0", 10, conf={"compression.type": codec, "linger.ms": 100})
+            topic.wait_uploaded()
+        producer = TransactionalWriter(writer.client, 2, "of-history").started()
+        for outcome in (ABORT, COMMIT):
+            assert (producer.write("history", 0, f"committed: {outcome}"), producer.end(outcome)) == (OK, OK)
+        writer.client.wait_until_stable("history")
+        writer.expected["records"] |= read(writer.conf, ["history/0"])
+        topic.release()
+        writer.trim("history/0", 15)
+        writer.produce("history/0", 10)
+        topic.wait_uploaded()
+        topic.configure(PAUSED)
+        writer.commit("billing", {"history/0": 55})
+        writer.expected["uploaded"] = {name: list(records) for name, records in writer.expected["records"].items()}
+        writer.produce("history/0", 10)
+        wait("the compacted topic is backed up", lambda: store.objects(Topic(broker, "state")))
+        # Both backups then have all of this.
+        time.sleep(2)
+        broker.kill()
+        pack(path, {0: broker.data_dir, "store": store.folder}, writer.expected)
+    finally:
+        broker.cleanup()
+
+
 def listing(path):
     sections = ["\n".join([f"[{name}]", *sorted(part())]) for name, part in interface.PARTS.items()]
     with open(path, "x") as file:
         file.write("\n\n".join(sections) + "\n")
 
 
-MAKERS = {"one-node": (one_node, "tar.xz"), "three-nodes": (three_nodes, "tar.xz"), "interface": (listing, "txt")}
+MAKERS = {
+    "one-node": (one_node, "tar.xz"),
+    "three-nodes": (three_nodes, "tar.xz"),
+    "tiered": (tiered, "tar.xz"),
+    "interface": (listing, "txt"),
+}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
