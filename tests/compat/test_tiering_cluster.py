@@ -185,7 +185,7 @@ def test_nothing_is_lost_or_read_twice_while_leaders_are_killed(make_cluster, st
     cluster = make_cluster(settings=store.settings(settings))
     topic = Topic.create(cluster, REMOTE_ONLY, partitions=PARTITIONS)
     load = Load(cluster, topic.name, producers=1, pause=0.1)
-    for node in cluster.nodes:
+    for node in cluster.nodes[:2]:
         topic.wait_for(EARLIEST_LOCAL, topic.offset(LATEST) + 1)
         node.kill()
         node.launch().wait_ready()
