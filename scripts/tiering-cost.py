@@ -1,0 +1,493 @@
+#!/usr/bin/env python3
+"""Measures what tiered storage costs, on SeaweedFS. Each figure is a ratio within one run. The parts are:
+
+rates    uploads and one remote reader, against boto3 with the same sizes and concurrency; the memory for both
+first    the first Fetch from an object, against boto3's GET of a range
+replace  a node with an empty disk until it is in sync, with 95 % uploaded, against a full copy
+objects  start and failover with many objects, against those with none
+latency  the p99 of Produce beside uploads, remote reads and a store that does not respond, against a broker
+         without a store under the same load
+
+Everything runs on this machine, so it should be quiet. Use the Python that `scripts/test.sh clients` installs:
+
+    scripts/test-tools.sh target/test-tools s3
+    target/test-tools/venv/bin/python scripts/tiering-cost.py target/release/millrace
+"""
+
+import argparse
+import base64
+import concurrent.futures
+import contextlib
+import importlib
+import multiprocessing
+import os
+import pathlib
+import shutil
+import signal
+import socket
+import statistics
+import struct
+import sys
+import tempfile
+import threading
+import time
+import traceback
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, NoReturn
+
+ROOT = pathlib.Path(__file__).resolve().parents[1]
+sys.path.insert(0, str(ROOT / "tests/compat"))
+
+import conftest
+import s3_servers
+import transaction_requests
+from frames import answer
+from kafka.protocol.producer import ProduceRequest
+from monitoring import samples
+from raw_requests import fetch
+from tiering import EARLIEST_LOCAL, LATEST, LATEST_TIERED, PAUSED, TIERED, Topic
+from transaction_requests import OK, Client, batch, build, wait
+
+# mypy would take this module for the crate of that name.
+cluster: Any = importlib.import_module("cluster")
+mirror_cost = importlib.import_module("mirror-cost")
+
+MIB = 1 << 20
+RECORDS_PER_BATCH = 250
+# Four of these are a chunk of an object, and one Fetch response.
+BATCH = batch([base64.b64encode(os.urandom(750)).decode() for _ in range(RECORDS_PER_BATCH)])
+SMALL_BATCH = batch(["x" * 1_000])
+# A broker with this `memory` and one core uploads four objects of 16 MiB at once, and reads six chunks ahead.
+MEMORY_MIB, OBJECT_MIB, UPLOADS_AT_ONCE, RANGES_AT_ONCE = 1024, 16, 4, 6
+UNTIERED = {"retention.ms": "-1"}
+# So that the wait for the leader's next look is not measured.
+PROMPT = {"remote.log.manager.task.interval.ms": 10, "remote.storage.upload.interval.ms": 10}
+# The tests' settings, with which a busy node keeps its partitions. Failover is measured without them.
+PATIENCE, cluster.PATIENCE = cluster.PATIENCE, {}
+
+Options = argparse.Namespace
+Part = Callable[[Any, Options], Iterator[str]]
+
+
+def say(text: str) -> None:
+    print(text, flush=True)
+
+
+def figure(what: str, ratios: Iterable[float], target: str) -> str:
+    return f"{what}: {mirror_cost.spread(list(ratios))}, target {target}"
+
+
+def timed(work: Callable[..., object], *arguments: object) -> float:
+    began = time.monotonic()
+    work(*arguments)
+    return time.monotonic() - began
+
+
+def metric(port: int, name: str, **labels: str) -> float:
+    found = samples(port).items()
+    return float(sum(value for (key, *has), value in found if key == name and set(labels.items()) <= set(has)))
+
+
+@contextlib.contextmanager
+def one_node(settings: dict[str, Any]) -> Iterator[Any]:
+    port = conftest.free_port()
+    broker = conftest.Broker({"memory": f"{MEMORY_MIB}MiB", "cores": 1, **settings},
+                             args=["--admin-listen", f"127.0.0.1:{port}"])  # fmt: skip
+    broker.admin_port = port
+    try:
+        yield broker.start()
+    except Exception:
+        say(broker.log_text()[-3000:])
+        raise
+    finally:
+        broker.cleanup()
+
+
+@contextlib.contextmanager
+def three_nodes(settings: dict[str, Any]) -> Iterator[Any]:
+    nodes = cluster.Cluster(settings={"min.insync.replicas": 1, **settings}, start=False)
+    try:
+        nodes.start_all()
+        yield nodes
+    except Exception:
+        say(nodes.logs())
+        raise
+    finally:
+        nodes.cleanup()
+
+
+def connect(port: int) -> socket.socket:
+    connection = socket.create_connection(("127.0.0.1", port))
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return connection
+
+
+def produce_frame(topic: Any, records: bytes) -> bytes:
+    """A request with a batch for each partition."""
+    partitions = [{"index": index, "records": records} for index in range(topic.partitions)]
+    data = [{"name": topic.name, "partition_data": partitions}]
+    request = build(ProduceRequest, {"acks": -1, "timeout_ms": 60_000, "topic_data": data}, version=9)
+    request.with_header(client_id="tiering-cost")
+    return bytes(request.encode(header=True, framed=True))
+
+
+def fill(topic: Any, mib: float, seconds: float = 0) -> int:
+    """Appends this much, spread over at least `seconds`. Returns the end offset."""
+    frame, count = produce_frame(topic, BATCH), max(1, round(mib * MIB / len(BATCH)))
+    end, in_flight = topic.offset(LATEST) + count * RECORDS_PER_BATCH, 0 if seconds else min(8, count)
+    with connect(topic.client.leader(topic.name, 0)[1].port) as connection:
+        began = time.monotonic()
+        for number in range(count):
+            time.sleep(max(0, began + seconds * number / count - time.monotonic()))
+            connection.sendall(frame)
+            if number >= in_flight:
+                answer(connection)
+        for _ in range(in_flight):
+            answer(connection)
+    if topic.offset(LATEST) != end:
+        raise RuntimeError("the broker has refused records")
+    return int(end)
+
+
+def fetch_once(connection: socket.socket, topic: Any, offset: int) -> int:
+    """Fetches 1 MiB, as clients do by default. Returns the next offset."""
+    connection.sendall(fetch(topic.name.encode(), offset, max_wait_ms=500))
+    response = connection.recv(int.from_bytes(connection.recv(4, socket.MSG_WAITALL), "big"), socket.MSG_WAITALL)
+    error, size = struct.unpack_from(">h20xi", response, 22 + len(topic.name))
+    if error:
+        raise RuntimeError(f"a Fetch at {offset} has failed: {transaction_requests.ERRORS[error]}")
+    return offset + int(size) // len(BATCH) * RECORDS_PER_BATCH
+
+
+def read(topic: Any, end: int, seconds: float = 0) -> None:
+    """Reads from the start, spread over at least `seconds`."""
+    with connect(topic.served.port) as connection:
+        offset, began = 0, time.monotonic()
+        while offset < end:
+            time.sleep(max(0, began + seconds * offset / end - time.monotonic()))
+            offset = fetch_once(connection, topic, offset)
+
+
+def p99_beside(topic: Any, load: Callable[..., object], *arguments: object) -> float:
+    """Of single records to `topic`, which another process sends at a fixed rate."""
+    before, (child, parent) = topic.offset(LATEST), multiprocessing.Pipe()
+    asked = (topic.served.port, produce_frame(topic, SMALL_BATCH), parent)
+    process = multiprocessing.get_context("fork").Process(target=mirror_cost.send_probes, args=asked, daemon=True)
+    process.start()
+    parent.close()
+    time.sleep(0.2)
+    began = time.monotonic()
+    load(*arguments)
+    child.send("stop")
+    probes = child.recv()
+    process.join()
+    if topic.offset(LATEST) != before + len(probes):
+        raise RuntimeError("the broker has refused records of the probe")
+    return float(statistics.quantiles([took for due, took in probes if due >= began], n=100)[98])
+
+
+def latency(server: Any, options: Options) -> Iterator[str]:
+    # A real store takes no CPU time from the broker. Threads have a priority each.
+    for thread in os.listdir(f"/proc/{server.process.pid}/task"):
+        with contextlib.suppress(ProcessLookupError):
+            os.setpriority(os.PRIO_PROCESS, int(thread), 19)
+    seconds, mib, rounds = options.seconds, options.seconds * options.load_mib, []
+    for number in range(options.rounds):
+        os.sync()
+        with one_node({}) as broker:
+            probed, bulk = Topic.create(broker, UNTIERED), Topic.create(broker, UNTIERED)
+            writes = p99_beside(probed, fill, bulk, mib, seconds)
+            reads = p99_beside(probed, read, bulk, bulk.offset(LATEST), seconds)
+        os.sync()
+        with one_node(server.settings(f"latency-{number}")) as broker:
+            probed, bulk = Topic.create(broker, TIERED), Topic.create(broker, TIERED)
+            bulk.configure({"local.retention.bytes": OBJECT_MIB * MIB})
+            # The cluster has claimed the store by then.
+            fill(bulk, 2)
+            bulk.release()
+            uploads = p99_beside(probed, fill, bulk, mib, seconds)
+            share = (bulk.offset(LATEST_TIERED) + 1) / bulk.offset(LATEST)
+            bulk.release()
+            remote = p99_beside(probed, read, bulk, bulk.offset(EARLIEST_LOCAL), seconds)
+            server.pause()
+            dead = p99_beside(probed, fill, bulk, mib, seconds)
+        server.resume()
+        rounds.append((uploads / writes, remote / reads, dead / writes))
+        say(f"p99 in ms beside writes {1e3 * writes:.2f}, with uploads {1e3 * uploads:.2f} ({share:.0%} uploaded), "
+            f"a dead store {1e3 * dead:.2f}; beside reads {1e3 * reads:.2f}, remote {1e3 * remote:.2f}")  # fmt: skip
+    for what, ratios in zip(["uploads", "remote reads", "a dead store"], zip(*rounds, strict=True), strict=True):
+        yield figure(f"producers' p99 with {what} / without tiering, at {options.load_mib} MiB/s", ratios, "<= 1.2")
+
+
+def get(server: Any, key: str, start: int, size: int) -> None:
+    response = server.client.get_object(Bucket=s3_servers.BUCKET, Key=key, Range=f"bytes={start}-{start + size - 1}")
+    response["Body"].read()
+
+
+def put(server: Any, key: str, content: memoryview) -> None:
+    """Repeats a request that the server has failed, as the broker does."""
+    for attempts_left in reversed(range(5)):
+        try:
+            server.client.put_object(Bucket=s3_servers.BUCKET, Key=key, Body=bytes(content))
+            return
+        except server.client.exceptions.ClientError as error:
+            if not attempts_left:
+                raise
+            say(f"boto3 repeats a PUT: {error}")
+
+
+def side_by_side(count: int, work: Callable[..., object], calls: list[tuple[object, ...]]) -> None:
+    with concurrent.futures.ThreadPoolExecutor(count) as pool:
+        list(pool.map(lambda arguments: work(*arguments), calls))
+
+
+@contextlib.contextmanager
+def seaweedfs(options: Options) -> Iterator[Any]:
+    with (
+        tempfile.TemporaryDirectory(dir=options.store_dir) as folder,
+        s3_servers.SeaweedFS(folder, conftest.free_port) as server,
+    ):
+        # Its first large object takes seconds, and several at once fail.
+        put(server, "warm-up", memoryview(os.urandom(OBJECT_MIB * MIB)))
+        yield server
+
+
+def objects_with_batches(server: Any, prefix: str) -> dict[str, int]:
+    return {key: size for key, size in server.objects(f"{prefix}/").items() if "/topics/" in key and size > len(BATCH)}
+
+
+@contextlib.contextmanager
+def memory_peaks(broker: Any) -> Iterator[dict[str, float]]:
+    """The largest share of `memory` that uploads and the read cache are seen to use."""
+    peaks, stop = {"uploads": 0.0, "remote_cache": 0.0}, threading.Event()
+
+    def watch() -> None:
+        while not stop.wait(0.1):
+            for of, peak in peaks.items():
+                peaks[of] = max(peak, metric(broker.admin_port, "millrace_memory_used_bytes", of=of) / MEMORY_MIB / MIB)
+
+    thread = threading.Thread(target=watch, daemon=True)
+    thread.start()
+    try:
+        yield peaks
+    finally:
+        stop.set()
+        thread.join()
+
+
+def upload(topic: Any) -> None:
+    topic.configure(dict.fromkeys(PAUSED))
+    topic.wait_uploaded()
+
+
+def rates(server: Any, options: Options) -> Iterator[str]:
+    rounds, content = [], memoryview(BATCH * (2 * OBJECT_MIB * MIB // len(BATCH)))
+    for number in range(options.rounds):
+        with one_node(server.settings(f"rates-{number}") | PROMPT) as broker:
+            topic = Topic.create(broker, TIERED | PAUSED)
+            end = fill(topic, options.mib)
+            ours_up = timed(upload, topic)
+            topic.release()
+            ours_down = timed(read, topic, end)
+        sizes = objects_with_batches(server, f"rates-{number}")
+        puts: list[tuple[object, ...]] = [(server, f"plain/{key}", content[:size]) for key, size in sizes.items()]
+        ranges: list[tuple[object, ...]] = [(server, key, at, MIB) for key in sizes for at in range(0, sizes[key], MIB)]
+        plain_up = timed(side_by_side, UPLOADS_AT_ONCE, put, puts)
+        plain_down = timed(side_by_side, RANGES_AT_ONCE, get, ranges)
+        rounds.append((plain_up / ours_up, plain_down / ours_down))
+        say(f"{len(sizes)} objects, MiB/s up {options.mib / ours_up:.0f}, boto3 {options.mib / plain_up:.0f}; "
+            f"down {options.mib / ours_down:.0f}, boto3 {options.mib / plain_down:.0f}")  # fmt: skip
+    for what, ratios in zip(["upload", "one remote reader"], zip(*rounds, strict=True), strict=True):
+        yield figure(f"{what} / boto3", ratios, ">= 0.8")
+
+    # A run of its own, because asking for metrics takes CPU time. The partitions compete for the memory.
+    with one_node(server.settings("memory") | PROMPT) as broker:
+        topics = [Topic.create(broker, TIERED | PAUSED) for _ in range(8)]
+        ends = [fill(topic, options.mib / len(topics)) for topic in topics]
+        before = broker.rss_mib()
+        with memory_peaks(broker) as peaks:
+            side_by_side(len(topics), upload, [(topic,) for topic in topics])
+            side_by_side(len(topics), Topic.release, [(topic,) for topic in topics])
+            side_by_side(len(topics), read, list(zip(topics, ends, strict=True)))
+        grown = (mirror_cost.peak_mib(broker.pid) - before) / MEMORY_MIB
+    uploads, cache = peaks.values()
+    yield (f"share of `memory` for uploads {uploads:.4f} and the read cache {cache:.4f}, target <= 0.0625 each; "
+           f"resident memory grows by {grown:.3f}")  # fmt: skip
+
+
+def first(server: Any, options: Options) -> Iterator[str]:
+    def first_records(connection: socket.socket, offset: int) -> None:
+        while fetch_once(connection, topic, offset) == offset:
+            pass
+
+    ratios = []
+    with one_node(server.settings("first") | PROMPT) as broker:
+        topic = Topic.create(broker, TIERED | PAUSED)
+        end = fill(topic, options.mib)
+        upload(topic)
+        topic.release()
+        keys = list(objects_with_batches(server, "first"))
+        for _ in range(options.rounds):
+            # This empties the cache.
+            broker.stop()
+            broker.start()
+            topic.offset(LATEST)
+            ours, plain = [], []
+            with connect(broker.port) as connection:
+                # Each in another object, and backwards, so that nothing has been read ahead.
+                offsets = range(0, end, (OBJECT_MIB + 1) * 4 * RECORDS_PER_BATCH)
+                for offset, key in zip(reversed(offsets), keys, strict=False):
+                    ours.append(timed(first_records, connection, offset))
+                    time.sleep(0.06)
+                    plain.append(timed(get, server, key, 0, MIB))
+            ratios.append(statistics.median(ours) / statistics.median(plain))
+            say(f"p50 of {len(ours)}: first Fetch {1e3 * statistics.median(ours):.1f} ms, "
+                f"GET of 1 MiB {1e3 * statistics.median(plain):.1f} ms")  # fmt: skip
+    yield figure("first remote record / GET of a range", ratios, "<= 2.5")
+
+
+def stop(node: Any) -> None:
+    node.signal(signal.SIGTERM)
+    node.process.wait()
+
+
+def replace(server: Any, options: Options) -> Iterator[str]:
+    with three_nodes(server.settings("replace") | PROMPT | PATIENCE) as nodes:
+        topic, node = Topic.create(nodes, TIERED | PAUSED, replicas=[1, 3]), nodes.node(3)
+
+        def replace_disk() -> float:
+            stop(node)
+            topic.wait_for_isr([1])
+            shutil.rmtree(node.folder)
+            os.sync()
+            began = time.monotonic()
+            node.launch()
+            topic.wait_for_isr([1, 3])
+            took = time.monotonic() - began
+            node.wait_ready()
+            return took
+
+        say(f"without records: {replace_disk():.2f} s")
+        fill(topic, 0.95 * options.node_mib)
+        upload(topic)
+        topic.configure(PAUSED)
+        fill(topic, 0.05 * options.node_mib)
+        tiered = [replace_disk() for _ in range(options.rounds)]
+        say(f"with 95 % uploaded: {mirror_cost.spread(tiered)} s")
+        topic.configure({"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"})
+        wait("tiering ends", lambda: topic.offset(LATEST_TIERED) == -1)
+        full = [replace_disk() for _ in range(options.rounds)]
+        say(f"full copy: {mirror_cost.spread(full)} s")
+    ratios = [took / statistics.median(full) for took in tiered]
+    yield figure(f"replacing a node of {options.node_mib} MiB, 95 % uploaded / full copy", ratios, "<= 0.15")
+
+
+def objects(server: Any, options: Options) -> Iterator[str]:
+    with three_nodes(server.settings("objects")) as nodes:
+        topic, node = Topic.create(nodes, TIERED | PAUSED, partitions=64, replicas=[1, 2, 3]), nodes.node(1)
+        frame, admin_port = produce_frame(topic, SMALL_BATCH), conftest.free_port()
+
+        def start(*arguments: str) -> float:
+            took = timed(lambda: node.launch(*arguments).wait_ready())
+            topic.wait_for_isr([1, 2, 3])
+            topic.elect(1)
+            return took
+
+        def fail_over(client: Any) -> None:
+            node.kill()
+            for partition in (0, topic.partitions - 1):
+                while (leader := client.leader(topic.name, partition)[1]) is None or leader.node_id == 1:
+                    time.sleep(0.002)
+                while client.produce(topic.name, partition, SMALL_BATCH) != OK:
+                    time.sleep(0.002)
+
+        def measure() -> list[list[float]]:
+            # Afterwards the node does not lead the quorum, and has no journal to replay.
+            stop(node)
+            start()
+            starts, failovers = [], []
+            for _ in range(options.rounds + 2):
+                time.sleep(0.5)
+                with contextlib.closing(Client(nodes.bootstrap.partition(",")[2], repeats=set())) as client:
+                    failovers.append(timed(fail_over, client))
+                starts.append(start())
+            say(f"start {mirror_cost.spread(starts)} s, failover {mirror_cost.spread(failovers)} s")
+            return [starts, failovers]
+
+        without = measure()
+        stop(node)
+        start("--admin-listen", f"127.0.0.1:{admin_port}", *(f"--set={name}={value}" for name, value in PROMPT.items()))
+        topic.configure(dict.fromkeys(PAUSED))
+        count, until = 0.0, time.monotonic() + options.objects_seconds
+        with connect(node.port) as connection:
+            while count < options.objects and time.monotonic() < until:
+                for _ in range(25):
+                    connection.sendall(frame)
+                    answer(connection)
+                    time.sleep(0.03)
+                # A node counts the partitions that it leads, and loses them if it stalls.
+                topic.elect(1)
+                count = max(count, metric(admin_port, "millrace_tiering_objects"))
+        topic.configure(PAUSED)
+        say(f"{count:.0f} objects in {topic.partitions} partitions")
+        for what, none, many in zip(["start", "failover"], without, measure(), strict=True):
+            ratios = [took / statistics.median(none) for took in many]
+            yield figure(f"{what} with {count:.0f} objects / with none", ratios, f"<= 1.2 with {options.objects}")
+
+
+# `latency` comes last, because it lowers the store's priority for good.
+PARTS: dict[str, Part] = {part.__name__: part for part in (rates, first, replace, objects, latency)}
+
+
+def give_up(*_: object) -> NoReturn:
+    raise RuntimeError("the part has taken longer than --patience")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    option = parser.add_argument
+    option("binary", type=pathlib.Path, help="the broker, such as target/release/millrace")
+    option("--weed", default=ROOT / "target/test-tools/seaweedfs/bin/weed", help="default: that of test-tools.sh")
+    option("--part", action="append", choices=PARTS, help="may be repeated; default: all")
+    option("--rounds", type=int, default=3, help="default: %(default)s")
+    option("--seconds", type=float, default=3, help="of each load in `latency`; default: %(default)s")
+    option("--load-mib", type=int, default=32, help="per second, in `latency`; default: %(default)s")
+    option("--mib", type=int, default=384, help="in `rates` and `first`; default: %(default)s")
+    option("--node-mib", type=int, default=2048, help="in `replace`; default: %(default)s")
+    option("--objects", type=int, default=100_000, help="default: %(default)s")
+    option("--objects-seconds", type=float, default=75, help="longest time to upload them; default: %(default)s")
+    option("--patience", type=int, default=150, help="seconds for a part, beyond the above; default: %(default)s")
+    option("--dir", help="for the brokers' data, on a disk; default: that for temporary files")
+    option("--store-dir", default="/dev/shm", help="for the store's, best not on that disk; default: %(default)s")
+    options = parser.parse_args()
+    if not (weed := shutil.which(options.weed)):
+        parser.error(f"{options.weed} is not a program: run `scripts/test-tools.sh FOLDER s3`, or pass --weed")
+    os.environ["MILLRACE_TEST_WEED"] = os.path.abspath(weed)
+    tempfile.tempdir = options.dir
+    conftest.BINARY = cluster.BINARY = options.binary
+    transaction_requests.PATIENCE_S = options.patience
+    signal.signal(signal.SIGALRM, give_up)
+    results, has_failed, server = [], False, None
+    with contextlib.ExitStack() as stack:
+        for name in (name for name in PARTS if name in (options.part or PARTS)):
+            began = time.monotonic()
+            say(f"== {name}")
+            signal.alarm(options.patience + int(options.objects_seconds) * (name == "objects"))
+            try:
+                server = server or stack.enter_context(seaweedfs(options))
+                for result in PARTS[name](server, options):
+                    say(result)
+                    results.append(result)
+            except Exception as error:  # noqa: BLE001 (the other parts go on, with a new store)
+                traceback.print_exc()
+                results.append(f"{name} has failed: {str(error)[:200]}")
+                has_failed, server = True, None
+                stack.close()
+            signal.alarm(0)
+            say(f"== {name} took {time.monotonic() - began:.0f} s")
+    print("\nmedian and range of the rounds", *results, sep="\n")
+    return int(has_failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
