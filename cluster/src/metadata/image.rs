@@ -11,7 +11,9 @@ use super::{
     Delta, NodeId, RECOVERY_LEVEL,
     mirror::{self, Mirrored},
     record::{ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Registration},
-    slack, unclean,
+    slack,
+    tier::{self, Catalogs},
+    unclean,
 };
 use crate::access::{
     acl::Acls,
@@ -103,6 +105,7 @@ pub struct Image {
     decoy_secret: Option<[u8; 32]>,
     quotas: Arc<Quotas>,
     mirrored: Mirrored,
+    catalogs: Catalogs,
 }
 
 /// Bytes of a configuration entry, about.
@@ -297,6 +300,12 @@ impl Image {
         &self.mirrored
     }
 
+    /// What partitions have in the object store.
+    #[must_use]
+    pub fn catalogs(&self) -> &Catalogs {
+        &self.catalogs
+    }
+
     /// The image that results from more records.
     #[must_use]
     pub fn apply(&self, records: &[MetadataRecord]) -> Self {
@@ -328,6 +337,9 @@ impl Image {
             MetadataRecord::RemoveTopic { id } => self.remove_topic(&Uuid::from_bytes(*id), delta),
             MetadataRecord::Config { resource, name, value } => {
                 self.set_config(resource, name, value.as_ref());
+                if let Some(key) = self.catalogs.note(resource, value.as_deref()) {
+                    delta.note(key);
+                }
                 let guarded = self.mirrored.note(resource, name, value.as_deref());
                 for topic in guarded.iter().filter_map(|id| self.topic_by_id(id)) {
                     note_all(topic, delta);
@@ -452,6 +464,9 @@ impl Image {
             self.remove_configs(&slack::resource(id));
             self.remove_configs(&mirror::of_topic(id));
             self.mirrored.remove_topic(id);
+            for key in self.catalogs.remove_topic(id) {
+                self.remove_configs(&tier::resource(&key));
+            }
         }
     }
 

@@ -10,6 +10,7 @@ pub mod mirror;
 mod node_id;
 pub mod record;
 pub(crate) mod slack;
+pub mod tier;
 mod unclean;
 
 pub use delta::Delta;
@@ -22,7 +23,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 11);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 12);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -43,3 +44,5 @@ pub const RECOVERY_LEVEL: u16 = 9;
 pub const MAJORITY_LEVEL: u16 = 10;
 /// Since this level there are mirrors.
 pub const MIRROR_LEVEL: u16 = 11;
+/// Since this level there is tiered storage.
+pub const TIERING_LEVEL: u16 = 12;

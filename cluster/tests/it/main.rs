@@ -1,6 +1,7 @@
 //! What several nodes decide: stories, models and random histories of the state machines.
 
 mod assignors;
+mod catalog;
 mod comparison;
 mod fixtures;
 mod golden;
