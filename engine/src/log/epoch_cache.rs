@@ -34,6 +34,11 @@ impl EpochCache {
         self.entries.last().map(|e| e.epoch)
     }
 
+    /// All epochs, in order.
+    pub fn iter(&self) -> impl Iterator<Item = EpochStart> {
+        self.entries.iter().copied()
+    }
+
     /// The earliest epoch with a batch in the log.
     #[must_use]
     pub fn first(&self) -> Option<EpochStart> {

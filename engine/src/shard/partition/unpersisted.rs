@@ -65,6 +65,10 @@ impl Unpersisted {
         !std::mem::replace(&mut self.is_listed, true)
     }
 
+    pub(crate) fn is_listed(&self) -> bool {
+        self.is_listed
+    }
+
     pub(crate) fn unlist(&mut self) {
         self.is_listed = false;
     }

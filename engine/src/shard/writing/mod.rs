@@ -13,6 +13,7 @@
 pub(super) mod append;
 mod commit;
 pub(super) mod mirrored;
+mod producer_handover;
 mod replica;
 mod segment_writes;
 mod staging;

@@ -354,3 +354,30 @@ fn a_core_transfer_carries_open_and_aborted_transactions() {
         assert_eq!((new.stable().await, new.consume(Offset(0), 1).await), (6, vec![1]));
     });
 }
+
+#[test]
+fn a_replica_that_skips_batches_knows_their_retries_also_after_a_power_cut() {
+    let mut retriable = Vec::new();
+    run(async |host| {
+        let leader = Log::sole(host).await;
+        for producer in [(1, 0, 0), (2, 4, 0), (1, 0, 1), (2, 4, 1)] {
+            leader.append(plain(producer, 1)).await.expect("appended");
+        }
+        retriable = leader.partition.retriable_below(Offset(3));
+    });
+    let host = run(async |host| {
+        let log = Log::replica(host).await.expect("opens");
+        log.shard.restart_at(&log.partition, Offset(3)).await.expect("emptied");
+        (log.shard.adopt_producers(&log.partition, &retriable).await).expect("stored");
+    });
+    let host = host.after_power_cut(&mut SimRng::new(1));
+    let retried = host.run(async {
+        let (log, mut retried) = (Log::sole(&host).await, Vec::new());
+        for producer in [(1, 0, 0), (1, 0, 1), (2, 4, 0), (2, 4, 1)] {
+            let appended = log.append(plain(producer, 1)).await.expect("accepted");
+            retried.push((appended.base_offset.0, appended.duplicate));
+        }
+        retried
+    });
+    assert_eq!(retried, Some(vec![(0, true), (2, true), (1, true), (3, false)]));
+}

@@ -106,6 +106,18 @@ impl<H: Host> Shard<H> {
         self.run_pass(true).await.map(|_| ())
     }
 
+    /// Stores a checkpoint with a partition's state as it is now. Callers that wait together share a pass.
+    pub(in crate::shard) async fn checkpoint_partition(&self, partition: &Rc<Partition>) -> Result<(), StorageError> {
+        self.0.write_back.add(partition);
+        let pass = async {
+            if partition.unpersisted.borrow().is_listed() {
+                self.0.small_segments.after(self.pass(false)).await?;
+            }
+            Ok(())
+        };
+        self.0.write_back.alone(pass).await
+    }
+
     /// Runs a pass, alone. Returns whether it, or passes before it that failed, carried something
     /// forward.
     pub(in crate::shard) async fn run_pass(&self, is_hurried: bool) -> Result<bool, StorageError> {
