@@ -136,6 +136,8 @@ struct Follower {
     /// The follower's process has been sent batches in this epoch, so its log is not
     /// [stale](Removals).
     is_checked: bool,
+    /// Its last order was a restart, which tells it about the producers of earlier records.
+    has_restarted: bool,
 }
 
 /// Where compaction may have removed tombstones and markers from the leader's log. A follower whose
@@ -191,6 +193,8 @@ pub struct Leader {
     lag_ms: i64,
     stopwatch: Stopwatch,
     pub(super) removals: Removals,
+    /// Records below this offset are in the object store.
+    uploaded_end: Offset,
     /// After an unclean stop or an election with slack, until other replicas have confirmed this log.
     pub(super) comparison: Option<Comparison>,
 }
@@ -222,6 +226,7 @@ impl Leader {
             lag_ms,
             stopwatch: Stopwatch::default(),
             removals: Removals::default(),
+            uploaded_end: Offset(0),
             comparison: None,
         }
     }
@@ -262,6 +267,7 @@ impl Leader {
                 owes_note: false,
                 refused_ms: None,
                 is_checked: false,
+                has_restarted: false,
             });
         }
         self.update();
@@ -394,6 +400,12 @@ impl Leader {
         self.update();
     }
 
+    /// Notes that the records below `end` are in the object store, so that a follower which begins with an
+    /// empty log need not copy them (KIP-1023). Call it before the leader learns where a follower's log ends.
+    pub fn note_uploaded(&mut self, end: Offset) {
+        self.uploaded_end = end.min(self.log_end);
+    }
+
     /// Notes whether the stream to a follower speaks a version in which it answers with its log
     /// start offset.
     pub fn connected(&mut self, node: NodeId, answers_log_start: bool) {
@@ -415,6 +427,7 @@ impl Leader {
                 );
                 follower.round += 1;
                 follower.progress = Progress::Ordered;
+                follower.has_restarted = matches!(order, Order::Restart { .. });
                 Some(Next::Order {
                     round: follower.round,
                     order,
@@ -570,7 +583,11 @@ impl Leader {
             }
             FollowerStatus::Log(ends) => {
                 let is_in_sync = self.isr.contains(&node);
-                follower.progress = compare_logs(ends, is_in_sync, epochs, log_start, log_end);
+                follower.progress = match start_beside_store(ends, is_in_sync, log_start, self.uploaded_end) {
+                    Some(at) if at != ends.log_end || !follower.has_restarted => Progress::Due(Order::Restart { at }),
+                    Some(at) => compare_logs(ends, is_in_sync, epochs, at, log_end),
+                    None => compare_logs(ends, is_in_sync, epochs, log_start, log_end),
+                };
                 let stale_below = self.removals.stale_below(self.adding.contains(&node));
                 let is_stale =
                     !follower.is_checked && ends.last_epoch > LeaderEpoch::NONE && ends.log_end < stale_below;
@@ -679,6 +696,23 @@ fn takes_batches(unacked: &VecDeque<(Offset, usize)>) -> bool {
 /// takes a note as proof that it lacks no record which an earlier leader may have committed.
 fn takes_note(next: Offset, is_in_sync: bool, epoch_start: Offset) -> bool {
     !is_in_sync || next >= epoch_start
+}
+
+/// Where the log of a follower begins that has none of the leader's records, if the partition has uploaded
+/// some; `None` if it needs no restart for that.
+fn start_beside_store(ends: LogEnds, is_in_sync: bool, log_start: Offset, uploaded_end: Offset) -> Option<Offset> {
+    let is_empty = ends.last_epoch <= LeaderEpoch::NONE;
+    if uploaded_end == Offset(0) {
+        return None;
+    }
+    let at = match ends.log_end {
+        end if end < log_start && is_in_sync => log_start,
+        end if end < log_start || is_empty && end == Offset(0) && !is_in_sync => log_start.max(uploaded_end),
+        // It stays there, or it would never begin while uploads are faster than its restarts.
+        end if is_empty && end <= uploaded_end => end,
+        _ => return None,
+    };
+    (at > Offset(0)).then_some(at)
 }
 
 /// What a follower is to be sent next, by where its log ends: it truncates its log epoch by epoch

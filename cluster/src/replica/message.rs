@@ -77,7 +77,8 @@ pub enum Order {
         /// Its end offset in the leader's log.
         end: Offset,
     },
-    /// Empty the log and go on at `at`; say where the log ends.
+    /// Empty the log and go on at `at`; say where the log ends. For a tiered partition, the headers of
+    /// earlier batches that producers may still retry follow the archive.
     Restart {
         /// The leader's log start offset.
         at: Offset,

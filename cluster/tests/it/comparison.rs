@@ -327,3 +327,33 @@ fn an_unclean_election_is_remembered_until_its_topic_is_deleted() {
     let id = KEY.topic.into_bytes();
     assert_eq!(restored.apply(&[MetadataRecord::RemoveTopic { id }]).config_bytes(), 0);
 }
+
+#[test]
+fn only_an_empty_follower_outside_the_isr_skips_uploaded_records() {
+    // The ISR, where the follower's log ends, and the first offset that it is sent.
+    for (isr, ends, first) in [
+        (&[0, 2][..], (-1, 0), 400),
+        (&[0, 2], (3, 50), 50),
+        (&[0, 1], (-1, 0), 0),
+    ] {
+        let mut replica = elected(&partition(isr, &[]), false);
+        replica.leader_mut().expect("it leads").note_uploaded(Offset(400));
+        respond(&mut replica, 1, ends);
+        if first != ends.1 {
+            let order = respond(&mut replica, 1, (-1, first));
+            assert_eq!(order, Order::Restart { at: Offset(first) });
+        }
+        assert_eq!(batches_from(next(&mut replica, 1)), Some(first));
+    }
+}
+
+#[test]
+fn an_empty_follower_restarts_once_for_the_producers_and_does_not_chase_uploads() {
+    for isr in [[0, 1], [0, 2]] {
+        let mut replica = elected(&partition(&isr, &[]), false);
+        replica.leader_mut().expect("it leads").note_uploaded(Offset(400));
+        respond(&mut replica, 1, (-1, 300));
+        assert_eq!(respond(&mut replica, 1, (-1, 300)), Order::Restart { at: Offset(300) });
+        assert_eq!(batches_from(next(&mut replica, 1)), Some(300));
+    }
+}

@@ -140,8 +140,8 @@ impl Leader {
             may_remove
                 && self.may_join(*node)
                 && matches!(f.progress, Progress::Following { .. })
-                // As a leader it would bring deleted records back.
-                && !f.lacks_log_start(self.log_start)
+                // As a leader it would bring deleted records back, unless a catalog has the log start.
+                && (!f.lacks_log_start(self.log_start) || self.uploaded_end > Offset(0))
                 && incarnation(*node).is_some()
         };
         let mut isr: Vec<NodeId> = self.isr.iter().copied().filter(stays).collect();
