@@ -1,0 +1,275 @@
+//! A bucket of S3, Google Cloud Storage or Azure as the store, through the crate `object_store`.
+//!
+//! Clients get their credentials from the settings, never from environment variables. Without keys the crate
+//! asks the cloud's metadata service, so it is left without them only for [`Credentials::Instance`].
+
+use std::{
+    io,
+    ops::Range,
+    path::Path as FilePath,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_lite::{StreamExt, stream};
+use millrace_net::text;
+use object_store::{
+    ClientOptions, GetOptions, ObjectStore, PutOptions, RetryConfig,
+    aws::AmazonS3Builder,
+    azure::{AzureConfigKey, MicrosoftAzureBuilder},
+    gcp::GoogleCloudStorageBuilder,
+    path::Path,
+};
+
+use super::{
+    Listing,
+    failure::{self, Failure},
+    keys::{self, AzureKey, KeyError},
+};
+use crate::config::{
+    ConfigError,
+    object_store::{Bucket, Cloud, Credentials, KEY_FILE, URL},
+};
+
+const CONNECT_MAX: Duration = Duration::from_secs(3);
+/// Longest wait for the next bytes of a response.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// The clients for one content of the key file.
+struct Clients {
+    /// It has no [`SILENCE_MAX`], which would include the time to send an object.
+    uploads: Box<dyn ObjectStore>,
+    others: Box<dyn ObjectStore>,
+}
+
+pub(super) struct BucketStore {
+    bucket: Bucket,
+    clients: Mutex<Arc<Clients>>,
+    /// What the key file had when it was last read, usable or not.
+    seen: Mutex<Option<String>>,
+}
+
+fn read_keys(path: &FilePath) -> io::Result<String> {
+    text::read_file(path).map(|bytes| text::decode(&bytes))
+}
+
+fn unusable_keys(bucket: &Bucket, reason: impl ToString) -> ConfigError {
+    let reason = reason.to_string();
+    let reason = match &bucket.credentials {
+        Credentials::File(path) => format!("cannot use {}: {reason}", path.display()),
+        Credentials::Instance => reason,
+    };
+    let setting = KEY_FILE;
+    ConfigError::Host { setting, reason }
+}
+
+/// Builds a client. It sends nothing yet.
+fn client(bucket: &Bucket, keys: Option<&str>, options: ClientOptions) -> Result<Box<dyn ObjectStore>, ConfigError> {
+    let endpoint = bucket.endpoint.as_deref();
+    let is_plain = endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http://"));
+    let options = (options.with_connect_timeout(CONNECT_MAX))
+        .with_allow_http(is_plain)
+        .with_no_system_certificates(is_plain);
+    // The crate would log each retry. `worker.rs` retries instead.
+    let retry = RetryConfig {
+        max_retries: 0,
+        ..RetryConfig::default()
+    };
+    let unusable = |error: KeyError| unusable_keys(bucket, error);
+    // The crate's text for a bad key may quote it.
+    let failed = |error: object_store::Error, about_keys: Option<KeyError>| match about_keys {
+        Some(about_keys)
+            if !matches!(
+                error,
+                object_store::Error::Generic {
+                    store: "HTTP client",
+                    ..
+                }
+            ) =>
+        {
+            unusable(about_keys)
+        }
+        _ => ConfigError::Host {
+            setting: URL,
+            reason: format!("cannot make a client for the store: {}", failure::first_cause(&error)),
+        },
+    };
+    match bucket.cloud {
+        Cloud::S3 => {
+            let mut builder = AmazonS3Builder::new()
+                .with_bucket_name(&bucket.name)
+                .with_region(&bucket.region)
+                .with_client_options(options)
+                .with_retry(retry)
+                // TLS protects the content, and hashing an object would hold up the thread's reads.
+                .with_unsigned_payload(!is_plain);
+            if let Some(endpoint) = endpoint {
+                builder = builder.with_endpoint(endpoint);
+            }
+            if let Some(keys) = keys.map(keys::of_aws).transpose().map_err(unusable)? {
+                builder = builder.with_access_key_id(keys.id).with_secret_access_key(keys.secret);
+                if let Some(token) = keys.token {
+                    builder = builder.with_token(token);
+                }
+            }
+            Ok(Box::new(builder.build().map_err(|e| failed(e, None))?))
+        }
+        Cloud::Google => {
+            let mut builder = GoogleCloudStorageBuilder::new()
+                .with_bucket_name(&bucket.name)
+                .with_client_options(options)
+                .with_retry(retry);
+            if let Some(endpoint) = endpoint {
+                builder = builder.with_base_url(endpoint);
+            }
+            if let Some(keys) = keys {
+                builder = builder.with_service_account_key(keys);
+            }
+            let built = builder.build();
+            Ok(Box::new(
+                built.map_err(|e| failed(e, keys.and(Some(KeyError::NotOfGoogle))))?,
+            ))
+        }
+        Cloud::Azure => {
+            let mut builder = MicrosoftAzureBuilder::new()
+                .with_account(&bucket.account)
+                .with_container_name(&bucket.name)
+                .with_client_options(options)
+                .with_retry(retry);
+            if let Some(endpoint) = endpoint {
+                builder = builder.with_endpoint(endpoint.into());
+            }
+            builder = match keys.map(keys::of_azure).transpose().map_err(unusable)? {
+                Some(AzureKey::Account(key)) => builder.with_access_key(key),
+                Some(AzureKey::Signature(signature)) => builder.with_config(AzureConfigKey::SasKey, signature),
+                None => builder,
+            };
+            let built = builder.build();
+            Ok(Box::new(
+                built.map_err(|e| failed(e, keys.and(Some(KeyError::NotOfAzure))))?,
+            ))
+        }
+    }
+}
+
+fn clients(bucket: &Bucket, keys: Option<&str>) -> Result<Arc<Clients>, ConfigError> {
+    // reqwest takes the process's default. It fails if that is set already.
+    _ = rustls::crypto::ring::default_provider().install_default();
+    let options = ClientOptions::new().with_timeout_disabled();
+    Ok(Arc::new(Clients {
+        uploads: client(bucket, keys, options.clone())?,
+        others: client(bucket, keys, options.with_read_timeout(SILENCE_MAX))?,
+    }))
+}
+
+impl BucketStore {
+    /// Reads the key file, and so blocks.
+    pub(super) fn new(bucket: Bucket) -> Result<Self, ConfigError> {
+        let keys = match &bucket.credentials {
+            Credentials::File(path) => Some(read_keys(path).map_err(|e| unusable_keys(&bucket, e))?),
+            Credentials::Instance => None,
+        };
+        Ok(Self {
+            clients: Mutex::new(clients(&bucket, keys.as_deref())?),
+            seen: Mutex::new(keys),
+            bucket,
+        })
+    }
+
+    /// Uses the key file's new content, if it has changed. It blocks.
+    pub(super) fn reload_keys(&self) {
+        // A pipe can be read only once, and a file that is being replaced may be missing.
+        let path = match &self.bucket.credentials {
+            Credentials::File(path) if path.is_file() => path,
+            _ => return,
+        };
+        let read = read_keys(path);
+        let mut seen = self.seen.lock().expect("a panic ends the process");
+        if read.as_ref().ok() == seen.as_ref() {
+            return;
+        }
+        *seen = read.as_ref().ok().cloned();
+        let read = read.map_err(|e| unusable_keys(&self.bucket, e));
+        match read.and_then(|keys| clients(&self.bucket, Some(&keys))) {
+            Ok(new) => {
+                *self.clients.lock().expect("a panic ends the process") = new;
+                tracing::info!(file = %path.display(), "reloaded the keys of the object store");
+            }
+            Err(error) => tracing::warn!("{error}. The earlier keys stay in use"),
+        }
+    }
+
+    fn clients(&self) -> Arc<Clients> {
+        Arc::clone(&self.clients.lock().expect("a panic ends the process"))
+    }
+
+    fn path(&self, name: &str) -> Result<Path, Failure> {
+        // A `/` at either end is dropped.
+        let path = Path::parse([&self.bucket.prefix, name].join("/"));
+        path.map_err(|_| Failure::Lasting("no object can have this name".into()))
+    }
+
+    fn explain(&self, error: &object_store::Error) -> Failure {
+        failure::explain(&self.bucket, error)
+    }
+
+    pub(super) async fn put(&self, name: &str, content: &[Bytes]) -> Result<(), Failure> {
+        let (clients, path) = (self.clients(), self.path(name)?);
+        let payload = content.iter().filter(|piece| !piece.is_empty()).cloned().collect();
+        let written = clients.uploads.put_opts(&path, payload, PutOptions::default()).await;
+        written.map(drop).map_err(|e| self.explain(&e))
+    }
+
+    pub(super) async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, Failure> {
+        // HTTP has no empty range.
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        let (clients, path) = (self.clients(), self.path(name)?);
+        let options = GetOptions::new().with_range(Some(range.clone()));
+        let found = clients.others.get_opts(&path, options).await;
+        let found = found.map_err(|e| failure::of_object(&e).unwrap_or_else(|| self.explain(&e)))?;
+        if found.range != range {
+            return Err(Failure::Short);
+        }
+        let length = (range.end - range.start) as usize;
+        let (mut bytes, mut pieces) = (Vec::with_capacity(length), found.into_stream());
+        while bytes.len() <= length
+            && let Some(piece) = pieces.next().await
+        {
+            bytes.extend_from_slice(&piece.map_err(|e| self.explain(&e))?);
+        }
+        match bytes.len() == length {
+            true => Ok(bytes.into()),
+            false => Err(Failure::Passing(
+                "the response has another length than it states: check the store".into(),
+            )),
+        }
+    }
+
+    pub(super) async fn list(&self, folder: &str) -> Result<Listing, Failure> {
+        let (clients, path) = (self.clients(), self.path(folder)?);
+        let found = clients.others.list_with_delimiter(Some(&path)).await;
+        let found = found.map_err(|e| self.explain(&e))?;
+        // Some tools mark a folder with an empty object of its name.
+        let name = |inner: &Path| inner.filename().filter(|_| *inner != path).map(str::to_owned);
+        let objects = found.objects.iter();
+        Ok(Listing {
+            folders: found.common_prefixes.iter().filter_map(name).collect(),
+            objects: objects.filter_map(|o| Some((name(&o.location)?, o.size))).collect(),
+        })
+    }
+
+    pub(super) async fn delete(&self, names: &[String]) -> Result<(), Failure> {
+        let paths: Vec<Path> = names.iter().map(|name| self.path(name)).collect::<Result<_, _>>()?;
+        let mut results = self.clients().others.delete_stream(stream::iter(paths).map(Ok).boxed());
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(self.explain(&error)),
+            }
+        }
+        Ok(())
+    }
+}
