@@ -1,0 +1,127 @@
+//! Changes of catalogs. A change takes effect only in the leader epoch that it was made in, so nothing
+//! rests on conditional writes of the store.
+
+use std::{cell::RefCell, rc::Rc, time::Duration};
+
+use millrace_cluster::metadata::{
+    Image, MetadataRecord,
+    tier::{Catalog, Role},
+};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, sync::Budget};
+
+use super::{error::TierError, state::Tiering};
+use crate::{
+    config,
+    error::BrokerError,
+    node::{Node, controller, services::NodePlatform},
+    replication::slot::Slot,
+};
+
+/// In the first [`QUIET_MS`] of each such period of the wall clock, no node begins a change of catalogs.
+const PERIOD_MS: i64 = 500;
+/// A change of the metadata is repeated if another has come first, and the quorum's leader learns of that
+/// sooner than the others. Without a pause of more than a round trip, its uploads would hold up their
+/// changes of ISRs for as long as it has a backlog.
+const QUIET_MS: i64 = 125;
+
+enum Change {
+    /// The next catalog, which still has the generation of the one that it was made from.
+    Replace(Catalog),
+    DeleteBelow(Offset),
+}
+
+struct Proposal {
+    key: PartitionKey,
+    epoch: LeaderEpoch,
+    change: Change,
+}
+
+type Respond = flume::Sender<Result<(), TierError>>;
+
+/// A shard has one change of the metadata under way at a time, with all catalogs that are ready. Elections
+/// would otherwise wait behind each of them.
+pub(super) struct Queue {
+    turn: Rc<Budget>,
+    ready: RefCell<Vec<(Proposal, Respond)>>,
+}
+
+impl Default for Queue {
+    fn default() -> Self {
+        Self {
+            turn: Budget::new(1),
+            ready: RefCell::default(),
+        }
+    }
+}
+
+/// `None` if the proposal is out of date.
+fn decide(image: &Image, Proposal { key, epoch, change }: &Proposal) -> Option<Vec<MetadataRecord>> {
+    let (topic, _) = (image.find(&key.topic, key.partition)).filter(|(_, p)| p.leader_epoch == *epoch)?;
+    let current = image.catalogs().get(key).map(|c| Catalog::clone(c)).unwrap_or_default();
+    let next = match change {
+        Change::DeleteBelow(offset) if current.role != Role::Tier || *offset <= current.start => {
+            return Some(Vec::new());
+        }
+        Change::DeleteBelow(offset) => {
+            let mut next = current;
+            next.delete_below(*offset);
+            next
+        }
+        Change::Replace(next) => {
+            let is_wanted = (next.role == Role::Tier) == config::is_tiered(image, &topic.name);
+            let mut next = (next.generation == current.generation && is_wanted).then(|| next.clone())?;
+            next.generation += 1;
+            if (current.role, next.role) == (Role::Tier, Role::Tier) {
+                next.delete_below(current.start);
+                assert!(
+                    next.end >= current.end && next.released >= current.released,
+                    "{next:?} is behind {current:?}"
+                );
+            }
+            next
+        }
+    };
+    Some(vec![next.record(key)])
+}
+
+impl<P: NodePlatform> Tiering<P> {
+    /// Makes `next` the catalog, unless another change has come since the one that it was made from. After
+    /// an error the change may still take effect.
+    pub(super) async fn commit(&self, key: PartitionKey, epoch: LeaderEpoch, next: Catalog) -> Result<(), TierError> {
+        let (change, (sender, result)) = (Change::Replace(next), flume::bounded(1));
+        (self.commits.ready.borrow_mut()).push((Proposal { key, epoch, change }, sender));
+        let _turn = self.commits.turn.acquire(1).await;
+        if result.is_empty() {
+            let quiet_ms = QUIET_MS - self.context.wall_ms().rem_euclid(PERIOD_MS);
+            if quiet_ms > 0 {
+                self.context.sleep(Duration::from_millis(quiet_ms.unsigned_abs())).await;
+            }
+            let (proposals, senders): (Vec<_>, Vec<_>) = self.commits.ready.take().into_iter().unzip();
+            let decide = |_: &_, image: &Image, proposal: &Proposal| {
+                (decide(image, proposal).map(|records| (records, ()))).ok_or(TierError::Superseded)
+            };
+            let results = controller::propose_each(&self.node, proposals, false, decide).await;
+            (senders.iter().zip(results)).for_each(|(sender, result)| _ = sender.send(result));
+        }
+        result.try_recv().unwrap_or(Err(TierError::Superseded))
+    }
+}
+
+/// Deletes the records below `to` in both tiers, on the leader of `epoch`. Returns the log start that
+/// clients see then. The objects go with the next sweeps.
+pub(crate) async fn delete_records<P: NodePlatform>(
+    node: &Rc<Node<P>>,
+    slot: &Slot,
+    epoch: LeaderEpoch,
+    to: Offset,
+) -> Result<Offset, BrokerError> {
+    // First, or the records would be served from the store.
+    if slot.catalog().is_some() && to > slot.log_start() {
+        let (key, change) = (slot.key, Change::DeleteBelow(to));
+        let proposal = Proposal { key, epoch, change };
+        let decide = move |_: &_, image: &Image| decide(image, &proposal).ok_or(BrokerError::NotLeader);
+        controller::propose_on(node, false, decide).await?;
+    }
+    node.context.engine.delete_records(&slot.partition, to).await?;
+    Ok(slot.log_start())
+}

@@ -1,0 +1,69 @@
+//! Why tiered storage cannot go on.
+
+use millrace_cluster::metadata::{NodeId, tier::OBJECTS_MAX};
+use millrace_engine::Offset;
+use thiserror::Error;
+
+use crate::{error::BrokerError, remote::RemoteError, store::StoreError};
+
+#[derive(Debug, Error, Clone, PartialEq, Eq)]
+pub(crate) enum TierError {
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    /// A log or the metadata has failed.
+    #[error("{reason}")]
+    Broker { reason: String },
+    /// Another change of the metadata came first. That is no fault.
+    #[error("the partition's leader or settings have changed")]
+    Superseded,
+    #[error("the cluster has not claimed its object store yet; if that lasts, see `millrace doctor`")]
+    Unclaimed,
+    #[error(
+        "the object store belongs to cluster {cluster}: give this cluster a bucket or prefix of its own in \
+         remote.storage.url, or rebuild the other one here with `millrace cluster restore`"
+    )]
+    Foreign { cluster: String },
+    #[error(
+        "the object store lacks {name}, so it is not the one that this cluster has written to: give all brokers the \
+         same remote.storage.url, and share a folder between them. Nothing is uploaded or deleted meanwhile"
+    )]
+    OtherStore { name: String },
+    #[error(
+        "node {node} does not find this cluster's claim in its object store, so the replicas keep their records: give \
+         all brokers the same remote.storage.url, and share a folder between them"
+    )]
+    NotShared { node: NodeId },
+    #[error(
+        "{cause}, and this leader has no copy of its records. Other replicas keep theirs: put the object back, move \
+         the leadership to one of them, or give the records up with `millrace topic trim` to offset {end}"
+    )]
+    Unrepairable { cause: RemoteError, end: Offset },
+    #[error(
+        "{cause}, and it lists the objects below offset {end}: put it back, or give these records up with `millrace \
+         topic trim`"
+    )]
+    LostPage { cause: RemoteError, end: Offset },
+    #[error("the partition has {OBJECTS_MAX} objects, which is the limit: lower retention.ms or retention.bytes")]
+    TooManyObjects,
+    #[error("the log ends at offset {log_end}, before its backup does at {end}: the backup is kept as it is")]
+    BehindBackup { log_end: Offset, end: Offset },
+    #[error("the backup {name} has {bytes} bytes, and the limit is {limit}")]
+    TooLarge { name: String, bytes: u64, limit: u64 },
+}
+
+impl From<StoreError> for TierError {
+    fn from(error: StoreError) -> Self {
+        Self::Remote(error.into())
+    }
+}
+
+impl From<BrokerError> for TierError {
+    fn from(error: BrokerError) -> Self {
+        match error.is_elsewhere() {
+            true => Self::Superseded,
+            false => Self::Broker {
+                reason: error.to_string(),
+            },
+        }
+    }
+}
