@@ -1,0 +1,197 @@
+//! Retention of a tiered partition. It goes by whole objects: `retention.*` deletes them, and
+//! `local.retention.*` releases their records from the replicas' disks.
+
+use std::cell::Cell;
+
+use millrace_cluster::metadata::tier::{Catalog, Part};
+use millrace_engine::{Offset, host::Host, log::retention, sync::concurrently};
+
+use super::{
+    error::TierError,
+    state::bytes_from,
+    upkeep::{Led, Wanted},
+};
+use crate::{error::BrokerError, node::services::NodePlatform, remote::names};
+
+/// Objects that one change of a catalog deletes.
+const DELETED_AT_ONCE: usize = 4096;
+/// Objects that one change of a catalog releases: more than an upload adds, so that releases catch up.
+const RELEASED_AT_ONCE: usize = 16;
+
+/// Limits of the age and the size of a tier. `None` is no limit.
+struct Limits {
+    ms: Option<i64>,
+    bytes: Option<u64>,
+    /// The time from which an object's age counts.
+    time_of: fn(&Part) -> i64,
+    /// A page may stand for all its objects.
+    takes_pages: bool,
+}
+
+/// As for a segment: the largest timestamp, if there is one.
+fn newest_ms(object: &Part) -> i64 {
+    if object.max_timestamp >= 0 {
+        object.max_timestamp
+    } else {
+        object.uploaded_ms
+    }
+}
+
+impl<P: NodePlatform> Led<P> {
+    /// The time that records expire by.
+    fn now_ms(&self) -> i64 {
+        let (context, mut clock) = (&self.tiering.context, self.tiering.clock.get());
+        let now_ms = clock.now_ms(context.wall_ms(), context.host.uptime());
+        self.tiering.clock.set(clock);
+        now_ms
+    }
+
+    /// The first objects from `offset` on that are beyond the limits. `next` remembers the one after them.
+    async fn beyond(
+        &self,
+        catalog: &Catalog,
+        (mut offset, next): (Offset, &Cell<Option<Part>>),
+        limits: Limits,
+        most: usize,
+    ) -> Result<Vec<Part>, TierError> {
+        let (now_ms, mut found) = (self.now_ms(), Vec::new());
+        let pending = self.slot.partition.with_state(|log| bytes_from(log, catalog.end));
+        let is_beyond = |object: &Part| {
+            let later = catalog.bytes_from(object).saturating_sub(object.bytes) + pending;
+            (limits.ms).is_some_and(|ms| now_ms.saturating_sub((limits.time_of)(object)) > ms)
+                || limits.bytes.is_some_and(|bytes| later >= bytes)
+        };
+        let stays = |object: Part| (object.base..object.end).contains(&offset) && !is_beyond(&object);
+        if limits.ms.is_none() && limits.bytes.is_none() || next.get().is_some_and(stays) {
+            return Ok(found);
+        }
+        while found.len() < most {
+            let Some(part) = catalog.parts.iter().find(|part| part.end > offset) else {
+                break;
+            };
+            // So retention also passes a page that is lost.
+            let object = match limits.takes_pages && is_beyond(part) {
+                true => Some(*part),
+                false => {
+                    (self.tiering.remote.object_at(self.slot.key, catalog, offset).await).map_err(
+                        |cause| match cause.is_damage() {
+                            true => TierError::LostPage { cause, end: part.end },
+                            false => cause.into(),
+                        },
+                    )?
+                }
+            };
+            next.set(object.filter(|object| !object.is_page()));
+            let Some(object) = object.filter(is_beyond) else { break };
+            found.push(object);
+            offset = object.end;
+        }
+        Ok(found)
+    }
+
+    /// Applies `retention.ms` and `retention.bytes`, to the objects first.
+    pub(super) async fn expire(&self, wanted: &Wanted) -> Result<(), TierError> {
+        let (catalog, total) = (self.catalog(), &wanted.total);
+        let start = if catalog.has_records() {
+            let limits = Limits {
+                ms: Some(total.retention_ms).filter(|ms| *ms >= 0),
+                bytes: total.retention_bytes.try_into().ok(),
+                time_of: newest_ms,
+                takes_pages: true,
+            };
+            let from = (catalog.start, &self.progress.next_to_expire[0]);
+            (self.beyond(&catalog, from, limits, DELETED_AT_ONCE).await?.last()).map(|last| last.end)
+        } else {
+            let now_ms = self.now_ms();
+            (self.slot.partition).with_state(|log| retention::new_log_start(log, total, now_ms))
+        };
+        if let Some(log_start) = start.filter(|start| *start > catalog.start) {
+            tracing::info!(partition = %self.slot.key, %log_start, "retention moves the log start");
+        }
+        self.drop_deleted(start.unwrap_or_default()).await
+    }
+
+    /// Deletes the records below `start`, and takes objects without records out of the catalog.
+    pub(super) async fn drop_deleted(&self, start: Offset) -> Result<(), TierError> {
+        let catalog = self.catalog();
+        let mut next = Catalog::clone(&catalog);
+        next.delete_below(start);
+        let start = next.start;
+        next.parts.retain(|part| part.end > start);
+        // The start may be inside a page's first object for long, and a download is needed only once.
+        let first_object = self.progress.next_to_expire[0].get();
+        let is_known = |page: &Part| first_object.is_some_and(|first| first.base == page.base && first.end > start);
+        if let Some(page) = (next.parts.first_mut()).filter(|p| p.is_page() && p.base < start && !is_known(p)) {
+            let mut objects = self.tiering.remote.objects_of(self.slot.key, page).await?;
+            objects.retain(|object| object.end > start);
+            self.progress.next_to_expire[0].set(objects.first().copied());
+            *page = Part::page(page.id, page.index_bytes, &objects);
+        }
+        match next == *catalog {
+            true => Ok(()),
+            false => self.commit(next).await,
+        }
+    }
+
+    /// Applies `local.retention.*`: reads the oldest objects back, and has the replicas delete their records.
+    pub(super) async fn release(&self, wanted: &Wanted) -> Result<(), TierError> {
+        let committed = self.commit_release(wanted).await;
+        let (partition, released) = (&self.slot.partition, self.catalog().released);
+        if partition.status().log_start < released && self.slot.check_leads(self.progress.epoch).is_ok() {
+            let deleted = self.tiering.context.engine.delete_records(partition, released);
+            deleted.await.map_err(BrokerError::from)?;
+        }
+        committed
+    }
+
+    async fn commit_release(&self, Wanted { tiering: settings, .. }: &Wanted) -> Result<(), TierError> {
+        let (catalog, tiering, key) = (self.catalog(), &self.tiering, self.slot.key);
+        let limits = Limits {
+            ms: (settings.local_retention).map(|time| time.as_millis().try_into().unwrap_or(i64::MAX)),
+            bytes: settings.local_retention_bytes,
+            // A timestamp in the future must not keep uploaded records on the disks.
+            time_of: |object| newest_ms(object).min(object.uploaded_ms),
+            takes_pages: false,
+        };
+        let from = (catalog.released, &self.progress.next_to_expire[1]);
+        let objects = self.beyond(&catalog, from, limits, RELEASED_AT_ONCE).await?;
+        if objects.is_empty() {
+            return Ok(());
+        }
+        tiering.check_store().await?;
+        let view = tiering.context.view();
+        let mut in_sync = view
+            .image
+            .partition(&key.topic, key.partition)
+            .into_iter()
+            .flat_map(|p| &p.isr);
+        if let Some(node) = in_sync.find(|node| **node != view.me && !names::shares_store(&view.image, **node)) {
+            return Err(TierError::NotShared { node: *node });
+        }
+        let verify = async |object: &Part| {
+            let _memory = tiering.memory.acquire(object.bytes).await;
+            tiering.remote.verify(key, object).await
+        };
+        let results = concurrently(RELEASED_AT_ONCE, objects.iter().map(verify)).await;
+        let sound = results.iter().take_while(|result| result.is_ok()).count();
+        if let Some(last) = objects[..sound].last() {
+            let mut next = Catalog::clone(&catalog);
+            next.released = last.end;
+            return self.commit(next).await;
+        }
+        let (lost, cause) = (&objects[0], results[0].clone().expect_err("no object is sound"));
+        if !cause.is_damage() {
+            return Err(cause.into());
+        }
+        // The whole store may be gone.
+        tiering.doubt_store();
+        tiering.check_store().await?;
+        if self.local_start() > lost.base.max(catalog.start) {
+            return Err(TierError::Unrepairable { cause, end: lost.end });
+        }
+        tracing::error!(partition = %key, "{cause}; its records are uploaded again");
+        self.repair(lost).await?;
+        // As after any failure there is a pause, because a store may lose every object.
+        Err(cause.into())
+    }
+}

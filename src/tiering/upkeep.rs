@@ -1,0 +1,224 @@
+//! Looks after the partitions that a shard leads, each in a task of its own.
+
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+
+use millrace_cluster::metadata::{
+    TIERING_LEVEL, TopicImage,
+    tier::{Catalog, Role},
+};
+use millrace_engine::{Offset, host::Host, log::LogConfig};
+
+use super::{
+    error::TierError,
+    state::{Progress, Tiering},
+};
+use crate::{
+    config::{self, TopicTiering},
+    node::services::NodePlatform,
+    remote::RemoteError,
+    replication::slot::Slot,
+};
+
+/// Partitions that are looked at before other tasks run.
+const TURN: usize = 64;
+/// Intervals between two looks that a partition waits after a failure.
+const RETRY_INTERVALS: u32 = 5;
+/// How often that wait doubles while uploads fail halfway.
+const DOUBLINGS_MAX: u32 = 6;
+
+/// What a topic's settings ask for.
+#[derive(Clone, Copy)]
+pub(super) struct Wanted {
+    pub(super) role: Role,
+    pub(super) tiering: TopicTiering,
+    /// The retention of both tiers together.
+    pub(super) total: LogConfig,
+}
+
+/// A partition that this shard leads, during one look at it.
+pub(super) struct Led<P: NodePlatform> {
+    pub(super) tiering: Rc<Tiering<P>>,
+    pub(super) slot: Rc<Slot>,
+    pub(super) progress: Rc<Progress>,
+}
+
+/// Runs until the broker stops.
+pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
+    let context = &tiering.context;
+    while !context.is_stopping() {
+        context.sleep(tiering.settings.task_interval).await;
+        let (view, mut led, mut roles) = (context.view(), BTreeMap::new(), BTreeMap::new());
+        if view.image.feature_level < TIERING_LEVEL {
+            continue;
+        }
+        for slots in tiering.node.replication.all().chunks(TURN) {
+            for slot in slots {
+                let Some((topic, partition)) = view.image.find(&slot.key.topic, slot.key.partition) else {
+                    continue;
+                };
+                let (role, epoch) = (
+                    roles.entry(topic.id).or_insert_with(|| role(&tiering, topic)),
+                    partition.leader_epoch,
+                );
+                let has_role = view
+                    .image
+                    .catalogs()
+                    .get(&slot.key)
+                    .is_some_and(|c| c.role != Role::Off);
+                if *role == Role::Off && !has_role || slot.check_leads(epoch).is_err() {
+                    continue;
+                }
+                let known = (tiering.led.borrow().get(&slot.key).cloned()).filter(|known| known.epoch == epoch);
+                let progress = known.unwrap_or_else(|| {
+                    Rc::new(Progress {
+                        epoch,
+                        ..Progress::default()
+                    })
+                });
+                led.insert(slot.key, Rc::clone(&progress));
+                if context.host.uptime() >= progress.retry_at.get() && !progress.is_running.replace(true) {
+                    let (tiering, slot) = (Rc::clone(&tiering), Rc::clone(slot));
+                    context.host.spawn(
+                        Led {
+                            tiering,
+                            slot,
+                            progress,
+                        }
+                        .run(),
+                    );
+                }
+            }
+            context.host.yield_now().await;
+        }
+        tiering.led.replace(led);
+        if tiering.store_problem().is_some() {
+            // It may work again, and no upload be due that would show it.
+            _ = tiering.check_store().await;
+        }
+    }
+}
+
+fn role<P: NodePlatform>(tiering: &Tiering<P>, topic: &TopicImage) -> Role {
+    match config::is_tiered(&tiering.context.view().image, &topic.name) {
+        true => Role::Tier,
+        false if tiering.context.is_compact(topic) => Role::Backup,
+        false => Role::Off,
+    }
+}
+
+impl<P: NodePlatform> Led<P> {
+    async fn run(self) {
+        let (context, progress) = (&self.tiering.context, &self.progress);
+        loop {
+            let before = self.catalog().generation;
+            let result = self.look().await;
+            let is_behind = progress.due_since.get().is_some();
+            let is_done = result.is_err() || !is_behind || self.catalog().generation == before;
+            if result.is_err() && progress.has_strays.get() {
+                progress.wasted.update(|count| count.saturating_add(1));
+                // The sweep deletes only objects of earlier generations.
+                _ = self.commit(Catalog::clone(&self.catalog())).await;
+            }
+            self.note(result);
+            if is_done || context.is_stopping() {
+                break;
+            }
+        }
+        progress.is_running.set(false);
+    }
+
+    /// Remembers a failure, and logs it if it is new.
+    fn note(&self, result: Result<(), TierError>) {
+        let (tiering, progress) = (&self.tiering, &self.progress);
+        let error = match result {
+            Ok(()) => {
+                progress.wasted.set(0);
+                progress.problem.take();
+                return;
+            }
+            Err(TierError::Superseded) => return,
+            Err(error) => error,
+        };
+        let pause = tiering.settings.task_interval * (RETRY_INTERVALS << progress.wasted.get().min(DOUBLINGS_MAX));
+        progress.retry_at.set(tiering.context.host.uptime() + pause);
+        let before = progress.problem.replace(Some(error.clone()));
+        match &error {
+            // These concern all partitions, and are logged once for the shard.
+            TierError::Unclaimed | TierError::Foreign { .. } | TierError::OtherStore { .. } => {}
+            TierError::Remote(cause @ (RemoteError::Store(_) | RemoteError::NoStore)) if !cause.is_damage() => {
+                tiering.doubt_store();
+                tiering.note_store(Err(error));
+            }
+            _ if before.as_ref() == Some(&error) => {}
+            _ => tracing::error!(partition = %self.slot.key, "tiered storage cannot go on: {error}"),
+        }
+    }
+
+    /// The latest catalog.
+    pub(super) fn catalog(&self) -> Arc<Catalog> {
+        let view = self.tiering.context.view();
+        view.image.catalogs().get(&self.slot.key).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn local_start(&self) -> Offset {
+        self.slot.partition.status().log_start
+    }
+
+    /// Commits a changed catalog.
+    pub(super) async fn commit(&self, next: Catalog) -> Result<(), TierError> {
+        self.tiering.commit(self.slot.key, self.progress.epoch, next).await?;
+        self.progress.has_strays.set(false);
+        Ok(())
+    }
+
+    async fn look(&self) -> Result<(), TierError> {
+        let (context, catalog) = (&self.tiering.context, self.catalog());
+        let view = context.view();
+        let topic = view
+            .image
+            .topic_by_id(&self.slot.key.topic)
+            .ok_or(TierError::Superseded)?;
+        (self.slot.check_leads(self.progress.epoch)).map_err(|_| TierError::Superseded)?;
+        let wanted = Wanted {
+            role: role(&self.tiering, topic),
+            tiering: (context.shared.static_settings).topic_tiering(&view.image, view.me, &topic.name),
+            total: context.untiered_log_config(topic),
+        };
+        drop(view);
+        if catalog.role == Role::Refill {
+            return self.end_refill(&catalog, wanted.role).await;
+        }
+        if catalog.role != wanted.role {
+            self.progress.next_to_expire.iter().for_each(|next| next.set(None));
+            return self.commit(catalog.emptied(wanted.role)).await;
+        }
+        match wanted.role {
+            // Each step goes on if another fails: retention needs no store, and a damaged object no upload.
+            Role::Tier => {
+                let expired = self.expire(&wanted).await;
+                let uploaded = self.upload(&wanted).await;
+                let released = self.release(&wanted).await;
+                uploaded.and(released).and(expired)
+            }
+            Role::Backup => {
+                let dropped = self.drop_deleted(self.local_start()).await;
+                self.back_up().await.and(dropped)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Ends a refill once the replicas have all of the backup. Until then another leader must go on with it.
+    async fn end_refill(&self, catalog: &Catalog, role: Role) -> Result<(), TierError> {
+        if self.slot.partition.last_stable_offset() < catalog.next_offset() {
+            return Ok(());
+        }
+        let mut next = if role == Role::Backup {
+            catalog.clone()
+        } else {
+            catalog.emptied(role)
+        };
+        next.role = role;
+        self.commit(next).await
+    }
+}
