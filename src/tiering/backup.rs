@@ -1,0 +1,232 @@
+//! Backups of the cluster's metadata, and what they have in common with those of [`offsets`](super::offsets).
+//!
+//! ```text
+//! CLUSTER-ID/metadata/VERSION-TIME    the image of that version, written at that time (ms since 1970)
+//! ```
+//!
+//! The name of every backup is a [`Stamp`], and the highest in a folder is the newest. So a write that is
+//! late, or that comes from a former leader, never hides a newer backup.
+
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes};
+use millrace_cluster::metadata::{
+    FEATURE_LEVELS, Image, Snapshot,
+    record::{decode, encode},
+};
+use millrace_engine::host::Host;
+
+use super::{Tiering, error::TierError};
+use crate::{
+    node::services::NodePlatform,
+    remote::{
+        RemoteError,
+        format::{seal, unseal},
+        names,
+    },
+    store::StoreError,
+};
+
+const MAGIC: [u8; 4] = *b"MRBM";
+/// Bytes of one backup: four times what all settings and catalogs may have.
+const BYTES_MAX: u64 = 256 << 20;
+/// The newest backups of a folder that stay, so that a restore can pass over a damaged one.
+pub(super) const KEPT: usize = 2;
+
+/// The topic settings by which records are deleted, and the broker settings that are their defaults. A backup
+/// has the static values of the latter among its entries about the store, since settings files get lost too.
+pub(super) const DELETION_SETTINGS: [(&str, &str); 3] = [
+    ("cleanup.policy", "log.cleanup.policy"),
+    ("retention.bytes", "log.retention.bytes"),
+    ("retention.ms", "log.retention.ms"),
+];
+
+/// The two numbers of a backup's name.
+pub(super) type Stamp = (u64, u64);
+
+/// A backup in a folder.
+pub(super) struct Listed {
+    pub stamp: Stamp,
+    pub name: String,
+    bytes: u64,
+}
+
+/// A cluster's metadata at some time.
+#[derive(PartialEq, Debug)]
+pub(super) struct Backup {
+    /// Ms since 1970.
+    pub time_ms: i64,
+    /// Time between two backups of that cluster.
+    pub interval: Duration,
+    pub image: Image,
+}
+
+impl Backup {
+    /// The feature level comes first, so that a build which cannot decode the records can say why.
+    fn encode(&self) -> Bytes {
+        let (version, records) = (self.image.version, self.image.snapshot());
+        let mut payload = Vec::new();
+        payload.put_u16_le(self.image.feature_level);
+        payload.put_i64_le(self.time_ms);
+        payload.put_u64_le(self.interval.as_millis() as u64);
+        payload.extend(encode(&Snapshot { version, records }));
+        seal(MAGIC, &payload)
+    }
+
+    pub(super) fn decode(name: &str, sealed: &Bytes) -> Result<Self, RemoteError> {
+        let (mut payload, short) = (unseal(MAGIC, name, sealed)?, |error| RemoteError::damaged(name, error));
+        if payload.try_get_u16_le().map_err(short)? > FEATURE_LEVELS.1 {
+            return Err(RemoteError::Newer { name: name.into() });
+        }
+        let time_ms = payload.try_get_i64_le().map_err(short)?;
+        let interval = Duration::from_millis(payload.try_get_u64_le().map_err(short)?);
+        let snapshot: Snapshot = decode(&payload).map_err(|error| RemoteError::damaged(name, error))?;
+        let mut image = Image::default().apply(&snapshot.records);
+        image.version = snapshot.version;
+        Ok(Self {
+            time_ms,
+            interval,
+            image,
+        })
+    }
+}
+
+pub(super) fn folder(cluster: &str) -> String {
+    format!("{cluster}/metadata")
+}
+
+/// Writes a backup of `image`. One of an unchanged image shows that the cluster still runs.
+pub(super) async fn write<P: NodePlatform>(tiering: &Tiering<P>, image: &Image) -> Result<(), TierError> {
+    let context = &tiering.context;
+    let entry = |(_, name)| names::set_entry(name, Some(context.shared.static_settings.get(name).into()));
+    let backup = Backup {
+        time_ms: context.wall_ms(),
+        interval: tiering.settings.backup_interval,
+        image: image.apply(&DELETION_SETTINGS.map(entry)),
+    };
+    let stamp = (image.version, backup.time_ms.max(0).unsigned_abs());
+    let sealed = context.host.spawn_blocking(move || backup.encode()).await;
+    put(tiering, &folder(&image.cluster_id), stamp, sealed).await
+}
+
+/// Deletes this cluster's backups of versions below `version`, and repeated ones. The newest [`KEPT`] stay.
+pub(super) async fn remove_before<P: NodePlatform>(tiering: &Tiering<P>, version: u64) -> Result<(), TierError> {
+    let all = list(tiering, &folder(&tiering.context.view().image.cluster_id)).await?;
+    let pairs = all.windows(2).skip(KEPT - 1);
+    let old = pairs.filter(|pair| pair[1].stamp.0 < version || pair[1].stamp.0 == pair[0].stamp.0);
+    Ok(remove(tiering, old.map(|pair| &pair[1])).await?)
+}
+
+pub(super) async fn put<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    folder: &str,
+    (first, second): Stamp,
+    sealed: Bytes,
+) -> Result<(), TierError> {
+    let (name, bytes) = (format!("{folder}/{first:012}-{second:013}"), sealed.len() as u64);
+    if bytes > BYTES_MAX {
+        let limit = BYTES_MAX;
+        return Err(TierError::TooLarge { name, bytes, limit });
+    }
+    let remote = &tiering.remote;
+    Ok(remote.counted(remote.store()?.put(name, vec![sealed]).await)?)
+}
+
+/// The backups in a folder, newest first.
+pub(super) async fn list<P: NodePlatform>(tiering: &Tiering<P>, folder: &str) -> Result<Vec<Listed>, RemoteError> {
+    let listed = |(name, bytes): (String, u64)| {
+        let (first, second) = name.split_once('-')?;
+        let stamp = (first.parse().ok()?, second.parse().ok()?);
+        let name = format!("{folder}/{name}");
+        Some(Listed { stamp, name, bytes })
+    };
+    let objects = tiering.remote.list(folder.into()).await?.objects;
+    let mut all: Vec<_> = objects.into_iter().filter_map(listed).collect();
+    all.sort_unstable_by_key(|backup| std::cmp::Reverse(backup.stamp));
+    Ok(all)
+}
+
+pub(super) async fn remove<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    old: impl Iterator<Item = &Listed>,
+) -> Result<(), RemoteError> {
+    let names: Vec<_> = old.map(|backup| backup.name.clone()).collect();
+    if !names.is_empty() {
+        tiering.remote.counted(tiering.remote.store()?.delete(names).await)?;
+    }
+    Ok(())
+}
+
+/// The newest backup in a folder that is not damaged, and the damage of each newer one.
+pub(super) async fn read_newest<P: NodePlatform, T: Send + 'static>(
+    tiering: &Tiering<P>,
+    folder: &str,
+    decode: fn(&str, &Bytes) -> Result<T, RemoteError>,
+) -> Result<(Option<T>, Vec<RemoteError>), RemoteError> {
+    let (store, mut damage) = (tiering.remote.store()?, Vec::new());
+    for Listed { name, bytes, .. } in list(tiering, folder).await? {
+        if !(1..=BYTES_MAX).contains(&bytes) {
+            damage.push(RemoteError::damaged(&name, format_args!("it has {bytes} bytes")));
+            continue;
+        }
+        let decoded = match store.get(name.clone(), 0..bytes).await {
+            Ok(sealed) => (tiering.context.host.spawn_blocking(move || decode(&name, &sealed))).await,
+            Err(error @ StoreError::Short { .. }) => Err(error.into()),
+            // A backup that is missing was just replaced, so the caller tries again.
+            Err(error) => return Err(error.into()),
+        };
+        match decoded {
+            Ok(backup) => return Ok((Some(backup), damage)),
+            Err(error) if error.is_damage() => damage.push(error),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((None, damage))
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_cluster::metadata::{MetadataRecord, NodeId, PartitionImage};
+
+    use super::*;
+
+    /// As feature level 12 writes it.
+    const GOLDEN: &[u8] = include_bytes!("golden/metadata_12.bin");
+
+    fn sample(level: u16) -> Backup {
+        let mut image = Image::default().apply(&[
+            MetadataRecord::Cluster { id: "old".into() },
+            MetadataRecord::FeatureLevel { level },
+            MetadataRecord::Topic {
+                id: [7; 16],
+                name: "orders".into(),
+            },
+            MetadataRecord::Partition {
+                topic: [7; 16],
+                partition: 0,
+                state: PartitionImage::new(vec![NodeId(1)]),
+            },
+        ]);
+        image.version = 9;
+        Backup {
+            time_ms: 1_000,
+            interval: Duration::from_mins(1),
+            image,
+        }
+    }
+
+    #[test]
+    fn a_backup_of_level_12_is_read() {
+        assert_eq!(Backup::decode("b", &GOLDEN.into()), Ok(sample(12)));
+        assert_eq!(Backup::decode("b", &sample(12).encode()), Ok(sample(12)));
+    }
+
+    #[test]
+    fn a_backup_of_a_higher_level_is_not_taken_for_damaged() {
+        let newer = sample(FEATURE_LEVELS.1 + 1).encode();
+        assert_eq!(
+            Backup::decode("b", &newer),
+            Err(RemoteError::Newer { name: "b".into() })
+        );
+    }
+}
