@@ -1,0 +1,481 @@
+//! Turns the metadata of a backup, `old`, into changes of this cluster's. It does no I/O.
+
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
+
+use millrace_cluster::{
+    access::{
+        acl::{Acl, ResourceType},
+        quota::QuotaEntity,
+        scram::ScramMechanism,
+    },
+    controller::{
+        access,
+        configs::{self, Operation},
+        placement, reassign,
+        topics::Defaults,
+    },
+    metadata::{
+        ConfigResource, Image, MetadataRecord, PartitionImage, TopicImage,
+        tier::{Catalog, Role},
+    },
+};
+use millrace_engine::LeaderEpoch;
+
+use super::{
+    api::{self, Origin},
+    error::{RestoreError, abridged},
+    progress,
+};
+use crate::{
+    config::{Alterable, StaticSettings},
+    remote::names,
+    shard::topics::is_internal,
+    tiering::backup::DELETION_SETTINGS,
+};
+
+/// The old cluster may have gone on after its backup, and its clients ignore lower leader epochs.
+const EPOCHS_SKIPPED: i32 = 100_000;
+/// It may also have given out more producer ids, which its clients still have.
+const PRODUCER_IDS_SKIPPED: i64 = 1 << 34;
+/// Partitions of one step. A change of the metadata has at most 10,000 records.
+const PARTITIONS_AT_ONCE: usize = 5_000;
+
+/// The topics of users.
+pub(super) fn topics(image: &Image) -> impl Iterator<Item = &Arc<TopicImage>> {
+    image.topics().filter(|topic| !is_internal(&topic.name))
+}
+
+pub(super) fn check_empty(here: &Image) -> Result<(), RestoreError> {
+    abridged(topics(here).map(|topic| &topic.name)).map_or(Ok(()), |topics| Err(RestoreError::NotEmpty { topics }))
+}
+
+/// Throttles name the old brokers, or were meant for a move between them.
+fn is_throttle(setting: &str) -> bool {
+    setting.contains(".replication.throttled.")
+}
+
+fn has_user(image: &Image, user: &str) -> bool {
+    (ScramMechanism::ALL.iter()).any(|mechanism| image.credential(user, *mechanism).is_some())
+}
+
+fn users(image: &Image) -> BTreeSet<&str> {
+    image.credentials().map(|(user, ..)| user).collect()
+}
+
+fn replication_factor(topic: &TopicImage) -> usize {
+    (topic.partitions.get(0)).map_or(1, |partition| reassign::target(partition).len())
+}
+
+/// The catalog that a partition begins with.
+fn catalog(old: &Catalog) -> Catalog {
+    let mut catalog = old.clone();
+    match old.role {
+        Role::Tier => catalog.released = old.next_offset(),
+        Role::Backup => catalog.role = Role::Refill,
+        _ => {}
+    }
+    catalog
+}
+
+/// A topic as it is restored on this number of brokers.
+pub(super) fn outcome(old: &Image, topic: &TopicImage, brokers: usize) -> api::Topic {
+    let partition = |(_, index, _)| {
+        let catalog = old.catalogs().get(&topic.key(index)).cloned().unwrap_or_default();
+        // Producers choose timestamps, so one may be missing or lie in the future.
+        let newest_ms = catalog.parts.iter().map(|part| match part.max_timestamp {
+            ..0 => part.uploaded_ms,
+            timestamp => timestamp.min(part.uploaded_ms),
+        });
+        api::Partition {
+            end_offset: catalog.next_offset().0,
+            whole_until_ms: newest_ms.max().filter(|_| catalog.has_records()),
+        }
+    };
+    api::Topic {
+        name: topic.name.clone(),
+        id: topic.id.to_string(),
+        replication_factor: replication_factor(topic).min(brokers),
+        partitions: topic.enumerate().map(partition).collect(),
+    }
+}
+
+/// Gives topics the old defaults as settings of their own where the defaults here differ, so that no record
+/// is deleted sooner. `given` has this broker's static settings.
+pub(super) fn keep_retention(old: &Image, here: &Image, given: &StaticSettings, notes: &mut Vec<String>) -> Image {
+    let mut records = Vec::new();
+    for (name, of_brokers) in DELETION_SETTINGS {
+        let [restored, own] = [old, here].map(|image| image.config(&ConfigResource::Broker(None), of_brokers));
+        let now = own.or(restored).unwrap_or_else(|| given.get(of_brokers));
+        let Some(value) = restored.or(names::entry(old, of_brokers)).filter(|value| *value != now) else {
+            continue;
+        };
+        let resource = |topic: &TopicImage| ConfigResource::Topic(topic.name.clone());
+        let bare: Vec<_> = topics(old)
+            .filter(|topic| old.config(&resource(topic), name).is_none())
+            .collect();
+        records.extend(bare.iter().map(|topic| MetadataRecord::Config {
+            resource: resource(topic),
+            name: name.into(),
+            value: Some(value.into()),
+        }));
+        let list = abridged(bare.iter().map(|topic| &topic.name));
+        notes
+            .extend(list.map(|list| format!("The default here is {now}, so these topics get {name}={value}: {list}.")));
+    }
+    old.apply(&records)
+}
+
+/// What a backup has, and what is to be said about its restore beside these `notes`.
+pub(super) fn origin(
+    (old, backup_ms): (&Image, i64),
+    (here, brokers): (&Image, usize),
+    groups: usize,
+    mut notes: Vec<String>,
+) -> Origin {
+    if let Some(origin) = progress::origin(old).filter(|_| progress::is_running(old)) {
+        notes.push(format!(
+            "That cluster was only partly restored from {}, so topics and groups may be missing.",
+            origin.cluster_id
+        ));
+    }
+    let named = |is_meant: &dyn Fn(&TopicImage) -> bool| {
+        abridged(topics(old).filter(|topic| is_meant(topic)).map(|topic| &topic.name))
+    };
+    let has_records = |topic: &TopicImage| {
+        let mut catalogs = (topic.enumerate()).filter_map(|(_, index, _)| old.catalogs().get(&topic.key(index)));
+        catalogs.any(|catalog| catalog.has_records())
+    };
+    let has_throttle = |resource| old.configs(&resource).any(|(name, _)| is_throttle(name));
+    let throttled = topics(old).filter(|topic| has_throttle(ConfigResource::Topic(topic.name.clone())));
+    let throttled = (has_throttle(ConfigResource::Broker(None)).then_some("the brokers' default"))
+        .into_iter()
+        .chain(throttled.map(|topic| &*topic.name));
+    let nodes = old.brokers().map(|broker| broker.registration.node);
+    let configured = nodes.filter(|node| old.configs(&ConfigResource::Broker(Some(*node))).next().is_some());
+    let lists = [
+        (
+            "These topics have no records in the store, and begin empty",
+            named(&|topic| !has_records(topic)),
+        ),
+        (
+            "These topics get fewer replicas, because there are fewer brokers",
+            named(&|topic| replication_factor(topic) > brokers),
+        ),
+        (
+            "Mirrors are not restored, so these topics of mirrors are writable",
+            named(&|topic| old.mirrored().mirror_of(&topic.id).is_some()),
+        ),
+        ("Throttles are not restored", abridged(throttled)),
+        ("Settings of single brokers are not restored", abridged(configured)),
+        (
+            "These users exist here, and keep their passwords",
+            abridged(users(old).into_iter().filter(|user| has_user(here, user))),
+        ),
+    ];
+    notes.extend((lists.into_iter()).filter_map(|(text, list)| Some(format!("{text}: {}.", list?))));
+    notes.push("Each partition ends at its own time, so a transaction over several may be there only in part.".into());
+    Origin {
+        cluster_id: old.cluster_id.clone(),
+        backup_ms,
+        users: users(old).len(),
+        acls: old.acls().len(),
+        quotas: old.quotas().len(),
+        groups,
+        notes,
+    }
+}
+
+/// They decide who may go on with the restore, so they all come in its first change.
+pub(super) fn cluster_acls(old: &Image) -> Vec<MetadataRecord> {
+    let of_cluster = old.acls().iter().filter(|acl| acl.resource == ResourceType::Cluster);
+    of_cluster.cloned().map(MetadataRecord::Acl).collect()
+}
+
+/// The first change of a restore; none if it has begun.
+pub(super) fn begin(here: &Image, old: &Image, origin: &Origin) -> Result<Vec<MetadataRecord>, RestoreError> {
+    if let Some(begun) = progress::origin(here) {
+        return progress::check_source(&begun, Some(&origin.cluster_id)).map(|()| Vec::new());
+    }
+    check_empty(here)?;
+    let mut records = vec![
+        progress::set_origin(origin),
+        names::set_entry(names::RESTORING, Some("true".into())),
+        names::set_entry(names::ANCESTORS, Some(names::lineage(old).join(","))),
+    ];
+    if old.next_producer_id > 0 {
+        let next = (old.next_producer_id.max(here.next_producer_id)).saturating_add(PRODUCER_IDS_SKIPPED);
+        records.push(MetadataRecord::ProducerIds { next });
+    }
+    let secret = old.decoy_secret().filter(|_| here.decoy_secret().is_none());
+    records.extend(secret.map(|secret| MetadataRecord::DecoySecret { secret: *secret }));
+    records.extend(cluster_acls(old));
+    Ok(records)
+}
+
+/// A part of the backup that is committed as a whole, unless this cluster has it.
+pub(super) enum Step {
+    Acl(Acl),
+    /// The records of all its quotas.
+    Quotas(QuotaEntity, Vec<MetadataRecord>),
+    User(String),
+    /// The settings of a group, or the defaults of brokers.
+    Settings(ConfigResource),
+    /// A record that the partition of this index must not begin without.
+    Before(Arc<TopicImage>, u32, MetadataRecord),
+    /// Partitions. The first one comes with its topic.
+    Partitions(Arc<TopicImage>, Range<usize>),
+}
+
+impl Step {
+    /// Users come after the ACLs and quotas that limit them.
+    pub(super) fn before_topics(old: &Image) -> Vec<Self> {
+        let mut steps: Vec<_> = old.acls().iter().cloned().map(Self::Acl).collect();
+        for (entity, limits) in old.quotas().iter() {
+            let records = limits.iter().map(|(key, limit)| MetadataRecord::Quota {
+                entity: entity.clone(),
+                key: *key,
+                limit: Some(*limit),
+            });
+            steps.push(Self::Quotas(entity.clone(), records.collect()));
+        }
+        steps.extend(users(old).into_iter().map(|user| Self::User(user.into())));
+        steps.push(Self::Settings(ConfigResource::Broker(None)));
+        steps.extend((old.configured_groups()).map(|group| Self::Settings(ConfigResource::Group(group.into()))));
+        steps
+    }
+
+    pub(super) fn of_topics(old: &Image) -> Vec<Self> {
+        let mut steps = Vec::new();
+        for topic in topics(old) {
+            let resource = ConfigResource::Topic(topic.name.clone());
+            for (name, value) in old.configs(&resource).filter(|(name, _)| !is_throttle(name)) {
+                let (resource, name, value) = (resource.clone(), name.into(), Some(value.into()));
+                let record = MetadataRecord::Config { resource, name, value };
+                steps.push(Self::Before(Arc::clone(topic), 0, record));
+            }
+            for key in topic.enumerate().map(|(_, index, _)| topic.key(index)) {
+                if let Some(old) = old.catalogs().get(&key) {
+                    steps.push(Self::Before(
+                        Arc::clone(topic),
+                        key.partition,
+                        catalog(old).record(&key),
+                    ));
+                }
+            }
+            let count = topic.partitions.len();
+            for first in (0..count).step_by(PARTITIONS_AT_ONCE) {
+                let range = first..count.min(first + PARTITIONS_AT_ONCE);
+                steps.push(Self::Partitions(Arc::clone(topic), range));
+            }
+        }
+        steps
+    }
+
+    /// What the step changes in `here`.
+    pub(super) fn records(
+        &self,
+        defaults: &Defaults,
+        here: &Image,
+        old: &Image,
+    ) -> Result<Vec<MetadataRecord>, RestoreError> {
+        Ok(match self {
+            _ if !progress::is_running(here) => Vec::new(),
+            Self::Acl(acl) => access::create_acl(here, acl)?,
+            Self::Quotas(entity, records) if !here.quotas().has(entity) => records.clone(),
+            Self::User(user) if !has_user(here, user) => {
+                let record = |mechanism| {
+                    Some(MetadataRecord::Credential {
+                        user: user.clone(),
+                        mechanism,
+                        credential: Some(old.credential(user, mechanism)?.clone()),
+                    })
+                };
+                ScramMechanism::ALL.into_iter().filter_map(record).collect()
+            }
+            Self::Settings(resource) => {
+                let is_due = |(name, _): &(&str, &str)| !is_throttle(name) && here.config(resource, name).is_none();
+                let set = |(name, value): (&str, &str)| (name.into(), Operation::Set, Some(value.into()));
+                let changes: Vec<_> = old.configs(resource).filter(is_due).map(set).collect();
+                configs::alter_incrementally(here, &Alterable, resource, &changes)?
+            }
+            Self::Before(topic, index, record) if next_partition(here, topic)?.is_some_and(|next| next <= *index) => {
+                vec![record.clone()]
+            }
+            Self::Partitions(topic, range) => match next_partition(here, topic)?.map(|next| next as usize) {
+                Some(next) if range.contains(&next) => partitions(defaults, (here, old), topic, next..range.end)?,
+                _ => Vec::new(),
+            },
+            Self::Quotas(..) | Self::User(_) | Self::Before(..) => Vec::new(),
+        })
+    }
+}
+
+/// The first partition of a topic that is still to be restored; `None` if the topic is done.
+fn next_partition(here: &Image, topic: &TopicImage) -> Result<Option<u32>, RestoreError> {
+    match here.topic_folded(&topic.name) {
+        _ if progress::has_topic(here, &topic.name) => Ok(None),
+        None => Ok(Some(0)),
+        Some(own) if own.id == topic.id => Ok(Some(own.partitions.len() as u32)),
+        Some(other) => Err(RestoreError::TopicExists {
+            topic: other.name.clone(),
+        }),
+    }
+}
+
+/// Places these partitions on this cluster's brokers.
+fn partitions(
+    defaults: &Defaults,
+    (here, old): (&Image, &Image),
+    topic: &TopicImage,
+    range: Range<usize>,
+) -> Result<Vec<MetadataRecord>, RestoreError> {
+    let (id, brokers, mut records) = (topic.id.into_bytes(), &defaults.brokers, Vec::new());
+    if !brokers.iter().any(|broker| broker.active) {
+        return Err(RestoreError::not_yet("no broker takes replicas"));
+    }
+    if range.start == 0 {
+        let name = topic.name.clone();
+        records.push(MetadataRecord::Topic { id, name });
+    }
+    let (outcome, first) = (outcome(old, topic, brokers.len()), usize::from(id[15]) + range.start);
+    let placed = placement::spread(brokers, first, range.len(), outcome.replication_factor);
+    for ((_, partition, before), replicas) in topic.enumerate().skip(range.start).zip(placed) {
+        let state = PartitionImage {
+            leader_epoch: LeaderEpoch(before.leader_epoch.0.saturating_add(EPOCHS_SKIPPED)),
+            ..PartitionImage::new_among(replicas, |node| here.is_active(node))
+        };
+        records.push(MetadataRecord::Partition {
+            topic: id,
+            partition,
+            state,
+        });
+    }
+    if range.end == topic.partitions.len() {
+        records.push(progress::set_topic(&outcome));
+    }
+    Ok(records)
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_cluster::{
+        controller::placement::Place,
+        metadata::{NodeId, TIERING_LEVEL},
+    };
+    use millrace_engine::{Offset, PartitionKey};
+    use uuid::Uuid;
+
+    use super::*;
+
+    const ID: [u8; 16] = [7; 16];
+    /// Enough for two steps.
+    const PARTITIONS: u32 = PARTITIONS_AT_ONCE as u32 + 1;
+
+    fn cluster(id: &str) -> Image {
+        let level = TIERING_LEVEL;
+        Image::default().apply(&[
+            MetadataRecord::Cluster { id: id.into() },
+            MetadataRecord::FeatureLevel { level },
+        ])
+    }
+
+    fn key(partition: u32) -> PartitionKey {
+        let topic = Uuid::from_bytes(ID);
+        PartitionKey { topic, partition }
+    }
+
+    fn topic(id: [u8; 16]) -> MetadataRecord {
+        let name = "orders".into();
+        MetadataRecord::Topic { id, name }
+    }
+
+    /// Its first and last partitions have catalogs.
+    fn old() -> Image {
+        let setting = |name: &str| MetadataRecord::Config {
+            resource: ConfigResource::Topic("orders".into()),
+            name: name.into(),
+            value: Some("*".into()),
+        };
+        let mut records = vec![
+            topic(ID),
+            setting("kept"),
+            setting("leader.replication.throttled.replicas"),
+        ];
+        records.extend((0..PARTITIONS).map(|partition| MetadataRecord::Partition {
+            topic: ID,
+            partition,
+            state: PartitionImage::new(vec![NodeId(5), NodeId(6)]),
+        }));
+        for (partition, role) in [(0, Role::Tier), (PARTITIONS - 1, Role::Backup)] {
+            let mut catalog = Catalog::default().emptied(role);
+            catalog.end = Offset(9);
+            records.push(catalog.record(&key(partition)));
+        }
+        cluster("old").apply(&records)
+    }
+
+    fn begun(old: &Image) -> Image {
+        let here = cluster("new");
+        here.apply(&begin(&here, old, &origin((old, 0), (&here, 1), 0, Vec::new())).expect("nothing is in the way"))
+    }
+
+    fn take(here: &Image, old: &Image, steps: &[Step]) -> Result<Image, RestoreError> {
+        let broker = Place {
+            node: NodeId(1),
+            rack: None,
+            active: true,
+        };
+        let defaults = Defaults {
+            brokers: vec![broker],
+            draining: Vec::new(),
+            partitions: 1,
+            replication_factor: 1,
+        };
+        (steps.iter()).try_fold(here.clone(), |here, step| {
+            Ok(here.apply(&step.records(&defaults, &here, old)?))
+        })
+    }
+
+    #[test]
+    fn a_restore_that_stops_after_any_step_is_safe_and_can_be_repeated() {
+        let old = old();
+        let (here, steps) = (begun(&old), Step::of_topics(&old));
+        let whole = take(&here, &old, &steps).expect("nothing is in the way");
+        for stop in 0..=steps.len() {
+            let part = take(&here, &old, &steps[..stop]).expect("nothing is in the way");
+            for key in part.partitions().map(|(_, index, _)| key(index)) {
+                assert_eq!(part.catalogs().get(&key), whole.catalogs().get(&key), "after {stop}");
+            }
+            assert!(
+                take(&part, &old, &steps).expect("nothing is in the way") == whole,
+                "after {stop}"
+            );
+        }
+        let catalogs: Vec<_> = whole.catalogs().iter().map(|(_, c)| (c.role, c.released.0)).collect();
+        assert_eq!(catalogs, [(Role::Tier, 9), (Role::Refill, 0)]);
+        let resource = ConfigResource::Topic("orders".into());
+        assert_eq!(whole.configs(&resource).collect::<Vec<_>>(), [("kept", "*")]);
+        let last = whole
+            .partition(&key(0).topic, PARTITIONS - 1)
+            .expect("all partitions exist");
+        assert_eq!(
+            (&last.replicas[..], last.leader_epoch.0),
+            (&[NodeId(1)][..], EPOCHS_SKIPPED)
+        );
+    }
+
+    #[test]
+    fn a_topic_that_was_deleted_or_created_meanwhile_is_left_alone() {
+        let old = old();
+        let (here, steps) = (begun(&old), Step::of_topics(&old));
+        let deleted = take(&here, &old, &steps)
+            .expect("nothing is in the way")
+            .apply(&[MetadataRecord::RemoveTopic { id: ID }]);
+        assert!(take(&deleted, &old, &steps).expect("nothing is in the way") == deleted);
+        let refused = take(&here.apply(&[topic([8; 16])]), &old, &steps[..1]);
+        assert_eq!(
+            refused.err(),
+            Some(RestoreError::TopicExists { topic: "orders".into() })
+        );
+    }
+}
