@@ -1,0 +1,113 @@
+//! Makes a restored cluster the owner of its ancestors' objects, and deletes their backups.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use millrace_cluster::metadata::Image;
+
+use super::{
+    api::{Origin, Waiting},
+    error::{RestoreError, abridged},
+    groups, plan, progress, sources,
+};
+use crate::{
+    config::units::time_text,
+    node::{controller, services::NodePlatform},
+    remote::names,
+    tiering::{
+        Tiering,
+        backup::{self, Backup},
+        offsets::{Kind, Offsets},
+    },
+};
+
+/// A cluster counts as stopped once it has missed this many backups.
+const MISSED_BACKUPS: u32 = 3;
+/// Added for an election, and for clocks that differ.
+const LEEWAY: Duration = Duration::from_secs(5);
+
+pub(super) async fn run<P: NodePlatform>(tiering: &Tiering<P>) -> Result<Waiting, RestoreError> {
+    let here = tiering.context.view().image.clone();
+    let origin = progress::origin(&here).filter(|_| !progress::is_running(&here));
+    let origin = origin.ok_or(RestoreError::Incomplete)?;
+    if names::entry(&here, names::OWNS_ANCESTORS).is_none() {
+        check_others(tiering, &here, &origin).await?;
+        if !has_own_backups(tiering, &here).await? {
+            let reason = "the first backup of this cluster is due within remote.storage.backup.interval.ms";
+            return Ok(Some(reason.into()));
+        }
+        let own =
+            |_: &_, _: &_| Ok::<_, RestoreError>(vec![names::set_entry(names::OWNS_ANCESTORS, Some("true".into()))]);
+        controller::propose_on(&tiering.node, false, own).await?;
+    }
+    for ancestor in names::lineage(&here).into_iter().filter(|id| *id != here.cluster_id) {
+        // Without its claim, an ancestor that comes back neither uploads nor deletes.
+        let mut folders = vec![names::claims(ancestor), backup::folder(ancestor)];
+        folders.extend((groups::folders(tiering, ancestor).await?.into_iter()).map(|(_, folder)| folder));
+        for folder in folders {
+            let objects = tiering.remote.list(folder.clone()).await?.objects;
+            let names = objects.iter().map(|(name, _)| format!("{folder}/{name}"));
+            tiering.remote.delete(names.collect()).await?;
+        }
+    }
+    Ok(None)
+}
+
+/// Fails if another cluster may need the objects. That may also be one that was restored from the same backup.
+async fn check_others<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    here: &Image,
+    origin: &Origin,
+) -> Result<(), RestoreError> {
+    let (context, mut source) = (&tiering.context, None);
+    for (cluster, last_ms) in sources::others(tiering).await? {
+        let (newest, _) = backup::read_newest(tiering, &backup::folder(&cluster), Backup::decode).await?;
+        let own_interval = tiering.settings.backup_interval;
+        let quiet = newest.as_ref().map_or(own_interval, |newest| newest.interval) * MISSED_BACKUPS + LEEWAY;
+        if i128::from(context.wall_ms()) - i128::from(last_ms) < quiet.as_millis().cast_signed() {
+            let (time, quiet_s) = (time_text(last_ms), quiet.as_millis().div_ceil(1000) as u64);
+            return Err(RestoreError::StillRuns { cluster, time, quiet_s });
+        }
+        if cluster == origin.cluster_id {
+            source = newest;
+        }
+    }
+    match source.and_then(|newest| with_newer_records(&newest.image, here)) {
+        Some(topics) => {
+            let cluster = origin.cluster_id.clone();
+            Err(RestoreError::WentOn { cluster, topics })
+        }
+        None => Ok(()),
+    }
+}
+
+/// The topics in which `old` has uploaded records that were not restored.
+fn with_newer_records(old: &Image, here: &Image) -> Option<String> {
+    let restored = progress::topics(here).into_iter();
+    let restored: BTreeMap<_, _> = restored.map(|topic| (topic.id, topic.partitions)).collect();
+    let newer = plan::topics(old)
+        .map(|topic| plan::outcome(old, topic, 1))
+        .filter(|topic| {
+            let end = |index: usize| Some(restored.get(&topic.id)?.get(index)?.end_offset);
+            let mut partitions = topic.partitions.iter().enumerate();
+            partitions.any(|(index, p)| p.whole_until_ms.is_some() && Some(p.end_offset) > end(index))
+        });
+    abridged(newer.map(|topic| topic.name))
+}
+
+/// Whether this cluster could be restored in full without the backups of its ancestors.
+async fn has_own_backups<P: NodePlatform>(tiering: &Tiering<P>, here: &Image) -> Result<bool, RestoreError> {
+    let (newest, _) = backup::read_newest(tiering, &backup::folder(&here.cluster_id), Backup::decode).await?;
+    if newest.is_none_or(|Backup { image, .. }| progress::origin(&image).is_none() || progress::is_running(&image)) {
+        return Ok(false);
+    }
+    for kind in Kind::ALL {
+        for index in 0..here.topic(kind.topic()).map_or(0, |topic| topic.partitions.len()) {
+            let folder = format!("{}/{index}", kind.folder(&here.cluster_id));
+            let (newest, _) = backup::read_newest(tiering, &folder, Offsets::decode).await?;
+            if newest.is_none_or(|offsets| offsets.is_restoring) {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
