@@ -30,6 +30,7 @@ pub mod monitoring;
 pub mod node;
 pub mod peers;
 pub mod random;
+mod remote;
 pub mod replication;
 pub mod router;
 mod schema_registry;
@@ -37,6 +38,8 @@ pub mod scrubber;
 pub mod server;
 pub mod shard;
 pub mod share;
+pub mod store;
+mod tiering;
 
 #[cfg(test)]
 pub use millrace_client::requests as client;

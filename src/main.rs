@@ -18,14 +18,14 @@ use millrace::{
     cli::{
         command_line::{
             BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, acl::Acl, cert::Cert, chosen_cluster, cluster::Cluster,
-            cluster_wait::Wait, config::Config, consume::Consume, core::Core, group::Group, mirror::Mirror,
-            name_and_value, produce::Produce, profile::Profile, quota::Quota, support_bundle::SupportBundle,
-            topic::Topic, txn::Txn, user::User,
+            cluster_restore::Restore, cluster_wait::Wait, config::Config, consume::Consume, core::Core, group::Group,
+            mirror::Mirror, name_and_value, produce::Produce, profile::Profile, quota::Quota,
+            support_bundle::SupportBundle, topic::Topic, txn::Txn, user::User,
         },
         exposure,
         offline::{Log, Stored},
         output::{Output, report},
-        tune,
+        store_check, tune,
     },
     client::{tell, terminal},
     config::{self, BrokerSettings, ConfigError, LogFormat, Sources, StaticSettings},
@@ -56,7 +56,7 @@ enum Command {
     Serve(Serve),
     /// Checks whether this host has what a broker needs, and says what to do where it has not.
     Doctor {
-        /// File with the settings of a broker: also says what is open to whom.
+        /// File with the settings of a broker: also says what is open to whom, and tries its object store.
         #[arg(long, value_name = "FILE", env = "MILLRACE_CONFIG")]
         config: Option<PathBuf>,
         /// Data folder that a broker would use [default: that of the settings].
@@ -162,6 +162,9 @@ enum ClusterCommand {
     /// Waits until the metadata quorum has a leader, all nodes are up, and all replicas are in sync,
     /// for example between the steps of a rolling restart. The exit code is 3 if the time runs out.
     Wait(Wait),
+    /// Fills a new cluster from the backup of a lost one: topics, records, settings, users, ACLs and
+    /// the offsets of groups. It can be repeated after an interruption.
+    Restore(Restore),
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -299,6 +302,7 @@ fn main() -> ExitCode {
             let mut findings = doctor::examine_for(&dir, &settings);
             findings.extend(exposure::examine(&settings));
             findings.extend(exposure::find_unusable(&settings));
+            findings.extend(store_check::examine(&settings, &dir));
             let fatal = findings.iter().any(|f| f.level == doctor::Level::Fatal);
             let text: String = findings.iter().map(|f| format!("{f}\n")).collect();
             let facts = json!({ "can_start": !fatal, "findings": findings });
@@ -328,6 +332,7 @@ fn main() -> ExitCode {
         },
         Command::Quota(quota) => finish(quota.run()),
         Command::Config(config) => finish(config.run()),
+        Command::Cluster(ClusterCommand::Restore(restore)) => finish(restore.run()),
         Command::Cluster(ClusterCommand::Wait(wait)) => match wait.run() {
             Ok((text, exit_code)) => print(&text, ExitCode::from(exit_code)),
             Err(error) => fail(error),

@@ -19,12 +19,14 @@ const BASE: &[&str] = &[
     "logging",
     "random",
     "router",
+    "store",
 ];
 
 /// The layers, from the lowest to the highest. Modules that are not named here, such as `server`,
 /// may use all.
 const LAYERS: &[&str] = &[
     "shard",
+    "remote",
     "replication",
     "compaction",
     "peers",
@@ -32,6 +34,7 @@ const LAYERS: &[&str] = &[
     "coordinator",
     "node",
     "scrubber",
+    "tiering",
     "mirror",
     "kafka",
 ];

@@ -2,8 +2,8 @@
 //!
 //! [`command_line`] has those that are clients of a running cluster, and [`admin`] what they do with
 //! nodes and replicas. [`offline`] reads the records of a stopped broker, [`tune`] finds what makes
-//! a host slower, and [`exposure`] reports a broker's network exposure. They print through
-//! [`output`], and show long work through [`progress`].
+//! a host slower, [`exposure`] reports a broker's network exposure, and [`store_check`] tries its
+//! object store. They print through [`output`], and show long work through [`progress`].
 
 pub mod admin;
 pub mod command_line;
@@ -11,4 +11,5 @@ pub mod exposure;
 pub mod offline;
 pub mod output;
 mod progress;
+pub mod store_check;
 pub mod tune;

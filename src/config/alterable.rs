@@ -6,14 +6,14 @@ use millrace_cluster::{
         configs::{COMMIT_QUORUM, Registry},
         leadership::{MIN_INSYNC, UNCLEAN},
     },
-    metadata::{CLUSTER_WIDE_LEVEL, ConfigResource, Image, MAJORITY_LEVEL, MetadataRecord},
+    metadata::{CLUSTER_WIDE_LEVEL, ConfigResource, Image, MAJORITY_LEVEL, MetadataRecord, TIERING_LEVEL},
 };
 
 use super::{
     kafka_names::{Meaning, meaning},
     registry::{Scope, find_broker_setting, find_group_setting, find_topic_setting},
     static_settings::StaticSettings,
-    suggestions,
+    suggestions, tiering_rules,
 };
 
 /// Prefixes of the dynamic settings that need no feature level: every build that has such a setting
@@ -101,6 +101,7 @@ impl Registry for Alterable {
         match OF_ALL_LEVELS.iter().any(|known| name.starts_with(known)) {
             true => 0,
             false if name == COMMIT_QUORUM => MAJORITY_LEVEL,
+            false if name.starts_with("log.local.") || name.starts_with("log.remote.") => TIERING_LEVEL,
             false => CLUSTER_WIDE_LEVEL,
         }
     }
@@ -173,6 +174,7 @@ pub(crate) fn check_defaults(
     image: &Image,
     records: &[MetadataRecord],
 ) -> Result<(), ControllerError> {
+    tiering_rules::check_default_policy(given, image, records)?;
     let changed = records.iter().find_map(|record| match record {
         MetadataRecord::Config { resource, name, .. } if COMPACTION_LAGS.contains(&&**name) => Some(resource),
         _ => None,
@@ -229,7 +231,7 @@ mod tests {
             ("compression.zstd.level", "-131072", Some("-131072")),
             ("compression.zstd.level", "23", None),
             ("remote.storage.enable", "False", Some("false")),
-            ("remote.storage.enable", "true", None),
+            ("remote.storage.enable", "TRUE", Some("true")),
             ("remote.log.copy.disable", "true", Some("true")),
             ("local.retention.ms", "-2", Some("-2")),
             ("local.retention.ms", "5", Some("5")),
@@ -249,13 +251,6 @@ mod tests {
                 "{name}={value:?}"
             );
         }
-    }
-
-    #[test]
-    fn what_would_change_retention_if_it_were_ignored_is_refused() {
-        let refused = Alterable.read_topic("remote.storage.enable", "true");
-        let refused = refused.expect_err("it would move records away").to_string();
-        assert!(refused.contains("not supported yet"), "{refused}");
     }
 
     #[test]

@@ -517,6 +517,38 @@ define_broker_settings! {
             /// USER:PASSWORD for the schema registry (HTTP Basic).
             "schema.registry.basic.auth.user.info", Password, "";
         }
+        "Tiered storage" {
+            /// The object store that holds old records and backups: `file:///PATH`, `s3://BUCKET/PREFIX`,
+            /// `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. If empty, topics cannot be tiered. Give all
+            /// nodes the same store.
+            "remote.storage.url", Text, "";
+            /// File with the keys of the store: AWS's credentials file, the JSON key of a Google service
+            /// account, or Azure's connection string. It is reloaded when it changes. A bucket needs either
+            /// this or `remote.storage.credentials.instance`.
+            "remote.storage.credentials.file", Text, "";
+            /// Uses the role or identity of this machine, from the cloud's metadata service.
+            "remote.storage.credentials.instance", Bool, "false";
+            /// URL of the store's server, if it is not the cloud's own: `https://HOST:PORT`. With `http://`,
+            /// records are sent in clear text.
+            "remote.storage.endpoint", Text, "";
+            /// Region of an `s3://` bucket.
+            "remote.storage.region", Text, "us-east-1";
+            /// Storage account of an `az://` container.
+            "remote.storage.azure.account", Text, "";
+            /// Records of a tiered topic are uploaded after this time at the latest, also from the active
+            /// segment, unless `remote.copy.lag.ms` delays them. It bounds what a restore loses. A lower
+            /// value makes more and smaller objects.
+            "remote.storage.upload.interval.ms", Long(10, MAX), "300000";
+            /// How often the cluster's metadata and the offsets of groups are backed up to the store.
+            /// Deleted records leave the store after two or three such intervals.
+            "remote.storage.backup.interval.ms", Long(10, MAX), "60000";
+            /// How often leaders look for records to upload, and for local records to delete.
+            "remote.log.manager.task.interval.ms", Long(1, MAX), "1000";
+            /// Maximum rate of this broker's uploads.
+            "remote.log.manager.copy.max.bytes.per.second", Long(1, MAX), "9223372036854775807";
+            /// Maximum rate at which this broker reads from the store for consumers.
+            "remote.log.manager.fetch.max.bytes.per.second", Long(1, MAX), "9223372036854775807";
+        }
         "Set by millrace cluster" {
             /// No new replicas are placed on this broker. `millrace cluster drain` sets it.
             "broker.draining", Bool, "false", dynamic;

@@ -111,14 +111,17 @@ pub(super) fn meaning(name: &str) -> Option<Meaning> {
 }
 
 /// Whether an invalid value of this setting of ours is ignored, with a warning. Releases without
-/// transactions, compaction and the newer groups start with any value, and their configuration files
-/// must still work.
+/// transactions, compaction, tiered storage and the newer groups start with any value, and their
+/// configuration files must still work.
 pub(super) fn tolerates_invalid(name: &str) -> bool {
     let prefixes = [
         "errors.deadletterqueue.",
         "group.consumer.",
         "group.share.",
         "log.cleaner.",
+        "log.local.",
+        "log.remote.",
+        "remote.log.manager.",
         "share.",
         "transaction",
     ];
@@ -215,8 +218,8 @@ pub(super) fn elements(list: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Prefixes of names without effect: logins of brokers and by Kerberos, and streams groups, which
-/// are not supported yet; ZooKeeper; threads, buffers and timers that Millrace does not have. A
-/// name that is a setting of ours has its effect.
+/// are not supported yet; ZooKeeper; plug-ins, threads, buffers and timers that Millrace does not
+/// have. A name that is a setting of ours has its effect.
 const IGNORED_PREFIXES: &[&str] = &[
     "controller.performance.",
     "delegation.token.",
@@ -234,6 +237,8 @@ const IGNORED_PREFIXES: &[&str] = &[
     "metrics.",
     "password.encoder.",
     "remote.",
+    "rlmm.config.",
+    "rsm.config.",
     "sasl.kerberos.",
     "sasl.login.",
     "sasl.oauthbearer.assertion.",

@@ -13,6 +13,9 @@
 //! change while the broker runs. `dynamic.rs` applies those changes. `restrictions.rs` has the values
 //! that must not be ignored, and `tls.rs` makes stores of the `ssl.…` settings. [`units`] reads and
 //! prints times and sizes. What clients need too is in [`millrace_net::settings`].
+//!
+//! Tiered storage has `object_store.rs` for the store's place and credentials, `tiering.rs` for its other
+//! settings, and `tiering_rules.rs` for what a tiered topic's settings must keep together.
 
 mod alterable;
 mod choices;
@@ -25,12 +28,15 @@ mod groups;
 mod kafka_names;
 mod listener_settings;
 mod listeners;
+pub(crate) mod object_store;
 mod reference;
 pub mod registry;
 pub(crate) mod restrictions;
 mod sources;
 mod static_settings;
 mod suggestions;
+mod tiering;
+mod tiering_rules;
 mod tls;
 mod topic_entries;
 pub mod units;
@@ -53,5 +59,7 @@ pub use millrace_net::settings::stores::StoreError;
 pub use reference::{as_json, as_toml, for_terminal};
 pub use sources::Sources;
 pub use static_settings::StaticSettings;
+pub(crate) use tiering::{TieringSettings, TopicTiering, is_tiered};
+pub(crate) use tiering_rules::{check_mirrored, check_topic};
 pub use topic_entries::TopicSettings;
 pub use value::{ByteSize, Decimal, Kind};

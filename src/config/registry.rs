@@ -4,6 +4,7 @@
 use super::{
     entries::BROKER,
     group_entries::{GROUP, check_text},
+    object_store,
     topic_entries::TOPIC,
     value::Kind,
 };
@@ -45,14 +46,6 @@ pub struct Entry {
     pub doc: &'static str,
 }
 
-/// Values that are refused although their type allows them, since to ignore them would change what
-/// is kept: name, value, reason.
-const UNSUPPORTED: &[(&str, &str, &str)] = &[(
-    "remote.storage.enable",
-    "true",
-    "Tiered storage is not supported yet, so remote.storage.enable=true is refused",
-)];
-
 impl Entry {
     /// Checks a value and returns it in canonical form.
     ///
@@ -64,13 +57,13 @@ impl Entry {
             // The only word that Kafka takes in any case.
             "group.consumer.migration.policy" => self.kind.check(name, &value.to_ascii_lowercase())?,
             "schema.registry.url" => check_registry_url(value.trim())?,
+            object_store::URL => object_store::check_url(value.trim())?,
+            object_store::ENDPOINT => object_store::check_endpoint(value.trim())?,
+            object_store::REGION | object_store::ACCOUNT => object_store::check_label(name, value.trim())?,
             _ => self.kind.check(name, value)?,
         };
         check_text(name, &checked).map_err(|why| format!("Invalid value {value} for configuration {name}: {why}"))?;
-        let refused = UNSUPPORTED
-            .iter()
-            .find(|(name, value, _)| *name == self.name && checked.split(',').any(|element| element == *value));
-        refused.map_or(Ok(checked), |(_, _, reason)| Err((*reason).to_owned()))
+        Ok(checked)
     }
 
     /// Whether AlterConfigs can change it while the broker runs.

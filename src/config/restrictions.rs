@@ -27,11 +27,6 @@ const OF_BROKERS: &[Restriction] = &[
         "Java classes cannot be loaded, so ACLs would meet other names than it makes: use ssl.principal.mapping.rules",
     ),
     (
-        "remote.log.storage.system.enable",
-        &["false"],
-        "tiered storage is not supported yet",
-    ),
-    (
         "sasl.oauthbearer.jwt.validator.class",
         &[
             "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",

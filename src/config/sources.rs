@@ -11,10 +11,17 @@ use super::{
     kafka_names::{Meaning, elements, meaning, names_other_nodes, of_listener, tolerates_invalid},
     listener_settings::{ADVERTISED, LISTENERS, check_names, read_listeners, settings_of},
     listeners::Addresses,
+    object_store::URL,
     registry::{Entry, find_broker_setting},
     static_settings::StaticSettings,
     suggestions,
 };
+
+/// Kafka's setting that turns tiered storage on. Here `remote.storage.url` does.
+const TIERING_SWITCH: &str = "remote.log.storage.system.enable";
+const STORE_PLUG_IN: &str = "remote.log.storage.manager.class.name";
+const NO_PLUG_INS: &str =
+    "remote.storage.url names the store; Kafka's plug-ins are not loaded, and what they uploaded is not read";
 
 /// A value with its origin.
 #[derive(Clone)]
@@ -154,6 +161,15 @@ impl Sources {
                             .push(Candidate { name, given, rank });
                     }
                 }
+                Some(Meaning::Ignored(_)) if name == TIERING_SWITCH && !value.eq_ignore_ascii_case("false") => {
+                    if self.ours.get(URL).is_none_or(|url| url.value.is_empty()) {
+                        return Err(ConfigError::Invalid {
+                            origin: given.origin.clone(),
+                            reason: format!("{name}={value} needs a store: {NO_PLUG_INS}"),
+                        });
+                    }
+                }
+                Some(Meaning::Ignored(_)) if name == STORE_PLUG_IN => ignored.push(format!("{name} ({NO_PLUG_INS})")),
                 Some(Meaning::Ignored(check)) => {
                     check(name, value).map_err(refused)?;
                     ignored.push(name.clone());
@@ -204,6 +220,7 @@ impl Sources {
         self.invalid.extend(groups::invalid_defaults(&settings));
         let settings = settings.with_invalid(self.invalid);
         check_other_nodes(&settings, &of_kafka)?;
+        settings.store_location()?;
         Ok(settings)
     }
 
@@ -525,7 +542,10 @@ mod tests {
             (&[("process.roles", "controller")], "every node is a broker"),
             (&[("authorizer.class.name", "x.Authorizer")], "StandardAuthorizer"),
             (&[("unclean.leader.election.enable", "true")], "on the topics"),
-            (&[("remote.log.storage.system.enable", "true")], "not supported yet"),
+            (
+                &[("remote.log.storage.system.enable", "true")],
+                "remote.storage.url names the store",
+            ),
             (&[("controller.quorum.voters", "1@a:1,2@b:1")], "set peers"),
             (
                 &[("node.id", "2"), ("controller.quorum.voters", "1@a:1")],

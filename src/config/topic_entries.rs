@@ -131,6 +131,32 @@ define_topic_settings! {
             /// smaller. Needs feature level 10.
             "commit.quorum", OneOf(&["isr", "majority"]), "isr", default in "commit.quorum";
         }
+        "Tiered storage" {
+            /// Uploads the topic's records to the object store of `remote.storage.url`. `retention.ms` and
+            /// `retention.bytes` then apply to the whole log, and `local.retention.ms` and
+            /// `local.retention.bytes` to the brokers' disks. Not for compacted or internal topics. Needs
+            /// feature level 12.
+            "remote.storage.enable", Bool, "false";
+            /// Uploaded segments are deleted from the brokers' disks when their latest record is older than
+            /// this. -2 uses `retention.ms`, which is also the maximum; -1 disables the limit.
+            "local.retention.ms", Long(-2, MAX), "-2", default in "log.local.retention.ms";
+            /// The oldest uploaded segments are deleted from the brokers' disks when the partition is larger
+            /// than this there. -2 uses `retention.bytes`, which is also the maximum; -1 disables the limit.
+            "local.retention.bytes", Long(-2, MAX), "-2", default in "log.local.retention.bytes";
+            /// Delays the upload of records until they are this old, or `remote.copy.lag.bytes` is reached.
+            /// 0 does not delay it; -1 uses the local retention time, which is also the maximum. A restore
+            /// loses the records that are not uploaded.
+            "remote.copy.lag.ms", Long(-1, MAX), "0", default in "log.remote.copy.lag.ms";
+            /// Delays the upload of records until this many bytes follow them, or `remote.copy.lag.ms` is
+            /// reached. 0 does not delay it; -1 uses the local retention size, which is also the maximum.
+            "remote.copy.lag.bytes", Long(-1, MAX), "-1", default in "log.remote.copy.lag.bytes";
+            /// Stops uploads. Records in the store stay readable until retention deletes them.
+            /// `local.retention.ms` and `local.retention.bytes` must be -2, or equal to the total retention.
+            "remote.log.copy.disable", Bool, "false";
+            /// Allows `remote.storage.enable` to be turned off, which deletes the topic's records from the
+            /// store. Those that are no longer on the brokers' disks are lost.
+            "remote.log.delete.on.disable", Bool, "false";
+        }
         "Throttling of followers that are not in sync" {
             /// Replicas that send no faster than `leader.replication.throttled.rate` while they
             /// lead.
@@ -146,20 +172,6 @@ define_topic_settings! {
             "index.interval.bytes", Int(0, INT), "4096";
             /// The journal is always preallocated.
             "preallocate", Bool, "false";
-            /// For tiered storage, which is not supported yet.
-            "remote.copy.lag.ms", Long(-1, MAX), "0";
-            /// For tiered storage, which is not supported yet.
-            "remote.copy.lag.bytes", Long(-1, MAX), "-1";
-            /// Tiered storage is not supported yet: `true` is refused.
-            "remote.storage.enable", Bool, "false";
-            /// For tiered storage, which is not supported yet.
-            "remote.log.copy.disable", Bool, "false";
-            /// For tiered storage, which is not supported yet.
-            "remote.log.delete.on.disable", Bool, "false";
-            /// For tiered storage, which is not supported yet.
-            "local.retention.ms", Long(-2, MAX), "-2";
-            /// For tiered storage, which is not supported yet.
-            "local.retention.bytes", Long(-2, MAX), "-2";
             /// The index of a segment grows with it.
             "segment.index.bytes", Int(4, INT), "10485760";
             /// `segment.ms` is applied without jitter.

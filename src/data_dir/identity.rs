@@ -413,6 +413,16 @@ pub fn node_id(dir: &Path) -> Option<NodeId> {
     i32::try_from(table.get("node_id")?.as_integer()?).ok().map(NodeId)
 }
 
+/// Id of the cluster that an existing data folder belongs to.
+pub(crate) fn cluster_id(dir: &Path) -> Option<String> {
+    let table: toml::Table = fs::read_to_string(dir.join(FILE)).ok()?.parse().ok()?;
+    table
+        .get("generation")
+        .and(table.get("cluster_id"))?
+        .as_str()
+        .map(str::to_owned)
+}
+
 /// Locks an existing data folder without reading its identity, while its broker is stopped.
 ///
 /// # Errors

@@ -154,7 +154,8 @@ pub(crate) struct Compared {
     pub difference: Option<String>,
 }
 
-fn pieces(value: &impl Serialize) -> Vec<ByteString> {
+/// The JSON of a value, cut into protocol strings.
+pub(crate) fn pieces(value: &impl Serialize) -> Vec<ByteString> {
     let json = serde_json::to_string(value).expect("commands and responses are JSON");
     let (mut rest, mut pieces) = (json.as_str(), Vec::new());
     while !rest.is_empty() {

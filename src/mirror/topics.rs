@@ -23,7 +23,10 @@ use super::{
     source::{self, Source},
     stored::Copied,
 };
-use crate::{config::Alterable, shard::topics::is_internal};
+use crate::{
+    config::{Alterable, check_mirrored},
+    shard::topics::is_internal,
+};
 
 /// These decide which records a topic takes and keeps, so the source's defaults are copied, too.
 const ALWAYS: &[&str] = &[
@@ -284,6 +287,7 @@ impl Original {
         if !changes.is_empty() {
             records =
                 configs::alter_incrementally(image, &Alterable, &resource, &changes).map_err(|e| about(e.into()))?;
+            check_mirrored(image, name, &records).map_err(|e| about(e.into()))?;
         }
         if self.partitions > copy.partitions.len() {
             let count = i32::try_from(self.partitions).unwrap_or(i32::MAX);

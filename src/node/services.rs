@@ -19,6 +19,7 @@ use crate::{
         Replication,
         services::{Platform, Stream},
     },
+    store::{ObjectStore, Store},
 };
 
 /// A platform on which a whole node runs.
@@ -71,5 +72,11 @@ pub trait Surroundings<P: NodePlatform>: 'static {
         build: impl FnOnce(Network) -> M + Send + 'static,
     ) -> impl Future<Output = Result<Waker, Error>> {
         (self.replication().context.host).spawn_blocking(move || client::start(config, file, build))
+    }
+
+    /// The object store, if the node has one. The default is the one that `remote.storage.url` names.
+    fn object_store(&self) -> Option<Rc<dyn ObjectStore>> {
+        let store = Store::open(&self.replication().context.shared.static_settings, &[]);
+        Some(Rc::new(store.expect("the server keeps it open")?))
     }
 }

@@ -230,7 +230,10 @@ async fn carry_out<P: Platform>(
                 "the log ends before its leader's starts, or before records that the leader has compacted: it is \
                  emptied and copied again"
             );
-            let restarting = async move { engine.restart_at(&partition, at).await };
+            let restarting = async move {
+                engine.restart_at(&partition, at).await?;
+                engine.adopt_producers(&partition, &batches).await
+            };
             (to_its_end(&replication.context, slot, turn, restarting).await).map_err(|e| e.to_string())?;
             Ok(Some(log_ends()))
         }

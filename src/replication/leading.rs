@@ -7,12 +7,15 @@ use millrace_cluster::{
     controller::brokers::{self, IsrChange},
     lease::Lease,
     metadata::{Image, NodeId},
-    replica::message::FollowerStatus,
+    replica::{follower::Log, message::FollowerStatus},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 
-use super::{Replication, after, comparing::Verdicts, link, services::Platform, slot::Slot, stragglers};
-use crate::shard::{context::Context, view::registered_anew};
+use super::{Replication, after, comparing::Verdicts, link, remote_log, services::Platform, slot::Slot, stragglers};
+use crate::{
+    remote::names,
+    shard::{context::Context, view::registered_anew},
+};
 
 /// How often leaderships that are not settled are looked at: for followers that lag, and for high
 /// watermarks that no batch has carried to them.
@@ -40,10 +43,12 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
         // Others may be able to, now or later.
         return replication.watch(&slot);
     }
+    remote_log::meet_catalog(replication, &slot, epoch, is_due).await;
     let status = slot.partition.status();
     let has_failed = slot.partition.wait_durable(status.log_end).await.is_err();
     // A failed log can be read, and followers can copy it.
-    if has_failed && others_can_lead(context, &slot) {
+    let is_unfit = remote_log::unmet_catalog(replication, &slot).is_some();
+    if is_unfit || has_failed && others_can_lead(context, &slot) {
         // `run` asks for another leader.
         return replication.watch(&slot);
     }
@@ -60,6 +65,13 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
     let high_watermark = slot.partition.status().high_watermark.max(checkpoint);
     slot.shards.borrow_mut().clear();
     slot.update(replication, |replica, log| {
+        let log_start = slot.start_for_followers(log.log_start);
+        let epochs = &slot.epochs(log.epochs);
+        let log = Log {
+            log_start,
+            epochs,
+            ..log
+        };
         replica.begin_leading(epoch, log, high_watermark, context.monotonic_ms())
     });
     let is_sole = slot.replica().is_sole();
@@ -109,7 +121,7 @@ async fn follow_log<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slo
             }
             let status = slot.partition.status();
             let now = Some(Seen {
-                log_start: status.log_start,
+                log_start: slot.start_for_followers(status.log_start),
                 log_end: status.log_end,
                 durable_end: status.durable_end,
                 is_healthy: slot.partition.check_healthy().is_ok(),
@@ -184,10 +196,18 @@ pub(super) fn handle_response<P: Platform>(
     if let FollowerStatus::Log(_) = status {
         let compacted_below = slot.partition.with_state(|log| log.cleaning.replaced_below());
         slot.update(replication, |replica, _| replica.note_compacted(compacted_below));
+        let can_read = |_: &_| names::shares_store(&replication.context.view().image, from);
+        let uploaded = slot.catalog().filter(can_read).map(|catalog| catalog.end);
+        slot.update_leader(replication, |leader| leader.note_uploaded(uploaded.unwrap_or_default()));
     }
     let has_news = slot.update(replication, |replica, log| {
         let leader = replica.leader_mut()?;
-        let has_moved = leader.answered(from, round, status, log.epochs, log.log_start, now);
+        // A leader that has not copied uploaded records must still recognize them in a follower's log.
+        let epochs = match status {
+            FollowerStatus::Log(_) => &slot.epochs(log.epochs),
+            _ => log.epochs,
+        };
+        let has_moved = leader.answered(from, round, status, epochs, log.log_start, now);
         let may_join = leader.may_join(from) && !replication.stragglers.borrow().is_suspect(from, now);
         Some(has_moved && (may_join || leader.owes_slack() || replica.is_comparing()))
     });

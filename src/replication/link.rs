@@ -324,13 +324,19 @@ impl<P: Platform> Link<P> {
             epoch,
             round,
             high_watermark,
-            log_start: status.log_start,
+            log_start: slot.start_for_followers(status.log_start),
             order,
         };
         let next = next?;
         self.sent.borrow_mut().insert(key);
         let (round, from) = match next {
-            Next::Order { round, order } => return Some(message::encode_request(&request(round, order), &[])),
+            Next::Order { round, order } => {
+                let producers = match order {
+                    Order::Restart { at } if slot.catalog().is_some() => slot.partition.retriable_below(at),
+                    _ => Vec::new(),
+                };
+                return Some(message::encode_request(&request(round, order), &producers));
+            }
             Next::Batches { round, from } => (round, from),
         };
         let rate = match lane {

@@ -5,6 +5,7 @@
 //! clients' requests do with a partition, and [`high_watermark_checkpoints`] keeps high watermarks
 //! over a restart. [`calls`] reach a partition's leader from any shard, and [`node_calls`] a node.
 //! [`comparing`] and [`committed`] keep a leader whose disk has lost records from cutting other logs.
+//! [`remote_log`] joins a log with its records in the object store.
 
 pub mod calls;
 mod committed;
@@ -17,6 +18,7 @@ mod link;
 pub mod node_calls;
 mod outgoing_calls;
 pub mod partition_operations;
+mod remote_log;
 pub mod services;
 pub mod slot;
 mod stragglers;
@@ -50,6 +52,7 @@ use self::{
 };
 use crate::{
     error::BrokerError,
+    remote::Remote,
     shard::{context::Context, install::Roles},
 };
 
@@ -62,6 +65,8 @@ pub struct Replication<P: Platform = LinuxQuic> {
     pub context: Rc<Context<P::Host>>,
     /// Requests to the leaders of partitions, and their handlers here.
     pub calls: Calls,
+    /// The records that are in the object store.
+    pub(crate) remote: Rc<Remote<P::Host>>,
     connector: OnceCell<Box<dyn Connector<P>>>,
     controller: OnceCell<Box<dyn Controller>>,
     slots: RefCell<PartitionMap<Rc<Slot>>>,
@@ -101,6 +106,7 @@ impl<P: Platform> Replication<P> {
         let throttle = Throttle::new(&context);
         let straggler_min = context.shared.static_settings.fault_timeouts().straggler_min;
         let replication = Rc::new(Self {
+            remote: Remote::new(&context),
             context,
             calls: Calls::default(),
             connector: OnceCell::new(),
@@ -160,7 +166,7 @@ impl<P: Platform> Replication<P> {
         self.slots.borrow().get(key).cloned()
     }
 
-    fn all(&self) -> Vec<Rc<Slot>> {
+    pub(crate) fn all(&self) -> Vec<Rc<Slot>> {
         self.slots.borrow().values().cloned().collect()
     }
 
@@ -230,6 +236,9 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
             .or_insert_with(|| Rc::new(Slot::new(&replication.context, partition))),
     );
     let (min_insync, rule) = replicas_needed(&replication.context, &slot, image);
+    remote_log::follow(replication, &slot);
+    let must_change_log =
+        slot.replica().epoch() != image.leader_epoch && remote_log::unmet_catalog(replication, &slot).is_some();
     let assignment = slot.update(replication, |replica, _| {
         if !replication.trusts_logs.get() && replica.epoch() == LeaderEpoch::NONE {
             replica.distrust_log();
@@ -237,7 +246,16 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
                 replica.note_dropped_write();
             }
         }
-        replica.assign_with(image, min_insync, rule, replication.context.monotonic_ms())
+        let now_ms = replication.context.monotonic_ms();
+        if must_change_log && image.replicas.len() == 1 {
+            // A sole replica would lead at once. A former follower is elected, and waits for its log.
+            let leaderless = PartitionImage {
+                leader: None,
+                ..image.clone()
+            };
+            replica.assign_with(&leaderless, min_insync, rule, now_ms);
+        }
+        replica.assign_with(image, min_insync, rule, now_ms)
     });
     replication
         .context

@@ -9,13 +9,14 @@ use std::{
     collections::HashMap,
     ops::ControlFlow,
     rc::Rc,
+    sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
 use millrace_cluster::{
     lease,
-    metadata::NodeId,
+    metadata::{NodeId, tier::Catalog},
     replica::{Leader, Replica, ReplicaError, Timing, follower::Log, sequence_gap_grace},
 };
 use millrace_engine::{
@@ -36,6 +37,8 @@ pub struct Slot {
     /// Its log.
     pub partition: Rc<Partition>,
     replica: RefCell<Replica>,
+    /// The latest catalog, if the partition is tiered.
+    pub(super) catalog: RefCell<Option<Arc<Catalog>>>,
     /// Held by whoever changes the log of a follower or makes it the leader's log.
     pub(super) turn: Rc<Budget>,
     /// The turn, while the partition is transferred to another core.
@@ -68,6 +71,7 @@ impl Slot {
             key: partition.key,
             partition: Rc::clone(partition),
             replica: RefCell::new(Replica::new(context.shared.node_id, timing)),
+            catalog: RefCell::default(),
             turn: Budget::new(1),
             transfer: RefCell::default(),
             failed: Cell::new(false),

@@ -253,7 +253,8 @@ fn describe(error: Option<&ScrubError>) -> String {
     let remedy = match error {
         ScrubError::NoSoundCopy { .. } => {
             "Start the replicas that are down. If none has the records, save those before them (`millrace log \
-             export`), and delete all up to the damage's end (`millrace topic trim`)"
+             export`), and delete all up to the damage's end (`millrace topic trim`). If tiered storage has them, \
+             lower local.retention.ms instead"
         }
         ScrubError::NoFittingCopy { .. } => {
             "If that lasts, move the replica to another node with `millrace cluster reassign`"

@@ -33,7 +33,11 @@ use crate::{
     },
     logging,
     mirror::{self, Mirrors},
-    node::{Node, brokers, member, services::NodePlatform, slow_disk},
+    node::{
+        Node, brokers, member,
+        services::{NodePlatform, Surroundings},
+        slow_disk,
+    },
     replication::{Replication, high_watermark_checkpoints},
     router::{self, Job, Router},
     scrubber,
@@ -42,6 +46,7 @@ use crate::{
         topics::METADATA_KEY,
         view::View,
     },
+    tiering,
 };
 
 /// Time that a stop waits for requests in flight.
@@ -286,6 +291,7 @@ impl<P: NodePlatform> FirstShard<P> {
         member::balance_cores(node);
         slow_disk::start(node);
         mirror::start(service.mirrors());
+        tiering::start(service.tiering());
         startup.accept(&service, recovered.replayed).await?;
         wait_and_stop(&setup, &service, transport).await
     }
@@ -314,6 +320,7 @@ impl<P: NodePlatform> OtherShard<P> {
         scrubber::start(&service.node);
         slow_disk::start(&service.node);
         mirror::start(service.mirrors());
+        tiering::start(service.tiering());
         self.ready.send_async(()).await.map_err(|_| ServeError::Other)?;
         // The first shard notices that a shard has failed when all senders are gone.
         drop(self.ready);
@@ -342,6 +349,9 @@ impl<P: NodePlatform> NewShard<P> {
             configure_logging(&replication.context);
         }
         let node = Node::on_platform(transport.peers(replication), setup.nodes.on(shard));
+        if let Some(store) = node.peers.object_store() {
+            node.replication.remote.connect(store);
+        }
         let (router, clients) = (setup.services.on(shard), Arc::clone(&setup.clients));
         let service = Service::new(Rc::clone(&node), router, clients, setup.buffers);
         dead_letters::validate_with(&service);

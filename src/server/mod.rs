@@ -50,6 +50,7 @@ use crate::{
     peers::{Members, credentials::NodeCredentials, ports},
     replication::services::LinuxQuic,
     shard::context::Shared,
+    store::Store,
 };
 
 /// Name of a shard's start and stop in the log and in `logging.level`.
@@ -204,6 +205,8 @@ pub fn serve_announcing(
     });
     let client_listeners = all.collect();
     let helper_cores = cpus::of_helpers(&allowed, &cpus);
+    // Before the shards, which share it: a bad key file is an error here, and its thread stays off their cores.
+    let _store = Store::open(&static_settings, &helper_cores)?;
     let was_unclean = power_loss::was_unclean(&dir);
     let storage = sizes.storage(&settings, &dir, cpus.len());
     let shared = Shared {

@@ -26,6 +26,9 @@ pub(crate) struct Pools {
     pub(crate) key_maps: Pool,
     pub(crate) share_partitions: Pool,
     pub(crate) scrubber_rate: SharedRate,
+    /// Bytes to and from the object store.
+    pub(crate) upload_rate: SharedRate,
+    pub(crate) download_rate: SharedRate,
 }
 
 impl Pools {
@@ -48,6 +51,8 @@ impl Pools {
             key_maps: pool(),
             share_partitions: pool(),
             scrubber_rate: SharedRate::default(),
+            upload_rate: SharedRate::default(),
+            download_rate: SharedRate::default(),
         }
     }
 }

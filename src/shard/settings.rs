@@ -19,7 +19,7 @@ use super::{
     durability,
     topics::{InternalTopic, is_internal},
 };
-use crate::config::{BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, dynamic_value};
+use crate::config::{BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, dynamic_value, is_tiered};
 
 /// Typed settings of groups. Only groups with settings in the metadata have an entry, so the
 /// metadata's limit also bounds this map.
@@ -96,10 +96,22 @@ impl<H: Host> Context<H> {
                 .topic_settings(topic)
                 .cleanup_policy
                 .contains(&CleanupPolicy::Compact)
+            // One broker may have been started with `compact` as its default.
+            && !is_tiered(&self.view.borrow().image, &topic.name)
     }
 
     /// Settings of the logs of a topic's partitions.
     pub(super) fn log_config(&self, topic: &TopicImage) -> LogConfig {
+        let mut config = self.untiered_log_config(topic);
+        // Tiering applies the retention, because records must not go before their upload.
+        if is_tiered(&self.view.borrow().image, &topic.name) {
+            (config.retention_ms, config.retention_bytes) = (-1, -1);
+        }
+        config
+    }
+
+    /// The same, with the retention of both tiers together.
+    pub(crate) fn untiered_log_config(&self, topic: &TopicImage) -> LogConfig {
         let settings = self.topic_settings(topic);
         let is_internal = InternalTopic::find(&topic.name).is_some();
         // A copy follows the log start of its source.

@@ -5,6 +5,7 @@ use std::{collections::HashSet, fmt};
 use super::{ControllerError, brokers, cluster_defaults, size};
 use crate::metadata::{
     CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, SHARE_GROUPS_LEVEL,
+    TIERING_LEVEL,
 };
 
 /// The topic setting that says when a record is acknowledged.
@@ -89,7 +90,10 @@ pub(super) fn read_value(
     let (value, level) = match resource {
         ConfigResource::Topic(_) if name == DURABILITY => (registry.read_topic(name, value)?, DURABILITY_LEVEL),
         ConfigResource::Topic(_) if name == COMMIT_QUORUM => (registry.read_topic(name, value)?, MAJORITY_LEVEL),
-        ConfigResource::Topic(_) => return registry.read_topic(name, value),
+        ConfigResource::Topic(_) => match registry.read_topic(name, value)? {
+            value if name == "remote.storage.enable" && value == "true" => (value, TIERING_LEVEL),
+            value => return Ok(value),
+        },
         ConfigResource::Broker(Some(_)) if registry.is_cluster_wide(name) => {
             return Err(ControllerError::InvalidConfig {
                 reason: format!(

@@ -1,19 +1,22 @@
-//! Finds limits that are nearly reached. Most limits are per node, so every node is asked.
+//! Finds limits that are nearly reached, and nodes that cannot use the object store. Most limits are
+//! per node, so every node is asked.
 
 use std::{fmt, thread};
 
 use bytestring::ByteString;
 use millrace_net::kafka::messages::{
-    DescribeConfigsRequest, describe_configs::DescribeConfigsResource, metadata::MetadataResponseBroker,
+    DescribeConfigsRequest, DescribeConfigsResponse, describe_configs::DescribeConfigsResource,
+    metadata::MetadataResponseBroker,
 };
 use serde::Serialize;
 
 use super::damage::UncheckedNode;
 use crate::{
     address,
-    client::{ClientError, Connection, Target},
+    client::{ClientError, Connection, Target, terminal::escaped},
     kafka::common::{
         configs::BROKER,
+        tier_status::TierStatus,
         usage::{CONFIG_KEY, LimitUsage, NearLimit},
     },
 };
@@ -24,18 +27,29 @@ pub(super) struct Limits {
     near_limits: Vec<NearLimit>,
     /// Nodes that are up, and did not say how full their limits are.
     unchecked_limits: Vec<UncheckedNode>,
+    store_problems: Vec<StoreProblem>,
+}
+
+/// Why a node cannot use the object store.
+#[derive(Serialize)]
+struct StoreProblem {
+    node: i32,
+    problem: String,
 }
 
 /// Asks these brokers, all at the same time.
-pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker]) -> Limits {
-    let (mut tables, mut unchecked_limits) = (Vec::new(), Vec::new());
+pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker], may_have_store: bool) -> Limits {
+    let (mut tables, mut unchecked_limits, mut store_problems) = (Vec::new(), Vec::new(), Vec::new());
     thread::scope(|scope| {
         let asked: Vec<_> = (brokers.iter())
-            .map(|broker| (broker.node_id, scope.spawn(move || ask(target, broker))))
+            .map(|broker| (broker.node_id, scope.spawn(move || ask(target, broker, may_have_store))))
             .collect();
         for (node, asked) in asked {
             match asked.join().expect("asking does not panic") {
-                Ok(table) => tables.push((node, table)),
+                Ok((table, problem)) => {
+                    tables.push((node, table));
+                    store_problems.extend(problem.map(|problem| StoreProblem { node, problem }));
+                }
                 Err(error) => unchecked_limits.push(UncheckedNode {
                     node,
                     reason: error.to_string(),
@@ -46,11 +60,40 @@ pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker]) -> Limit
     Limits {
         near_limits: NearLimit::among(tables.iter().map(|(node, table)| (*node, &table[..]))),
         unchecked_limits,
+        store_problems,
     }
 }
 
+/// A node's table of limits, and its problem with the store.
+fn ask(
+    target: &Target,
+    broker: &MetadataResponseBroker,
+    may_have_store: bool,
+) -> Result<(Vec<LimitUsage>, Option<String>), ClientError> {
+    let address = address::join(&broker.host, u16::try_from(broker.port).unwrap_or_default());
+    let mut connection = Connection::open(&address, &target.security)?;
+    let table = table(&mut connection, broker)?;
+    if !may_have_store {
+        return Ok((table, None));
+    }
+    let response = describe(&mut connection, &TierStatus::request(""))?;
+    let status = TierStatus::from_response(&response).map_err(|error| ClientError::Response(error.to_string()))?;
+    Ok((table, status.store_problem))
+}
+
+fn describe(
+    connection: &mut Connection,
+    request: &DescribeConfigsRequest,
+) -> Result<DescribeConfigsResponse, ClientError> {
+    let response = connection.call(4, request)?;
+    for result in &response.results {
+        ClientError::check(result.error_code, result.error_message.as_ref())?;
+    }
+    Ok(response)
+}
+
 /// Apache Kafka and older versions report no table of limits.
-fn ask(target: &Target, broker: &MetadataResponseBroker) -> Result<Vec<LimitUsage>, ClientError> {
+fn table(connection: &mut Connection, broker: &MetadataResponseBroker) -> Result<Vec<LimitUsage>, ClientError> {
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: BROKER,
@@ -59,11 +102,7 @@ fn ask(target: &Target, broker: &MetadataResponseBroker) -> Result<Vec<LimitUsag
         }],
         ..Default::default()
     };
-    let address = address::join(&broker.host, u16::try_from(broker.port).unwrap_or_default());
-    let response = Connection::open(&address, &target.security)?.call(4, &request)?;
-    for result in &response.results {
-        ClientError::check(result.error_code, result.error_message.as_ref())?;
-    }
+    let response = describe(connection, &request)?;
     let mut entries = response.results.iter().flat_map(|result| &result.configs);
     match entries.find_map(|entry| entry.value.as_ref().filter(|_| entry.name == CONFIG_KEY)) {
         Some(table) => serde_json::from_str(table).map_err(|error| ClientError::Response(error.to_string())),
@@ -75,6 +114,9 @@ impl fmt::Display for Limits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for near in &self.near_limits {
             writeln!(f, "{near}")?;
+        }
+        for StoreProblem { node, problem } in &self.store_problems {
+            writeln!(f, "node {node} cannot use the object store: {}", escaped(problem))?;
         }
         for UncheckedNode { node, reason } in &self.unchecked_limits {
             writeln!(f, "the limits of node {node} were not checked: {reason}")?;

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, fmt, thread};
 
-use millrace_cluster::controller::{racks::Racks, slow_disks::SLOW_DISK};
+use millrace_cluster::{
+    controller::{racks::Racks, slow_disks::SLOW_DISK},
+    metadata::TIERING_LEVEL,
+};
 use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 use serde::Serialize;
 
@@ -148,9 +151,10 @@ impl Status {
         }
         let Snapshot { quorum, mut metadata } = snapshot;
         (metadata.brokers).retain(|broker| places.iter().any(|p| p.active && p.node.0 == broker.node_id));
+        let may_have_store = features.as_ref().is_some_and(|step| step.level >= TIERING_LEVEL);
         // A node that does not respond costs its timeout only once.
         let (damage, limits) = thread::scope(|scope| {
-            let limits = scope.spawn(|| limits::find(target, &metadata.brokers));
+            let limits = scope.spawn(|| limits::find(target, &metadata.brokers, may_have_store));
             let damage = damage::find(target, &metadata.brokers);
             (damage, limits.join().expect("asking does not panic"))
         });

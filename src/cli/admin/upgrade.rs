@@ -88,7 +88,7 @@ struct Capability {
 /// A cluster's feature level, and what a higher one changes.
 #[derive(Serialize)]
 pub(super) struct Step {
-    level: u16,
+    pub(super) level: u16,
     target_level: u16,
     enables: Vec<Capability>,
     /// Topics that begin to be cleaned; `None` if the settings of topics cannot be read.

@@ -10,6 +10,7 @@ mod brokers;
 pub mod cert;
 mod client_errors;
 pub mod cluster;
+pub mod cluster_restore;
 pub mod cluster_wait;
 pub mod config;
 pub mod consume;

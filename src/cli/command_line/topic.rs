@@ -1,6 +1,7 @@
 //! `millrace topic`: topics and their partitions.
 
 mod delete;
+mod tiering;
 mod trim;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,7 @@ use millrace_net::kafka::messages::{
 use serde::Serialize;
 use serde_json::json;
 
-use self::trim::Mode;
+use self::{tiering::Tiering, trim::Mode};
 use super::{
     At,
     config::{self, Kind},
@@ -188,6 +189,9 @@ struct Described {
     settings: BTreeMap<String, Option<String>>,
     /// `None` if the broker has no such setting.
     durability: Option<Promise>,
+    /// Only for a tiered topic of Millrace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tiering: Option<Tiering>,
 }
 
 /// What an acknowledgement means for a topic.
@@ -406,6 +410,13 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
     // The table shows which partitions have no leader at all.
     let led = partitions.iter().filter(|p| p.leader_id >= 0);
     tell_of_missing_offsets(led.filter(|p| !ends.contains_key(&p.partition_index)).count());
+    let durability = Promise::of(name, &settings);
+    let is_tiered = |s: &config::Setting| s.name == "remote.storage.enable" && s.value.as_deref() == Some("true");
+    // Kafka has no durability, and would not understand the question.
+    let tiering = (durability.is_some() && settings.iter().any(is_tiered)).then(|| {
+        let responsive = (partitions.iter()).filter(|p| p.leader_id >= 0 && ends.contains_key(&p.partition_index));
+        Tiering::of(cluster, name, responsive.map(|p| p.leader_id).collect())
+    });
     let partition = partitions.into_iter().map(|p| Partition {
         partition: p.partition_index,
         leader: (p.leader_id >= 0).then_some(p.leader_id),
@@ -417,7 +428,8 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
     Ok(Described {
         name: name.to_owned(),
         partitions: partition.collect(),
-        durability: Promise::of(name, &settings),
+        durability,
+        tiering,
         settings: (settings.into_iter().filter(|s| !s.is_default()))
             .map(|s| (s.name, s.value))
             .collect(),
@@ -450,6 +462,14 @@ impl Described {
             format!("{}={}\n", escaped(name), escaped(&value))
         };
         let promise = (self.durability.iter()).map(|d| format!("durability {}: {}\n", d.level, d.promise));
-        table(head, &rows) + &self.settings.iter().map(setting).chain(promise).collect::<String>()
+        let tiering = self.tiering.iter().map(|tiering| format!("\n{}", tiering.to_text()));
+        table(head, &rows)
+            + &self
+                .settings
+                .iter()
+                .map(setting)
+                .chain(promise)
+                .chain(tiering)
+                .collect::<String>()
     }
 }

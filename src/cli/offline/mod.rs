@@ -3,6 +3,7 @@
 
 mod dump;
 mod export;
+mod remote;
 mod unknown_outcomes;
 
 use std::{
@@ -26,6 +27,7 @@ use thiserror::Error;
 use self::{
     dump::Dumped,
     export::Files,
+    remote::OnlyInStore,
     unknown_outcomes::{Tracker, UnknownOutcome},
 };
 use crate::{
@@ -179,6 +181,9 @@ struct Found {
     compacted: u64,
     /// Transactions whose marker may be among lost offsets.
     unknown_outcomes: Vec<UnknownOutcome>,
+    /// The earlier offsets of a tiered partition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    only_in_store: Option<OnlyInStore>,
 }
 
 impl Found {
@@ -385,6 +390,7 @@ impl Reader {
                 markers: 0,
                 compacted: 0,
                 unknown_outcomes: Vec::new(),
+                only_in_store: None,
             };
             let mut transactions = Tracker::default();
             let damage = self.salvage.visit(key, |batch| {
@@ -398,6 +404,8 @@ impl Reader {
                 files.as_mut().map_or(Ok(()), |files| files.write(batch))
             });
             let damage = damage.await?;
+            let catalog = self.images.iter().find_map(|image| image.catalogs().get(&key));
+            found.only_in_store = catalog.and_then(|catalog| OnlyInStore::of(catalog, found.from));
             found.unknown_outcomes = transactions.finish(&damage);
             let warning = unknown_outcomes::describe(&found.partition, &found.unknown_outcomes);
             self.notes.extend(warning);
@@ -408,6 +416,10 @@ impl Reader {
             all.push(found);
             progress.reach(all.len());
         }
+        let remote = all
+            .iter()
+            .filter_map(|found| Some((found.partition.as_str(), found.only_in_store?)));
+        self.notes.extend(remote::describe(remote));
         Ok(all)
     }
 

@@ -19,7 +19,7 @@ use millrace_cluster::{
         calls::{Request, Response},
     },
 };
-use millrace_engine::{PartitionKey, host::Host, sync::Usage};
+use millrace_engine::{LeaderEpoch, PartitionKey, host::Host, sync::Usage};
 
 use self::machine::Machine;
 use super::{
@@ -145,6 +145,20 @@ impl<P: Platform> ShareCoordinator<P> {
             });
         }
         all
+    }
+
+    /// The partitions of `__share_group_state` that this shard serves now, with their leader epochs.
+    pub(crate) fn serving(&self) -> Vec<(u32, LeaderEpoch)> {
+        let serving = self.runtime.serving().into_iter();
+        serving.map(|states| (states.key().partition, states.epoch())).collect()
+    }
+
+    /// The start offsets in one of those partitions; `None` once that leadership has ended.
+    pub(crate) fn start_offsets(&self, index: u32, epoch: LeaderEpoch) -> Option<Vec<(ShareKey, i64)>> {
+        let states = self.runtime.instance(index)?;
+        let start = |(key, summary): (&ShareKey, Summary)| Some((key.clone(), summary.start_offset?));
+        (states.epoch() == epoch && states.check_active().is_ok())
+            .then(|| states.look(|machine| machine.state.summaries().filter_map(start).collect()))
     }
 
     /// Memory of the states that this shard coordinates.

@@ -13,7 +13,7 @@ use super::repeats::{self, Repeats};
 use crate::{
     address,
     config::{
-        GroupSources, Kind, StaticSettings, check_defaults,
+        self, GroupSources, Kind, StaticSettings, check_defaults,
         registry::{Entry, Scope, broker_settings, group_settings, topic_settings},
     },
     kafka::{
@@ -21,7 +21,7 @@ use crate::{
         service::{Service, endpoints::node_of},
     },
     node::{controller::propose_each, services::NodePlatform},
-    shard::context::Shared,
+    shard::{context::Shared, topics::is_internal},
 };
 
 /// Resource type of topics.
@@ -261,7 +261,7 @@ where
         match resource {
             ConfigResource::Group(group) => check_group(&shared, image, group, &records)?,
             ConfigResource::Broker(_) => check_defaults(&shared.static_settings, image, &records)?,
-            ConfigResource::Topic(_) => {}
+            ConfigResource::Topic(topic) => check_topic(&shared, image, topic, &records)?,
         }
         let is_part = *resource == ConfigResource::Broker(None) && cluster_defaults::take_part(&mut records);
         Ok::<_, Failure>((records, is_part))
@@ -282,6 +282,17 @@ where
         }
     }
     names.into_iter().zip(results).collect()
+}
+
+/// Checks the settings that a topic has after these records against each other.
+pub(super) fn check_topic(
+    shared: &Shared,
+    image: &Image,
+    topic: &str,
+    records: &[MetadataRecord],
+) -> Result<(), ControllerError> {
+    let given = &shared.static_settings;
+    config::check_topic(given, shared.node_id, image, topic, is_internal(topic), records)
 }
 
 /// Checks the settings that a group has after these records against the broker's bounds.

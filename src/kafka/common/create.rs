@@ -1,6 +1,6 @@
 //! Creation of topics, for CreateTopics, for automatic creation by Metadata, and for coordinators.
 
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
 use millrace_cluster::{
     controller::topics::{self, Defaults, NewTopic},
@@ -10,7 +10,10 @@ use millrace_engine::host::Host;
 use millrace_net::kafka::errors::ResponseError;
 use uuid::Uuid;
 
-use super::repeats::{Named, Repeats};
+use super::{
+    configs::check_topic,
+    repeats::{Named, Repeats},
+};
 use crate::{
     config::Alterable,
     kafka::{errors::Failure, service::Service},
@@ -33,11 +36,13 @@ pub async fn topics(service: &Rc<Service<impl NodePlatform>>, new: Vec<NewTopic>
     let mut repeats = Repeats::among(new.iter().map(|t| t.name.clone()));
     let with_id = |topic: NewTopic| (repeats.next(&topic.name), topic, service.context.host.random_id());
     let new = new.into_iter().map(with_id).collect();
-    let create = |defaults: &Defaults, image: &Image, (times, topic, id): &(Named, NewTopic, Uuid)| {
+    let shared = Arc::clone(&service.context.shared);
+    let create = move |defaults: &Defaults, image: &Image, (times, topic, id): &(Named, NewTopic, Uuid)| {
         if *times != Named::Once {
             return Err(Failure::new(ResponseError::InvalidRequest, "Duplicate topic name."));
         }
         let records = topics::create(image, defaults, &Alterable, topic, *id)?;
+        check_topic(&shared, image, &topic.name, &records)?;
         Ok((records, *id))
     };
     propose_each(&service.node, new, validate_only, create).await

@@ -14,6 +14,7 @@ pub mod quota_entities;
 pub mod raft_voters;
 pub mod repeats;
 pub mod share_offsets;
+pub(crate) mod tier_status;
 pub mod topics;
 pub mod transactions;
 pub(crate) mod usage;

@@ -179,6 +179,14 @@ async fn respond(
             let response = h::mirrors::handle(service, peer, &r).await;
             Reply::of(service, api, encoder(&r)(&response, version, id), Reply::Bytes)
         }
+        RequestBody::DescribeConfigs(r) if h::restore::is_in(&r) => {
+            let response = h::restore::handle(service, peer, &r).await;
+            Reply::of(service, api, encoder(&r)(&response, version, id), Reply::Bytes)
+        }
+        RequestBody::DescribeConfigs(r) if h::tier_status::is_asked_in(&r) => {
+            let response = h::tier_status::handle(service, peer, &r).await;
+            Reply::of(service, api, encoder(&r)(&response, version, id), Reply::Bytes)
+        }
         RequestBody::DescribeConfigs(mut r) => answer!(r, h::describe_configs::handle(service, version, &r).await),
         RequestBody::AlterConfigs(mut r) => answer!(r, h::alter_configs::handle(service, r).await),
         RequestBody::IncrementalAlterConfigs(mut r) => {

@@ -27,9 +27,10 @@ use crate::{
         errors::{Failure, of_partition},
         service::Service,
     },
-    node::services::NodePlatform,
-    replication::{Replication, services::Platform, slot::Slot},
+    node::{Node, services::NodePlatform},
+    replication::slot::Slot,
     shard::{context::Context, topics::is_internal},
+    tiering,
 };
 
 /// Handles a request.
@@ -83,7 +84,7 @@ pub async fn handle(
             let until = service.context.now() + patience;
             let mut begun = Vec::with_capacity(list.len());
             for (key, epoch, to) in list {
-                let deleted = delete(&service.replication, key, epoch, to).await;
+                let deleted = delete(&service.node, key, epoch, to).await;
                 begun.push(deleted.map(|(slot, low)| (slot, epoch, low)));
             }
             let mut out = Vec::with_capacity(begun.len());
@@ -111,21 +112,21 @@ pub async fn handle(
 
 /// Raises the log start offset on this broker. Returns the new one.
 async fn delete(
-    replication: &Rc<Replication<impl Platform>>,
+    node: &Rc<Node<impl NodePlatform>>,
     key: PartitionKey,
     epoch: LeaderEpoch,
     to: Offset,
 ) -> Result<(Rc<Slot>, Offset), Failure> {
+    let replication = &node.replication;
     let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
     slot.check_not_deposed(replication)?;
-    let partition = Rc::clone(&slot.partition);
-    let high_watermark = partition.status().high_watermark;
+    let high_watermark = slot.partition.status().high_watermark;
     let to = if to == Offset(-1) { high_watermark } else { to };
     if to < Offset(0) || to > high_watermark {
         return Err(ResponseError::OffsetOutOfRange.into());
     }
-    let low = replication.context.engine.delete_records(&partition, to).await?;
+    let low = tiering::delete_records(node, &slot, epoch, to).await?;
     Ok((slot, low))
 }
 

@@ -25,7 +25,7 @@ use crate::{
         service::Service,
     },
     node::services::NodePlatform,
-    replication::partition_operations::{self, Isolation, Lookup},
+    replication::partition_operations::{self, Isolation, Lookup, Tier},
     shard::view::{View, check_epoch},
 };
 
@@ -57,11 +57,10 @@ pub async fn handle(
                 Named::Again => continue,
                 Named::First => answer.error_code = ResponseError::InvalidRequest.code(),
                 Named::Once => match resolve(&view, &image, version, &asked) {
-                    Ok(Some(item)) => {
+                    Ok(item) => {
                         places.push((topics.len(), partitions.len()));
                         work.push(item);
                     }
-                    Ok(None) => {}
                     Err(failure) => answer.error_code = failure.code(),
                 },
             }
@@ -81,9 +80,12 @@ pub async fn handle(
             let mut out = Vec::with_capacity(list.len());
             for (key, epoch, lookup) in list {
                 let (replication, times) = (&service.replication, Unpacked(&service));
-                out.push(
-                    partition_operations::lookup_isolated(replication, key, epoch, lookup, isolation, &times).await,
-                );
+                out.push(match lookup {
+                    Wanted::Log(lookup) => {
+                        partition_operations::lookup_isolated(replication, key, epoch, lookup, isolation, &times).await
+                    }
+                    Wanted::Tier(tier) => partition_operations::lookup_tier(replication, key, epoch, tier),
+                });
             }
             out
         })
@@ -117,16 +119,20 @@ fn code(failure: &Failure, version: i16) -> i16 {
 }
 
 /// What a shard looks up: in which partition, under which leader epoch.
-type Asked = (PartitionKey, LeaderEpoch, Lookup);
+type Asked = (PartitionKey, LeaderEpoch, Wanted);
 
-/// The shard that leads a partition, and what it is asked; `None` if the answer is that there is no
-/// such offset.
+enum Wanted {
+    Log(Lookup),
+    Tier(Tier),
+}
+
+/// The shard that leads a partition, and what it is asked.
 fn resolve(
     view: &View,
     topic: &Result<&Arc<TopicImage>, Failure>,
     version: i16,
     asked: &ListOffsetsPartition,
-) -> Result<Option<(usize, Asked)>, Failure> {
+) -> Result<(usize, Asked), Failure> {
     let topic = topic.as_ref().map_err(Clone::clone)?;
     let resolved = view.resolve_leader(topic, asked.partition_index)?;
     // Clients state the leader epoch that they know since version 4 (KIP-320).
@@ -137,25 +143,21 @@ fn resolve(
     };
     check_epoch(known_epoch, resolved.leader_epoch)?;
     let lookup = lookup(version, asked.timestamp)?;
-    Ok(lookup.map(|lookup| (resolved.shard, (resolved.key, resolved.leader_epoch, lookup))))
+    Ok((resolved.shard, (resolved.key, resolved.leader_epoch, lookup)))
 }
 
 /// What a timestamp asks for: a time in ms, or one of the negative values that versions have added.
-fn lookup(version: i16, timestamp: i64) -> Result<Option<Lookup>, Failure> {
-    match timestamp {
-        time @ 0.. => Ok(Some(Lookup::Time(time))),
-        -1 => Ok(Some(Lookup::Latest)),
-        -2 => Ok(Some(Lookup::Earliest)),
-        // The record with the largest timestamp (KIP-734).
-        -3 if version >= 7 => Ok(Some(Lookup::MaxTimestamp)),
-        // The first record that is not only in tiered storage (KIP-405): here that is every one.
-        -4 if version >= 8 => Ok(Some(Lookup::Earliest)),
-        // The last one that is in tiered storage, and the first that has yet to get there
-        // (KIP-1023).
-        -5 if version >= 9 => Ok(None),
-        -6 if version >= 11 => Ok(None),
-        _ => Err(ResponseError::UnsupportedVersion.into()),
-    }
+fn lookup(version: i16, timestamp: i64) -> Result<Wanted, Failure> {
+    Ok(match timestamp {
+        time @ 0.. => Wanted::Log(Lookup::Time(time)),
+        -1 => Wanted::Log(Lookup::Latest),
+        -2 => Wanted::Log(Lookup::Earliest),
+        -3 if version >= 7 => Wanted::Log(Lookup::MaxTimestamp),
+        -4 if version >= 8 => Wanted::Tier(Tier::EarliestLocal),
+        -5 if version >= 9 => Wanted::Tier(Tier::LatestUploaded),
+        -6 if version >= 11 => Wanted::Tier(Tier::EarliestPending),
+        _ => return Err(ResponseError::UnsupportedVersion.into()),
+    })
 }
 
 #[cfg(test)]

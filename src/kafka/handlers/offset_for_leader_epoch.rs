@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
+use millrace_engine::{LeaderEpoch, Offset};
 use millrace_net::kafka::messages::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     offset_for_leader_epoch::{EpochEndOffset, OffsetForLeaderTopicResult},
@@ -26,7 +26,7 @@ use crate::{
 /// It must not be the high watermark: that may be behind, and a consumer takes an end offset before
 /// its position as a truncation.
 fn end_of_epoch(
-    epochs: &EpochCache,
+    common_end: impl FnOnce(LeaderEpoch) -> (LeaderEpoch, Offset),
     epoch: LeaderEpoch,
     current: LeaderEpoch,
     log_end: Offset,
@@ -38,7 +38,7 @@ fn end_of_epoch(
     if epoch <= LeaderEpoch::NONE || epoch > current {
         return None;
     }
-    Some(epochs.common_end(epoch, log_end))
+    Some(common_end(epoch))
 }
 
 /// Handles a request.
@@ -95,9 +95,8 @@ pub async fn handle(
                     let slot = service.replication.slot(&key).ok_or(BrokerError::NotLeader)?;
                     slot.check_leads(current)?;
                     slot.check_not_deposed(&service.replication)?;
-                    Ok(slot
-                        .partition
-                        .with_state(|s| end_of_epoch(&s.epochs, epoch, current, s.log_end())))
+                    let log_end = slot.partition.status().log_end;
+                    Ok(end_of_epoch(|epoch| slot.common_end(epoch), epoch, current, log_end))
                 })
                 .collect::<Vec<Result<_, BrokerError>>>()
         })
@@ -121,6 +120,8 @@ pub async fn handle(
 
 #[cfg(test)]
 mod tests {
+    use millrace_engine::log::EpochCache;
+
     use super::*;
 
     #[test]
@@ -140,13 +141,23 @@ mod tests {
         ] {
             let end = end.map(|(epoch, end)| (LeaderEpoch(epoch), Offset(end)));
             assert_eq!(
-                end_of_epoch(&epochs, LeaderEpoch(asked), LeaderEpoch(7), Offset(42)),
+                end_of_epoch(
+                    |epoch| epochs.common_end(epoch, Offset(42)),
+                    LeaderEpoch(asked),
+                    LeaderEpoch(7),
+                    Offset(42)
+                ),
                 end,
                 "epoch {asked}"
             );
         }
         assert_eq!(
-            end_of_epoch(&EpochCache::default(), LeaderEpoch(3), LeaderEpoch(7), Offset(42)),
+            end_of_epoch(
+                |epoch| EpochCache::default().common_end(epoch, Offset(42)),
+                LeaderEpoch(3),
+                LeaderEpoch(7),
+                Offset(42)
+            ),
             Some((LeaderEpoch(3), Offset(42))),
             "the new leader's log is empty"
         );

@@ -44,7 +44,6 @@ use super::{
         request_memory::RequestMemory, response_memory::UnreadResponses, unpacking_memory::UnpackingMemory,
     },
 };
-use crate::mirror::{AccessControl, Mirrors};
 use crate::{
     hangups::Hangups,
     log_rate_limiter::LogRateLimiter,
@@ -52,6 +51,10 @@ use crate::{
     replication::{Replication, services::LinuxQuic},
     router::Router,
     shard::context::Context,
+};
+use crate::{
+    mirror::{AccessControl, Mirrors},
+    tiering::Tiering,
 };
 
 /// TLS handshakes and checks of passwords of one shard that compute at the same time, on helper
@@ -166,6 +169,7 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     /// Limits log lines about slow requests.
     pub slow_requests: LogRateLimiter,
     mirrors: OnceCell<Rc<Mirrors<P>>>,
+    tiering: Rc<Tiering<P>>,
 }
 
 impl<P: NodePlatform> Service<P> {
@@ -186,6 +190,7 @@ impl<P: NodePlatform> Service<P> {
         let host = context.host.clone();
         context.on_new_view(move |before, after| noting.borrow_mut().note(&before.image, &after.image, host.now()));
         let service = Rc::new(Self {
+            tiering: Tiering::new(&node),
             context: Rc::clone(&node.context),
             replication: Rc::clone(&node.replication),
             local: Local::new(&node.context),
@@ -230,6 +235,10 @@ impl<P: NodePlatform> Service<P> {
             allows_without_acl: self.clients.authorizer.allows_without_acl,
         };
         Rc::clone(self.mirrors.get_or_init(|| Mirrors::new(&self.node, router, access)))
+    }
+
+    pub(crate) fn tiering(&self) -> &Rc<Tiering<P>> {
+        &self.tiering
     }
 
     pub(crate) fn mirrors(&self) -> &Rc<Mirrors<P>> {

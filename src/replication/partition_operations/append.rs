@@ -333,12 +333,12 @@ fn as_leader<P: Platform>(
     let done = done?;
     Ok(Appended {
         has_followers: slot.has_followers(),
+        log_start: slot.log_start(),
         slot,
         epoch,
         min_insync,
         base_offset: done.base_offset,
         end_offset: done.end_offset,
-        log_start: done.log_start,
         duplicate: done.duplicate,
     })
 }

@@ -10,7 +10,11 @@ mod wait;
 
 #[cfg(not(test))]
 pub use self::compat::{append, append_if, append_marker, append_own};
-pub(crate) use self::{append::AppendRequest, read::read_one};
+pub(crate) use self::{
+    append::AppendRequest,
+    lookup::{Tier, lookup_tier},
+    read::read_waiting,
+};
 pub use self::{
     append::{Acked, Append, Appended, Wait},
     lookup::{Looked, Lookup, lookup, lookup_isolated},

@@ -1,18 +1,19 @@
 //! Reads of records.
 
-use std::{rc::Rc, sync::Arc};
+use std::{ops::ControlFlow, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use millrace_cluster::metadata::NodeId;
+use futures_lite::future;
+use millrace_cluster::metadata::{NodeId, tier::Catalog};
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, ReadError,
+    host::Host,
     log::{Aborted, LogState},
-    shard::Partition,
 };
 
 use crate::{
     error::BrokerError,
-    replication::{Replication, services::Platform},
+    replication::{Replication, services::Platform, slot::Slot},
 };
 
 /// Smallest part of a response for which records are read from disk, unless the client asked for
@@ -74,6 +75,16 @@ pub enum More {
     BeyondItsOwn,
 }
 
+impl More {
+    fn of(has_more: bool, read: &Read, max_bytes: usize) -> Self {
+        match has_more {
+            false => Self::None,
+            true if max_bytes < read.max_bytes => Self::BesideOthers,
+            true => Self::BeyondItsOwn,
+        }
+    }
+}
+
 /// Result of a read.
 #[derive(Debug)]
 pub struct Given {
@@ -99,14 +110,14 @@ pub struct Given {
 
 impl Given {
     /// No records, and the offsets that a partition has now.
-    fn nothing(partition: &Partition) -> Self {
-        partition.with_state(|log| Self {
+    fn nothing(slot: &Slot) -> Self {
+        slot.partition.with_state(|log| Self {
             bytes: Bytes::new(),
             more: More::None,
             high_watermark: log.high_watermark(),
             last_stable: log.last_stable_offset(),
             aborted: Vec::new(),
-            log_start: log.log_start(),
+            log_start: slot.log_start(),
             preferred: None,
             diverging: None,
         })
@@ -165,7 +176,7 @@ pub(crate) async fn read_one<P: Platform>(
     slot.check_not_deposed(replication)?;
     let leads = slot.check_leads(read.epoch).is_ok();
     if read.last_fetched_epoch > LeaderEpoch::NONE {
-        let (epoch, end) = partition.with_state(|s| s.epochs.common_end(read.last_fetched_epoch, s.log_end()));
+        let (epoch, end) = slot.common_end(read.last_fetched_epoch);
         if epoch < read.last_fetched_epoch || end < read.offset {
             // Only the leader can tell that the logs diverge: a follower may lack records that it
             // has not received yet.
@@ -174,7 +185,7 @@ pub(crate) async fn read_one<P: Platform>(
             }
             return Ok(Given {
                 diverging: Some((epoch, end)),
-                ..Given::nothing(&partition)
+                ..Given::nothing(&slot)
             });
         }
     }
@@ -186,46 +197,131 @@ pub(crate) async fn read_one<P: Platform>(
     {
         return Ok(Given {
             preferred: Some(closer),
-            ..Given::nothing(&partition)
+            ..Given::nothing(&slot)
         });
     }
+    let mut offset = read.offset;
+    if let Some(catalog) = slot.catalog() {
+        let (log_start, status) = (slot.log_start(), partition.status());
+        if offset < log_start {
+            // A follower's catalog may be older than its log.
+            let log_end = status.log_end;
+            let error = ReadError::OffsetOutOfRange {
+                offset,
+                log_start,
+                log_end,
+            };
+            return Err(if leads { error.into() } else { BrokerError::NotLeader });
+        }
+        if offset < status.log_start.min(catalog.end) {
+            return read_uploaded(replication, (&slot, &catalog), read, isolation, max_bytes, at_least_one);
+        }
+        if offset < status.log_start && !leads {
+            return Err(BrokerError::NotLeader);
+        }
+        // Records between the two tiers were deleted before their upload.
+        offset = offset.max(status.log_start);
+    }
     let hidden = partition.with_state(|log| isolation.limit(log)..=log.high_watermark());
-    if hidden.contains(&read.offset) && !partition.is_removed() {
+    if hidden.contains(&offset) && !partition.is_removed() {
         // Most partitions of a fetch that waits have no news.
-        return Ok(Given::nothing(&partition));
+        return Ok(Given::nothing(&slot));
     }
     // For the last bytes of a response the disk is not read.
     let is_rest = !at_least_one && max_bytes < read.max_bytes.min(DISK_READ_MIN);
-    let most = if is_rest && !partition.is_in_memory(read.offset) {
+    let most = if is_rest && !partition.is_in_memory(offset) {
         0
     } else {
         max_bytes
     };
     let engine = &replication.context.engine;
     let result = match isolation {
-        Isolation::Uncommitted => {
-            (engine.read(read.key, read.offset, most, at_least_one).await).map(|r| (r, Vec::new()))
-        }
-        Isolation::Committed => engine.read_committed(read.key, read.offset, most, at_least_one).await,
+        Isolation::Uncommitted => (engine.read(read.key, offset, most, at_least_one).await).map(|r| (r, Vec::new())),
+        Isolation::Committed => engine.read_committed(read.key, offset, most, at_least_one).await,
     };
     let (records, mut aborted) = match result {
         // The leader has more, and this replica will have it soon.
         Err(ReadError::OffsetOutOfRange { offset, log_end, .. }) if offset > log_end && !leads => {
             return Err(BrokerError::NotReplicated);
         }
+        // The records have left the disk during the read. The next read finds them in the store.
+        Err(ReadError::OffsetOutOfRange { log_start, .. }) if (slot.log_start()..log_start).contains(&offset) => {
+            return Ok(Given::nothing(&slot));
+        }
+        // They may be in the store, by a catalog that this follower has yet to get.
+        Err(ReadError::OffsetOutOfRange { .. }) if !leads && replication.remote.store().is_ok() => {
+            return Err(BrokerError::NotLeader);
+        }
         other => other?,
     };
     // Some clients rely on this order.
     aborted.sort_unstable_by_key(|a| a.first_offset);
-    let more = match records.next_offset < partition.with_state(|log| isolation.limit(log)) {
-        false => More::None,
-        true if max_bytes < read.max_bytes => More::BesideOthers,
-        true => More::BeyondItsOwn,
-    };
+    let has_more = records.next_offset < partition.with_state(|log| isolation.limit(log));
+    let more = More::of(has_more, read, max_bytes);
     Ok(Given {
         bytes: records.bytes.into(),
         more,
         aborted,
-        ..Given::nothing(&partition)
+        ..Given::nothing(&slot)
     })
+}
+
+/// Reads records that are only in the object store. The result is empty until their download has ended.
+fn read_uploaded<P: Platform>(
+    replication: &Replication<P>,
+    (slot, catalog): (&Slot, &Arc<Catalog>),
+    read: &Read,
+    isolation: Isolation,
+    max_bytes: usize,
+    at_least_one: bool,
+) -> Result<Given, BrokerError> {
+    let more = More::of(true, read, max_bytes);
+    let mut given = Given::nothing(slot);
+    if max_bytes == 0 && !at_least_one {
+        return Ok(Given { more, ..given });
+    }
+    let offsets = read.offset..slot.partition.status().log_start;
+    if let Some(found) = (replication.remote).read((&slot.partition, catalog), offsets, max_bytes, at_least_one)? {
+        (given.bytes, given.more) = (found.bytes, more);
+        if isolation == Isolation::Committed {
+            given.aborted = found.aborted;
+            given.aborted.sort_unstable_by_key(|a| a.first_offset);
+        }
+    }
+    Ok(given)
+}
+
+/// Reads at least one batch, for a reader that cannot wait for records as a fetch does. It waits for a
+/// download from the object store, for at most `patience`, and then returns no records.
+pub(crate) async fn read_waiting<P: Platform>(
+    replication: &Rc<Replication<P>>,
+    read: &Read,
+    isolation: Isolation,
+    patience: Duration,
+) -> Result<Given, BrokerError> {
+    let (context, began) = (&replication.context, replication.context.host.uptime());
+    loop {
+        let given = read_one(replication, read, isolation, read.max_bytes, true).await?;
+        let is_uploaded = |slot: &Rc<Slot>| {
+            let local_start = slot.partition.status().log_start;
+            slot.catalog()
+                .is_some_and(|catalog| read.offset < local_start.min(catalog.end))
+        };
+        let is_missed = given.bytes.is_empty() && given.diverging.is_none() && given.preferred.is_none();
+        let Some(slot) = is_missed
+            .then(|| replication.slot(&read.key).filter(is_uploaded))
+            .flatten()
+        else {
+            return Ok(given);
+        };
+        let left = patience.saturating_sub(context.host.uptime() - began);
+        if left.is_zero() {
+            return Ok(given);
+        }
+        let has_ended = || match replication.remote.is_downloading(read.key, read.offset) {
+            true => ControlFlow::Continue(u64::MAX),
+            false => ControlFlow::Break(()),
+        };
+        future::or(slot.partition.waits.readable_bytes.wait(has_ended), context.sleep(left)).await;
+    }
 }

@@ -115,6 +115,9 @@ pub async fn wait_for_bytes<P: Platform>(
         let (mut bytes, mut appended) = (0, 0);
         for (slot, read) in slots.iter().zip(reads) {
             let partition = &slot.partition;
+            if replication.remote.is_downloading(read.key, read.offset) {
+                continue;
+            }
             let limit = partition.with_state(|log| waiting.together.isolation.limit(log));
             let behind = partition.bytes_behind_below(read.offset, limit, min_bytes.saturating_sub(bytes));
             bytes += behind.readable;
@@ -163,6 +166,7 @@ pub async fn wait_for_news<P: Platform>(
     let has_news = |slot: &Slot, read: &Read| {
         let partition = &slot.partition;
         partition.with_state(|log| read.offset < isolation.limit(log) || read.offset < log.log_start())
+            && !replication.remote.is_downloading(read.key, read.offset)
             || partition.is_removed()
             || slot.check_readable(read.epoch, read.followers).is_err()
     };

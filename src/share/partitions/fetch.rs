@@ -29,6 +29,8 @@ use crate::{
 
 /// Rounds of reads that find only holes, after which a fetch returns empty and lets others read.
 const ROUNDS_MAX: u32 = 32;
+/// Longest wait for records from the object store, which holds up the fetch's other partitions.
+const DOWNLOAD_PATIENCE: Duration = Duration::from_millis(250);
 
 /// A worker's request for the partitions of one shard.
 #[derive(Clone, Debug)]
@@ -252,7 +254,7 @@ impl<P: Platform> Fetching<'_, P> {
         };
         let replication = &self.shares.replication;
         let isolation = instance.isolation.get();
-        let given = match partition_operations::read_one(replication, &read, isolation, read.max_bytes, true).await {
+        let given = match partition_operations::read_waiting(replication, &read, isolation, DOWNLOAD_PATIENCE).await {
             Err(BrokerError::Read(ReadError::OffsetOutOfRange { log_start, .. })) if offset < log_start => {
                 instance.refresh();
                 return Ok(None);

@@ -177,7 +177,7 @@ impl<P: Platform> Instance<P> {
         let expiry_before = state.next_expiry_ms();
         state.set_limits(self.refresh_limits());
         let result = change(state);
-        state.skip_below(self.slot.partition.status().log_start);
+        state.skip_below(self.slot.log_start());
         let bytes = INSTANCE_BYTES + (self.group.len() + state.memory_bytes()) as u64;
         let committed = state.committed();
         let needs_upkeep = state.has_write() || state.next_expiry_ms() != expiry_before;

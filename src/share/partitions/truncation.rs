@@ -22,7 +22,7 @@ pub(super) async fn read_checked<P: Platform>(
         return store.read(group, key, of.epoch).await;
     };
     let last_used = LeaderEpoch(summary.leader_epoch);
-    let (_, end) = (of.slot.partition).with_state(|log| log.epochs.common_end(last_used, log.log_end()));
+    let (_, end) = of.slot.common_end(last_used);
     // Another state epoch means that an operator has just reset the state.
     let truncated = |stored: &Stored| (stored.truncated(end.0)).filter(|_| stored.state_epoch == summary.state_epoch);
     // A read in this leader's epoch overwrites `last_used`, which the next leader needs if this one dies.

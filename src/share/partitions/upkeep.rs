@@ -59,7 +59,7 @@ async fn watch_log<P: Platform>(instance: &Instance<P>) -> End {
         // A threshold of 0 fires at every move of the high watermark. A new role or log start fires
         // any threshold.
         log.register(if instance.is_watching_log.get() { 0 } else { u64::MAX }, cx);
-        let before = std::mem::replace(&mut log_start, partition.status().log_start);
+        let before = std::mem::replace(&mut log_start, instance.slot.log_start());
         if before != log_start {
             instance.refresh();
         }
