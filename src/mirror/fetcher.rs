@@ -26,6 +26,7 @@ use uuid::Uuid;
 use super::{
     error::MirrorError,
     position::{Fault, Fingerprint, Position, Step},
+    reports,
     source::{self, Source, Wanted},
     state::{Mirror, Mirrors},
     stored::{Copied, Link, Phase},
@@ -39,6 +40,7 @@ use crate::{
         slot::Slot,
     },
     shard::view::View,
+    tiering,
 };
 
 /// Time between two looks for work.
@@ -364,19 +366,16 @@ impl<P: NodePlatform> Lane<P> {
 
     /// Reads the position from the end of the log.
     async fn load(&self, asked: &Asked) -> Result<Position, MirrorError> {
-        let status = self.committed_slot(asked)?.partition.status();
-        if status.log_start == status.log_end {
-            return Ok(Position::new(status.log_end, None));
+        let slot = self.committed_slot(asked)?;
+        let end = slot.partition.status().log_end;
+        if slot.log_start() == end {
+            return Ok(Position::new(end, None));
         }
-        let read = self
-            .mirrors
-            .context
-            .engine
-            .read(asked.key, status.log_end - 1, 1, true)
-            .await;
-        let last = FetchedBatch::take(&mut read.map_err(BrokerError::from)?.bytes.into()).map_err(BrokerError::from)?;
+        // The lane's other partitions do not wait for a download. The next attempt finds it done.
+        let mut bytes = reports::read(&self.mirrors, (&slot, asked.epoch), (end - 1, 1), Duration::ZERO).await?;
+        let last = FetchedBatch::take(&mut bytes).map_err(BrokerError::from)?;
         let last = last.and_then(|last| Fingerprint::of(last.base_offset(), last.payload()));
-        Ok(Position::new(status.log_end, last))
+        Ok(Position::new(end, last))
     }
 
     /// Moves positions up to the source's log start, and those of new copies to `since_ms`.
@@ -449,8 +448,7 @@ impl<P: NodePlatform> Lane<P> {
             track.saw(Offset(data.high_watermark), asked_ms, self.now_ms())
         });
         let (slot, next) = (self.committed_slot(asked)?, step.next);
-        let status = slot.partition.status();
-        if status.log_start == status.log_end {
+        if slot.log_start() == slot.partition.status().log_end {
             self.update(asked, |track| track.current_ms = asked_ms);
         } else if step.is_compacted && self.may_miss_tombstones(asked) {
             let reason = "the copy was behind for longer than delete.retention.ms, and the source has compacted \
@@ -467,7 +465,8 @@ impl<P: NodePlatform> Lane<P> {
         let appended = appended.inspect_err(|_| _ = self.update(asked, |track| track.position = None))?;
         self.update(asked, |track| track.reached(next, asked_ms));
         if next.is_checked() {
-            self.follow_start(link, &slot, Offset(data.log_start_offset)).await?;
+            self.follow_start(link, (&slot, asked.epoch), Offset(data.log_start_offset))
+                .await?;
         }
         Ok(appended)
     }
@@ -497,18 +496,28 @@ impl<P: NodePlatform> Lane<P> {
     }
 
     /// Deletes the committed records below the source's log start, except those that the mirror keeps.
-    async fn follow_start(&self, link: &Link, slot: &Slot, source_start: Offset) -> Result<(), MirrorError> {
-        let (context, status) = (&self.mirrors.context, slot.partition.status());
-        let mut start = source_start.min(status.high_watermark);
-        if let Some(keep_ms) = link.spec.keep_ms.filter(|_| start > status.log_start) {
-            let oldest_ms = context.wall_ms().saturating_sub(keep_ms);
-            start = slot.partition.with_state(|log| {
-                let kept = log.segments().iter().find(|segment| segment.max_timestamp >= oldest_ms);
-                kept.map_or(start, |segment| segment.base.min(start))
+    async fn follow_start(
+        &self,
+        link: &Link,
+        (slot, epoch): (&Slot, LeaderEpoch),
+        source_start: Offset,
+    ) -> Result<(), MirrorError> {
+        let mut start = source_start.min(slot.partition.status().high_watermark);
+        if let Some(keep_ms) = link.spec.keep_ms.filter(|_| start > slot.log_start()) {
+            let oldest_ms = self.mirrors.context.wall_ms().saturating_sub(keep_ms);
+            // A page counts as one part, so that copying never waits for the store.
+            let uploaded = slot.catalog().and_then(|catalog| {
+                let kept = catalog.parts.iter().find(|part| part.max_timestamp >= oldest_ms);
+                kept.map(|part| part.base)
             });
+            let local = slot.partition.with_state(|log| {
+                let kept = log.segments().iter().find(|segment| segment.max_timestamp >= oldest_ms);
+                kept.map(|segment| segment.base)
+            });
+            start = uploaded.into_iter().chain(local).fold(start, Offset::min);
         }
-        if start > status.log_start && self.mirrors.phase(&self.mirror.name) == Some(Phase::Copying) {
-            (context.engine.delete_records(&slot.partition, start).await).map_err(BrokerError::from)?;
+        if start > slot.log_start() && self.mirrors.phase(&self.mirror.name) == Some(Phase::Copying) {
+            tiering::delete_records(&self.mirrors.node, slot, epoch, start).await?;
         }
         Ok(())
     }

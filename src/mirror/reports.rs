@@ -1,10 +1,11 @@
-//! What the leaders of a mirror's partitions know of them, and the aborts of a failover.
+//! What the leaders of a mirror's partitions know of them, their reads, and the aborts of a failover.
 
 use std::{rc::Rc, time::Duration};
 
+use bytes::Bytes;
 use millrace_cluster::controller::leadership;
 use millrace_engine::{
-    LeaderEpoch, PartitionKey,
+    LeaderEpoch, Offset, PartitionKey,
     kafka_batch::{Marker, Outcome},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -20,7 +21,10 @@ use super::{
 use crate::{
     error::BrokerError,
     node::services::NodePlatform,
-    replication::{partition_operations::append::AppendRequest, slot::Slot},
+    replication::{
+        partition_operations::{self, Isolation, Read, append::AppendRequest},
+        slot::Slot,
+    },
 };
 
 /// Longest wait for the commit of aborts. It is below the timeout of a call between nodes.
@@ -106,6 +110,36 @@ pub(super) fn led<P: NodePlatform>(
         partition.leader_epoch,
         leadership::min_insync(&view.image, topic, partition),
     ))
+}
+
+/// A copy's batches from `offset` on, from either tier. It fails if a download takes longer than `patience`.
+pub(super) async fn read<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    (slot, epoch): (&Slot, LeaderEpoch),
+    (offset, max_bytes): (Offset, usize),
+    patience: Duration,
+) -> Result<Bytes, MirrorError> {
+    if offset >= slot.partition.status().log_start {
+        let read = mirrors.context.engine.read(slot.key, offset, max_bytes, true).await;
+        return Ok(read.map_err(BrokerError::from)?.bytes.into());
+    }
+    let read = Read {
+        key: slot.key,
+        epoch,
+        followers: false,
+        rack: None,
+        offset,
+        max_bytes,
+        last_fetched_epoch: LeaderEpoch::NONE,
+    };
+    let given =
+        partition_operations::read_waiting(&mirrors.node.replication, &read, Isolation::Uncommitted, patience).await?;
+    match given.bytes.is_empty() {
+        true => Err(MirrorError::not_yet(
+            "the copy's records have not arrived from the object store yet",
+        )),
+        false => Ok(given.bytes),
+    }
 }
 
 pub(super) async fn report<P: NodePlatform>(

@@ -21,12 +21,14 @@ use super::{
     state::Mirrors,
     stored::{Copied, Phase},
 };
-use crate::{error::BrokerError, node::services::NodePlatform};
+use crate::node::services::NodePlatform;
 
 /// Cursors of one command.
 const CURSORS_MAX: usize = 16;
 /// Bytes of each side in one step.
 const STEP_BYTES: usize = 512 << 10;
+/// Longest wait for the object store of either side. Both fit into a call between nodes.
+const STORE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// One step for a partition's leader.
 #[derive(Serialize, Deserialize)]
@@ -96,27 +98,21 @@ pub(super) async fn compare<P: NodePlatform>(
     key: PartitionKey,
     Comparison { cursor, leader }: Comparison,
 ) -> Result<Compared, MirrorError> {
-    let (context, status) = (&mirrors.context, reports::led(&mirrors, key)?.0.partition.status());
+    let (context, (slot, epoch, _)) = (&mirrors.context, reports::led(&mirrors, key)?);
+    let (log_start, status) = (slot.log_start(), slot.partition.status());
     let copy = Copied::named(&context.view().image, &name, &cursor.topic)?;
     let (from, until) = (
-        status.log_start.max(Offset(cursor.offset)),
+        log_start.max(Offset(cursor.offset)),
         cursor.until.map_or(status.high_watermark, Offset),
     );
     let mut compared = Compared::default();
     if from >= until {
         return Ok(compared);
     }
-    let (ours, our_end) = fingerprints(
-        context
-            .engine
-            .read(key, from, STEP_BYTES, true)
-            .await
-            .map_err(BrokerError::from)?
-            .bytes
-            .into(),
-    )?;
+    let (ours, our_end) =
+        fingerprints(reports::read(&mirrors, (&slot, epoch), (from, STEP_BYTES), STORE_PATIENCE).await?)?;
     // A copy that began at a time has nothing to compare before its first batch.
-    let is_late = mirrors.link(&name)?.spec.since_ms.is_some() && cursor.until.is_none_or(|_| from == status.log_start);
+    let is_late = mirrors.link(&name)?.spec.since_ms.is_some() && cursor.until.is_none_or(|_| from == log_start);
     let from = if is_late {
         from.max(ours.keys().next().copied().unwrap_or(our_end - 1))
     } else {
@@ -133,14 +129,23 @@ pub(super) async fn compare<P: NodePlatform>(
         mirrors.source(&name).await?,
         vec![(copy.name(), copy.source_id, partition)],
     );
-    let data = source
-        .fetch((leader.0, None), asked, STEP_BYTES as i32, Duration::ZERO)
-        .await
-        .remove(0)?;
-    MirrorError::check(data.error_code, || {
-        format!("{}-{} at offset {from}", cursor.topic, key.partition)
-    })?;
-    let (theirs, their_end) = fingerprints(data.records.unwrap_or_default())?;
+    let place = || format!("{}-{} at offset {from}", cursor.topic, key.partition);
+    // `None` if a tiered source has only begun to download the records.
+    let fetch = async |wait| {
+        let data = source
+            .fetch((leader.0, None), asked.clone(), STEP_BYTES as i32, wait)
+            .await
+            .remove(0)?;
+        MirrorError::check(data.error_code, place)?;
+        let records = data.records.unwrap_or_default();
+        Ok::<_, MirrorError>((!records.is_empty() || data.high_watermark <= from.0).then_some(records))
+    };
+    let records = match fetch(Duration::ZERO).await? {
+        Some(records) => Some(records),
+        None => fetch(STORE_PATIENCE).await?,
+    };
+    let records = records.ok_or_else(|| MirrorError::not_yet(format!("the source has not sent {} yet", place())))?;
+    let (theirs, their_end) = fingerprints(records)?;
     let end = our_end.min(their_end).min(until);
     if end <= from {
         compared.difference = Some(format!("only one side has offset {from}"));
