@@ -2,8 +2,8 @@
 """Writes docs/metrics.md from what brokers report.
 
 It starts two nodes on loopback, and gives them a topic of each replication factor, a group and a mirror of a
-third node, because a broker omits metrics without samples. It scrapes until it has seen every metric that
-src/monitoring/ names.
+third node with a tiered topic, because a broker omits metrics without samples. It scrapes until it has seen
+every metric that src/monitoring/ names.
 """
 
 import argparse
@@ -35,6 +35,7 @@ SECTIONS = {
     "cleaner_metrics.rs": "Compaction",
     "scrubber_metrics.rs": "Scrubber",
     "mirror_metrics.rs": "Mirrors",
+    "tiering_metrics.rs": "Tiered storage",
 }
 # Labels that appear only in a state that this script does not produce.
 RARE_LABELS = {"millrace_partition_damaged_segments": ["topic", "partition", "offsets"]}
@@ -97,7 +98,7 @@ def free_addresses(count: int) -> list[str]:
 
 
 @contextlib.contextmanager
-def cluster(binary: str, count: int) -> Iterator[tuple[str, list[str]]]:
+def cluster(binary: str, count: int, has_store: bool = False) -> Iterator[tuple[str, list[str]]]:
     """Runs `count` nodes, and yields a bootstrap address and their admin addresses."""
     addresses = free_addresses(3 * count)
     kafka, peers, admin = addresses[0::3], addresses[1::3], addresses[2::3]
@@ -109,6 +110,9 @@ def cluster(binary: str, count: int) -> Iterator[tuple[str, list[str]]]:
                      "--kafka-listen", kafka[node], "--cluster-listen", peers[node], "--admin-listen", admin[node],
                      "--peers", founders, "--set", "logging.level=error",
                      "--set", "offsets.topic.replication.factor=1"]
+            if has_store:
+                pathlib.Path(folder, "store").mkdir(exist_ok=True)
+                serve += ["--set", f"remote.storage.url=file://{folder}/store", "--set", "remote.storage.backup.interval.ms=1000"]
             stack.callback(stack.enter_context(subprocess.Popen(serve, stdout=subprocess.DEVNULL)).kill)
         for address in kafka:
             subprocess.run([binary, "cluster", "wait", "--timeout", f"{TIMEOUT_S}s", "--bootstrap", address],
@@ -118,7 +122,7 @@ def cluster(binary: str, count: int) -> Iterator[tuple[str, list[str]]]:
 
 def reported(binary: str, names: set[str]) -> dict[str, Metric]:
     metrics: dict[str, Metric] = {}
-    with cluster(binary, 2) as (bootstrap, admin), cluster(binary, 1) as (source, _):
+    with cluster(binary, 2) as (bootstrap, admin), cluster(binary, 1, has_store=True) as (source, tiered):
         def run(*command: str, at: str = bootstrap, check: bool = True) -> None:
             subprocess.run([binary, *command, "--bootstrap", at], input=b"record\n", check=check, timeout=TIMEOUT_S,
                            stdout=subprocess.DEVNULL, stderr=None if check else subprocess.DEVNULL)
@@ -128,7 +132,7 @@ def reported(binary: str, names: set[str]) -> dict[str, Metric]:
         # One of these partitions has no replica on the group's coordinator.
         run("topic", "create", "spread", "--partitions", "2", "--replicas", "1")
         run("group", "seek", "readers", "--topic", "spread", "--to", "beginning")
-        run("topic", "create", "mirrored", at=source)
+        run("topic", "create", "mirrored", "--config", "remote.storage.enable=true", at=source)
         run("mirror", "create", "standby", "--from", source, "--topic", "mirrored")
         # The topic exists, so the response has an error.
         run("topic", "create", "copied", check=False)
@@ -137,7 +141,7 @@ def reported(binary: str, names: set[str]) -> dict[str, Metric]:
             if time.monotonic() > deadline:
                 sys.exit(f"no broker reports {', '.join(sorted(missing))}: give them samples in this script")
             time.sleep(0.1)
-            for address in admin:
+            for address in tiered + admin:
                 scrape(address, "/metrics", metrics)
                 scrape(address, PARTITIONS_ROUTE, metrics)
     if unknown := metrics.keys() - names:

@@ -126,6 +126,32 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "mirror {{ $labels.mirror }} has problems: `millrace mirror status` says what to do"
+      - alert: MillraceFailingStore
+        expr: millrace_tiering_store_up == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the object store: `millrace cluster status` says why"
+      # Not the lag, which grows to remote.storage.upload.interval.ms when all is well.
+      - alert: MillraceUploadsFallBehind
+        expr: millrace_tiering_upload_overdue_seconds > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "an upload of {{ $labels.instance }} is {{ $value | humanizeDuration }} overdue, so its disk fills"
+      - alert: MillraceDamagedObject
+        expr: increase(millrace_tiering_damaged_objects_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has found an object in the store missing or altered: its log names it"
+      # Raise the threshold with remote.storage.backup.interval.ms. A new leader of the quorum reports no age
+      # until its first backup.
+      - alert: MillraceOldBackup
+        expr: count(millrace_tiering_store_up) unless min(millrace_tiering_last_backup_age_seconds) < 600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "the metadata has not been backed up for 10 minutes or more"
       - alert: MillraceHangingDisk
         expr: millrace_slow_disk == 1
         for: 1m

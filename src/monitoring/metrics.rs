@@ -20,14 +20,14 @@ use super::{
     page::{Labels, Page},
     process,
     report::{CoordinatorReport, PartitionReport, ShardReport},
-    scrubber_metrics, shard_metrics, share_metrics, transaction_metrics,
+    scrubber_metrics, shard_metrics, share_metrics, tiering_metrics, transaction_metrics,
 };
-use crate::{kafka::limits::connection_counts::ConnectionCounts, shard::view::View};
+use crate::{host::clock::now_ms, kafka::limits::connection_counts::ConnectionCounts, shard::view::View};
 
 /// Topics that have samples of their own; the first ones by name.
-const TOPICS_MAX: usize = 2_000;
+pub(super) const TOPICS_MAX: usize = 2_000;
 /// Partitions that have samples of their own.
-const PARTITIONS_MAX: usize = 20_000;
+pub(super) const PARTITIONS_MAX: usize = 20_000;
 
 /// A report of each shard, in their order; `None` where one did not answer in time.
 pub(super) type Reports = Vec<Option<ShardReport>>;
@@ -139,6 +139,7 @@ pub(super) fn broker(
         if let Some(coordinator) = coordinator {
             totals.update(reports, &coordinator.view);
             topics(&mut page, reports, totals, &coordinator.view);
+            tiering_metrics::add(&mut page, reports, &coordinator.view.image, now_ms());
         }
     }
     page
@@ -410,7 +411,7 @@ pub(super) fn partitions_page(reports: &Reports, groups: Option<&Groups>) -> Pag
         "millrace_partition_log_start_offset",
         "First offset that can be read.",
         None,
-        of(|p| p.status.log_start.0 as f64),
+        of(|p| p.log_start.0 as f64),
     );
     page.gauges(
         "millrace_partition_high_watermark",
@@ -456,6 +457,7 @@ pub(super) fn partitions_page(reports: &Reports, groups: Option<&Groups>) -> Pag
         None,
         follower_lags,
     );
+    tiering_metrics::add_partitions(&mut page, reports, &view.image);
     group_metrics::add(&mut page, reports, coordinator, groups);
     page
 }
@@ -497,6 +499,7 @@ mod tests {
             cleaner: Default::default(),
             scrubber: Default::default(),
             mirrors: Vec::new(),
+            tiering: None,
             requests: vec![RequestReport {
                 api: ApiKey::Produce,
                 latencies,

@@ -24,6 +24,7 @@ mod scrubber_metrics;
 mod shard_metrics;
 mod share_metrics;
 mod stalls;
+mod tiering_metrics;
 mod transaction_metrics;
 
 use std::{

@@ -25,6 +25,7 @@ use crate::{
     replication::Replication,
     shard::{cleaner_stats::CleanerStats, topics::METADATA_KEY, view::View},
     share::partitions,
+    tiering,
 };
 
 /// Partitions that are looked at before other tasks run: each takes some 100 ns.
@@ -78,6 +79,8 @@ pub(super) struct ShardReport {
     pub scrubber: ScrubberReport,
     /// Its share of each mirror.
     pub mirrors: Vec<mirror::Stats>,
+    /// Its uploads and downloads, if the broker has an object store or needs one.
+    pub tiering: Option<tiering::Stats>,
     /// Requests by API.
     pub requests: Vec<RequestReport>,
     /// Its partitions.
@@ -86,13 +89,25 @@ pub(super) struct ShardReport {
     pub coordinator: Option<CoordinatorReport>,
 }
 
+impl ShardReport {
+    /// All parts of its memory, by name.
+    pub(super) fn budgets(&self) -> impl Iterator<Item = (&'static str, Usage)> {
+        let tiering = self.tiering.iter();
+        let tiering =
+            tiering.flat_map(|stats| [("uploads", stats.upload_memory), ("remote_cache", stats.cache_memory)]);
+        self.memory.into_iter().chain(tiering)
+    }
+}
+
 /// A replica on this node.
 #[derive(Debug)]
 pub(super) struct PartitionReport {
     /// Topic id and number.
     pub key: PartitionKey,
-    /// Offsets.
+    /// Offsets on this node's disk.
     pub status: PartitionStatus,
+    /// The first offset that clients can read, from either tier.
+    pub log_start: Offset,
     /// Where `read_committed` consumers stop.
     pub last_stable_offset: Offset,
     /// Age of its oldest open transaction, or 0.
@@ -177,6 +192,9 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         all.map(|d| (now.saturating_sub(d.ended), d.took)).collect()
     };
     let [appends, recent_batches, read_cache] = engine.memory();
+    let has_store = service.context.shared.static_settings.tiering().has_store;
+    // A broker that lacks the store of its cluster reports that.
+    let is_news = |stats: &tiering::Stats| has_store || stats.store_problem.is_some() || !stats.partitions.is_empty();
     ShardReport {
         busy: millrace_runtime::busy(),
         produces_in_flight: service.in_flight.get(),
@@ -211,6 +229,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         cleaner: service.context.cleaner_stats.get(),
         scrubber: ScrubberReport::of(&service.context),
         mirrors: service.mirrors().stats(),
+        tiering: Some(service.tiering().stats()).filter(is_news),
         requests: service.stats.report(),
         partitions,
         coordinator: service.node.is_coordinator().then(|| of_coordinator(&service.node)),
@@ -218,11 +237,12 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
 }
 
 fn of_partition(replication: &Replication, partition: &Rc<Partition>) -> PartitionReport {
-    let slot = replication.slot(&partition.key);
+    let (slot, status) = (replication.slot(&partition.key), partition.status());
     let opened_ms = partition.with_state(|log| log.transactions.open().map(|t| t.first_timestamp).min());
     PartitionReport {
         key: partition.key,
-        status: partition.status(),
+        status,
+        log_start: slot.as_ref().map_or(status.log_start, |slot| slot.log_start()),
         last_stable_offset: partition.last_stable_offset(),
         oldest_transaction_ms: opened_ms.map_or(0, |since| replication.context.wall_ms().saturating_sub(since).max(0)),
         size_bytes: partition.size_bytes(),

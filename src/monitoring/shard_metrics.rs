@@ -118,7 +118,7 @@ pub(super) fn add(page: &mut Page, reports: &Reports) {
         "Memory in use: for appends that wait for the disk, records that can be read again, requests, responses.",
         Some(Unit::Bytes),
         by("of", |r| {
-            r.memory.iter().map(|(of, usage)| (*of, usage.used as f64)).collect()
+            r.budgets().map(|(of, usage)| (of, usage.used as f64)).collect()
         }),
     );
     page.gauges(
@@ -126,7 +126,7 @@ pub(super) fn add(page: &mut Page, reports: &Reports) {
         "Memory that each of these may use. Beyond it, clients wait, or records are read from the disk.",
         Some(Unit::Bytes),
         by("of", |r| {
-            r.memory.iter().map(|(of, usage)| (*of, usage.limit as f64)).collect()
+            r.budgets().map(|(of, usage)| (of, usage.limit as f64)).collect()
         }),
     );
     page.counters(

@@ -20,6 +20,7 @@ from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, To
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BINARY, ROOT, fail_writes_beyond, free_port
 from monitoring import get, samples
+from tiering import Store
 from timing import limit, wait
 
 RECORDS = 500
@@ -156,10 +157,10 @@ def test_metrics_show_followers_and_the_way_to_them(monitored_cluster):
     assert found["millrace_quorum_elections_total",] >= 1
 
 
-def test_dashboard_and_alerts_use_metrics_that_exist(monitored_cluster, make_broker):
-    cluster, port = monitored_cluster
-    source = make_broker()
-    run(source, "topic", "create", "mirrored")
+def test_dashboard_and_alerts_use_metrics_that_exist(monitored_cluster, make_broker, tmp_path):
+    (cluster, port), tiered_port = monitored_cluster, free_port()
+    source = make_broker(settings=Store(tmp_path / "store").settings({"admin.listen": f"127.0.0.1:{tiered_port}"}))
+    run(source, "topic", "create", "mirrored", "--config", "remote.storage.enable=true")
     run(cluster, "mirror", "create", "standby", "--from", source.bootstrap, "--all")
     wait("the mirror has metrics", lambda: ("millrace_mirror_problems", ("mirror", "standby")) in samples(port))
     produce(cluster, "t", 1)
@@ -173,6 +174,8 @@ def test_dashboard_and_alerts_use_metrics_that_exist(monitored_cluster, make_bro
         offsets = ConsumerGroupTopicPartitions(group, [TopicPartition("spread", n, 0) for n in range(3)])
         admin.alter_consumer_group_offsets([offsets])[group].result(30)
     known = {key[0] for path in ["/metrics", "/metrics/partitions"] for key in samples(port, path)}
+    while_tiered = {"millrace_tiering_last_backup_age_seconds", "millrace_tiering_remote_bytes"}
+    wait("the source has metrics of its store", lambda: known.update(key[0] for key in samples(tiered_port)) or while_tiered <= known)
     folder = ROOT / "scripts" / "observability"
     dashboard = json.loads((folder / "dashboard.json").read_text())
     used = " ".join(target["expr"] for panel in dashboard["panels"] for target in panel["targets"])

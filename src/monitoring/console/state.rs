@@ -252,7 +252,7 @@ fn cluster<'a>(
             bytes: p.size_bytes,
             appended: p.traffic.appended_bytes,
             read: p.traffic.read_bytes,
-            log_start: p.status.log_start.0,
+            log_start: p.log_start.0,
             high_watermark: p.status.high_watermark.0,
         })
     });
