@@ -63,12 +63,22 @@ pub(super) struct NodeSummary {
     /// The limits that are nearly reached.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     near_limits: Vec<LimitUsage>,
+    /// Why it cannot use the object store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    store_problem: Option<String>,
+    /// Partitions whose uploads fail, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    upload_problems: Option<usize>,
 }
 
 pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
     let baseline = console.history.baseline();
     let of_shards = console.on_shards(|service: Rc<Service>| async move {
-        (service.context.engine.offline_cause(), usage::of_shard(&service))
+        (
+            service.context.engine.offline_cause(),
+            usage::of_shard(&service),
+            service.tiering().store_problem(),
+        )
     });
     let (all, (sample, of_shards)) = futures_lite::future::zip(
         replicas::all(console, &viewer.view),
@@ -76,9 +86,12 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
     )
     .await;
     let all = all?;
-    let limits = of_shards.iter().flatten().flat_map(|(_, limits)| limits);
+    let limits = of_shards.iter().flatten().flat_map(|(_, limits, _)| limits);
     let near_limits = usage::fullest(limits.filter(|row| row.is_near()).cloned());
     let visible = || all.logs().filter(|(replica, _)| viewer.sees(&replica.key));
+    let store_problem = of_shards.iter().flatten().find_map(|(.., problem)| problem.clone());
+    let failing = visible().filter_map(|(replica, _)| replica.tiering.as_ref()?.problem.as_ref());
+    let upload_problems = Some(failing.count()).filter(|count| *count > 0);
     all.answer(NodeSummary {
         process: Process::of(console),
         cores: sample.len(),
@@ -91,6 +104,8 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
         bytes: visible().map(|(_, log)| log.bytes).sum(),
         load: Load::between(&baseline, &sample),
         near_limits,
+        store_problem,
+        upload_problems,
     })
 }
 
@@ -221,6 +236,14 @@ fn storage_problems(census: &Census, summaries: &BTreeMap<NodeId, &NodeSummary>)
             "replica",
             &format!("damaged or offline on node {node}"),
         ));
+        problems.extend(match &summary.store_problem {
+            Some(problem) => Some(format!("node {node} cannot use the object store: {problem}")),
+            None => counted(
+                summary.upload_problems.unwrap_or(0),
+                "partition",
+                &format!("failing to upload on node {node}"),
+            ),
+        });
     }
     problems.extend(counted(census.offline, "partition", "offline"));
     problems.extend(counted(census.under_min_isr, "partition", "below min.insync.replicas"));

@@ -23,7 +23,7 @@ use super::{
     questions::Question,
     recent::Recent,
 };
-use crate::{kafka::service::Service, replication::calls::CallKind, shard::view::View};
+use crate::{kafka::service::Service, replication::calls::CallKind, shard::view::View, tiering::PartitionStats};
 
 /// Replicas that a shard visits before other tasks run: each takes some 500 ns in a cold cache.
 const LOOKED_AT_ONCE: usize = 64;
@@ -53,6 +53,8 @@ pub(super) struct Replica {
     pub is_leader: bool,
     /// None while it moves to another core.
     pub log: Option<Log>,
+    /// Of a leader that is tiered or backed up.
+    pub tiering: Option<Box<PartitionStats>>,
     /// `None` at the first sample.
     pub rates: Option<Rates>,
 }
@@ -65,6 +67,7 @@ pub(super) struct Log {
     /// False on a new leader whose high watermark is only a lower bound.
     pub is_end_known: bool,
     pub bytes: u64,
+    /// As clients see it: in the object store, if the partition is tiered.
     pub log_start: i64,
     pub high_watermark: i64,
     pub last_stable_offset: i64,
@@ -201,6 +204,7 @@ async fn collect(
                 core: shard.index(),
                 is_leader: partition.leader == Some(view.me),
                 log: None,
+                tiering: None,
                 rates: None,
             });
         }
@@ -235,13 +239,14 @@ async fn collect(
 async fn copy_logs(service: Rc<Service>, mut replicas: Vec<Replica>) -> (Instant, Vec<Replica>) {
     for some in replicas.chunks_mut(LOOKED_AT_ONCE) {
         for replica in some {
+            replica.tiering = service.tiering().partition_stats(&replica.key).map(Box::new);
             replica.log = service.context.engine.partition(&replica.key).map(|partition| {
                 let (status, slot) = (partition.status(), service.replication.slot(&replica.key));
                 Log {
                     is_offline: partition.check_healthy().is_err() || partition.is_damaged(),
-                    is_end_known: slot.is_some_and(|slot| slot.check_end_known().is_ok()),
+                    is_end_known: slot.as_ref().is_some_and(|slot| slot.check_end_known().is_ok()),
                     bytes: partition.size_bytes(),
-                    log_start: status.log_start.0,
+                    log_start: slot.map_or(status.log_start, |slot| slot.log_start()).0,
                     high_watermark: status.high_watermark.0,
                     last_stable_offset: partition.last_stable_offset().0,
                     log_end: status.log_end.0,

@@ -45,6 +45,8 @@ const COLUMNS: &[&str] = &[
     "bytes_in",
     "records_in",
     "bytes_out",
+    "remote_bytes",
+    "upload_lag_ms",
 ];
 /// The columns that the metadata has. Sorting by another takes the numbers of all partitions.
 const METADATA_COLUMNS: &[&str] = COLUMNS.split_at(3).0;
@@ -66,6 +68,16 @@ struct ReplicaState {
     log_end: i64,
     /// Only a leader has them.
     leader: Option<(Offsets, Sums)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tier: Option<Box<Tier>>,
+}
+
+/// What the leader of a tiered or backed-up partition says beside its sums.
+#[derive(Serialize, Deserialize)]
+struct Tier {
+    local_start: i64,
+    is_backup: bool,
+    upload_problem: Option<String>,
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -93,6 +105,13 @@ pub(super) async fn own_replicas(console: &Console, view: &View, id: u128, parti
             bytes: log.bytes,
             log_end: log.log_end,
             leader: Sums::of((replica, log)).map(|sums| (offsets, sums)),
+            tier: replica.tiering.as_ref().map(|stats| {
+                Box::new(Tier {
+                    local_start: stats.local_start.0,
+                    is_backup: stats.is_backup,
+                    upload_problem: stats.problem.clone(),
+                })
+            }),
         }
     });
     all.answer(TopicReplicas {
@@ -130,6 +149,8 @@ struct Partition<'a> {
     offsets: Offsets,
     #[serde(flatten)]
     volume: Volume,
+    #[serde(flatten)]
+    tier: Option<&'a Tier>,
     replicas: Vec<Replica>,
 }
 
@@ -148,8 +169,11 @@ struct Replica {
 type States<'a> = HashMap<(NodeId, u32), &'a ReplicaState>;
 
 impl<'a> Partition<'a> {
-    fn new(partition: u32, image: &'a PartitionImage, states: &States) -> Self {
-        let of_leader = image.leader.and_then(|leader| states.get(&(leader, partition))?.leader);
+    fn new(partition: u32, image: &'a PartitionImage, states: &States<'a>) -> Self {
+        let state = image
+            .leader
+            .and_then(|leader| states.get(&(leader, partition)).copied());
+        let of_leader = state.and_then(|state| state.leader);
         Self {
             image,
             partition,
@@ -159,6 +183,7 @@ impl<'a> Partition<'a> {
             is_under_replicated: is_under_replicated(image),
             offsets: of_leader.map(|(offsets, _)| offsets).unwrap_or_default(),
             volume: Volume::of(of_leader.map(|(_, sums)| sums)),
+            tier: state.and_then(|state| state.tier.as_deref()),
             replicas: Vec::new(),
         }
     }
@@ -188,6 +213,7 @@ impl<'a> Partition<'a> {
         list.matches(&self.partition.to_string())
             || self.leader.is_none() && list.matches("offline")
             || self.is_under_replicated && list.matches("under-replicated")
+            || self.tier.is_some_and(|tier| tier.upload_problem.is_some()) && list.matches("problem")
     }
 
     fn key(&self, column: &str) -> Key<'static> {
@@ -202,7 +228,7 @@ impl<'a> Partition<'a> {
     }
 }
 
-fn page<'a>(topic: &'a TopicImage, list: &List, states: &States) -> Page<Partition<'a>> {
+fn page<'a>(topic: &'a TopicImage, list: &List, states: &States<'a>) -> Page<Partition<'a>> {
     let rows = (topic.enumerate()).map(|(_, partition, image)| Partition::new(partition, image, states));
     list.page(rows.collect(), |row| row.matches(list), |row, column| row.key(column))
 }

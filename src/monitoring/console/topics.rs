@@ -21,6 +21,7 @@ use super::{
 use crate::{
     replication::calls::CallKind,
     shard::{topics::is_internal, view::View},
+    tiering::PartitionStats,
 };
 
 const COLUMNS: &[&str] = &[
@@ -34,20 +35,62 @@ const COLUMNS: &[&str] = &[
     "bytes_in",
     "records_in",
     "bytes_out",
+    "remote_bytes",
+    "upload_lag_ms",
 ];
+
+/// What tiered or backed-up partitions have in the object store, and have yet to upload.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Uploads {
+    remote_bytes: u64,
+    pending_bytes: u64,
+    /// Age of the oldest record that is not uploaded.
+    upload_lag_ms: u64,
+    /// Partitions with a problem.
+    upload_problems: u64,
+}
+
+impl Uploads {
+    fn of(stats: &PartitionStats) -> Self {
+        Self {
+            remote_bytes: stats.remote_bytes,
+            pending_bytes: stats.pending_bytes,
+            upload_lag_ms: stats.lag.as_millis() as u64,
+            upload_problems: stats.problem.is_some().into(),
+        }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self {
+            remote_bytes: self.remote_bytes.saturating_add(other.remote_bytes),
+            pending_bytes: self.pending_bytes.saturating_add(other.pending_bytes),
+            upload_lag_ms: self.upload_lag_ms.max(other.upload_lag_ms),
+            upload_problems: self.upload_problems.saturating_add(other.upload_problems),
+        }
+    }
+}
 
 /// Sums of some leaders' replicas: their number, their records, their bytes, and their rates of
 /// bytes in, records in and bytes out if all are known. Without field names 10,000 of them take
 /// half the bytes.
+///
+/// Earlier versions cannot read the last element. Only a cluster without them has uploads.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Sums(usize, u64, u64, Option<[f64; 3]>);
+pub(super) struct Sums(
+    usize,
+    u64,
+    u64,
+    Option<[f64; 3]>,
+    #[serde(default, skip_serializing_if = "Option::is_none")] Option<Uploads>,
+);
 
 impl Sums {
     /// None for a follower, whose records its leader counts.
     pub(super) fn of((replica, log): (&Replica, &Log)) -> Option<Self> {
         let records = (log.high_watermark - log.log_start).unsigned_abs();
         let rates = (replica.rates).map(|rates| [rates.bytes_in, rates.records_in, rates.bytes_out]);
-        replica.is_leader.then_some(Self(1, records, log.bytes, rates))
+        let uploads = replica.tiering.as_deref().map(Uploads::of);
+        replica.is_leader.then_some(Self(1, records, log.bytes, rates, uploads))
     }
 
     pub(super) fn plus(self, other: Self) -> Self {
@@ -56,6 +99,7 @@ impl Sums {
             self.1.saturating_add(other.1),
             self.2.saturating_add(other.2),
             (self.3.zip(other.3)).map(|(a, b)| std::array::from_fn(|at| a[at] + b[at])),
+            self.4.into_iter().chain(other.4).reduce(Uploads::plus),
         )
     }
 }
@@ -71,6 +115,8 @@ pub(super) struct Volume {
     bytes_in: Option<f64>,
     records_in: Option<f64>,
     bytes_out: Option<f64>,
+    #[serde(flatten)]
+    uploads: Option<Uploads>,
 }
 
 impl Volume {
@@ -82,6 +128,7 @@ impl Volume {
             bytes_in: rate(0),
             records_in: rate(1),
             bytes_out: rate(2),
+            uploads: sums.and_then(|sums| sums.4),
         }
     }
 
@@ -92,6 +139,8 @@ impl Volume {
             "bytes_in" => self.bytes_in.into(),
             "records_in" => self.records_in.into(),
             "bytes_out" => self.bytes_out.into(),
+            "remote_bytes" => self.uploads.map(|uploads| uploads.remote_bytes).into(),
+            "upload_lag_ms" => self.uploads.map(|uploads| uploads.upload_lag_ms).into(),
             _ => Key::Unknown,
         }
     }

@@ -1,22 +1,28 @@
 //! The part of browsing that runs on the shard that leads a partition. It copies batches, and never
 //! decompresses one.
 
-use std::rc::Rc;
+use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use millrace_engine::{
-    BatchError, LeaderEpoch, Offset, PartitionKey, host::Host, kafka_batch::BatchInfo, shard::RecordTimes,
+    BatchError, LeaderEpoch, Offset, PartitionKey, ReadError, host::Host, kafka_batch::BatchInfo, shard::RecordTimes,
 };
 
 use super::{batches::Batches, messages::Bounds, outcomes::Uncommitted};
 use crate::{
     error::BrokerError,
     kafka::service::Service,
-    replication::partition_operations::{self, Lookup},
+    remote::RemoteError,
+    replication::{
+        partition_operations::{self, Isolation, Lookup, Read},
+        slot::Slot,
+    },
 };
 
 /// Partitions and segments that are visited before other tasks run.
 const TURN: usize = 256;
+/// Longest wait for a download from the object store. The console waits 4 s for a read.
+const STORE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A partition that this node leads.
 #[derive(Clone, Copy, Debug)]
@@ -48,15 +54,18 @@ pub async fn outlines(service: Rc<Service>, partitions: Vec<Led>) -> Vec<Result<
             slot.check_leads(led.epoch)?;
             slot.check_not_deposed(replication)?;
             slot.check_end_known()?;
+            let (log_start, catalog) = (slot.log_start(), slot.catalog());
+            let parts = catalog.as_ref().map_or(&[][..], |catalog| &catalog.parts);
+            let uploaded = parts.iter().map(|part| part.max_timestamp).fold(-1, i64::max);
             Ok(slot.partition.with_state(|log| {
-                work += log.segments().len();
+                work += log.segments().len() + parts.len();
                 Outline {
                     bounds: Bounds {
-                        log_start: log.log_start().0,
+                        log_start: log_start.0,
                         high_watermark: log.high_watermark().0,
                         last_stable_offset: log.last_stable_offset().0,
                     },
-                    max_timestamp: log.segments().iter().map(|s| s.max_timestamp).fold(-1, i64::max),
+                    max_timestamp: log.segments().iter().map(|s| s.max_timestamp).fold(uploaded, i64::max),
                 }
             }))
         };
@@ -111,7 +120,14 @@ pub async fn read(
     slot.check_leads(led.epoch)?;
     slot.check_not_deposed(&service.replication)?;
     let engine = &service.context.engine;
-    let (records, aborted) = engine.inspect(led.key, Offset(offset), max_bytes, is_committed).await?;
+    let (records, aborted) = match engine.inspect(led.key, Offset(offset), max_bytes, is_committed).await {
+        Err(error) if has_left_the_disk(&slot, &error) => {
+            let mut batches = read_uploaded(&service, led, offset, max_bytes).await?;
+            batches.aborted.retain(|_| is_committed);
+            return Ok(batches);
+        }
+        read => read?,
+    };
     Ok(Batches {
         partition: led.key.partition,
         bytes: records.bytes.into(),
@@ -137,7 +153,14 @@ pub(crate) async fn read_uncommitted(
         if is_stable && let Ok((records, aborted)) = engine.inspect(led.key, from, max_bytes, true).await {
             (records, Some(aborted), Vec::new())
         } else {
-            let (records, _) = engine.inspect(led.key, from, max_bytes, false).await?;
+            let (records, _) = match engine.inspect(led.key, from, max_bytes, false).await {
+                Err(error) if has_left_the_disk(&slot, &error) => {
+                    let mut batches = read_uploaded(&service, led, offset, max_bytes).await?;
+                    let (aborted, open) = (Some(std::mem::take(&mut batches.aborted)), Vec::new());
+                    return Ok((batches, Uncommitted { aborted, open }));
+                }
+                read => read?,
+            };
             // Get the open transactions first, so that one that is aborted meanwhile is in at least
             // one list.
             let open = partition.open_transactions();
@@ -153,4 +176,35 @@ pub(crate) async fn read_uncommitted(
         aborted: Vec::new(),
     };
     Ok((batches, Uncommitted { aborted, open }))
+}
+
+/// Whether a read has failed because only the object store has its records.
+fn has_left_the_disk(slot: &Slot, error: &ReadError) -> bool {
+    match error {
+        ReadError::OffsetOutOfRange { offset, log_start, .. } => (slot.log_start()..*log_start).contains(offset),
+        _ => false,
+    }
+}
+
+/// Batches from the object store, with their aborted transactions. None of their transactions is open.
+async fn read_uploaded(service: &Service, led: Led, offset: i64, max_bytes: usize) -> Result<Batches, BrokerError> {
+    let read = Read {
+        key: led.key,
+        epoch: led.epoch,
+        followers: false,
+        rack: None,
+        offset: Offset(offset),
+        max_bytes,
+        last_fetched_epoch: LeaderEpoch::NONE,
+    };
+    let given =
+        partition_operations::read_waiting(&service.replication, &read, Isolation::Committed, STORE_PATIENCE).await?;
+    if given.bytes.is_empty() {
+        return Err(RemoteError::TimedOut.into());
+    }
+    Ok(Batches {
+        partition: led.key.partition,
+        bytes: given.bytes,
+        aborted: given.aborted,
+    })
 }

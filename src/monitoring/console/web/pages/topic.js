@@ -3,11 +3,14 @@
 import { href } from '../ui/address.js'
 import { get } from '../ui/api.js'
 import { h } from '../ui/dom.js'
-import { atLeast, byteRate, bytes, number, plain, sentence } from '../ui/format.js'
+import { atLeast, byteRate, bytes, duration, number, plain, sentence } from '../ui/format.js'
 import { collect, recordsChart, throughputChart } from '../ui/history.js'
 import { list, listParameters, table } from '../ui/table.js'
-import { badge, charts, code, empty, figures, heading, hint, name, nodeLink, panel, soft, tabs } from '../ui/widgets.js'
+import {
+  badge, charts, code, empty, figures, heading, hint, name, nodeLink, notice, panel, soft, tabs,
+} from '../ui/widgets.js'
 import { getGroups, groupList } from './groups.js'
+import { uploadLag } from './topics.js'
 
 /** @import { Page, View } from '../console.js' */
 /** @import { Child } from '../ui/dom.js' */
@@ -34,6 +37,10 @@ import { getGroups, groupList } from './groups.js'
  * @property {Value} bytes_in
  * @property {Value} bytes_out
  * @property {Replica[]} replicas
+ * @property {number} [local_start] This and the next are there if the topic is tiered or backed up.
+ * @property {number} [remote_bytes]
+ * @property {number} [upload_lag_ms]
+ * @property {string | null} [upload_problem]
  */
 /**
  * @typedef {object} Setting
@@ -57,6 +64,24 @@ const SETTING_COLUMNS = [
   },
   { title: 'Source', cell: ({ source }) => source === 'default' ? soft(source) : badge(source, 'good') },
 ]
+
+/** @type {Column<Partition>[]} */
+const TIER_COLUMNS = [
+  { title: 'Local start', kind: 'number', cell: row => plain(row.local_start) },
+  { title: 'In store', sort: 'remote_bytes', kind: 'number', cell: row => bytes(row.remote_bytes) },
+  { title: 'Upload lag', sort: 'upload_lag_ms', kind: 'number', cell: uploadLag },
+]
+
+/** Problems of uploads that a page spells out. The table marks every partition that has one. */
+const PROBLEMS_MAX = 3
+
+/** @param {Partition[]} partitions */
+function uploadProblems(partitions) {
+  const problems = partitions.map(row => row.upload_problem)
+  const firsts = partitions.filter((row, index) => row.upload_problem && problems.indexOf(row.upload_problem) === index)
+  return firsts.slice(0, PROBLEMS_MAX)
+    .map(row => notice('bad', `Partition ${row.partition}: `, name(row.upload_problem)))
+}
 
 /**
  * Text with `code spans` as in Markdown.
@@ -125,7 +150,8 @@ function view(topic, tab, content, ...responses) {
     content: [
       heading(name(topic.name), topic.is_internal && badge('internal'),
         topic.offline > 0 && badge(`${number(topic.offline)} offline`, 'bad'),
-        topic.under_replicated > 0 && badge(`${number(topic.under_replicated)} under-replicated`, 'warning')),
+        topic.under_replicated > 0 && badge(`${number(topic.under_replicated)} under-replicated`, 'warning'),
+        Boolean(topic.upload_problems) && badge(`${number(topic.upload_problems)} failing to upload`, 'bad')),
       tabs('Topic', links),
       content,
     ],
@@ -138,17 +164,26 @@ export async function topicPage(query, signal) {
   const topic = await getTopic(query, signal, listParameters(query))
   const { bytes_in, bytes_out, records_in } = topic
   const history = collect(`topic ${topic.id}`, topic.at_ms, { bytes_in, bytes_out, records_in })
+  const hasUploads = topic.remote_bytes != null
+  /** @type {Parameters<typeof figures>[0]} */
+  const uploads = [
+    ['In store', atLeast(topic.remote_bytes, topic.is_partial, bytes), topic.rows[0]?.is_backup && 'as a backup'],
+    ['Upload lag', duration(topic.upload_lag_ms), `${bytes(topic.pending_bytes)} pending`],
+  ]
   return view(topic, 'topic', [
+    uploadProblems(topic.rows),
     figures([
       ['Partitions', number(topic.partitions)],
       ['Replicas', number(topic.replicas), `writes need ${topic.min_isr} in sync`],
       ['Records', atLeast(topic.records, topic.is_partial)],
-      ['Size', atLeast(topic.bytes, topic.is_partial, bytes), 'of one copy'],
+      ['Size', atLeast(topic.bytes, topic.is_partial, bytes), hasUploads ? 'of one copy on disk' : 'of one copy'],
+      ...hasUploads ? uploads : [],
     ]),
     charts(throughputChart(history), recordsChart(history)),
     panel(list({
-      query, response: topic, noun: 'partition', filter: 'number, offline or under-replicated',
-      columns: partitionColumns(topic.name), key: row => row.partition, defaultSort: 'partition',
+      query, response: topic, noun: 'partition', key: row => row.partition, defaultSort: 'partition',
+      filter: hasUploads ? 'number, offline or problem' : 'number, offline or under-replicated',
+      columns: [...partitionColumns(topic.name), ...hasUploads ? TIER_COLUMNS : []],
       none: 'The topic has no partitions.',
     })),
   ])

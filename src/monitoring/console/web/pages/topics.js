@@ -3,7 +3,7 @@
 import { href } from '../ui/address.js'
 import { get } from '../ui/api.js'
 import { h } from '../ui/dom.js'
-import { atLeast, byteRate, bytes, number } from '../ui/format.js'
+import { atLeast, byteRate, bytes, duration, number } from '../ui/format.js'
 import { list, listParameters } from '../ui/table.js'
 import { alarming, badge, code, heading, panel, topicLink } from '../ui/widgets.js'
 
@@ -23,6 +23,9 @@ import { alarming, badge, code, heading, panel, topicLink } from '../ui/widgets.
  * @property {boolean} is_partial Whether some leaders are missing from the sums.
  * @property {Value} bytes_in
  * @property {Value} bytes_out
+ * @property {number} [remote_bytes] This and the next are there if the topic is tiered or backed up.
+ * @property {number} [upload_lag_ms]
+ * @property {number} [upload_problems] Partitions whose uploads fail.
  */
 
 /** @type {Column<Topic>[]} */
@@ -41,6 +44,20 @@ const COLUMNS = [
   { title: 'Out', sort: 'bytes_out', kind: 'number', cell: row => byteRate(row.bytes_out) },
 ]
 
+/** @type {Column<Topic>[]} */
+const TIER_COLUMNS = [
+  {
+    title: 'In store', sort: 'remote_bytes', kind: 'number',
+    cell: row => atLeast(row.remote_bytes, row.is_partial, bytes),
+  },
+  { title: 'Upload lag', sort: 'upload_lag_ms', kind: 'number', cell: uploadLag },
+]
+
+/** @param {{ upload_lag_ms?: number, upload_problems?: number }} row */
+export function uploadLag({ upload_lag_ms, upload_problems }) {
+  return [Boolean(upload_problems) && [badge('failing', 'bad'), ' '], duration(upload_lag_ms)]
+}
+
 /** @param {Topic} topic */
 function recordsLink({ name, records, is_partial }) {
   return h('a', { href: href('topic/records', { name }), title: 'Show the records' }, atLeast(records, is_partial))
@@ -49,8 +66,10 @@ function recordsLink({ name, records, is_partial }) {
 /** @type {Page} */
 export async function topicsPage(query, signal) {
   const response = await get('topics', { ...listParameters(query), internal: query.get('internal') }, signal)
+  const hasUploads = response.rows.some((/** @type {Topic} */ row) => row.remote_bytes != null)
+  const columns = hasUploads ? [...COLUMNS, ...TIER_COLUMNS] : COLUMNS
   const topics = list({
-    query, response, noun: 'topic', filter: 'name', columns: COLUMNS, key: row => row.name, defaultSort: 'name',
+    query, response, noun: 'topic', filter: 'name', columns, key: row => row.name, defaultSort: 'name',
     choices: [
       { parameter: 'internal', label: 'Internal topics', texts: { '': 'All topics', false: 'No internal topics' } },
     ],
