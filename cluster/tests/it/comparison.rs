@@ -73,6 +73,13 @@ fn next(replica: &mut Replica, node: i32) -> Option<Next> {
     replica.leader_mut().expect("it leads").next(NodeId(node))
 }
 
+fn batches_from(next: Option<Next>) -> Option<i64> {
+    match next {
+        Some(Next::Batches { from, .. }) => Some(from.0),
+        _ => None,
+    }
+}
+
 /// A follower responds to its next order with its last epoch and log end. Returns that order.
 fn respond(replica: &mut Replica, node: i32, (epoch, end): (i32, i64)) -> Order {
     let Some(Next::Order { round, order }) = next(replica, node) else {
@@ -213,10 +220,6 @@ fn a_follower_is_trusted_once_it_has_all_that_may_be_committed() {
 
 #[test]
 fn a_log_that_may_lack_removed_tombstones_is_copied_again() {
-    let batches_from = |next: Option<Next>| match next {
-        Some(Next::Batches { from, .. }) => Some(from.0),
-        _ => None,
-    };
     // Whether node 1 is being added, how far all have cleaned, its log end, and where it restarts.
     for (is_added, cleaned_by_all, end, restart) in [
         (true, 0, 299, Some(300)),
