@@ -19,6 +19,7 @@ use super::{
     cluster::{Cluster, Member, NODES},
     plan::DATA,
     requests,
+    tiering::TIERED,
     wire::Wire,
 };
 
@@ -65,12 +66,14 @@ impl Admin {
     pub(crate) fn recreate_topic(&self, member: &Member) {
         let id = Uuid::from_u128(self.created.replace(self.created.get() + 1));
         let cluster = Rc::clone(&self.cluster);
+        let tiering = TIERED.into_iter().filter(|_| cluster.plan.has_store);
+        let configs = [("segment.bytes", "40960")].into_iter().chain(tiering);
         let topic = NewTopic {
             name: SCRATCH.into(),
             partitions: 1,
             replication_factor: NODES as i16,
             assignments: Vec::new(),
-            configs: vec![("segment.bytes".into(), Some("40960".into()))],
+            configs: configs.map(|(name, value)| (name.into(), Some(value.into()))).collect(),
         };
         self.spawn(member, |member| async move {
             change(&member, |image| {

@@ -192,6 +192,7 @@ impl Clients {
                     self.note(key, offset, value);
                     position = offset + 1;
                 }
+                self.wire.cluster.note_read(node, key, from..position);
             }
             Err(ResponseError::OffsetOutOfRange) if from < self.known(key).deleted_below => {
                 position = self.known(key).deleted_below;

@@ -3,12 +3,13 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
+    ops::Range,
     rc::{Rc, Weak},
 };
 
 use millrace::{kafka::service::Service, node::Node, server::ServeError};
-use millrace_cluster::metadata::{Image, NodeId};
-use millrace_engine::{LeaderEpoch, PartitionKey, ShardId};
+use millrace_cluster::metadata::{Image, NodeId, tier::Role};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, ShardId};
 
 use super::{
     call_faults::CallFaults,
@@ -16,6 +17,7 @@ use super::{
     node::Broker,
     plan::Plan,
     real_clients::sockets::Surroundings,
+    tiering::bucket::Bucket,
 };
 
 /// Brokers of the cluster.
@@ -56,6 +58,10 @@ pub(crate) struct Cluster {
     pub(crate) call_faults: Rc<CallFaults>,
     /// The way to the cluster that mirrors here copy from.
     pub(crate) remote: RefCell<Weak<Surroundings>>,
+    /// The object store, which the nodes use if the plan says so.
+    pub(crate) bucket: Rc<Bucket>,
+    /// For each partition, the offset below which a client or a setting lets records be deleted.
+    deletable: RefCell<BTreeMap<PartitionKey, Offset>>,
     nodes: RefCell<Vec<Reachable>>,
     /// Connections of clients so far.
     connections: Cell<usize>,
@@ -72,6 +78,8 @@ impl Cluster {
         Rc::new(Self {
             network: Network::new(plan.seed ^ 0xae),
             call_faults: CallFaults::new(plan.seed ^ 0x64),
+            bucket: Bucket::new(&plan),
+            deletable: RefCell::default(),
             plan,
             remote: RefCell::default(),
             nodes: RefCell::new(vec![Reachable::default(); NODES]),
@@ -170,6 +178,50 @@ impl Cluster {
 
     pub(crate) fn image(&self) -> Image {
         self.image.borrow().clone()
+    }
+
+    /// The version of the latest metadata.
+    pub(crate) fn version(&self) -> u64 {
+        self.image.borrow().version
+    }
+
+    /// The first offset on the disk of a replica.
+    pub(crate) fn local_start(&self, node: usize, key: PartitionKey) -> Option<Offset> {
+        Some(
+            self.replica(node, key)?
+                .replication
+                .slot(&key)?
+                .partition
+                .status()
+                .log_start,
+        )
+    }
+
+    /// The log start offset that the leader's clients see.
+    pub(crate) fn log_start(&self, key: PartitionKey) -> Option<Offset> {
+        let local = self.local_start(self.leader_of(key)?, key)?;
+        let image = self.image.borrow();
+        let catalog = image.catalogs().get(&key).filter(|catalog| catalog.role == Role::Tier);
+        Some(catalog.map_or(local, |catalog| catalog.log_start(local)))
+    }
+
+    /// Counts a read of these offsets if the node has the first of them only in the store.
+    pub(crate) fn note_read(&self, node: usize, key: PartitionKey, offsets: Range<Offset>) {
+        if self.plan.has_store && !offsets.is_empty() && self.local_start(node, key) > Some(offsets.start) {
+            self.count("remote reads");
+        }
+    }
+
+    pub(crate) fn deletable(&self, key: PartitionKey) -> Offset {
+        self.deletable.borrow().get(&key).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn set_deletable(&self, key: PartitionKey, below: Offset) {
+        self.deletable.borrow_mut().insert(key, below);
+    }
+
+    pub(crate) fn allow_deletion(&self, key: PartitionKey, below: Offset) {
+        self.set_deletable(key, below.max(self.deletable(key)));
     }
 
     /// Whether every broker is registered and has all metadata, and every replica is in sync.

@@ -91,14 +91,7 @@ pub(crate) async fn read(wire: &Wire, key: PartitionKey) -> Log {
                 }
             }
             Err(ResponseError::OffsetOutOfRange) => {
-                let Some(leader) = wire.cluster.leader(key) else {
-                    continue;
-                };
-                let start = leader
-                    .replication
-                    .slot(&key)
-                    .map(|slot| slot.partition.status().log_start);
-                let start = start.unwrap_or(offset).max(offset);
+                let start = wire.cluster.log_start(key).unwrap_or(offset).max(offset);
                 (log.start, log.end) = (start, start);
             }
             Err(_) => {}

@@ -21,6 +21,7 @@
 //! machines of `millrace-client`, and `consumer_groups` and `share_groups` with those groups. A mixed
 //! history runs one of these beside the plain clients. `scenarios` has scripts of single faults, and
 //! `snapshots` cuts the coordinators' snapshots short. In `mirrors` a second cluster copies the first.
+//! In `tiering` the nodes have an object store.
 //!
 //! `cluster/sim` has the same histories of the state machines alone: hundreds of times as many in
 //! the same time, with consumer groups, idempotent producers and planted bugs.
@@ -54,6 +55,7 @@ mod snapshots;
 mod stage;
 mod startup;
 mod tally;
+mod tiering;
 mod wire;
 mod world;
 
@@ -86,6 +88,8 @@ const GROUP_SEEDS: u64 = 16;
 const MIXED_SEEDS: u64 = 20;
 /// The same for histories of two clusters and a mirror: one for each ending.
 const MIRROR_SEEDS: u64 = 3;
+/// The same for each kind of history with an object store.
+const TIERING_SEEDS: u64 = 2;
 
 fn number_in(variable: &str) -> Option<u64> {
     let number = std::env::var(variable).ok()?.parse();
@@ -143,9 +147,17 @@ fn plain(seed: u64) -> Result<Outcome, String> {
 
 /// One of the workloads beside the plain clients, with all faults, and the settings that the seed chooses.
 fn mixed(seed: u64) -> Result<Tally, String> {
-    let plan = Plan::mixed(seed);
+    run_workload(Plan::mixed(seed), seed % 5)
+}
+
+/// The same with tiered topics. Consumer groups read no records, and are left out.
+fn mixed_and_tiered(seed: u64) -> Result<Tally, String> {
+    run_workload(Plan::mixed(seed).tiered(), [0, 1, 4, 2][seed as usize % 4])
+}
+
+fn run_workload(plan: Plan, workload: u64) -> Result<Tally, String> {
     let tally = Rc::clone(&plan.tally);
-    let result = match seed % 5 {
+    let result = match workload {
         0 => histories::run(plan, Mistake::None).map(drop),
         1 => exactly_once::run(plan.with_lazy_flushes()).map(drop),
         2 => real_clients::run(plan, real_clients::Mistake::None).map(drop),
@@ -336,6 +348,64 @@ fn a_mirror_copies_every_batch_to_its_offset_and_a_switch_loses_none() {
 #[test]
 fn a_seed_gives_one_history_of_a_mirror() {
     assert_eq!(history(2, mirrors::run), history(2, mirrors::run));
+}
+
+/// Runs histories with a store. Only a long run is sure to have the `rare` events, so scripts have them too.
+fn check_tiering(run: fn(u64) -> Result<Tally, String>, usual: &[(&str, usize)], rare: &[(&str, usize)]) {
+    let Some(tallies) = histories(TIERING_SEEDS, run) else {
+        return;
+    };
+    let rare = if tallies.len() >= 20 { rare } else { &[] };
+    assert_happened(&tallies, &[usual, rare].concat());
+    let stalls = tallies.iter().filter(|tally| tally.get(world::STALLS) > 0).count();
+    assert!(stalls <= 1 + tallies.len() / 25, "{stalls} histories have ended early");
+}
+
+#[test]
+fn every_workload_reads_the_same_log_from_both_tiers() {
+    let usual = [("objects", 50), ("remote reads", 10)];
+    let rare = [
+        ("pages", 20),
+        ("remote reads", 150),
+        ("crashes before a PUT", 1),
+        ("crashes after a PUT", 1),
+        ("crashes before a commit", 1),
+        ("crashes after a commit", 0),
+        ("objects uploaded again", 5),
+        ("orphans deleted", 10),
+        ("late changes of the store", 2),
+    ];
+    check_tiering(mixed_and_tiered, &usual, &rare);
+}
+
+#[test]
+fn uploaded_records_survive_all_faults_and_no_object_leaks() {
+    let usual = [
+        ("objects deleted", 100),
+        ("objects of deleted topics", 50),
+        ("remote reads", 300),
+        ("searches by time", 100),
+        ("keys backed up", 10),
+    ];
+    let rare = [
+        ("objects uploaded again", 10),
+        ("orphans deleted", 30),
+        ("pages", 20),
+        ("retries of remote batches", 15),
+        ("deletions of records", 20),
+        ("crashes before a PUT", 2),
+        ("crashes after a PUT", 2),
+        ("crashes before a commit", 2),
+        ("crashes after a commit", 2),
+        ("unclean elections over uploaded offsets", 2),
+        ("folders replaced", 2),
+        ("core moves", 3),
+        ("catalogs turned off", 3),
+        ("backups copied again", 10),
+        ("outages of the store", 1),
+        ("late changes of the store", 10),
+    ];
+    check_tiering(tiering::history::run, &usual, &rare);
 }
 
 #[test]

@@ -23,6 +23,7 @@ use millrace::{
         services::{Connector, ReceiveFrames, Stream},
     },
     server::{ServeError, assemble::Transport},
+    store::ObjectStore,
 };
 use millrace_client::{
     Config, Error,
@@ -238,6 +239,11 @@ impl Surroundings<Simulated> for Peers {
     fn begin_registration(&self, _: &Registration) -> io::Result<Option<Vec<[u8; 16]>>> {
         // A simulated folder is never a copy from before its last registration.
         Ok(None)
+    }
+
+    fn object_store(&self) -> Option<Rc<dyn ObjectStore>> {
+        let (cluster, Dialer { from, host, .. }) = (self.cluster(), &self.dialer);
+        cluster.plan.has_store.then(|| cluster.bucket.access(*from, host))
     }
 
     async fn run_client<M: Machine>(

@@ -48,6 +48,8 @@ pub(crate) struct Plan {
     pub(crate) has_slow_faults: bool,
     /// Topics commit at a majority, and the operator switches that off and on.
     pub(crate) has_majorities: bool,
+    /// The nodes have an object store, which has faults too.
+    pub(crate) has_store: bool,
     /// Counts the faults and repairs of the history. Clones share it.
     pub(crate) tally: Rc<RefCell<Tally>>,
 }
@@ -111,6 +113,7 @@ impl Plan {
             has_bit_rot: false,
             has_slow_faults: false,
             has_majorities: false,
+            has_store: false,
             tally: Rc::default(),
         }
     }

@@ -132,6 +132,9 @@ pub(crate) async fn delete_records(
     (topic, partition): (&str, u32),
     to: Offset,
 ) -> Option<Offset> {
+    if let Some(topic) = wire.cluster.image().topic(topic) {
+        wire.cluster.allow_deletion(topic.key(partition), to);
+    }
     let partitions = vec![DeleteRecordsPartition {
         partition_index: partition as i32,
         offset: to.0,

@@ -75,6 +75,7 @@ async fn poll(shared: &Shared, node: usize, key: PartitionKey, position: &mut Of
     };
     let found;
     (found, *position) = unpack(&given, from);
+    shared.wire.cluster.note_read(node, key, from..*position);
     for record in &found {
         shared.check(|ledger| ledger.read(node, key, *record));
     }

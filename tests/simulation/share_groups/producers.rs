@@ -93,15 +93,10 @@ async fn write_plainly(shared: Rc<Shared>, until: i64) {
 /// Deletes about as many records as were written, so the log start offset now and then overtakes
 /// the workers.
 fn delete_oldest(shared: &Rc<Shared>, key: PartitionKey) {
-    let Some(slot) = shared
-        .wire
-        .cluster
-        .leader(key)
-        .and_then(|leader| leader.replication.slot(&key))
-    else {
+    let Some(start) = shared.wire.cluster.log_start(key) else {
         return;
     };
-    let start = slot.partition.status().log_start + 1 + shared.wire.below(5) as i64;
+    let start = start + 1 + shared.wire.below(5) as i64;
     let mut ledger = shared.ledger.borrow_mut();
     let below = ledger.deleted_below.entry(key).or_default();
     *below = start.max(*below);

@@ -11,6 +11,7 @@ use crate::{
     cluster::{Member, NODES},
     groups::GROUPS,
     node::{PARTITIONS, SESSION_MS},
+    tiering::read_replica,
 };
 
 /// Longest time until everything is committed after connections between healthy brokers broke, ms.
@@ -42,6 +43,10 @@ impl World {
             if replaced(self) > before {
                 return Err("damage in a metadata log was found only by a restart".into());
             }
+            self.compare_logs(RECOVERY_MS)?;
+        }
+        if self.cluster.plan.has_store {
+            self.check_store()?;
             self.compare_logs(RECOVERY_MS)?;
         }
         (0..NODES).for_each(|node| self.count_repairs(node));
@@ -177,12 +182,26 @@ impl World {
             self.step_until("all replicas stay equal", RECOVERY_MS, Self::are_equal)?;
             let before = ends(self);
             let logs = (0..NODES)
-                .map(|node| self.read_log(node, key))
+                .map(|node| match self.cluster.plan.has_store {
+                    true => self.read_tiers(node, key),
+                    false => self.read_log(node, key),
+                })
                 .collect::<Result<_, _>>()?;
             if ends(self) == before {
                 return Ok(logs);
             }
         }
+    }
+
+    /// The records that a replica serves from its disk and from the store, except those that may be deleted.
+    fn read_tiers(&mut self, node: usize, key: PartitionKey) -> Result<BTreeMap<Offset, u64>, String> {
+        let (end, _) = self.log_ends(node, key).ok_or("the node has the replica")?;
+        let (wire, read) = (Rc::clone(&self.wire), Rc::new(RefCell::new(None)));
+        let (offsets, result) = (self.cluster.deletable(key)..end, Rc::clone(&read));
+        (self.wire.host)
+            .spawn(async move { drop(result.replace(Some(read_replica(&wire, (node, key), offsets).await))) });
+        self.step_until("a replica is read", RECOVERY_MS, |_| read.borrow().is_some())?;
+        read.take().expect("the read has ended")
     }
 
     /// All records of a replica.

@@ -56,6 +56,9 @@ impl World {
 
     /// Call it once a millisecond while a history has faults.
     pub(crate) fn inject_fault(&mut self) {
+        if self.cluster.plan.has_store {
+            self.inject_store_fault();
+        }
         let node = self.rng.below(NODES as u64) as usize;
         match self.rng.below(1_500) {
             0 => self.crash(node),
@@ -205,6 +208,7 @@ impl World {
     /// Ends the faults. Damage stays, and so may a disk error that was arranged.
     pub(crate) fn heal(&mut self) {
         self.cluster.network.heal();
+        self.heal_store();
         // A slower machine would be a straggler again and again, with ever longer quiet periods.
         let turns = self.machines.iter().map(|machine| machine.turns).max().unwrap_or(1);
         for node in 0..NODES {

@@ -32,6 +32,7 @@ use super::{
     node::{TABLE_NAME, TOPIC_NAME},
     plan::Plan,
     startup::{self, Folder},
+    tiering::watch::Watch,
     wire::Wire,
 };
 
@@ -111,6 +112,7 @@ pub(crate) struct World {
     groups: Rc<Groups>,
     pub(crate) runs_plain_clients: bool,
     pub(crate) admin: Admin,
+    pub(crate) store_watch: Watch,
     /// Any replica may lead, whatever it lacks: a mistake that the checks must find.
     elects_uncleanly: bool,
     crashes: usize,
@@ -133,6 +135,7 @@ impl World {
             groups: Groups::new(&wire),
             runs_plain_clients,
             admin: Admin::new(&cluster),
+            store_watch: Watch::default(),
             wire,
             cluster,
             elects_uncleanly: false,
@@ -147,6 +150,9 @@ impl World {
         self.now += 1;
         self.cluster.network.advance(self.now);
         self.cluster.observe();
+        if self.cluster.plan.has_store {
+            self.step_store();
+        }
         (0..NODES).for_each(|node| self.supervise(node));
         if self.runs_plain_clients && self.rng.below(self.cluster.plan.plain_interval_ms) == 0 {
             self.clients.act();

@@ -1,0 +1,426 @@
+//! Scripts of single faults of tiered storage, and planted bugs that the checks must find.
+
+use std::{rc::Rc, time::Duration};
+
+use millrace_cluster::{
+    controller::topics,
+    metadata::{NodeId, tier::Catalog},
+};
+use millrace_engine::{Offset, PartitionKey, host::Host};
+
+use super::{
+    bucket::Bug,
+    clients::Clients,
+    faults::{Damage, STEPS},
+    history::{FRAGILE, KEPT, first_partition, fragile, tiered_topic},
+    objects::{self, TOPICS},
+    settings,
+};
+use crate::{
+    admin,
+    cluster::{Cluster, NODES},
+    node::{TOPIC, TOPIC_NAME},
+    plan::Plan,
+    requests,
+    stage::Stage,
+    tally::Tally,
+    wire::To,
+};
+
+type Outcome = Result<(), String>;
+
+/// Long enough for a healthy store to settle, ms.
+const SETTLE_MS: i64 = 4_000;
+
+/// A cluster that has started, and the clients of one partition.
+struct Script {
+    stage: Stage,
+    cluster: Rc<Cluster>,
+    clients: Rc<Clients>,
+    /// The next sequence number of the producer of [`Script::write`].
+    sequence: i32,
+}
+
+impl Script {
+    fn new(key: PartitionKey) -> Result<Self, String> {
+        let mut stage = Stage::new(Plan::new(1).tiered().with(fragile()));
+        stage.heal()?;
+        Ok(Self {
+            cluster: Rc::clone(&stage.wire.cluster),
+            clients: Clients::new(&stage.wire, key),
+            stage,
+            sequence: 0,
+        })
+    }
+
+    fn catalog(&self) -> Catalog {
+        let image = self.cluster.image();
+        (image.catalogs().get(&self.clients.key)).map_or_else(Catalog::default, |catalog| (**catalog).clone())
+    }
+
+    fn count(&self, event: &str) -> usize {
+        self.cluster.plan.tally.borrow().get(event)
+    }
+
+    /// Appends so many batches.
+    fn write(&mut self, batches: usize) -> Outcome {
+        let (clients, mut sequence) = (Rc::clone(&self.clients), self.sequence);
+        self.sequence = self.stage.finish("records are acknowledged", async move {
+            for _ in 0..batches {
+                clients.append(1, &mut sequence).await;
+            }
+            sequence
+        })?;
+        Ok(())
+    }
+
+    fn until(&mut self, what: &str, is_reached: impl Fn(&Self) -> bool) -> Outcome {
+        for _ in 0..SETTLE_MS {
+            if is_reached(self) {
+                return Ok(());
+            }
+            self.stage.step()?;
+        }
+        let (catalog, state) = (self.catalog(), self.stage.world.state());
+        Err(format!("it does not come about that {what}:\n{catalog}{state}"))
+    }
+
+    fn wait_for_upload(&mut self) -> Outcome {
+        self.until("all is uploaded", |script| script.catalog().end == script.clients.end())
+    }
+
+    fn configure(&mut self, name: &str, value: &str) -> Outcome {
+        self.stage.apply(0, settings(TOPIC_NAME, &[(name, value)]))
+    }
+
+    /// Reads all acknowledged records from these nodes.
+    fn read(&mut self, nodes: std::ops::Range<usize>) -> Outcome {
+        let clients = Rc::clone(&self.clients);
+        self.stage.finish("all records are read", async move {
+            for node in nodes {
+                clients.scan(node, clients.end()).await;
+            }
+        })
+    }
+
+    /// Ends the faults, waits until only the store has the records, and reads them from every replica.
+    fn check(&mut self) -> Outcome {
+        self.stage.heal()?;
+        self.stage.world.settle_store(2 * SETTLE_MS)?;
+        let remote_reads = self.count("remote reads");
+        self.read(0..if self.clients.key == FRAGILE { 2 } else { NODES })?;
+        assert!(self.count("remote reads") > remote_reads);
+        Ok(())
+    }
+}
+
+fn expect(outcome: impl FnOnce() -> Outcome) {
+    outcome().unwrap_or_else(|found| panic!("{found}"));
+}
+
+fn crash_at_each_step() -> Result<Tally, String> {
+    let mut script = Script::new(KEPT)?;
+    for step in STEPS {
+        script.write(5)?;
+        script.wait_for_upload()?;
+        script.stage.world.lay_ambush(step);
+        script.write(5)?;
+        script.until(step.1, |script| script.count(step.1) == 1)?;
+        script.write(5)?;
+        script.stage.heal()?;
+    }
+    script.check()?;
+    let operations = (0..NODES).map(|node| script.stage.world.host(node).operations() as usize);
+    let mut tally = script.cluster.plan.tally.take();
+    tally.add("disk operations", operations.sum());
+    tally.add("ms", script.stage.world.now as usize);
+    Ok(tally)
+}
+
+#[test]
+fn a_leader_that_dies_at_any_step_of_an_upload_loses_and_leaks_nothing() {
+    let tally = crash_at_each_step().unwrap_or_else(|found| panic!("{found}"));
+    assert!(tally.get("orphans deleted") > 0, "{tally:?}");
+    assert_eq!(crash_at_each_step(), Ok(tally), "a seed gives one history");
+}
+
+#[test]
+fn records_stay_on_the_disks_while_the_store_is_down() {
+    expect(|| {
+        let mut script = Script::new(KEPT)?;
+        script.write(20)?;
+        script.check()?;
+        let uploaded = script.clients.end();
+        (0..NODES).for_each(|node| script.cluster.bucket.shut_out(node, 3_600_000));
+        script.write(60)?;
+        // The restarts empty the caches.
+        (0..NODES).for_each(|node| script.stage.world.kill(node));
+        (0..NODES).for_each(|node| script.stage.world.start(node));
+        script.stage.step_for(3_000)?;
+        assert_eq!(script.catalog().end, uploaded);
+        let clients = Rc::clone(&script.clients);
+        script.stage.finish("both tiers are read", async move {
+            for node in 0..NODES {
+                assert!(clients.read(node, Offset(0)).await <= Some(Offset(0)));
+                assert!(clients.read(node, uploaded).await > Some(uploaded));
+            }
+        })?;
+        script.check()
+    });
+}
+
+#[test]
+fn an_unclean_leader_goes_on_after_the_uploaded_records() {
+    expect(|| {
+        let mut script = Script::new(FRAGILE)?;
+        script.write(5)?;
+        script.stage.world.kill(1);
+        script.write(20)?;
+        script.wait_for_upload()?;
+        script.stage.world.kill(0);
+        script.stage.world.start(1);
+        script.until("no replica may lead", |script| {
+            let cluster = &script.cluster;
+            cluster.leader_of(FRAGILE).is_none() && cluster.image().is_active(NodeId(1)) && cluster.serving(1).is_some()
+        })?;
+        let (end, _) = script.stage.world.log_ends(1, FRAGILE).expect("a replica");
+        assert!(end < script.catalog().end);
+        let member = script.cluster.serving(1).expect("it runs");
+        script.stage.world.admin.elect_unclean(&member, None);
+        script.read(1..2)?;
+        // Another producer, since the new leader knows only the first batches of the old one.
+        let clients = Rc::clone(&script.clients);
+        (script.stage).finish(
+            "a record is acknowledged",
+            async move { clients.append(2, &mut 0).await },
+        )?;
+        script.check()
+    });
+}
+
+/// A new replica of node 2, which `replace` makes, copies no uploaded record, and knows a retry when it leads.
+/// The others keep their records then. So many batches are `not_uploaded`.
+fn check_new_replica(not_uploaded: usize, replace: impl FnOnce(&mut Script) -> Outcome) -> Outcome {
+    let mut script = Script::new(KEPT)?;
+    // The leader has all records, so the new replica could copy them.
+    script.configure("local.retention.ms", "3600000")?;
+    script.configure("local.retention.bytes", "-2")?;
+    let clients = Rc::clone(&script.clients);
+    let (batch, offset) = (script.stage).finish("a batch is stored", async move { clients.append(2, &mut 0).await })?;
+    script.write(40)?;
+    script.wait_for_upload()?;
+    let uploaded = script.clients.end();
+    script.configure("remote.log.copy.disable", "true")?;
+    script.write(not_uploaded)?;
+    replace(&mut script)?;
+    script.stage.heal()?;
+    let starts = [0, 2].map(|node| script.cluster.local_start(node, KEPT));
+    assert_eq!(starts, [Some(Offset(0)), Some(uploaded)]);
+    // What it knows of the producers has to be on its disk.
+    script.stage.world.cut_power(2);
+    script.stage.heal()?;
+    let member = script.cluster.serving(0).expect("it runs");
+    script.stage.world.admin.prefer_leader(&member, KEPT, 2);
+    script.until("it leads", |script| script.cluster.leader_of(KEPT) == Some(2))?;
+    let clients = Rc::clone(&script.clients);
+    (script.stage).finish(
+        "a batch is retried",
+        async move { clients.deliver(&batch, offset).await },
+    )?;
+    script.write(5)?;
+    script.stage.heal()?;
+    assert_eq!(
+        [0, 1].map(|node| script.cluster.local_start(node, KEPT)),
+        [Some(Offset(0)); 2]
+    );
+    script.configure("remote.log.copy.disable", "false")?;
+    script.configure("local.retention.ms", "300")?;
+    script.check()
+}
+
+#[test]
+fn a_replaced_disk_copies_only_what_is_not_uploaded_and_stores_no_retry_twice() {
+    expect(|| {
+        check_new_replica(5, |script| {
+            script.stage.world.kill(2);
+            script.stage.world.replace_folder(2);
+            Ok(())
+        })
+    });
+}
+
+#[test]
+fn a_reassigned_replica_copies_only_what_is_not_uploaded_and_stores_no_retry_twice() {
+    expect(|| {
+        check_new_replica(0, |script| {
+            let member = script.cluster.serving(0).expect("it runs");
+            (script.stage.world.admin).remove_replica(&member, KEPT, 2, Duration::from_millis(500));
+            script.until("it is assigned again", |script| script.stage.world.admin.is_idle())
+        })
+    });
+}
+
+#[test]
+fn a_leader_moves_to_another_core_during_an_upload() {
+    expect(|| {
+        let mut script = Script::new(KEPT)?;
+        script.cluster.bucket.latency_ms.set(200);
+        for _ in 0..4 {
+            script.write(10)?;
+            script.until("an upload runs", |script| script.cluster.bucket.expects(TOPICS))?;
+            let node = script.cluster.leader_of(KEPT).expect("a leader");
+            let core = move |script: &Script| Some(script.cluster.replica(node, KEPT)?.context.shard);
+            let (wire, to) = (Rc::clone(&script.stage.wire), 1 - core(&script).expect("a replica"));
+            let moving = async move { admin::move_to_core(&wire, node, KEPT, to).await };
+            assert_eq!(script.stage.finish("a move begins", moving)?, Some(Ok(())));
+            script.until("it has moved", |script| core(script) == Some(to))?;
+        }
+        script.check()
+    });
+}
+
+#[test]
+fn an_object_that_is_lost_or_altered_is_uploaded_again_before_its_records_are_released() {
+    expect(|| {
+        let mut script = Script::new(KEPT)?;
+        script.configure("local.retention.bytes", "-2")?;
+        for how in [Damage::Lost, Damage::Altered, Damage::Shortened] {
+            script.configure("local.retention.ms", "3600000")?;
+            script.write(10)?;
+            script.wait_for_upload()?;
+            assert_eq!(script.stage.world.damage_object(KEPT, how), Some(()));
+            script.configure("local.retention.ms", "300")?;
+            script.check()?;
+        }
+        assert_eq!(script.count("objects uploaded again"), 3);
+        Ok(())
+    });
+}
+
+#[test]
+fn constant_uploads_of_the_quorums_leader_let_other_nodes_change_the_metadata() {
+    expect(|| {
+        let plan = Plan::new(1).tiered().set("remote.storage.upload.interval.ms", 10);
+        let mut stage = Stage::new(plan.set("remote.log.manager.task.interval.ms", 5));
+        stage.heal()?;
+        let wire = Rc::clone(&stage.wire);
+        let leads =
+            |node: &usize| (wire.cluster.serving(*node)).is_some_and(|n| n.coordinator().controller.quorum.is_leader());
+        let busy = (0..NODES).find(leads).expect("the quorum has a leader");
+        for key in (30..38).map(first_partition) {
+            let (name, alone) = (format!("busy-{}", key.topic.as_u128()), [("min.insync.replicas", "1")]);
+            stage.apply(busy, tiered_topic(key, &name, &[busy as i32], &alone))?;
+            wire.spawn(Clients::new(&wire, key).keep_writing());
+        }
+        stage.step_for(500)?;
+        let (began, version) = (stage.world.now, wire.cluster.version());
+        for bytes in ["50000", "60000", "70000"] {
+            let member = wire.cluster.serving((busy + 1) % NODES).expect("it runs");
+            stage
+                .world
+                .admin
+                .apply(&member, settings(TOPIC_NAME, &[("segment.bytes", bytes)]));
+            stage
+                .world
+                .step_until("the metadata changes", 1_000, |world| world.admin.is_idle())?;
+            stage.step_for(150)?;
+        }
+        let (changes, ms) = (wire.cluster.version() - version, stage.world.now - began);
+        assert!(changes * 25 > ms as u64, "only {changes} changes in {ms} ms");
+        Ok(())
+    });
+}
+
+/// Uploads records, plants a bug, and deletes the first records and then the topic.
+fn find(plant: impl FnOnce(&mut Script) -> Outcome) -> String {
+    let run = || {
+        let mut script = Script::new(KEPT)?;
+        script.write(10)?;
+        script.wait_for_upload()?;
+        let first = script.clients.end();
+        plant(&mut script)?;
+        script.write(10)?;
+        script.wait_for_upload()?;
+        let wire = Rc::clone(&script.stage.wire);
+        let trim = async move { requests::delete_records(&wire, To::Node(0), (TOPIC_NAME, 0), first).await };
+        assert_eq!(script.stage.finish("records are deleted", trim)?, Some(first));
+        script.stage.world.settle_store(SETTLE_MS)?;
+        script.read(0..NODES)?;
+        script.stage.apply(0, topics::delete(TOPIC))?;
+        script.stage.world.settle_store(SETTLE_MS)
+    };
+    run().err().unwrap_or_default()
+}
+
+#[test]
+fn bugs_of_the_store_are_found() {
+    assert_eq!(find(|_| Ok(())), "");
+    for (bug, finding) in [
+        (Bug::LiesAboutPuts, "which the store does not have"),
+        (Bug::DeletesTooMuch, "is deleted, and a catalog names it"),
+        (Bug::HidesObjects, "leaks"),
+    ] {
+        let found = find(|script| {
+            script.cluster.bucket.bug.set(bug);
+            Ok(())
+        });
+        assert!(found.contains(finding), "{bug:?}: {found}");
+    }
+}
+
+#[test]
+fn bugs_of_a_leader_are_found() {
+    let cuts: fn(&mut Catalog) = |catalog| *catalog = catalog.emptied(catalog.role);
+    let trims: fn(&mut Catalog) = |catalog| catalog.delete_below(Offset(1));
+    let releases_damage: fn(&mut Catalog) = |catalog| catalog.released = catalog.end;
+    for (change, finding) in [
+        (cuts, "are cut or changed"),
+        (trims, "deleted for no reason"),
+        (releases_damage, "is lost or altered"),
+    ] {
+        let found = find(|script| {
+            script.configure("local.retention.ms", "3600000")?;
+            script.configure("local.retention.bytes", "-2")?;
+            script.write(10)?;
+            script.wait_for_upload()?;
+            assert_eq!(script.stage.world.damage_object(KEPT, Damage::Lost), Some(()));
+            let mut catalog = script.catalog();
+            change(&mut catalog);
+            catalog.generation += 1;
+            script.stage.apply(0, vec![catalog.record(&KEPT)])
+        });
+        assert!(found.contains(finding), "{finding}: {found}");
+    }
+}
+
+#[test]
+fn a_local_deletion_before_the_upload_is_found() {
+    let found = find(|script| {
+        script.configure("remote.log.copy.disable", "true")?;
+        script.write(5)?;
+        let (leader, end) = (script.cluster.leader(KEPT).expect("a leader"), script.clients.end());
+        let slot = leader.replication.slot(&KEPT).expect("a replica");
+        let host = leader.context.host.clone();
+        host.spawn(async move { _ = leader.context.engine.delete_records(&slot.partition, end).await });
+        script.stage.step_for(100)
+    });
+    assert!(found.contains("and is uploaded only up to"), "{found}");
+}
+
+#[test]
+fn a_sweep_that_forgets_the_backup_is_found() {
+    let found = find(|script| {
+        let (version, name) = (
+            script.cluster.version(),
+            objects::named(&script.cluster, KEPT)[0].name.clone(),
+        );
+        script.until("the metadata is backed up", |script| {
+            objects::newest_backup(&script.cluster.bucket) >= Some(version)
+        })?;
+        script.stage.apply(0, topics::delete(TOPIC))?;
+        script.stage.step()?;
+        script.cluster.bucket.remove(name);
+        script.stage.step()
+    });
+    assert!(found.contains("and the backup of version"), "{found}");
+}
