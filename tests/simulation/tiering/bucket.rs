@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_lite::future::{self, BoxedLocal};
+use futures_lite::future::BoxedLocal;
 use millrace::store::{Listing, ObjectStore, StoreError};
 use millrace_engine::{
     disk::sim::{SimHost, SimRng},
@@ -256,8 +256,6 @@ impl Access {
                 }
             }),
         }));
-        // A read ahead moves to another task after its first poll, and a simulated timer keeps its first waker.
-        future::yield_now().await;
         let result = match fails {
             true => None,
             false => response.recv_async().await.ok(),

@@ -217,13 +217,15 @@ impl Host for SimHost {
 
     async fn sleep(&self, time: Duration) {
         let at = self.0.borrow().now_ms + time.as_millis().max(1) as i64;
-        let mut is_known = false;
+        let mut known = None::<std::task::Waker>;
         poll_fn(|cx| {
             let mut s = self.0.borrow_mut();
             if s.now_ms >= at {
                 return Poll::Ready(());
             }
-            if !std::mem::replace(&mut is_known, true) {
+            // The future may have moved to another task.
+            if !known.as_ref().is_some_and(|known| known.will_wake(cx.waker())) {
+                known = Some(cx.waker().clone());
                 s.timers.entry(at).or_default().push(cx.waker().clone());
             }
             Poll::Pending
