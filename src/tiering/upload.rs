@@ -178,7 +178,10 @@ impl<P: NodePlatform> Led<P> {
             }
             let base = if next.has_records() { next.end } else { from };
             if base < from {
-                tracing::warn!(partition = %self.slot.key, from = %base, below = %from, "deleted records were never uploaded");
+                tracing::warn!(
+                    partition = %self.slot.key, from = %base, below = %from,
+                    "deleted records were never uploaded"
+                );
             }
             match self.build(next, base, from..due.until, false).await {
                 Ok(built) => {

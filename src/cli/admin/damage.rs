@@ -121,7 +121,7 @@ impl Damage {
         (!self.damaged_offsets.is_empty()).then_some(
             "damaged offsets are repaired as soon as another replica has them: start the nodes that are down. If none \
              has them, save the records before them (`millrace log export`), and delete all up to the damage's end \
-             (`millrace topic trim`)",
+             (`millrace topic trim`). If tiered storage has them, lower local.retention.ms instead",
         )
     }
 }
