@@ -8,7 +8,8 @@ use rustc_hash::FxBuildHasher;
 use uuid::Uuid;
 
 use super::{
-    Delta, NodeId, RECOVERY_LEVEL,
+    Delta, NodeId, PROOF_LEVEL, RECOVERY_LEVEL,
+    facts::{self, Facts, Row},
     mirror::{self, Mirrored},
     record::{ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Registration},
     slack,
@@ -106,6 +107,7 @@ pub struct Image {
     quotas: Arc<Quotas>,
     mirrored: Mirrored,
     catalogs: Catalogs,
+    facts: facts::Table,
 }
 
 /// Bytes of a configuration entry, about.
@@ -306,6 +308,19 @@ impl Image {
         &self.catalogs
     }
 
+    /// What the quorum has decided about a partition; nothing below [`PROOF_LEVEL`].
+    #[must_use]
+    pub fn facts(&self, key: &PartitionKey) -> Facts {
+        self.facts.get(key)
+    }
+
+    /// Whether a topic is known to be deleted. The metadata remembers the last 10,000 such topics, from
+    /// [`PROOF_LEVEL`] on.
+    #[must_use]
+    pub fn is_deleted(&self, topic: &Uuid) -> bool {
+        self.facts.is_deleted(topic)
+    }
+
     /// The image that results from more records.
     #[must_use]
     pub fn apply(&self, records: &[MetadataRecord]) -> Self {
@@ -322,7 +337,23 @@ impl Image {
     /// Applies records to this image, and notes in `delta` what they touch.
     pub fn extend_noting(&mut self, records: &[MetadataRecord], delta: &mut Delta) {
         for record in records {
-            self.apply_one(record, delta);
+            match Row::of(record) {
+                None => self.apply_one(record, delta),
+                Some(Ok(row)) => self.apply_row(row, delta),
+                // The quorum applies no such record (`facts::check`), and the readers of damaged logs go on.
+                Some(Err(_)) => {}
+            }
+        }
+    }
+
+    fn apply_row(&mut self, row: Row, delta: &mut Delta) {
+        match row {
+            Row::Partition(key, facts) if self.partition(&key.topic, key.partition).is_some() => {
+                self.facts.set(key, facts);
+                delta.note(key);
+            }
+            Row::Partition(..) => {}
+            Row::DeletedTopic(id) => self.facts.note_deleted(id),
         }
     }
 
@@ -464,6 +495,12 @@ impl Image {
             self.remove_configs(&slack::resource(id));
             self.remove_configs(&mirror::of_topic(id));
             self.mirrored.remove_topic(id);
+            for (_, index, _) in topic.enumerate() {
+                self.facts.set(topic.key(index), Facts::default());
+            }
+            if self.feature_level >= PROOF_LEVEL {
+                self.facts.note_deleted(*id);
+            }
             for key in self.catalogs.remove_topic(id) {
                 self.remove_configs(&tier::resource(&key));
             }
@@ -581,6 +618,7 @@ impl Image {
                 });
             }
         }
+        records.extend(self.facts.snapshot());
         records.extend(self.acls.iter().cloned().map(MetadataRecord::Acl));
         for (entity, limits) in self.quotas.iter() {
             records.extend(limits.iter().map(|(key, limit)| MetadataRecord::Quota {

@@ -5,6 +5,7 @@
 //! nothing that older builds cannot read.
 
 pub mod delta;
+pub(crate) mod facts;
 pub mod image;
 pub mod mirror;
 mod node_id;
@@ -14,6 +15,7 @@ pub mod tier;
 mod unclean;
 
 pub use delta::Delta;
+pub use facts::Facts;
 pub use image::{Broker, Entries, Image, PartitionOf, SharedMap, TopicImage, entry_bytes};
 pub use node_id::NodeId;
 pub use record::{
@@ -23,7 +25,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 12);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 13);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -46,3 +48,5 @@ pub const MAJORITY_LEVEL: u16 = 10;
 pub const MIRROR_LEVEL: u16 = 11;
 /// Since this level there is tiered storage.
 pub const TIERING_LEVEL: u16 = 12;
+/// Since this level the metadata has [`Facts`], and remembers which topics were deleted.
+pub const PROOF_LEVEL: u16 = 13;

@@ -30,7 +30,7 @@ use super::{
     storage::{self, LogStorage},
 };
 use crate::metadata::{
-    Delta, Image, Member, MetadataRecord, NodeId, Proposal, Snapshot,
+    Delta, Image, Member, MetadataRecord, NodeId, Proposal, Snapshot, facts,
     record::{self, DecodeError},
 };
 
@@ -544,6 +544,7 @@ impl Quorum {
 
 fn restore(data: &[u8]) -> Result<Image, QuorumError> {
     let snapshot: Snapshot = record::decode(data)?;
+    facts::check(&snapshot.records)?;
     let mut image = Image::default().apply(&snapshot.records);
     image.version = snapshot.version;
     Ok(image)

@@ -10,7 +10,7 @@ use super::{
     super::{members::node_of, storage},
     MESSAGE_BYTES_MAX, Quorum, QuorumError, SNAPSHOT_ELECTIONS, restore,
 };
-use crate::metadata::{Delta, Image, MetadataRecord, NodeId, Proposal, Snapshot, record};
+use crate::metadata::{Delta, Image, MetadataRecord, NodeId, Proposal, Snapshot, facts, record};
 
 /// Messages that may wait for the disk. Older ones are dropped, which Raft tolerates.
 const WAITING_MESSAGES_MAX: usize = 1_024;
@@ -253,6 +253,7 @@ impl Quorum {
                     let proposal: Proposal = record::decode(&entry.data)?;
                     let counts = proposal.base == self.image.version;
                     if counts {
+                        facts::check(&proposal.records)?;
                         let is_level = |record: &MetadataRecord| matches!(record, MetadataRecord::FeatureLevel { .. });
                         let is_large =
                             proposal.records.len() >= LARGE_CHANGE_RECORDS || proposal.records.iter().any(is_level);

@@ -1,0 +1,223 @@
+//! The table of *facts*: what the quorum has decided about partitions and topics, beside their records.
+//!
+//! [`MetadataRecord`] is released and cannot grow, so a row is stored as a configuration entry of a topic that
+//! cannot exist. Only this module knows that form. Rows are no settings, and do not count towards their limit.
+//!
+//! | resource | entry | value |
+//! |---|---|---|
+//! | `facts/TOPIC_ID` | a partition's index | its [`Facts`], such as `log-start=50 unproven=7` |
+//! | `facts/deleted` | a deleted topic's id | empty; only snapshots have these, oldest first |
+//!
+//! # Invariants
+//!
+//! - A partition has at most one row, which is removed with its topic.
+//! - A row that does not parse is an error ([`check`]), and never counts as a default.
+
+use std::fmt;
+
+use imbl::{OrdSet, Vector};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
+use uuid::Uuid;
+
+use super::{ConfigResource, MetadataRecord, SharedMap, record::DecodeError};
+
+/// The number of deleted topics whose ids the metadata remembers.
+const DELETED_TOPICS_MAX: usize = 10_000;
+
+const PREFIX: &str = "facts/";
+const DELETED: &str = "deleted";
+
+/// What the quorum has decided about one partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Facts {
+    /// DeleteRecords has deleted all records below this offset.
+    pub log_start: Offset,
+    /// The last leader epoch whose leader had no proof that its log has all committed records.
+    pub unproven: Option<LeaderEpoch>,
+    /// The leader of this epoch does not serve, because it waits for other replicas.
+    pub waiting: Option<LeaderEpoch>,
+}
+
+impl Facts {
+    /// The record that makes these the facts of a partition.
+    pub(crate) fn record(self, key: PartitionKey) -> MetadataRecord {
+        entry(key.topic, key.partition, self.to_string())
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut facts = Self::default();
+        for field in text.split_whitespace() {
+            match field.split_once('=')? {
+                ("log-start", offset) => facts.log_start = Offset(offset.parse().ok().filter(|n| *n >= 0)?),
+                ("unproven", epoch) => facts.unproven = Some(LeaderEpoch(epoch.parse().ok()?)),
+                ("waiting", epoch) => facts.waiting = Some(LeaderEpoch(epoch.parse().ok()?)),
+                _ => return None,
+            }
+        }
+        Some(facts)
+    }
+}
+
+impl fmt::Display for Facts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "log-start={}", self.log_start.0)?;
+        for (name, epoch) in [("unproven", self.unproven), ("waiting", self.waiting)] {
+            epoch.map_or(Ok(()), |epoch| write!(f, " {name}={}", epoch.0))?;
+        }
+        Ok(())
+    }
+}
+
+fn entry(of: impl fmt::Display, name: impl ToString, value: String) -> MetadataRecord {
+    MetadataRecord::Config {
+        resource: ConfigResource::Topic(format!("{PREFIX}{of}")),
+        name: name.to_string(),
+        value: Some(value),
+    }
+}
+
+/// A row of the table.
+pub(super) enum Row {
+    Partition(PartitionKey, Facts),
+    DeletedTopic(Uuid),
+}
+
+impl Row {
+    /// The row that a record stores; `None` if the record is not for this table.
+    pub(super) fn of(record: &MetadataRecord) -> Option<Result<Self, DecodeError>> {
+        let MetadataRecord::Config {
+            resource: ConfigResource::Topic(resource),
+            name,
+            value,
+        } = record
+        else {
+            return None;
+        };
+        let of = resource.strip_prefix(PREFIX)?;
+        let row = || match of {
+            DELETED => Some(Self::DeletedTopic(name.parse().ok()?)),
+            topic => {
+                let (topic, partition) = (topic.parse().ok()?, name.parse().ok()?);
+                let facts = Facts::parse(value.as_deref()?)?;
+                Some(Self::Partition(PartitionKey { topic, partition }, facts))
+            }
+        };
+        Some(row().ok_or_else(|| DecodeError::new(&format!("the entry {name:?} of {resource:?} is {value:?}"))))
+    }
+}
+
+/// Fails if a row in these records does not parse. Call it before they are applied to an image.
+pub(crate) fn check(records: &[MetadataRecord]) -> Result<(), DecodeError> {
+    records.iter().filter_map(Row::of).try_for_each(|row| row.map(drop))
+}
+
+/// All rows of an image. Clones share what has not changed.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(super) struct Table {
+    partitions: SharedMap<PartitionKey, Facts>,
+    deleted: OrdSet<Uuid>,
+    /// The ids in `deleted`, oldest first.
+    deleted_in_order: Vector<Uuid>,
+}
+
+impl Table {
+    pub(super) fn get(&self, key: &PartitionKey) -> Facts {
+        self.partitions.get(key).copied().unwrap_or_default()
+    }
+
+    pub(super) fn set(&mut self, key: PartitionKey, facts: Facts) {
+        match facts == Facts::default() {
+            true => self.partitions.remove(&key),
+            false => self.partitions.insert(key, facts),
+        };
+    }
+
+    pub(super) fn is_deleted(&self, topic: &Uuid) -> bool {
+        self.deleted.contains(topic)
+    }
+
+    pub(super) fn note_deleted(&mut self, topic: Uuid) {
+        if self.deleted.insert(topic).is_none() {
+            self.deleted_in_order.push_back(topic);
+        }
+        if self.deleted.len() > DELETED_TOPICS_MAX
+            && let Some(oldest) = self.deleted_in_order.pop_front()
+        {
+            self.deleted.remove(&oldest);
+        }
+    }
+
+    /// The records that lead from an empty table to this one, in an order that all nodes share.
+    pub(super) fn snapshot(&self) -> impl Iterator<Item = MetadataRecord> {
+        let mut partitions = Vec::from_iter(&self.partitions);
+        partitions.sort_unstable_by_key(|(key, _)| **key);
+        let deleted = self.deleted_in_order.iter().map(|id| entry(DELETED, id, String::new()));
+        (partitions.into_iter().map(|(key, facts)| facts.record(*key))).chain(deleted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::{Image, NodeId, PROOF_LEVEL, PartitionImage};
+
+    const KEY: PartitionKey = PartitionKey {
+        topic: Uuid::from_u128(9),
+        partition: 0,
+    };
+    const FACTS: Facts = Facts {
+        log_start: Offset(50),
+        unproven: Some(LeaderEpoch(7)),
+        waiting: Some(LeaderEpoch(9)),
+    };
+
+    fn with_topic(level: u16) -> Image {
+        let id = KEY.topic.into_bytes();
+        Image::default().apply(&[
+            MetadataRecord::FeatureLevel { level },
+            MetadataRecord::Topic { id, name: "t".into() },
+            MetadataRecord::Partition {
+                topic: id,
+                partition: 0,
+                state: PartitionImage::new(vec![NodeId(1)]),
+            },
+        ])
+    }
+
+    #[test]
+    fn facts_outlast_a_snapshot_and_end_with_their_topic() {
+        let image = with_topic(PROOF_LEVEL).apply(&[FACTS.record(KEY)]);
+        let restored = Image::default().apply(&image.snapshot());
+        assert_eq!((restored.facts(&KEY), restored.config_bytes()), (FACTS, 0));
+
+        let removal = [MetadataRecord::RemoveTopic {
+            id: KEY.topic.into_bytes(),
+        }];
+        let restored = Image::default().apply(&restored.apply(&removal).snapshot());
+        assert_eq!(restored.apply(&[FACTS.record(KEY)]).facts(&KEY), Facts::default());
+        assert!(restored.is_deleted(&KEY.topic) && !image.is_deleted(&KEY.topic));
+        assert!(!with_topic(PROOF_LEVEL - 1).apply(&removal).is_deleted(&KEY.topic));
+    }
+
+    #[test]
+    fn the_oldest_deleted_topic_is_forgotten_at_the_limit() {
+        let mut table = Table::default();
+        let ids = (0..=DELETED_TOPICS_MAX as u128).rev().map(Uuid::from_u128);
+        ids.clone().for_each(|id| table.note_deleted(id));
+        let restored = Image::default().apply(&Vec::from_iter(table.snapshot()));
+        let forgotten = Vec::from_iter(ids.filter(|id| !restored.is_deleted(id)));
+        assert_eq!(forgotten, [Uuid::from_u128(DELETED_TOPICS_MAX as u128)]);
+    }
+
+    #[test]
+    fn a_row_that_does_not_parse_is_an_error() {
+        assert!(check(&[FACTS.record(KEY)]).is_ok());
+        for value in ["log-start=x", "log-start=-1", "unproven", "colour=1"] {
+            let error = check(&[entry(KEY.topic, 0, value.into())]).expect_err(value);
+            assert!(error.to_string().contains(value), "{error}");
+        }
+        assert!(check(&[entry("no-id", 0, String::new())]).is_err());
+        assert!(check(&[entry(DELETED, "no-id", String::new())]).is_err());
+    }
+}
