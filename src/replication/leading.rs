@@ -11,7 +11,9 @@ use millrace_cluster::{
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 
-use super::{Replication, after, comparing::Verdicts, link, remote_log, services::Platform, slot::Slot, stragglers};
+use super::{
+    Replication, after, comparing::Verdicts, deletions, link, remote_log, services::Platform, slot::Slot, stragglers,
+};
 use crate::{
     remote::names,
     shard::{context::Context, view::registered_anew},
@@ -44,11 +46,10 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
         return replication.watch(&slot);
     }
     remote_log::meet_catalog(replication, &slot, epoch, is_due).await;
-    let status = slot.partition.status();
-    let has_failed = slot.partition.wait_durable(status.log_end).await.is_err();
+    let has_failed = (slot.partition.wait_durable(slot.partition.status().log_end).await).is_err();
+    deletions::meet(replication, &slot).await;
     // A failed log can be read, and followers can copy it.
-    let is_unfit = remote_log::unmet_catalog(replication, &slot).is_some();
-    if is_unfit || has_failed && others_can_lead(context, &slot) {
+    if is_unfit(replication, &slot) || has_failed && others_can_lead(context, &slot) {
         // `run` asks for another leader.
         return replication.watch(&slot);
     }
@@ -57,7 +58,7 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
     }
     if context.view().image.last_unclean_election(&slot.key) == Some(epoch) {
         tracing::error!(
-            partition = %slot.key, log_end = %status.log_end,
+            partition = %slot.key, log_end = %slot.partition.status().log_end,
             "this broker leads by an unclean election: committed records that its log lacks are lost"
         );
     }
@@ -87,6 +88,11 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
         notify_links(replication, &slot);
         follow_log(replication, &slot, epoch).await;
     }
+}
+
+/// Whether a log must change before its replica can lead.
+pub(super) fn is_unfit<P: Platform>(replication: &Replication<P>, slot: &Slot) -> bool {
+    remote_log::unmet_catalog(replication, slot).is_some() || deletions::unmet(replication, slot).is_some()
 }
 
 /// Whether a replica leads followers in `epoch`, even if it is still comparing logs.

@@ -5,11 +5,13 @@
 //! clients' requests do with a partition, and [`high_watermark_checkpoints`] keeps high watermarks
 //! over a restart. [`calls`] reach a partition's leader from any shard, and [`node_calls`] a node.
 //! [`comparing`] and [`committed`] keep a leader whose disk has lost records from cutting other logs.
-//! [`remote_log`] joins a log with its records in the object store.
+//! [`remote_log`] joins a log with its records in the object store, and [`deletions`] makes it start
+//! where the metadata says.
 
 pub mod calls;
 mod committed;
 mod comparing;
+mod deletions;
 pub mod following;
 pub mod high_watermark_checkpoints;
 mod incoming_calls;
@@ -237,8 +239,7 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
     );
     let (min_insync, rule) = replicas_needed(&replication.context, &slot, image);
     remote_log::follow(replication, &slot);
-    let must_change_log =
-        slot.replica().epoch() != image.leader_epoch && remote_log::unmet_catalog(replication, &slot).is_some();
+    let must_change_log = slot.replica().epoch() != image.leader_epoch && leading::is_unfit(replication, &slot);
     let assignment = slot.update(replication, |replica, _| {
         if !replication.trusts_logs.get() && replica.epoch() == LeaderEpoch::NONE {
             replica.distrust_log();
@@ -263,7 +264,10 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
         .set_replicated(partition, assignment != Assignment::Sole);
     partition.set_following(assignment == Assignment::Follows);
     match assignment {
-        Assignment::Leads => leading::notify_links(replication, &slot),
+        Assignment::Leads | Assignment::Sole => {
+            deletions::meet_in_background(replication, &slot);
+            leading::notify_links(replication, &slot);
+        }
         Assignment::Elected => {
             let (leader, epoch) = (Rc::clone(replication), image.leader_epoch);
             replication
@@ -271,7 +275,7 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
                 .host
                 .spawn(async move { leading::lead(&leader, slot, epoch).await });
         }
-        Assignment::Sole | Assignment::Follows => {}
+        Assignment::Follows => {}
     }
     // Producers may wait for an acknowledgement by a leader that does not lead any more, or whose
     // ISR is too small now.

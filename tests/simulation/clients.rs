@@ -52,6 +52,8 @@ pub(crate) struct Known {
     pub(crate) values: BTreeMap<Offset, u64>,
     /// The highest log start offset that a client has asked for.
     pub(crate) deleted_below: Offset,
+    /// The highest log start offset that a broker has confirmed.
+    pub(crate) confirmed_start: Offset,
     /// Where the consumer reads next.
     position: Offset,
     /// Latest leader epoch that the consumer has heard of.
@@ -92,7 +94,9 @@ impl Clients {
         match wire.below(100) {
             0..=49 => wire.host.spawn(async move { clients.produce(node, key).await }),
             50..=84 => wire.host.spawn(async move { _ = clients.consume(node, key).await }),
-            85..=94 => wire.host.spawn(async move { _ = clients.look_up_end(node, key).await }),
+            85..=94 => wire
+                .host
+                .spawn(async move { _ = clients.look_up_ends(node, key).await }),
             95 if wire.one_in(2) => wire
                 .host
                 .spawn(async move { _ = clients.delete_records(node, key).await }),
@@ -207,13 +211,34 @@ impl Clients {
         Some(())
     }
 
-    /// Asks for the end of a partition, without naming an epoch. No known record may lie beyond it.
-    async fn look_up_end(&self, node: usize, key: PartitionKey) -> Option<()> {
-        let last = *self.known(key).values.last_key_value()?.0;
+    /// Asks for the start and the end of a partition. No deleted record may lie after the start, and no known
+    /// record beyond the end.
+    async fn look_up_ends(&self, node: usize, key: PartitionKey) -> Option<()> {
+        const LATEST: i64 = -1;
+        const EARLIEST: i64 = -2;
+        let (last, confirmed) = {
+            let known = self.known(key);
+            (*known.values.last_key_value()?.0, known.confirmed_start)
+        };
+        if let Some(end) = self.look_up(node, key, LATEST).await.filter(|end| *end <= last) {
+            self.violate(format!("{key} ends at {end} on node {node}, and {last} is committed"));
+        }
+        let start = self
+            .look_up(node, key, EARLIEST)
+            .await
+            .filter(|start| *start < confirmed)?;
+        self.violate(format!(
+            "{key} starts at {start} on node {node}, after a deletion below {confirmed}"
+        ));
+        Some(())
+    }
+
+    /// Sends ListOffsets, without naming an epoch.
+    async fn look_up(&self, node: usize, key: PartitionKey, timestamp: i64) -> Option<Offset> {
         let partitions = vec![ListOffsetsPartition {
             partition_index: key.partition as i32,
             current_leader_epoch: -1,
-            timestamp: -1,
+            timestamp,
         }];
         let request = ListOffsetsRequest {
             replica_id: -1,
@@ -223,21 +248,8 @@ impl Clients {
             }],
             ..Default::default()
         };
-        let end = self
-            .wire
-            .exchange(node, 7, &request)
-            .await?
-            .topics
-            .pop()?
-            .partitions
-            .pop()?;
-        if end.error_code == 0 && end.offset <= last.0 {
-            self.violate(format!(
-                "{key} ends at {} on node {node}, and {last} is committed",
-                end.offset
-            ));
-        }
-        Some(())
+        let found = (self.wire.exchange(node, 7, &request).await?.topics.pop()?.partitions).pop()?;
+        (found.error_code == 0).then_some(Offset(found.offset))
     }
 
     /// Deletes the first few records, often up to the middle of a batch.
@@ -249,7 +261,10 @@ impl Clients {
             known.deleted_below = to;
             to
         };
-        requests::delete_records(&self.wire, To::Node(node), (PLAIN_NAME, key.partition), to).await
+        let start = requests::delete_records(&self.wire, To::Node(node), (PLAIN_NAME, key.partition), to).await?;
+        let mut known = self.known(key);
+        known.confirmed_start = known.confirmed_start.max(to);
+        Some(start)
     }
 
     /// Tries to read and to write from an address that ACLs deny.

@@ -8,7 +8,8 @@
 //! The plain clients (`clients.rs`, `groups.rs`) and `cluster.rs` check all the time:
 //!
 //! 1. A record that was acknowledged with acks=all, or read, is at its offset for every later
-//!    consumer, unless it was deleted, and no node says that the log ends before it.
+//!    consumer, unless it was deleted, and no node says that the log ends before it. No leader says
+//!    that the log starts before a confirmed deletion.
 //! 2. Reads of committed offsets are linearizable.
 //! 3. A client that ACLs deny a topic neither reads nor writes it.
 //! 4. Leader epochs never go back, and none has two leaders.

@@ -151,7 +151,8 @@ impl World {
             .compare(&n.image, |other| image.is_active(other), Wait::Briefly, self.now);
         if let Verdict::YieldTo(successor) = verdict {
             let records = yielding::elect(image, n.id, &[Yield::new(KEY, n.epoch(), successor)]);
-            // Only in-sync and eligible replicas are sure to know of a deletion (docs/limits.md).
+            // Only in-sync and eligible replicas are sure to know of a deletion. A broker takes the others'
+            // log start from the metadata (`src/replication/deletions.rs`), which this model lacks.
             if !n.image.isr.contains(&successor) && !n.image.elr.contains(&successor) {
                 self.deleted = Offset(0);
             }

@@ -6,11 +6,13 @@
 //! and fenced, upon which [`leadership`] chooses leaders and the ISR; [`failed_replicas`] are led by
 //! others and filled again. [`cluster_defaults`] apply to all topics at once. [`members`] says who
 //! is in the metadata quorum, and [`size`] limits one change. Brokers with [`slow_disks`] hand over.
+//! [`deletions`] of records are decided here too.
 
 pub mod access;
 pub mod brokers;
 pub mod cluster_defaults;
 pub mod configs;
+pub mod deletions;
 pub mod failed_replicas;
 pub mod leadership;
 pub mod members;

@@ -1,11 +1,16 @@
 //! DeleteRecords, versions 0 to 2 (KIP-107): raises the log start offset; -1 means the high
-//! watermark. The response is sent when all in-sync replicas have done so durably.
+//! watermark. The offset is first stored in the metadata, unless the partition has only one replica.
+//! The response is sent when all in-sync replicas have deleted the records durably.
 
 use std::{
     rc::Rc,
     time::{Duration, Instant},
 };
 
+use millrace_cluster::{
+    controller::deletions,
+    metadata::{Image, PROOF_LEVEL},
+};
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -27,7 +32,7 @@ use crate::{
         errors::{Failure, of_partition},
         service::Service,
     },
-    node::{Node, services::NodePlatform},
+    node::{Node, controller, services::NodePlatform},
     replication::slot::Slot,
     shard::{context::Context, topics::is_internal},
     tiering,
@@ -82,15 +87,19 @@ pub async fn handle(
         .router
         .scatter(service, work, move |service, list| async move {
             let until = service.context.now() + patience;
-            let mut begun = Vec::with_capacity(list.len());
-            for (key, epoch, to) in list {
-                let deleted = delete(&service.node, key, epoch, to).await;
-                begun.push(deleted.map(|(slot, low)| (slot, epoch, low)));
+            let (node, mut begun) = (&service.node, Vec::with_capacity(list.len()));
+            let mut wanted: Vec<_> = (list.into_iter().map(|(key, epoch, to)| check(node, key, epoch, to))).collect();
+            decide(node, &mut wanted).await;
+            for deletion in wanted {
+                begun.push(match deletion {
+                    Ok(deletion) => delete(node, deletion).await,
+                    Err(failure) => Err(failure),
+                });
             }
             let mut out = Vec::with_capacity(begun.len());
             for deleted in begun {
                 out.push(match deleted {
-                    Ok((slot, epoch, low)) => everywhere(&service.context, &slot, epoch, low, until).await,
+                    Ok(Deletion { slot, epoch, to }) => everywhere(&service.context, &slot, epoch, to, until).await,
                     Err(failure) => Err(failure),
                 });
             }
@@ -110,13 +119,19 @@ pub async fn handle(
     }
 }
 
-/// Raises the log start offset on this broker. Returns the new one.
-async fn delete(
-    node: &Rc<Node<impl NodePlatform>>,
+/// The records below `to` of a partition that this broker leads in `epoch`.
+struct Deletion {
+    slot: Rc<Slot>,
+    epoch: LeaderEpoch,
+    to: Offset,
+}
+
+fn check(
+    node: &Node<impl NodePlatform>,
     key: PartitionKey,
     epoch: LeaderEpoch,
     to: Offset,
-) -> Result<(Rc<Slot>, Offset), Failure> {
+) -> Result<Deletion, Failure> {
     let replication = &node.replication;
     let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
@@ -126,8 +141,46 @@ async fn delete(
     if to < Offset(0) || to > high_watermark {
         return Err(ResponseError::OffsetOutOfRange.into());
     }
-    let low = tiering::delete_records(node, &slot, epoch, to).await?;
-    Ok((slot, low))
+    Ok(Deletion { slot, epoch, to })
+}
+
+/// Stores the offsets in the metadata, in as few changes as possible. A deletion that is not stored fails.
+async fn decide(node: &Rc<Node<impl NodePlatform>>, wanted: &mut [Result<Deletion, Failure>]) {
+    if node.context.view().image.feature_level < PROOF_LEVEL {
+        return;
+    }
+    let (mut results, mut items) = (Vec::new(), Vec::new());
+    for result in wanted {
+        // The catalog of a tiered partition has its log start.
+        if let Ok(Deletion { slot, epoch, to }) = result
+            && slot.has_followers()
+            && slot.catalog().is_none()
+        {
+            items.push((slot.key, *epoch, *to));
+            results.push(result);
+        }
+    }
+    if items.is_empty() {
+        return;
+    }
+    let decide = |_: &_, image: &Image, &(key, epoch, to): &_| {
+        let records = deletions::delete_below(image, key, epoch, to);
+        Ok::<_, Failure>((records.ok_or(BrokerError::NotLeader)?, ()))
+    };
+    let decided = controller::propose_each(node, items, false, decide).await;
+    for (result, decided) in results.into_iter().zip(decided) {
+        if let Err(failure) = decided {
+            *result = Err(failure);
+        }
+    }
+}
+
+/// Raises the log start offset on this broker. The result has the new one.
+async fn delete(node: &Rc<Node<impl NodePlatform>>, deletion: Deletion) -> Result<Deletion, Failure> {
+    // The leadership may have ended while the quorum or another partition was waited for.
+    deletion.slot.check_leads(deletion.epoch)?;
+    let to = tiering::delete_records(node, &deletion.slot, deletion.epoch, deletion.to).await?;
+    Ok(Deletion { to, ..deletion })
 }
 
 /// Waits until the in-sync replicas have raised theirs.

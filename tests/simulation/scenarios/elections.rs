@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, ops::Range, rc::Rc};
 
-use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 use millrace_net::kafka::errors::ResponseError::NotLeaderOrFollower;
 use uuid::Uuid;
 
@@ -92,28 +92,56 @@ fn what_was_acknowledged_is_read_from_the_one_replica_that_is_back() {
     assert_served(scene, 0..10, "both");
 }
 
-#[test]
-fn a_replica_gets_what_an_unclean_leader_wrote_where_it_had_deleted_records() {
-    let scene = &mut with_pair("1");
-    produce(scene, 0, 0..8, "both");
+/// Node 0 deletes the records below offset 12, and node 1, whose log ends at 8, is elected uncleanly.
+fn elect_behind_a_deletion(delete: fn(&mut Scene)) -> Scene {
+    let mut scene = with_pair("1");
+    produce(&mut scene, 0, 0..8, "both");
     scene.kill(1);
-    wait_for_isr(scene, PAIR, 1);
+    wait_for_isr(&mut scene, PAIR, 1);
     scene.wait(100);
-    produce(scene, 0, 8..16, "first");
-    let deleting = async |wire: &_| requests::delete_records(wire, To::Node(0), (PAIR_NAME, 0), Offset(12)).await;
-    assert_eq!(scene.run(deleting), Some(Offset(12)));
+    produce(&mut scene, 0, 8..16, "first");
+    delete(&mut scene);
     scene.kill(0);
     scene.start(1);
-    wait_for_leader(scene, PAIR, None);
+    wait_for_leader(&mut scene, PAIR, None);
     scene.until("node 1 is back", |world| world.cluster.serving(1).is_some());
     scene
         .admin
         .elect_unclean(&scene.cluster.serving(1).expect("it runs"), None);
-    wait_for_leader(scene, PAIR, Some(1));
+    wait_for_leader(&mut scene, PAIR, Some(1));
     scene.wait(100);
-    produce(scene, 1, 8..16, "second");
+    scene
+}
+
+fn return_to_node_0(scene: &mut Scene) {
     recover(scene);
     scene.admin.elect_preferred(&scene.cluster.serving(0).expect("it runs"));
     wait_for_leader(scene, PAIR, Some(0));
+}
+
+#[test]
+fn a_replica_gets_what_an_unclean_leader_wrote_where_its_retention_had_deleted_records() {
+    let scene = &mut elect_behind_a_deletion(|scene| {
+        let engine = scene.cluster.leader(PAIR).expect("it runs").context.engine.clone();
+        let log = engine.partition(&PAIR).expect("its replica");
+        (scene.host(0)).spawn(async move { _ = engine.delete_records(&log, Offset(12)).await });
+        scene.until("the log starts later", |world| {
+            world.cluster.log_start(PAIR) == Some(Offset(12))
+        });
+    });
+    produce(scene, 1, 8..16, "second");
+    return_to_node_0(scene);
     assert_served(scene, 8..16, "second");
+}
+
+#[test]
+fn an_unclean_leader_neither_serves_nor_reuses_the_offsets_of_delete_records() {
+    let scene = &mut elect_behind_a_deletion(|scene| {
+        let deleting = async |wire: &_| requests::delete_records(wire, To::Node(0), (PAIR_NAME, 0), Offset(12)).await;
+        assert_eq!(scene.run(deleting), Some(Offset(12)));
+    });
+    assert_eq!(scene.cluster.log_start(PAIR), Some(Offset(12)));
+    produce(scene, 1, 12..16, "second");
+    return_to_node_0(scene);
+    assert_served(scene, 12..16, "second");
 }

@@ -2,6 +2,7 @@
 //! the clients and files of a topic.
 
 mod bad_disks;
+mod deletions;
 mod failed_followers;
 mod lost_tails;
 mod random;
