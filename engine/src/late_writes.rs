@@ -63,7 +63,7 @@ impl Wait {
 ///
 /// # Errors
 /// Those of [`Host::open`] and of [`Wait::go_on`].
-pub(crate) async fn open<H: Host>(host: &H, path: &Path, mode: OpenMode) -> io::Result<H::File> {
+pub async fn open<H: Host>(host: &H, path: &Path, mode: OpenMode) -> io::Result<H::File> {
     let file = host.open(path, mode).await?;
     let (began, mut wait) = (host.uptime(), Wait::default());
     while file.has_late_writes() {

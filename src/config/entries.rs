@@ -509,6 +509,11 @@ define_broker_settings! {
             /// The broker's disk hangs or crawls. The broker sets and clears this itself.
             "broker.slow.disk", Bool, "false", dynamic;
         }
+        "Proofs before deletions" {
+            /// Disk space for the records that replicas have set aside because their leader lacks them. At
+            /// this limit a replica keeps such records in its log, and stays out of the ISR.
+            "set.aside.max.bytes", Long(0, MAX), "10737418240";
+        }
         "Schema registry" {
             /// URL of a Confluent-compatible schema registry, with which the console shows and
             /// searches Avro, Protobuf and JSON Schema records. Several are separated by commas.

@@ -157,6 +157,15 @@ impl StaticSettings {
         }
     }
 
+    pub(crate) fn set_aside_bytes_max(&self) -> u64 {
+        self.read::<value::ByteSize>("set.aside.max.bytes").0
+    }
+
+    /// A setting that [`BrokerSettings`] lacks.
+    fn read<T: value::Value>(&self, name: &str) -> T {
+        value::read(name, self.value(name))
+    }
+
     fn value(&self, name: &str) -> &str {
         self.set.get(name).map_or_else(|| self.default_of(name), String::as_str)
     }

@@ -25,7 +25,7 @@ use millrace_net::quic::LinkError;
 use super::{
     Replication,
     calls::CallKind,
-    committed,
+    cuts,
     node_calls::{NodeCallError, call_node},
     services::{Platform, ReceiveFrames, SendFrames},
     slot::Slot,
@@ -205,7 +205,7 @@ async fn carry_out<P: Platform>(
     let first = batches.first().map(|b| (b.header.base_offset, b.header.last_offset));
     let log_ends = || slot.update(replication, |_, log| FollowerStatus::Log(log.ends()));
     let decision = slot.update(replication, |replica, log| replica.follow(request, from, first, log));
-    committed::check(replication, slot, from, decision).map_err(|e| e.to_string())?;
+    (cuts::before_order(replication, slot, (from, request), decision).await).map_err(|e| e.to_string())?;
     match decision {
         Decision::Answer(status) => Ok(Some(status)),
         Decision::Note => {
@@ -302,7 +302,8 @@ fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leade
         }
         let _turn = slot.turn.acquire(1).await;
         // It may have been removed, or elected because nobody else is left.
-        if slot.partition.is_removed() || slot.replica().following() != Some(leader) {
+        let has_changed = slot.partition.is_removed() || slot.replica().following() != Some(leader);
+        if has_changed || cuts::is_unchecked(&replication, &slot) {
             replication.rebuilds.borrow_mut().cancel(&key);
             return;
         }
@@ -317,6 +318,12 @@ fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leade
 /// Whether `leader` and the controller confirm that this replica is not needed. If not, logs the
 /// reason once.
 async fn may_be_emptied<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, leader: NodeId) -> bool {
+    if let Err(error) = cuts::before_rebuild(replication, slot, leader).await {
+        if !slot.failed.replace(true) {
+            tracing::error!(partition = %slot.key, %error, %leader, "the log of a follower has failed, and is kept");
+        }
+        return false;
+    }
     let asked = replication.context.host.uptime();
     let request = record::encode(&RepairRequest::Damage {
         key: slot.key.into(),

@@ -4,13 +4,14 @@
 //! sends to followers, [`following`] handles what leaders send, [`partition_operations`] is what
 //! clients' requests do with a partition, and [`high_watermark_checkpoints`] keeps high watermarks
 //! over a restart. [`calls`] reach a partition's leader from any shard, and [`node_calls`] a node.
-//! [`comparing`] and [`committed`] keep a leader whose disk has lost records from cutting other logs.
+//! [`comparing`], [`cuts`] and [`setting_aside`] keep a leader whose disk has lost records from
+//! destroying the other copies.
 //! [`remote_log`] joins a log with its records in the object store, and [`deletions`] makes it start
 //! where the metadata says.
 
 pub mod calls;
-mod committed;
 mod comparing;
+mod cuts;
 mod deletions;
 pub mod following;
 pub mod high_watermark_checkpoints;
@@ -22,6 +23,7 @@ mod outgoing_calls;
 pub mod partition_operations;
 mod remote_log;
 pub mod services;
+mod setting_aside;
 pub mod slot;
 mod stragglers;
 mod throttle;
@@ -40,7 +42,12 @@ use millrace_cluster::{
     metadata::{NodeId, PartitionImage},
     replica::{Assignment, CommitRule, Rebuilds, Stragglers},
 };
-use millrace_engine::{LeaderEpoch, Offset, PartitionKey, PartitionMap, host::Host, shard::Partition, sync::WaitList};
+use millrace_engine::{
+    LeaderEpoch, Offset, PartitionKey, PartitionMap,
+    host::Host,
+    shard::Partition,
+    sync::{Budget, WaitList},
+};
 use millrace_net::quic::PathStats;
 
 use self::{
@@ -77,6 +84,8 @@ pub struct Replication<P: Platform = LinuxQuic> {
     throttled_replicas: RefCell<ThrottledReplicas>,
     checkpoints: Checkpoints,
     rebuilds: RefCell<Rebuilds>,
+    /// Held while records are set aside.
+    set_aside_turn: Rc<Budget>,
     stragglers: RefCell<Stragglers>,
     /// Leaderships for which something becomes due even if nothing else happens to them.
     unsettled: RefCell<Vec<Rc<Slot>>>,
@@ -119,6 +128,7 @@ impl<P: Platform> Replication<P> {
             throttled_replicas: RefCell::default(),
             checkpoints: Checkpoints::default(),
             rebuilds: RefCell::default(),
+            set_aside_turn: Budget::new(1),
             stragglers: RefCell::new(Stragglers::new(straggler_min.as_millis() as i64)),
             unsettled: RefCell::default(),
             isr_news: WaitList::default(),

@@ -51,6 +51,11 @@ pub struct Slot {
     pub(super) waits_since: Cell<Option<Duration>>,
     /// That reason was logged.
     pub(super) is_wait_logged: Cell<bool>,
+    /// The last leader epoch in which this process found the log to be a prefix of the leader's, or set aside
+    /// the rest.
+    pub(super) checked_in: Cell<LeaderEpoch>,
+    /// Bytes that the last attempt to set records aside had reached when it ran out of room.
+    pub(super) set_aside_bytes_min: Cell<u64>,
     /// Node → the shard that has the follower there, as far as followers have reported it; the
     /// first shard otherwise.
     pub(super) shards: RefCell<HashMap<NodeId, ShardId>>,
@@ -78,6 +83,8 @@ impl Slot {
             is_kept_for_repair: Cell::new(false),
             waits_since: Cell::new(None),
             is_wait_logged: Cell::new(false),
+            checked_in: Cell::new(LeaderEpoch::NONE),
+            set_aside_bytes_min: Cell::new(0),
             shards: RefCell::default(),
             is_unsettled: Cell::new(false),
             is_handing_over: Cell::new(false),

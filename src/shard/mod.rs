@@ -17,6 +17,7 @@ pub mod levels;
 pub(crate) mod pools;
 mod recovered;
 pub mod scrubber_stats;
+pub(crate) mod set_aside;
 pub mod settings;
 pub mod topics;
 pub mod view;

@@ -1,6 +1,8 @@
 //! The limits and rates that the shards of a node share. The size of each is given where it is
 //! used.
 
+use std::sync::{Arc, atomic::AtomicBool};
+
 use millrace_engine::{pacer::SharedRate, pool::Pool};
 
 /// One pool or rate for each limit of the node. Clones share them.
@@ -29,6 +31,8 @@ pub(crate) struct Pools {
     /// Bytes to and from the object store.
     pub(crate) upload_rate: SharedRate,
     pub(crate) download_rate: SharedRate,
+    /// A shard is setting records aside. One at a time can know how much room is left.
+    pub(crate) is_setting_aside: Arc<AtomicBool>,
 }
 
 impl Pools {
@@ -53,6 +57,7 @@ impl Pools {
             scrubber_rate: SharedRate::default(),
             upload_rate: SharedRate::default(),
             download_rate: SharedRate::default(),
+            is_setting_aside: Arc::default(),
         }
     }
 }

@@ -28,4 +28,12 @@ impl Image {
         let epoch = self.config(&resource(&key.topic), &key.partition.to_string())?;
         epoch.parse().ok().map(LeaderEpoch)
     }
+
+    /// The last leader epoch whose leader may have lacked committed records: that of an unclean election, or of
+    /// one without [proof](super::Facts::unproven). A record of an earlier epoch that the leader lacks may have been
+    /// acknowledged.
+    #[must_use]
+    pub fn last_unproven_election(&self, key: &PartitionKey) -> Option<LeaderEpoch> {
+        self.last_unclean_election(key).max(self.facts(key).unproven)
+    }
 }

@@ -8,12 +8,11 @@ use millrace_cluster::metadata::ConfigResource;
 use millrace_engine::{Offset, format::layout, host::Host};
 
 use super::{
-    ALL, Scene, configure, has_logged, kill_all, plan, poll, start, stop,
+    ALL, Scene, configure, has_logged, plan, poll, start, stop,
     topic::{COUNT, ONE_IN_SYNC, SMALL_SEGMENTS, Topic, files_with, folder_of, record},
-    wait_for_log,
 };
 use crate::{
-    plan::DATA,
+    plan::{DATA, Plan},
     requests::{self, OFFSET_COMMIT, OFFSET_FETCH},
     scenarios::{
         steps::{to_leader, topic_on},
@@ -22,11 +21,10 @@ use crate::{
 };
 
 /// Records that node 0 has when its disk is copied.
-const COPIED: i64 = 20;
+pub(super) const COPIED: i64 = 20;
 
 /// Node 0 leads and acknowledges all records, and its disk is copied in between.
-fn write_around_a_snapshot(seed: u64, topic: Topic) -> Scene {
-    let mut plan = plan(seed, &[topic]);
+pub(super) fn write_around_a_snapshot(mut plan: Plan, topic: Topic) -> Scene {
     // All records stay in memory and in one file of the journal, so that no segment has them.
     plan.storage.recent_bytes = 1 << 20;
     plan.storage.journal_slot_bytes = 512 << 10;
@@ -41,7 +39,7 @@ fn write_around_a_snapshot(seed: u64, topic: Topic) -> Scene {
 }
 
 #[track_caller]
-fn assert_last_record_is_lost(scene: &Scene, topic: Topic) {
+pub(super) fn assert_last_record_is_lost(scene: &Scene, topic: Topic) {
     for extension in ["journal", "segment"] {
         let files = files_with(
             scene.host(0),
@@ -57,7 +55,7 @@ fn assert_last_record_is_lost(scene: &Scene, topic: Topic) {
 fn check_return_of_lost_records(kill_leader: fn(&mut Scene, Topic)) {
     let topic = Topic::new(0, "tail", ALL).with(&[]);
     for seed in 1..=2 {
-        let scene = &mut write_around_a_snapshot(seed, topic);
+        let scene = &mut write_around_a_snapshot(plan(seed, &[topic]), topic);
         kill_leader(scene, topic);
         scene.kill(1);
         scene.kill(2);
@@ -149,32 +147,6 @@ fn a_coordinator_hands_over_if_its_damaged_records_are_in_a_snapshot_on_the_othe
     );
     assert!(has_logged(scene, 1, "it asks for another leader"));
     scene.until("node 1 is in sync", |world| world.cluster.is_healthy());
-}
-
-#[test]
-fn a_follower_keeps_committed_records_until_their_loss_is_accepted() {
-    let topic = Topic::new(0, "tail", &[0, 1]).with(&[ONE_IN_SYNC]);
-    let scene = &mut write_around_a_snapshot(1, topic);
-    scene.until("node 1 has a high watermark checkpoint", |world| {
-        let folder = layout::high_watermark_dir(Path::new(DATA));
-        !files_with(world.host(1), &folder, "agreed", &COUNT.to_le_bytes()).is_empty()
-    });
-    assert!(scene.restore_snapshot(0));
-    kill_all(scene);
-    assert_last_record_is_lost(scene, topic);
-    start(scene, &[0, 2]);
-    topic.wait_for_isr(scene, &[0]);
-    let later = 1_000..1_010;
-    topic.write(scene, later.clone());
-
-    start(scene, &[1]);
-    wait_for_log(scene, 1, &format!("the leader lacks offsets {COPIED} to {}", COUNT - 1));
-    assert_eq!((topic.leader(scene), topic.isr(scene)), (Some(0), vec![0]));
-    assert!(!has_logged(scene, 1, "is truncated"));
-    configure(scene, Some(topic), "unclean.leader.election.enable", "true");
-    topic.wait_for_isr(scene, &[0, 1]);
-    assert!(has_logged(scene, 1, "committed records are lost"));
-    topic.assert_values(scene, (0..).zip((0..COPIED).chain(later).map(|n| topic.value(n))));
 }
 
 #[test]

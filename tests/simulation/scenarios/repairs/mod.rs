@@ -7,6 +7,7 @@ mod failed_followers;
 mod lost_tails;
 mod random;
 mod scrubber;
+mod set_aside;
 mod topic;
 
 use std::path::Path;

@@ -1,6 +1,7 @@
 //! A topic with one partition: its records, its leader, and its segment files on each node.
 
 use std::{
+    collections::BTreeMap,
     ops::Range,
     path::{Path, PathBuf},
 };
@@ -23,6 +24,7 @@ use uuid::Uuid;
 use super::{Scene, poll, running_node};
 use crate::{
     connection::{self, CLIENT_IP, Connection},
+    logs,
     plan::DATA,
     requests::{self, PRODUCE},
     scenarios::steps::{first_partition, to_leader, topic_on},
@@ -184,6 +186,14 @@ impl Topic {
     #[track_caller]
     pub(super) fn assert_records(self, scene: &mut Scene, offsets: Range<i64>) {
         self.assert_values(scene, offsets.map(|n| (n, self.value(n))));
+    }
+
+    /// The values that a node has set aside, by offset.
+    pub(super) fn set_aside(self, scene: &Scene, node: usize) -> BTreeMap<i64, Bytes> {
+        let (host, folder) = (scene.host(node), Path::new(DATA).join("set-aside").join(self.name));
+        let files = files_with(host, &folder, "log", b"").into_iter();
+        let records = files.flat_map(|path| logs::records(host.contents(&path).into()));
+        (records.map(|(offset, record)| (offset.0, record.value.expect("all have one")))).collect()
     }
 
     pub(super) fn partition(self, scene: &Scene) -> PartitionImage {

@@ -1,8 +1,8 @@
 //! All nodes die at once, and one disk loses its newest records. That node and another return first,
 //! and the third after a while.
 //!
-//! 1. Every acknowledged record is served in the end, unless docs/limits.md lets the bad replica lead.
-//! 2. Then the replica that has the records keeps them, and says so.
+//! 1. Every acknowledged record is served in the end, unless only the third node has it.
+//! 2. Then the third node sets it aside, and says so.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -24,7 +24,6 @@ use crate::{
 const CHECKPOINT_MS: i64 = 6_000;
 /// Time after which a leader that may do so leads without the replicas that are down, ms.
 const ABSENCE_MS: i64 = 8_000;
-const REFUSAL: &str = "the leader lacks offsets";
 
 pub(super) fn run(seed: u64) -> Result<Tally, String> {
     let rng = &mut SimRng::new(seed);
@@ -76,17 +75,8 @@ pub(super) fn run(seed: u64) -> Result<Tally, String> {
         );
     }
     scene.heal();
-    poll(scene, "the last replica is in sync, or refuses to", |scene| {
-        scene.cluster.is_healthy() || has_logged(scene, late, REFUSAL)
-    });
+    poll(scene, "the last replica is in sync", |scene| scene.cluster.is_healthy());
 
-    let mut tally = Tally::default();
-    if has_logged(scene, late, REFUSAL) && !scene.cluster.is_healthy() {
-        assert!(may_lead, "node {bad} has led without acknowledged records");
-        assert!(!has_logged(scene, late, "is truncated"));
-        tally.add("refusals", 1);
-        return Ok(tally);
-    }
     topic.end_offset(scene);
     let found = BTreeMap::from_iter(
         scene
@@ -95,13 +85,26 @@ pub(super) fn run(seed: u64) -> Result<Tally, String> {
             .into_iter()
             .map(|(at, record)| (at.0, record.value)),
     );
-    for (offset, n) in (0..end).zip(0..).chain(later) {
-        assert!(
-            found.get(&offset) == Some(&Some(topic.value(n))),
-            "record {n} is not at offset {offset}"
-        );
+    let is_served = |offset: i64, n: i64| found.get(&offset) == Some(&Some(topic.value(n)));
+    assert!(later.into_iter().all(|(offset, n)| is_served(offset, n)));
+    let (lost, set_aside) = (
+        Vec::from_iter((0..end).filter(|n| !is_served(*n, *n))),
+        topic.set_aside(scene, late),
+    );
+    for n in &lost {
+        assert!(may_lead, "node {bad} has led without record {n}");
+        assert!(set_aside.get(n) == Some(&topic.value(*n)), "record {n} is lost");
+        assert!(has_logged(scene, late, "are set aside"));
     }
-    tally.add("recoveries", 1);
+    let mut tally = Tally::default();
+    tally.add(
+        if lost.is_empty() {
+            "recoveries"
+        } else {
+            "tails set aside"
+        },
+        1,
+    );
     Ok(tally)
 }
 

@@ -44,7 +44,7 @@ fn a_sound_copy_survives_a_crash_of_all_nodes_whichever_return_first() {
     let Some(tallies) = histories(SEEDS, crashes::run) else {
         return;
     };
-    assert_happened(&tallies, &[("recoveries", 4), ("refusals", 0)]);
+    assert_happened(&tallies, &[("recoveries", 4), ("tails set aside", 0)]);
 }
 
 #[test]

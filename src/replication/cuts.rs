@@ -1,0 +1,129 @@
+//! What a follower does before it drops records for its leader.
+//!
+//! Invariant: it drops a record only with proof that the record was never committed or that the leader has it,
+//! or after it has set the record aside. A topic whose settings accept a loss of records is exempt.
+
+use std::ops::Range;
+
+use millrace_cluster::{
+    metadata::NodeId,
+    replica::{
+        Request,
+        follower::{self, Decision},
+        message::Order,
+    },
+};
+use millrace_engine::Offset;
+
+use super::{
+    Replication,
+    comparing::may_lose,
+    services::Platform,
+    setting_aside::{self, SetAsideError},
+    slot::Slot,
+};
+
+/// Records that must stay in the log for now.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "offsets {first} to {last} may have been acknowledged, and cannot be set aside: {source}. This replica keeps them \
+     and stays out of the ISR. To give them up, set unclean.leader.election.enable=true until it is in sync"
+)]
+pub(super) struct Kept {
+    first: Offset,
+    last: Offset,
+    source: SetAsideError,
+}
+
+/// Prepares what a follower has decided to do for a `request` of `leader`. The caller has the slot's turn.
+///
+/// # Errors
+/// [`Kept`]: the log must stay as it is.
+pub(super) async fn before_order<P: Platform>(
+    replication: &Replication<P>,
+    slot: &Slot,
+    (leader, request): (NodeId, &Request),
+    decision: Decision,
+) -> Result<(), Kept> {
+    let status = slot.partition.status();
+    if let Some(dropped) = follower::dropped_of(decision, status.log_start..status.log_end) {
+        let checkpoint = replication.checkpoints.recall(slot).unwrap_or_default();
+        let (committed_end, epoch) =
+            (slot.partition).with_state(|log| (log.known_committed_end(), log.epochs.epoch_of(dropped.start)));
+        let is_committed = dropped.start < committed_end.max(checkpoint);
+        if is_committed || replication.context.view().image.last_unproven_election(&slot.key) > epoch {
+            set_aside(replication, slot, leader, dropped, is_committed).await?;
+        }
+    }
+    let is_prefix = match (decision, request.order) {
+        (Decision::Answer(_), _) => false,
+        // A log that lacks the leader's epoch may have to be truncated again.
+        (Decision::Truncate { to }, Order::Truncate { epoch, .. }) => {
+            to <= status.log_start || slot.partition.with_state(|log| log.epochs.epoch_of(to - 1)) == Some(epoch)
+        }
+        _ => true,
+    };
+    if is_prefix {
+        slot.checked_in.set(request.epoch);
+    }
+    Ok(())
+}
+
+/// Whether a log may have records that a leader of an unproven election lacks, and that are not set aside.
+pub(super) fn is_unchecked<P: Platform>(replication: &Replication<P>, slot: &Slot) -> bool {
+    let checked_in = slot.checked_in.get().max(slot.partition.status().latest_epoch);
+    replication.context.view().image.last_unproven_election(&slot.key) > Some(checked_in)
+}
+
+/// Prepares that a failed log is emptied. A failed log is not compared with its leader's, so an
+/// [unchecked](is_unchecked) one is set aside whole.
+///
+/// # Errors
+/// [`Kept`]: the log must stay as it is.
+pub(super) async fn before_rebuild<P: Platform>(
+    replication: &Replication<P>,
+    slot: &Slot,
+    leader: NodeId,
+) -> Result<(), Kept> {
+    let (status, epoch) = (slot.partition.status(), slot.replica().epoch());
+    if is_unchecked(replication, slot) {
+        set_aside(replication, slot, leader, status.log_start..status.log_end, false).await?;
+        slot.checked_in.set(epoch);
+    }
+    Ok(())
+}
+
+async fn set_aside<P: Platform>(
+    replication: &Replication<P>,
+    slot: &Slot,
+    leader: NodeId,
+    offsets: Range<Offset>,
+    is_committed: bool,
+) -> Result<(), Kept> {
+    let (view, first, last) = (replication.context.view(), offsets.start, offsets.end - 1);
+    let Some(topic) = view.image.topic_by_id(&slot.key.topic).filter(|_| first <= last) else {
+        return Ok(());
+    };
+    if may_lose(&replication.context, topic) {
+        if is_committed {
+            tracing::error!(
+                partition = %slot.key, from = %first, %last, %leader,
+                "committed records are lost: the leader lacks them, after an unclean election or a loss of unflushed records"
+            );
+        }
+        return Ok(());
+    }
+    let copied = setting_aside::copy(replication, slot, &topic.name, offsets).await;
+    if let Some(entry) = copied.map_err(|source| Kept { first, last, source })? {
+        let what = match is_committed {
+            true => "some of which were committed",
+            false => "which may or may not have been acknowledged",
+        };
+        tracing::error!(
+            partition = %slot.key, %leader, file = %entry.path().display(),
+            "offsets {first} to {last} are set aside: the leader cannot prove that it has these records, {what}. \
+             `millrace log export` reads them; delete the file to dismiss them"
+        );
+    }
+    Ok(())
+}

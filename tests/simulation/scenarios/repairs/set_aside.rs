@@ -1,0 +1,71 @@
+//! A leader goes on without acknowledged records, and the replica that has them returns.
+
+use std::{collections::BTreeMap, ops::Range, path::Path};
+
+use millrace_engine::format::layout;
+
+use super::{
+    Scene,
+    bad_disks::{COPIED, assert_last_record_is_lost, write_around_a_snapshot},
+    configure, has_logged, kill_all, plan, start,
+    topic::{COUNT, ONE_IN_SYNC, Topic, files_with},
+    wait_for_log,
+};
+use crate::plan::{DATA, Plan};
+
+const PAIR: Topic = Topic::new(0, "tail", &[0, 1]).with(&[ONE_IN_SYNC]);
+/// The records that node 0 appends in place of the lost ones.
+const LATER: Range<i64> = 1_000..1_010;
+
+/// Node 0 loses the records from [`COPIED`] on, and leads without node 1, which knows that they are committed.
+fn lose_committed_records(plan: Plan) -> Scene {
+    let mut scene = write_around_a_snapshot(plan, PAIR);
+    scene.until("node 1 has a high watermark checkpoint", |world| {
+        let folder = layout::high_watermark_dir(Path::new(DATA));
+        !files_with(world.host(1), &folder, "agreed", &COUNT.to_le_bytes()).is_empty()
+    });
+    assert!(scene.restore_snapshot(0));
+    kill_all(&mut scene);
+    assert_last_record_is_lost(&scene, PAIR);
+    start(&mut scene, &[0, 2]);
+    PAIR.wait_for_isr(&mut scene, &[0]);
+    PAIR.write(&mut scene, LATER);
+    scene
+}
+
+#[track_caller]
+fn assert_later_records(scene: &mut Scene, topic: Topic) {
+    topic.wait_for_isr(scene, topic.replicas);
+    topic.assert_values(scene, (0..).zip((0..COPIED).chain(LATER).map(|n| topic.value(n))));
+}
+
+#[track_caller]
+fn assert_set_aside(scene: &Scene, topic: Topic, node: usize, offsets: Range<i64>) {
+    let line = format!("offsets {} to {} are set aside", offsets.start, offsets.end - 1);
+    assert!(has_logged(scene, node, &line));
+    let expected = BTreeMap::from_iter(offsets.map(|n| (n, topic.value(n))));
+    assert!(topic.set_aside(scene, node) == expected, "other records are set aside");
+}
+
+#[test]
+fn a_follower_sets_committed_records_aside_and_joins() {
+    let scene = &mut lose_committed_records(plan(1, &[PAIR]));
+    start(scene, &[1]);
+    assert_later_records(scene, PAIR);
+    scene.cut_power(1);
+    assert_set_aside(scene, PAIR, 1, COPIED..COUNT);
+    assert!(has_logged(scene, 1, "some of which were committed"));
+}
+
+#[test]
+fn at_the_limit_a_follower_keeps_its_records_until_their_loss_is_accepted() {
+    let scene = &mut lose_committed_records(plan(1, &[PAIR]).set("set.aside.max.bytes", 10_000));
+    start(scene, &[1]);
+    wait_for_log(scene, 1, "more than the 10000 bytes that set.aside.max.bytes");
+    scene.wait(3_000);
+    assert_eq!((PAIR.leader(scene), PAIR.isr(scene)), (Some(0), vec![0]));
+    assert!(!has_logged(scene, 1, "is truncated") && PAIR.set_aside(scene, 1).is_empty());
+    configure(scene, Some(PAIR), "unclean.leader.election.enable", "true");
+    assert_later_records(scene, PAIR);
+    assert!(has_logged(scene, 1, "committed records are lost"));
+}
