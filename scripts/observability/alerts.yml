@@ -61,6 +61,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Offsets {{ $labels.offsets }} of {{ $labels.topic }}-{{ $labels.partition }} are damaged on {{ $labels.instance }}, and could not be repaired: start the replicas that are down, and read the broker's log"
+      - alert: MillraceRecordsSetAside
+        expr: millrace_set_aside_entries > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has set aside records that may have been acknowledged: `millrace cluster status` names them"
       - alert: MillraceFullDisk
         expr: millrace_disk_free_bytes < 0.1 * millrace_disk_size_bytes
         for: 5m

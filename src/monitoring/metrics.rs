@@ -279,6 +279,12 @@ fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
         None,
         one(f64::from(coordinator.has_slow_disk)),
     );
+    page.gauges(
+        "millrace_set_aside_entries",
+        "Ranges of records that this broker has set aside, and that no operator has dismissed.",
+        None,
+        coordinator.set_aside.into_iter().flat_map(|count| one(count as f64)),
+    );
     let leader = coordinator.quorum_leader.map_or(-1, |node| node.0);
     page.gauges(
         "millrace_quorum_leader",

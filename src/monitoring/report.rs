@@ -17,7 +17,10 @@ use millrace_net::quic::PathStats;
 use super::scrubber_metrics::ScrubberReport;
 use crate::{
     kafka::{
-        common::usage::{self, LimitUsage},
+        common::{
+            set_aside::Listing,
+            usage::{self, LimitUsage},
+        },
         service::{Service, api_stats::RequestReport, subscriptions::SubscriptionCounts},
     },
     mirror,
@@ -143,6 +146,8 @@ pub(super) struct CoordinatorReport {
     pub members: usize,
     /// Whether this node's disk hangs or crawls.
     pub has_slow_disk: bool,
+    /// Entries in the folder `set-aside`; `None` if it cannot be listed.
+    pub set_aside: Option<usize>,
 }
 
 /// What is wrong with this shard: for life only what a restart may mend. Takes as long however many
@@ -273,5 +278,6 @@ fn of_coordinator(node: &Node) -> CoordinatorReport {
         group_types,
         members,
         has_slow_disk: node.context.disk_health.is_slow(),
+        set_aside: Listing::of_node(&node.context).ok().map(|listing| listing.count),
     }
 }

@@ -90,9 +90,7 @@ pub(super) async fn copy<P: Platform>(
         form: Form::Batches,
     };
     let entries = set_aside::list(host, data_dir).map_err(failed(data_dir))?;
-    let used = entries
-        .iter()
-        .fold(0, |sum: u64, entry| sum.saturating_add(entry.bytes));
+    let used = set_aside::bytes(&entries);
     let folder = data_dir.join(set_aside::folder_of(topic));
     // A crash may have come between an earlier copy and its cut.
     let is_same = |other: &Entry| (other.key, &other.offsets, other.epoch) == (entry.key, &entry.offsets, entry.epoch);

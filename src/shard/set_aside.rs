@@ -95,6 +95,11 @@ pub(crate) fn list(host: &impl Host, data_dir: &Path) -> io::Result<Vec<Entry>> 
     Ok(entries)
 }
 
+/// The bytes of these entries together.
+pub(crate) fn bytes(entries: &[Entry]) -> u64 {
+    entries.iter().fold(0, |sum, entry| sum.saturating_add(entry.bytes))
+}
+
 /// Makes the name of a file or folder durable, with the names of all folders between it and the data folder.
 pub(crate) async fn sync_path(host: &impl Host, data_dir: &Path, path: &Path) -> io::Result<()> {
     for folder in path.ancestors().skip(1).take_while(|above| above.starts_with(data_dir)) {

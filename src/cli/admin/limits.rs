@@ -1,5 +1,5 @@
-//! Finds limits that are nearly reached, and nodes that cannot use the object store. Most limits are
-//! per node, so every node is asked.
+//! Asks every node what needs an operator: limits that are nearly reached, records that are set aside,
+//! and problems with the object store.
 
 use std::{fmt, thread};
 
@@ -8,7 +8,7 @@ use millrace_net::kafka::messages::{
     DescribeConfigsRequest, DescribeConfigsResponse, describe_configs::DescribeConfigsResource,
     metadata::MetadataResponseBroker,
 };
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
 
 use super::damage::UncheckedNode;
 use crate::{
@@ -16,6 +16,7 @@ use crate::{
     client::{ClientError, Connection, Target, terminal::escaped},
     kafka::common::{
         configs::BROKER,
+        set_aside::{self, Listing},
         tier_status::TierStatus,
         usage::{CONFIG_KEY, LimitUsage, NearLimit},
     },
@@ -28,6 +29,16 @@ pub(super) struct Limits {
     /// Nodes that are up, and did not say how full their limits are.
     unchecked_limits: Vec<UncheckedNode>,
     store_problems: Vec<StoreProblem>,
+    /// The nodes that have set records aside.
+    pub set_aside: Vec<SetAside>,
+}
+
+/// The records that one node has set aside.
+#[derive(Serialize)]
+pub(super) struct SetAside {
+    node: i32,
+    #[serde(flatten)]
+    listing: Listing,
 }
 
 /// Why a node cannot use the object store.
@@ -40,13 +51,15 @@ struct StoreProblem {
 /// Asks these brokers, all at the same time.
 pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker], may_have_store: bool) -> Limits {
     let (mut tables, mut unchecked_limits, mut store_problems) = (Vec::new(), Vec::new(), Vec::new());
+    let mut set_aside = Vec::new();
     thread::scope(|scope| {
         let asked: Vec<_> = (brokers.iter())
             .map(|broker| (broker.node_id, scope.spawn(move || ask(target, broker, may_have_store))))
             .collect();
         for (node, asked) in asked {
             match asked.join().expect("asking does not panic") {
-                Ok((table, problem)) => {
+                Ok((table, listing, problem)) => {
+                    set_aside.extend((listing.count > 0).then_some(SetAside { node, listing }));
                     tables.push((node, table));
                     store_problems.extend(problem.map(|problem| StoreProblem { node, problem }));
                 }
@@ -61,24 +74,26 @@ pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker], may_have
         near_limits: NearLimit::among(tables.iter().map(|(node, table)| (*node, &table[..]))),
         unchecked_limits,
         store_problems,
+        set_aside,
     }
 }
 
-/// A node's table of limits, and its problem with the store.
+/// A node's table of limits, the records that it has set aside, and its problem with the store.
 fn ask(
     target: &Target,
     broker: &MetadataResponseBroker,
     may_have_store: bool,
-) -> Result<(Vec<LimitUsage>, Option<String>), ClientError> {
+) -> Result<(Vec<LimitUsage>, Listing, Option<String>), ClientError> {
     let address = address::join(&broker.host, u16::try_from(broker.port).unwrap_or_default());
     let mut connection = Connection::open(&address, &target.security)?;
-    let table = table(&mut connection, broker)?;
+    let table = json_at(&mut connection, broker, CONFIG_KEY)?;
+    let listing = json_at(&mut connection, broker, set_aside::CONFIG_KEY)?;
     if !may_have_store {
-        return Ok((table, None));
+        return Ok((table, listing, None));
     }
     let response = describe(&mut connection, &TierStatus::request(""))?;
     let status = TierStatus::from_response(&response).map_err(|error| ClientError::Response(error.to_string()))?;
-    Ok((table, status.store_problem))
+    Ok((table, listing, status.store_problem))
 }
 
 fn describe(
@@ -92,26 +107,45 @@ fn describe(
     Ok(response)
 }
 
-/// Apache Kafka and older versions report no table of limits.
-fn table(connection: &mut Connection, broker: &MetadataResponseBroker) -> Result<Vec<LimitUsage>, ClientError> {
+/// What a broker has under a key that is no setting. Apache Kafka and older versions have nothing there.
+fn json_at<T: DeserializeOwned + Default>(
+    connection: &mut Connection,
+    broker: &MetadataResponseBroker,
+    key: &'static str,
+) -> Result<T, ClientError> {
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: BROKER,
             resource_name: broker.node_id.to_string().into(),
-            configuration_keys: Some(vec![ByteString::from_static(CONFIG_KEY)]),
+            configuration_keys: Some(vec![ByteString::from_static(key)]),
         }],
         ..Default::default()
     };
     let response = describe(connection, &request)?;
     let mut entries = response.results.iter().flat_map(|result| &result.configs);
-    match entries.find_map(|entry| entry.value.as_ref().filter(|_| entry.name == CONFIG_KEY)) {
-        Some(table) => serde_json::from_str(table).map_err(|error| ClientError::Response(error.to_string())),
-        None => Ok(Vec::new()),
+    match entries.find_map(|entry| entry.value.as_ref().filter(|_| entry.name == key)) {
+        Some(json) => serde_json::from_str(json).map_err(|error| ClientError::Response(error.to_string())),
+        None => Ok(T::default()),
     }
 }
 
 impl fmt::Display for Limits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for SetAside { node, listing } in &self.set_aside {
+            for entry in &listing.entries {
+                writeln!(f, "set aside on node {node}: {entry}")?;
+            }
+            if let left_out @ 1.. = listing.count.saturating_sub(listing.entries.len()) {
+                writeln!(f, "set aside on node {node}: {left_out} more, in the folder set-aside")?;
+            }
+        }
+        if !self.set_aside.is_empty() {
+            writeln!(
+                f,
+                "the cluster went on without the records that are set aside, which may have been acknowledged. \
+                 `millrace log export` reads them; delete an entry from the node's data folder to dismiss it"
+            )?;
+        }
         for near in &self.near_limits {
             writeln!(f, "{near}")?;
         }

@@ -193,13 +193,14 @@ impl Status {
         })
     }
 
-    /// Whether the quorum has no leader, a node is down, a partition is offline, or a replica is
-    /// damaged.
+    /// Whether the quorum has no leader, a node is down, a partition is offline, a replica is
+    /// damaged, or records are set aside.
     #[must_use]
     pub fn is_degraded(&self) -> bool {
         !self.has_quorum
             || self.offline > 0
             || !self.damage.damaged.is_empty()
+            || !self.limits.set_aside.is_empty()
             || self.nodes.iter().any(|n| n.address.is_none())
     }
 }

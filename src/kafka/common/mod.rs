@@ -13,6 +13,7 @@ pub mod operations;
 pub mod quota_entities;
 pub mod raft_voters;
 pub mod repeats;
+pub(crate) mod set_aside;
 pub mod share_offsets;
 pub(crate) mod tier_status;
 pub mod topics;

@@ -11,7 +11,7 @@ use millrace_cluster::{
 use millrace_engine::{host::Host, sync::Usage};
 use serde::{Deserialize, Serialize};
 
-use crate::{kafka::service::Service, node::services::NodePlatform, router::Stopping};
+use crate::{kafka::service::Service, node::services::NodePlatform, router::Stopping, shard::set_aside};
 
 /// The key under which DescribeConfigs has a node's table, as JSON. It is not a setting, so only a
 /// request that names it gets it.
@@ -189,6 +189,7 @@ pub(crate) fn of_shard(service: &Service<impl NodePlatform>) -> Vec<LimitUsage> 
     if node.is_coordinator() {
         rows.extend(of_first_shard(service, &view.image));
         rows.extend(of_disk(service));
+        rows.extend(of_set_aside(service));
         rows.extend(of_cluster(&view.image));
     }
     rows
@@ -231,6 +232,15 @@ fn of_disk(service: &Service<impl NodePlatform>) -> Option<LimitUsage> {
         warning: limit - (limit / 10).min(DISK_MARGIN_BYTES_MAX),
         ..LimitUsage::new("disk_bytes", Usage { used, limit }, advice)
     })
+}
+
+/// `None` if the folder cannot be listed.
+fn of_set_aside(service: &Service<impl NodePlatform>) -> Option<LimitUsage> {
+    let shared = &service.context.shared;
+    let used = set_aside::bytes(&set_aside::list(&service.context.host, &shared.data_dir).ok()?);
+    let limit = shared.static_settings.set_aside_bytes_max();
+    let advice = "save and delete entries of the folder set-aside, or raise set.aside.max.bytes";
+    Some(LimitUsage::new("set_aside_bytes", Usage { used, limit }, advice))
 }
 
 fn of_cluster(image: &Image) -> [LimitUsage; 5] {

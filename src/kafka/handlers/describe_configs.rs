@@ -24,7 +24,7 @@ use crate::{
                 self, BROKER, BROKER_LOGGER, CLIENT_METRICS, Effective, SETTINGS_OF_ONE, SOURCE_DEFAULT,
                 SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT,
             },
-            repeats, usage,
+            repeats, set_aside, usage,
         },
         errors::Failure,
         service::Service,
@@ -42,7 +42,8 @@ pub async fn handle(
     repeats::leave_out(&mut resources, |r| (r.resource_type, &r.resource_name));
     let room = service.settings_room();
     let elements = resources.len() * SETTINGS_OF_ONE;
-    let limits_asked_in = resources.iter().position(|resource| asks_for_limits(service, resource));
+    let asked_in = |key| resources.iter().position(|resource| asks_for(service, resource, key));
+    let (limits_asked_in, set_aside_asked_in) = (asked_in(usage::CONFIG_KEY), asked_in(set_aside::CONFIG_KEY));
     let describe = |resource: &DescribeConfigsResource| {
         let result = DescribeConfigsResult {
             resource_type: resource.resource_type,
@@ -79,7 +80,12 @@ pub async fn handle(
     };
     let mut results = service.long_responses.build(elements, resources, describe).await;
     if let Some(result) = limits_asked_in.and_then(|place| results.get_mut(place)) {
-        add_limits(service, result).await;
+        let table = usage::of_node(service).await;
+        add_json(result, usage::CONFIG_KEY, table, ResponseError::BrokerNotAvailable);
+    }
+    if let Some(result) = set_aside_asked_in.and_then(|place| results.get_mut(place)) {
+        let listing = set_aside::Listing::of_node(&service.context);
+        add_json(result, set_aside::CONFIG_KEY, listing, ResponseError::KafkaStorageError);
     }
     DescribeConfigsResponse {
         results,
@@ -87,25 +93,31 @@ pub async fn handle(
     }
 }
 
-fn asks_for_limits(service: &Service<impl NodePlatform>, resource: &DescribeConfigsResource) -> bool {
+/// Whether a resource is this broker, and names a key that is no setting.
+fn asks_for(service: &Service<impl NodePlatform>, resource: &DescribeConfigsResource, wanted: &str) -> bool {
     let me = ConfigResource::Broker(Some(service.context.shared.node_id));
     resource.resource_type == BROKER
-        && (resource.configuration_keys.iter().flatten()).any(|key| key.as_str() == usage::CONFIG_KEY)
+        && (resource.configuration_keys.iter().flatten()).any(|key| key.as_str() == wanted)
         && configs::resource(BROKER, &resource.resource_name, service).is_ok_and(|named| named == me)
 }
 
-async fn add_limits(service: &Rc<Service<impl NodePlatform>>, result: &mut DescribeConfigsResult) {
-    match usage::of_node(service).await {
-        Ok(table) => result.configs.push(DescribeConfigsResourceResult {
-            name: ByteString::from_static(usage::CONFIG_KEY),
-            value: Some(serde_json::to_string(&table).expect("a table is JSON").into()),
+fn add_json(
+    result: &mut DescribeConfigsResult,
+    key: &'static str,
+    value: Result<impl serde::Serialize, impl ToString>,
+    code: ResponseError,
+) {
+    match value {
+        Ok(value) => result.configs.push(DescribeConfigsResourceResult {
+            name: ByteString::from_static(key),
+            value: Some(serde_json::to_string(&value).expect("it has plain fields only").into()),
             read_only: true,
             config_source: SOURCE_DEFAULT,
             ..Default::default()
         }),
-        Err(stopping) => {
-            result.error_code = ResponseError::BrokerNotAvailable.code();
-            result.error_message = Some(stopping.to_string().into());
+        Err(error) => {
+            result.error_code = code.code();
+            result.error_message = Some(error.to_string().into());
         }
     }
 }

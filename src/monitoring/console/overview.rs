@@ -24,7 +24,10 @@ use super::{
 };
 use crate::{
     kafka::{
-        common::usage::{self, LimitUsage, NearLimit},
+        common::{
+            set_aside::Listing,
+            usage::{self, LimitUsage, NearLimit},
+        },
         service::Service,
     },
     monitoring::process,
@@ -69,6 +72,9 @@ pub(super) struct NodeSummary {
     /// Partitions whose uploads fail, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     upload_problems: Option<usize>,
+    /// Entries in the folder `set-aside`, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    set_aside: Option<usize>,
 }
 
 pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
@@ -77,6 +83,7 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
         (
             service.context.engine.offline_cause(),
             usage::of_shard(&service),
+            (service.context.shard == 0).then(|| Listing::of_node(&service.context).map_or(0, |all| all.count)),
             service.tiering().store_problem(),
         )
     });
@@ -86,12 +93,13 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
     )
     .await;
     let all = all?;
-    let limits = of_shards.iter().flatten().flat_map(|(_, limits, _)| limits);
+    let limits = of_shards.iter().flatten().flat_map(|(_, limits, ..)| limits);
     let near_limits = usage::fullest(limits.filter(|row| row.is_near()).cloned());
     let visible = || all.logs().filter(|(replica, _)| viewer.sees(&replica.key));
     let store_problem = of_shards.iter().flatten().find_map(|(.., problem)| problem.clone());
     let failing = visible().filter_map(|(replica, _)| replica.tiering.as_ref()?.problem.as_ref());
     let upload_problems = Some(failing.count()).filter(|count| *count > 0);
+    let set_aside = of_shards.iter().flatten().find_map(|(_, _, count, _)| *count);
     all.answer(NodeSummary {
         process: Process::of(console),
         cores: sample.len(),
@@ -106,6 +114,7 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
         near_limits,
         store_problem,
         upload_problems,
+        set_aside: set_aside.filter(|count| *count > 0),
     })
 }
 
@@ -235,6 +244,11 @@ fn storage_problems(census: &Census, summaries: &BTreeMap<NodeId, &NodeSummary>)
             summary.offline_replicas,
             "replica",
             &format!("damaged or offline on node {node}"),
+        ));
+        problems.extend(counted(
+            summary.set_aside.unwrap_or(0),
+            "offset range",
+            &format!("set aside on node {node}: see `millrace cluster status`"),
         ));
         problems.extend(match &summary.store_problem {
             Some(problem) => Some(format!("node {node} cannot use the object store: {problem}")),
