@@ -69,7 +69,7 @@ impl Files {
     }
 }
 
-fn failed(path: &Path) -> impl FnOnce(io::Error) -> OfflineError + use<'_> {
+pub(super) fn failed(path: &Path) -> impl FnOnce(io::Error) -> OfflineError + use<'_> {
     move |source| OfflineError::Write {
         path: path.to_owned(),
         source,

@@ -4,6 +4,7 @@
 mod dump;
 mod export;
 mod remote;
+mod set_aside;
 mod unknown_outcomes;
 
 use std::{
@@ -36,7 +37,7 @@ use crate::{
         progress::Progress,
     },
     data_dir::identity::{self, IdentityError},
-    shard::topics::METADATA_KEY,
+    shard::{self, topics::METADATA_KEY},
 };
 
 /// Bytes that are read between two updates of the progress.
@@ -187,6 +188,20 @@ struct Found {
 }
 
 impl Found {
+    fn new(partition: String) -> Self {
+        Self {
+            partition,
+            from: None,
+            until: 0,
+            records: 0,
+            bytes: 0,
+            markers: 0,
+            compacted: 0,
+            unknown_outcomes: Vec::new(),
+            only_in_store: None,
+        }
+    }
+
     fn note(&mut self, batch: &Batch) {
         self.from.get_or_insert(batch.header.base_offset.0);
         self.until = batch.header.last_offset.0 + 1;
@@ -277,6 +292,8 @@ where
 }
 
 struct Reader {
+    host: LinuxHost,
+    dir: PathBuf,
     salvage: Salvage<LinuxHost>,
     /// What the metadata log says, as far as it can be read: the latest image, and the one before
     /// its last change if that may not have been committed.
@@ -289,7 +306,7 @@ struct Reader {
 
 impl Reader {
     async fn open(host: LinuxHost, dir: &Path) -> Result<Self, OfflineError> {
-        let salvage = Salvage::open(host, dir).await?;
+        let salvage = Salvage::open(host.clone(), dir).await?;
         let mut damage = salvage.damage().to_vec();
         let mut stored = Vec::new();
         let lost = salvage
@@ -343,6 +360,8 @@ impl Reader {
             .map(|reason| format!("topics with durability=memory may lack their last records: {reason}"));
         let notes = note.into_iter().chain(losses).collect();
         Ok(Self {
+            host,
+            dir: dir.to_owned(),
             salvage,
             images,
             partitions,
@@ -362,12 +381,14 @@ impl Reader {
             .collect()
     }
 
-    /// Reads all partitions, or those of one topic, and exports their records to the folder `to`.
+    /// Reads all partitions and all that is set aside, or only one topic, and exports the records to the folder `to`.
     async fn read_all(&mut self, only: Option<&str>, to: Option<&Path>) -> Result<Vec<Found>, OfflineError> {
         let mut partitions = self.partitions();
+        let mut entries = shard::set_aside::list(&self.host, &self.dir).map_err(export::failed(&self.dir))?;
         if let Some(name) = only {
             partitions.retain(|(_, key)| self.topic(key) == name);
-            if partitions.is_empty() {
+            entries.retain(|entry| entry.topic == name);
+            if partitions.is_empty() && entries.is_empty() {
                 let mut topics: Vec<String> = self.partitions.iter().map(|key| self.topic(key)).collect();
                 topics.dedup();
                 return Err(OfflineError::Unknown {
@@ -381,17 +402,7 @@ impl Reader {
         let (mut bytes, mut shown) = (0, 0);
         for (partition, key) in partitions {
             let mut files = to.map(|to| Files::new(to.join(&partition))).transpose()?;
-            let mut found = Found {
-                partition,
-                from: None,
-                until: 0,
-                records: 0,
-                bytes: 0,
-                markers: 0,
-                compacted: 0,
-                unknown_outcomes: Vec::new(),
-                only_in_store: None,
-            };
+            let mut found = Found::new(partition);
             let mut transactions = Tracker::default();
             let damage = self.salvage.visit(key, |batch| {
                 found.note(batch);
@@ -420,6 +431,11 @@ impl Reader {
             .iter()
             .filter_map(|found| Some((found.partition.as_str(), found.only_in_store?)));
         self.notes.extend(remote::describe(remote));
+        for entry in &entries {
+            let (found, damage) = set_aside::read((&self.host, &self.dir), entry, to).await?;
+            all.push(found);
+            self.damage.extend(damage);
+        }
         Ok(all)
     }
 
