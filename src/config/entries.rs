@@ -510,6 +510,10 @@ define_broker_settings! {
             "broker.slow.disk", Bool, "false", dynamic;
         }
         "Proofs before deletions" {
+            /// After a crash, a replica or a voter whose log nobody can confirm leads once it has waited a few
+            /// seconds for the nodes that are down. With false it waits until one of them returns. Give all
+            /// nodes the same value.
+            "unproven.leader.election.enable", Bool, "true";
             /// Disk space for the records that replicas have set aside because their leader lacks them. At
             /// this limit a replica keeps such records in its log, and stays out of the ISR.
             "set.aside.max.bytes", Long(0, MAX), "10737418240";

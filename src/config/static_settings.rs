@@ -157,6 +157,10 @@ impl StaticSettings {
         }
     }
 
+    pub(crate) fn allows_unproven_elections(&self) -> bool {
+        self.read("unproven.leader.election.enable")
+    }
+
     pub(crate) fn set_aside_bytes_max(&self) -> u64 {
         self.read::<value::ByteSize>("set.aside.max.bytes").0
     }

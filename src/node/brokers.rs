@@ -13,12 +13,13 @@ use millrace_cluster::{
         failed_replicas,
         members::{self, Joining},
         reassign, size,
+        unproven::{self, Report},
         yielding::{self, Yield},
     },
     lease,
     metadata::{ACCESS_LEVEL, ConfigResource, Image, MetadataRecord, NodeId, RECOVERY_LEVEL, Registration, TopicImage},
 };
-use millrace_engine::{StorageError, host::Host, memory_journal::Lost, sync::concurrently};
+use millrace_engine::{LeaderEpoch, PartitionKey, StorageError, host::Host, memory_journal::Lost, sync::concurrently};
 use millrace_net::quic::LinkError;
 
 use super::{
@@ -553,6 +554,15 @@ pub(super) async fn yield_leaderships<P: NodePlatform>(
 ) -> Result<(), BrokerError> {
     let me = node.context.shared.node_id;
     change(node, move |image| yielding::elect(image, me, &yields)).await
+}
+
+/// Stores what leaders on this node report of their comparisons of logs. May be called on any shard.
+pub(super) async fn report<P: NodePlatform>(
+    node: &Rc<Node<P>>,
+    reports: Vec<(PartitionKey, LeaderEpoch, Report)>,
+) -> Result<(), BrokerError> {
+    let me = node.context.shared.node_id;
+    change(node, move |image| unproven::store(image, me, &reports)).await
 }
 
 async fn change<P: NodePlatform>(

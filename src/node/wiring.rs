@@ -18,10 +18,10 @@ use std::rc::{Rc, Weak};
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
-    controller::{brokers::IsrChange, topics::NewTopic, yielding::Yield},
+    controller::{brokers::IsrChange, topics::NewTopic, unproven::Report, yielding::Yield},
     metadata::NodeId,
 };
-use millrace_engine::{PartitionKey, ProducerId, ShardId, kafka_batch::Marker};
+use millrace_engine::{LeaderEpoch, PartitionKey, ProducerId, ShardId, kafka_batch::Marker};
 use uuid::Uuid;
 
 use super::{
@@ -82,6 +82,11 @@ impl<P: NodePlatform> Controller for Rc<Node<P>> {
         let node = Rc::clone(self);
         Box::pin(async move { brokers::yield_leaderships(&node, yields).await })
     }
+
+    fn report(&self, reports: Vec<(PartitionKey, LeaderEpoch, Report)>) -> BoxedLocal<Result<(), BrokerError>> {
+        let node = Rc::clone(self);
+        Box::pin(async move { brokers::report(&node, reports).await })
+    }
 }
 
 /// A lower layer's reference to its node. It is weak, because the node owns the layers.
@@ -112,6 +117,10 @@ impl<P: NodePlatform> Controller for Handle<P> {
 
     fn yield_leaderships(&self, yields: Vec<Yield>) -> BoxedLocal<Result<(), BrokerError>> {
         self.node().yield_leaderships(yields)
+    }
+
+    fn report(&self, reports: Vec<(PartitionKey, LeaderEpoch, Report)>) -> BoxedLocal<Result<(), BrokerError>> {
+        self.node().report(reports)
     }
 }
 

@@ -6,14 +6,14 @@
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 use millrace_cluster::{
-    controller::{leadership, yielding::Yield},
-    metadata::{NodeId, TopicImage, record},
+    controller::{leadership, unproven::Report, yielding::Yield},
+    metadata::{Image, NodeId, TopicImage, record},
     replica::{
         Verdict, Wait,
         repair_call::{self, Assembly, RepairRequest},
     },
 };
-use millrace_engine::{Offset, PartitionKey, host::Host, sync::concurrently};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host, sync::concurrently};
 
 use super::{
     Replication,
@@ -53,6 +53,26 @@ pub(super) fn may_lose(context: &Context<impl Host>, topic: &TopicImage) -> bool
         || Level::of(&topic.name, &context.topic_settings(topic)) != Level::Flushed
 }
 
+/// How long the leader of a partition in `epoch` waits for proof.
+fn wait_of(
+    context: &Context<impl Host>,
+    image: &Image,
+    topic: &TopicImage,
+    key: &PartitionKey,
+    epoch: LeaderEpoch,
+) -> Wait {
+    if image.facts(key).unproven == Some(epoch) || leadership::unclean_allowed(image, topic) {
+        return Wait::Never;
+    }
+    match may_lose(context, topic) {
+        // With slack a replica lacks records although nothing has failed.
+        true if image.slack(key) > 0 => Wait::ForMajority,
+        true => Wait::Never,
+        false if context.shared.static_settings.allows_unproven_elections() => Wait::Briefly,
+        false => Wait::Always,
+    }
+}
+
 /// Why a leader compares logs, for its log lines.
 fn occasion<P: Platform>(replication: &Replication<P>, key: &PartitionKey) -> &'static str {
     match replication.context.view().image.slack(key) {
@@ -65,6 +85,7 @@ fn occasion<P: Platform>(replication: &Replication<P>, key: &PartitionKey) -> &'
 #[derive(Default)]
 pub(super) struct Verdicts {
     yields: Vec<Yield>,
+    reports: Vec<(PartitionKey, LeaderEpoch, Report)>,
     /// Partitions that wait, with the replicas that they wait for.
     waiting: Vec<(PartitionKey, Vec<NodeId>)>,
 }
@@ -75,29 +96,32 @@ impl Verdicts {
         let context = &replication.context;
         let view = context.view();
         let found = view.image.find(&slot.key.topic, slot.key.partition);
-        let Some((topic, image)) = found.filter(|_| slot.replica().is_comparing()) else {
+        let Some((topic, image)) = found else { return false };
+        let (key, epoch, now_ms) = (slot.key, image.leader_epoch, context.monotonic_ms());
+        let (is_active, is_comparing) = (|node| view.image.is_active(node), slot.replica().is_comparing());
+        if !is_comparing && view.image.facts(&key).waiting != Some(epoch) {
             return false;
-        };
-        let has_slack = view.image.slack(&slot.key) > 0;
-        let wait = match replication.has_dropped_write.get() {
-            // With slack a replica lacks records although nothing has failed.
-            _ if may_lose(context, topic) && has_slack && !leadership::unclean_allowed(&view.image, topic) => {
-                Wait::ForMajority
-            }
-            _ if may_lose(context, topic) => Wait::Never,
-            true => Wait::Always,
-            false => Wait::Briefly,
-        };
-        let verdict = slot.update(replication, |replica, _| {
-            replica.compare(image, |node| view.image.is_active(node), wait, context.monotonic_ms())
-        });
-        match verdict {
+        }
+        let wait = wait_of(context, &view.image, topic, &key, epoch);
+        let verdict = slot.replica().verdict(image, is_active, wait, now_ms);
+        let report = Report::due(&view.image, &key, epoch, &verdict);
+        if let Some(report) = report {
+            self.reports.push((key, epoch, report));
+            // The controller may not respond.
+            replication.watch(slot);
+        }
+        if !is_comparing || report == Some(Report::LacksProof) {
+            return false;
+        }
+        match slot.update(replication, |replica, _| {
+            replica.compare(image, is_active, wait, now_ms)
+        }) {
             Verdict::Lead => return true,
             Verdict::LeadWithout(nodes) => {
                 tracing::warn!(
-                    partition = %slot.key, absent = ?nodes,
-                    "this broker leads {}, although the replicas that could confirm its log are down",
-                    occasion(replication, &slot.key)
+                    partition = %key, absent = ?nodes,
+                    "this broker leads {}, although the replicas that could confirm its log have not done so",
+                    occasion(replication, &key)
                 );
                 return true;
             }
@@ -108,7 +132,7 @@ impl Verdicts {
         false
     }
 
-    /// Logs the partitions that wait, and asks the controller for the other leaders.
+    /// Logs the partitions that wait, and tells the controller all that it has to change.
     pub(super) async fn carry_out<P: Platform>(self, replication: &Rc<Replication<P>>) {
         let now = replication.context.host.uptime();
         if let Some((key, nodes)) = self.waiting.first()
@@ -122,6 +146,11 @@ impl Verdicts {
                  ends the wait, and loses the records that this log lacks",
                 occasion(replication, key)
             );
+        }
+        if !self.reports.is_empty()
+            && let Err(error) = replication.controller().report(self.reports).await
+        {
+            tracing::warn!(%error, "the controller did not store the results of comparisons of logs; asking again");
         }
         let yields = without_unreadable(replication, self.yields).await;
         if yields.is_empty() {

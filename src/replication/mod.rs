@@ -39,7 +39,7 @@ use std::{
 
 use millrace_cluster::{
     controller::{leadership, slow_disks},
-    metadata::{NodeId, PartitionImage},
+    metadata::{NodeId, PROOF_LEVEL, PartitionImage},
     replica::{Assignment, CommitRule, Rebuilds, Stragglers},
 };
 use millrace_engine::{
@@ -253,7 +253,8 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
     let assignment = slot.update(replication, |replica, _| {
         if !replication.trusts_logs.get() && replica.epoch() == LeaderEpoch::NONE {
             replica.distrust_log();
-            if replication.has_dropped_write.get() {
+            // From this level on, what a wrong election would drop is set aside.
+            if replication.has_dropped_write.get() && replication.context.view().image.feature_level < PROOF_LEVEL {
                 replica.note_dropped_write();
             }
         }
@@ -277,6 +278,10 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
         Assignment::Leads | Assignment::Sole => {
             deletions::meet_in_background(replication, &slot);
             leading::notify_links(replication, &slot);
+            // The report of a wait may be committed after the wait has ended.
+            if replication.context.view().image.facts(&slot.key).waiting == Some(image.leader_epoch) {
+                replication.watch(&slot);
+            }
         }
         Assignment::Elected => {
             let (leader, epoch) = (Rc::clone(replication), image.leader_epoch);

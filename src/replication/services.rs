@@ -4,10 +4,10 @@
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
-    controller::{brokers::IsrChange, yielding::Yield},
+    controller::{brokers::IsrChange, unproven::Report, yielding::Yield},
     metadata::NodeId,
 };
-use millrace_engine::{PartitionKey, ShardId, disk::linux::LinuxHost, host::Host};
+use millrace_engine::{LeaderEpoch, PartitionKey, ShardId, disk::linux::LinuxHost, host::Host};
 use millrace_net::quic::{Connection, FrameReceiver, FrameSender, LinkError, PathStats};
 use uuid::Uuid;
 
@@ -127,6 +127,11 @@ pub trait Controller {
     /// Has replicas with more records lead partitions that this node leads. The default refuses, for
     /// nodes that [trust their logs](super::Replication::set_logs_trusted).
     fn yield_leaderships(&self, _yields: Vec<Yield>) -> BoxedLocal<Result<(), BrokerError>> {
+        Box::pin(async { Err(BrokerError::NotLeader) })
+    }
+
+    /// Stores what leaders on this node report of their comparisons of logs. The default refuses too.
+    fn report(&self, _reports: Vec<(PartitionKey, LeaderEpoch, Report)>) -> BoxedLocal<Result<(), BrokerError>> {
         Box::pin(async { Err(BrokerError::NotLeader) })
     }
 }

@@ -6,7 +6,7 @@
 //! and fenced, upon which [`leadership`] chooses leaders and the ISR; [`failed_replicas`] are led by
 //! others and filled again. [`cluster_defaults`] apply to all topics at once. [`members`] says who
 //! is in the metadata quorum, and [`size`] limits one change. Brokers with [`slow_disks`] hand over.
-//! [`deletions`] of records are decided here too.
+//! [`deletions`] of records and [`unproven`] elections are decided here too.
 
 pub mod access;
 pub mod brokers;
@@ -22,6 +22,7 @@ pub mod reassign;
 pub mod size;
 pub mod slow_disks;
 pub mod topics;
+pub mod unproven;
 pub mod yielding;
 
 use thiserror::Error;

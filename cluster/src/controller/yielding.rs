@@ -2,7 +2,7 @@
 
 use millrace_engine::{LeaderEpoch, PartitionKey};
 
-use super::{brokers::record, leadership::Change};
+use super::{brokers::record, leadership::Change, unproven};
 use crate::metadata::{Image, MetadataRecord, NodeId};
 
 /// A leader's request to be replaced, after a [comparison](crate::replica::Verdict) of logs.
@@ -42,6 +42,8 @@ pub fn elect(image: &Image, leader: NodeId, yields: &[Yield]) -> Vec<MetadataRec
         // or the election would count as unclean.
         let mut eligible = partition.clone();
         if !partition.isr.contains(&successor) && !partition.elr.contains(&successor) {
+            // Only a leader without proof yields to such a replica, which compares no logs itself.
+            records.extend(unproven::mark(image, key, epoch.next()));
             eligible.elr.push(successor);
             eligible.elr.sort_unstable();
             records.extend(record(topic, key.partition, partition, eligible.clone()));

@@ -13,7 +13,7 @@
 //!   record (KIP-966).
 //! - The low watermark follows the same rules, for the durable log start offsets. DeleteRecords
 //!   waits for it, and a follower whose log starts before the leader's cannot join the ISR. So
-//!   deleted records never reappear after an election.
+//!   no in-sync replica has a record whose deletion was confirmed.
 //! - A follower joins the ISR only once it has reached the high watermark and the start of the
 //!   leader's epoch.
 //! - A straggler leaves the ISR only if enough replicas stay, and only after it has responded in this
@@ -34,7 +34,7 @@ use std::{
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 
 use super::{
-    comparison::{Comparison, Verdict, Wait},
+    comparison::Comparison,
     majority::{CommitRule, Doubt},
     message::{FollowerStatus, LogEnds, Order},
     stragglers::Stopwatch,
@@ -195,7 +195,7 @@ pub struct Leader {
     pub(super) removals: Removals,
     /// Records below this offset are in the object store.
     uploaded_end: Offset,
-    /// After an unclean stop or an election with slack, until other replicas have confirmed this log.
+    /// After an unclean stop or an election with slack, until the leadership begins.
     pub(super) comparison: Option<Comparison>,
 }
 
@@ -281,29 +281,18 @@ impl Leader {
 
     /// Whether the leader waits for the verdict of a comparison of logs.
     pub(super) fn is_comparing(&self) -> bool {
-        self.comparison.as_ref().is_some_and(Comparison::is_open)
+        self.comparison.is_some()
     }
 
-    /// As [`Comparison::verdict`]. If the leadership begins, the followers are probed again.
-    pub(super) fn compare(
-        &mut self,
-        image: &PartitionImage,
-        is_active: impl Fn(NodeId) -> bool,
-        wait: Wait,
-        now_ms: i64,
-    ) -> Verdict {
-        let Some(comparison) = self.comparison.as_ref().filter(|c| c.is_open()) else {
-            return Verdict::Lead;
+    /// Ends the comparison of logs, and has the followers probed again.
+    pub(super) fn end_comparison(&mut self, now_ms: i64) {
+        let Some(comparison) = self.comparison.take() else {
+            return;
         };
-        let verdict = comparison.verdict(self.me, image, is_active, wait, now_ms);
-        if verdict.leads() {
-            for (_, follower) in (self.followers.iter_mut()).filter(|(node, _)| comparison.holds_back(**node)) {
-                follower.probe_again();
-                follower.caught_up_ms = now_ms;
-            }
-            self.comparison = self.comparison.take().and_then(|c| c.close(self.me, image));
+        for (_, follower) in (self.followers.iter_mut()).filter(|(node, _)| comparison.holds_back(**node)) {
+            follower.probe_again();
+            follower.caught_up_ms = now_ms;
         }
-        verdict
     }
 
     /// The committed ISR.
@@ -421,7 +410,7 @@ impl Leader {
             Progress::Due(order) => {
                 let order = *order;
                 assert!(
-                    order == Order::Probe || !self.comparison.as_ref().is_some_and(Comparison::is_first),
+                    order == Order::Probe || self.comparison.is_none(),
                     "node {node:?} is sent {order:?} during {:?}",
                     self.comparison
                 );
@@ -560,16 +549,13 @@ impl Leader {
             return false;
         };
         if let Some(comparison) = &mut self.comparison {
-            let last_epoch = epochs.latest().unwrap_or(LeaderEpoch::NONE);
             match status {
                 FollowerStatus::Log(ends) => {
                     comparison.note_doubt(node, Doubt::of_stated_end(ends.durable_end));
-                    let is_open = comparison.handle_response(node, Some((ends.last_epoch, ends.log_end)), last_epoch);
-                    if is_open {
-                        return true;
-                    }
+                    comparison.handle_response(node, Some((ends.last_epoch, ends.log_end)));
+                    return true;
                 }
-                FollowerStatus::Failed => _ = comparison.handle_response(node, None, last_epoch),
+                FollowerStatus::Failed => comparison.handle_response(node, None),
                 _ => {}
             }
         }

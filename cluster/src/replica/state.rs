@@ -152,7 +152,8 @@ impl Replica {
     }
 
     /// Notes that the recovery of a [distrusted](Self::distrust_log) log dropped a write that may have been
-    /// acknowledged.
+    /// acknowledged. No timer then ends a wait that relies on this log. That is for a cluster whose feature
+    /// level cannot mark an election as unproven.
     pub fn note_dropped_write(&mut self) {
         self.has_dropped_write = true;
     }
@@ -177,7 +178,22 @@ impl Replica {
         self.leader().is_some_and(Leader::is_comparing)
     }
 
-    /// The verdict of the comparison of logs, under the partition's metadata `image`.
+    /// The verdict of the comparison of logs, under the partition's metadata `image`. Nothing changes.
+    #[must_use]
+    pub fn verdict(
+        &self,
+        image: &PartitionImage,
+        is_active: impl Fn(NodeId) -> bool,
+        wait: Wait,
+        now_ms: i64,
+    ) -> Verdict {
+        let Some(leader) = self.leader().filter(|leader| leader.epoch() == image.leader_epoch) else {
+            return Verdict::Pending;
+        };
+        (leader.comparison.as_ref()).map_or(Verdict::Lead, |c| c.verdict(self.node, image, is_active, wait, now_ms))
+    }
+
+    /// Returns the [`verdict`](Self::verdict), and begins the leadership if it [leads](Verdict::leads).
     pub fn compare(
         &mut self,
         image: &PartitionImage,
@@ -185,11 +201,9 @@ impl Replica {
         wait: Wait,
         now_ms: i64,
     ) -> Verdict {
-        let Some(leader) = self.leader_mut().filter(|leader| leader.epoch() == image.leader_epoch) else {
-            return Verdict::Pending;
-        };
-        let verdict = leader.compare(image, is_active, wait, now_ms);
-        if verdict.leads() {
+        let verdict = self.verdict(image, is_active, wait, now_ms);
+        if let Some(leader) = self.leader_mut().filter(|_| verdict.leads()) {
+            leader.end_comparison(now_ms);
             self.trust = Trust::Complete;
             // Producers could not send their batches again during the comparison.
             self.expect_gaps_of_predecessor(image, now_ms);

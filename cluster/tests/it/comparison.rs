@@ -2,8 +2,13 @@
 //! may be stale.
 
 use millrace_cluster::{
-    controller::yielding::{self, Yield},
-    metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, RECOVERY_LEVEL, Registration},
+    controller::{
+        unproven::{self, Report},
+        yielding::{self, Yield},
+    },
+    metadata::{
+        ConfigResource, Image, MetadataRecord, NodeId, PROOF_LEVEL, PartitionImage, RECOVERY_LEVEL, Registration,
+    },
     replica::{
         Next, Replica, Request, Timing, Verdict, Wait,
         follower::{self, Decision, Log},
@@ -111,17 +116,19 @@ fn verdicts_follow_from_the_logs_and_from_who_is_counted_on() {
         (&all, vec![(1, (3, 490))], 2, 0, Verdict::Lead),
         (&all, vec![(1, (3, 490))], -1, LATE_MS, Verdict::Lead),
         (&all, vec![(1, (3, 100)), (2, (2, 600))], -1, 0, Verdict::Lead),
-        (&all, vec![(1, (3, 500))], -1, 0, yields(1)),
+        (&all, vec![(1, (3, 500))], -1, 0, Verdict::Pending),
+        (&all, vec![(1, (3, 500))], 2, 0, yields(1)),
         (&all, vec![(1, (3, 500)), (2, (4, 495))], -1, 0, yields(2)),
-        (&all, vec![(1, (3, 490)), (2, (3, 500))], 2, 0, waits(2)),
+        (&all, vec![(1, (3, 490)), (2, (3, 500))], 2, 0, Verdict::Lead),
         (&eligible, vec![(1, (3, 490))], 2, LATE_MS, waits(2)),
         (&eligible, vec![(1, (3, 500)), (2, (3, 490))], -1, 0, Verdict::Lead),
         (&eligible, vec![(2, (3, 500))], -1, 0, yields(2)),
         (&alone, vec![], 2, 0, Verdict::Pending),
-        (&alone, vec![], 2, LATE_MS, Verdict::Lead),
+        (&alone, vec![], 2, LATE_MS, Verdict::LeadWithout(nodes(&[1, 2]))),
+        (&alone, vec![(1, (3, 490)), (2, (3, 9))], -1, 0, Verdict::Lead),
         (&alone, vec![(1, (3, 500))], 2, 0, yields(1)),
-        (&alone, vec![(1, (4, 500))], 2, 0, Verdict::Lead),
-        (&adding, vec![(1, (3, 500))], 2, 0, Verdict::Lead),
+        (&alone, vec![(1, (4, 500))], 2, 0, Verdict::LeadWithout(nodes(&[1, 2]))),
+        (&adding, vec![(1, (3, 500))], 2, 0, Verdict::LeadWithout(nodes(&[2]))),
     ];
     for (case, (image, responses, down, now_ms, expected)) in cases.into_iter().enumerate() {
         let mut replica = elected(image, true);
@@ -135,7 +142,7 @@ fn verdicts_follow_from_the_logs_and_from_who_is_counted_on() {
         }
         let verdict = replica.compare(image, |node| node.0 != down, Wait::Always, now_ms);
         assert_eq!(verdict, expected, "case {case}");
-        let leads = verdict == Verdict::Lead;
+        let leads = verdict.leads();
         assert_eq!(replica.check_leads(EPOCH).is_ok(), leads, "case {case}");
         assert_eq!(replica.is_log_trusted(), leads, "case {case}");
         assert_eq!(replica.check_readable(EPOCH, false), Ok(()), "case {case}");
@@ -144,14 +151,14 @@ fn verdicts_follow_from_the_logs_and_from_who_is_counted_on() {
 }
 
 #[test]
-fn the_wait_for_a_holder_that_is_down_depends_on_the_topic_and_on_signs_of_damage() {
+fn the_wait_for_a_holder_that_is_down_depends_on_the_settings() {
     let image = partition(&[0], &[2]);
     for (wait, responses, now_ms, leads) in [
         (Wait::Never, vec![(1, (3, 100))], 0, true),
         (Wait::Briefly, vec![(1, (3, 100))], 0, false),
         (Wait::Briefly, vec![(1, (3, 100))], LATE_MS, true),
         (Wait::Briefly, vec![], LATE_MS, false),
-        (Wait::Briefly, vec![(1, (3, 100)), (2, (3, 500))], LATE_MS, false),
+        (Wait::Briefly, vec![(1, (3, 100)), (2, (3, 500))], LATE_MS, true),
         (Wait::Always, vec![(1, (3, 100))], LATE_MS, false),
     ] {
         let mut replica = elected(&image, true);
@@ -166,18 +173,15 @@ fn the_wait_for_a_holder_that_is_down_depends_on_the_topic_and_on_signs_of_damag
 }
 
 #[test]
-fn a_leader_that_nobody_has_confirmed_yields_to_a_late_replica_with_more_records() {
-    let image = partition(&[0], &[]);
-    let mut replica = elected(&image, true);
-    assert_eq!(replica.compare(&image, |_| false, Wait::Always, 0), Verdict::Lead);
-    respond(&mut replica, 1, (3, 490));
-    assert_eq!(replica.check_leads(EPOCH), Ok(()));
-    respond(&mut replica, 2, (3, 500));
-    assert!(replica.check_leads(EPOCH).is_err());
-    assert_eq!(
-        replica.compare(&image, |_| true, Wait::Always, 0),
-        Verdict::YieldTo(NodeId(2))
-    );
+fn no_timer_ends_the_wait_of_a_leader_that_has_dropped_a_write() {
+    let (image, mut replica) = (partition(&[0], &[2]), Replica::new(NodeId(0), TIMING));
+    replica.distrust_log();
+    replica.note_dropped_write();
+    replica.assign(&image, 2, 0);
+    assert!(replica.begin_leading(EPOCH, log(&epochs()), Offset(0), 0));
+    respond(&mut replica, 1, (3, 100));
+    let verdict = replica.compare(&image, |node| node.0 != 2, Wait::Briefly, LATE_MS);
+    assert_eq!(verdict, Verdict::WaitFor(nodes(&[2])));
 }
 
 #[test]
@@ -289,12 +293,12 @@ fn cluster(level: u16, state: PartitionImage) -> Image {
 
 #[test]
 fn a_leader_that_yields_can_still_confirm_its_successors_log() {
-    for (before, isr, elr) in [
-        (partition(&[0, 1, 2], &[]), &[0, 1, 2][..], &[][..]),
-        (partition(&[0], &[2]), &[2], &[0]),
-        (partition(&[0], &[]), &[2], &[0]),
+    for (before, isr, elr, is_unproven) in [
+        (partition(&[0, 1, 2], &[]), &[0, 1, 2][..], &[][..], false),
+        (partition(&[0], &[2]), &[2], &[0], false),
+        (partition(&[0], &[]), &[2], &[0], true),
     ] {
-        let image = cluster(RECOVERY_LEVEL, before);
+        let image = cluster(PROOF_LEVEL, before);
         let yields = [Yield::new(KEY, EPOCH, NodeId(2))];
         let image = image.apply(&yielding::elect(&image, NodeId(0), &yields));
         let after = image.partition(&KEY.topic, 0).expect("it exists");
@@ -303,8 +307,27 @@ fn a_leader_that_yields_can_still_confirm_its_successors_log() {
             (Some(NodeId(2)), &nodes(isr), &nodes(elr))
         );
         assert_eq!(image.last_unclean_election(&KEY), None);
+        assert_eq!(image.facts(&KEY).unproven, is_unproven.then_some(after.leader_epoch));
         assert_eq!(yielding::elect(&image, NodeId(0), &yields), [], "it no longer leads");
     }
+}
+
+#[test]
+fn a_leader_without_proof_serves_only_in_a_new_epoch_that_is_marked() {
+    let (verdict, image) = (
+        Verdict::LeadWithout(nodes(&[2])),
+        cluster(PROOF_LEVEL, partition(&[0], &[2])),
+    );
+    assert_eq!(Report::due(&image, &KEY, EPOCH, &verdict), Some(Report::LacksProof));
+    let reports = [(KEY, EPOCH, Report::LacksProof)];
+    assert_eq!(unproven::store(&image, NodeId(1), &reports), [], "it does not lead");
+    let image = image.apply(&unproven::store(&image, NodeId(0), &reports));
+    let epoch = image.partition(&KEY.topic, 0).expect("it exists").leader_epoch;
+    assert_eq!((epoch, image.last_unproven_election(&KEY)), (EPOCH.next(), Some(epoch)));
+    assert_eq!(Report::due(&image, &KEY, epoch, &verdict), None);
+    assert_eq!(unproven::store(&image, NodeId(0), &reports), [], "that epoch is over");
+    let older = cluster(PROOF_LEVEL - 1, partition(&[0], &[2]));
+    assert_eq!(Report::due(&older, &KEY, EPOCH, &verdict), None);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod assignors;
 mod catalog;
 mod comparison;
+mod elections;
 mod fixtures;
 mod golden;
 mod group;

@@ -180,7 +180,7 @@ fn a_leader_needs_the_votes_of_one_more_holder_than_may_lack_a_record() {
         (&[(1, same, END), (2, (2, 900), 0), (3, (4, 1), 0)][..], 0, Lead),
         (&[(1, same, END)], 0, Pending),
         (&[(1, same, END)], LATE_MS, WaitFor(nodes(&[2, 3, 4]))),
-        (&[(1, same, END), (2, emptied, 0)], LATE_MS, WaitFor(nodes(&[2, 3, 4]))),
+        (&[(1, same, END), (2, emptied, 0)], LATE_MS, WaitFor(nodes(&[3, 4]))),
         // The successor has the shortest log that gets three votes.
         (
             &[(1, (3, 103), 0), (2, (3, 102), 0), (3, (3, 101), 0)],

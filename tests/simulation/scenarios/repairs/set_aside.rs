@@ -5,15 +5,20 @@ use std::{collections::BTreeMap, ops::Range, path::Path};
 use millrace_engine::format::layout;
 
 use super::{
-    Scene,
+    ALL, Scene,
     bad_disks::{COPIED, assert_last_record_is_lost, write_around_a_snapshot},
     configure, has_logged, kill_all, plan, start,
     topic::{COUNT, ONE_IN_SYNC, Topic, files_with},
     wait_for_log,
 };
-use crate::plan::{DATA, Plan};
+use crate::{
+    plan::{DATA, Plan},
+    scenarios::steps::poll,
+};
 
 const PAIR: Topic = Topic::new(0, "tail", &[0, 1]).with(&[ONE_IN_SYNC]);
+const TRIPLE: Topic = Topic::new(0, "tail", ALL).with(&[]);
+const MAJORITY: Topic = TRIPLE.with(&[("commit.quorum", "majority")]);
 /// The records that node 0 appends in place of the lost ones.
 const LATER: Range<i64> = 1_000..1_010;
 
@@ -68,4 +73,68 @@ fn at_the_limit_a_follower_keeps_its_records_until_their_loss_is_accepted() {
     configure(scene, Some(PAIR), "unclean.leader.election.enable", "true");
     assert_later_records(scene, PAIR);
     assert!(has_logged(scene, 1, "committed records are lost"));
+}
+
+/// All nodes die. Only node 1 still has the records from [`COPIED`] on, and has no checkpoint of them.
+fn lose_all_but_one_copy(mut plan: Plan, topic: Topic) -> Scene {
+    plan.storage.recent_bytes = 1 << 20;
+    plan.storage.journal_slot_bytes = 512 << 10;
+    plan.storage.journal_slots = 4;
+    let mut scene = Scene::new(plan);
+    topic.lead(&mut scene, 0);
+    topic.write(&mut scene, 0..COPIED);
+    scene.kill(2);
+    topic.wait_for_isr(&mut scene, &[0, 1]);
+    scene.wait(500);
+    scene.take_snapshot(0);
+    topic.write(&mut scene, COPIED..COUNT);
+    assert!(scene.restore_snapshot(0));
+    kill_all(&mut scene);
+    scene
+}
+
+#[test]
+fn two_nodes_go_on_and_the_late_one_sets_aside_what_only_it_has() {
+    for topic in [TRIPLE, MAJORITY] {
+        let scene = &mut lose_all_but_one_copy(plan(1, &[topic]), topic);
+        let began = scene.now;
+        start(scene, &[0, 2]);
+        topic.wait_for_isr(scene, &[0, 2]);
+        topic.write(scene, LATER);
+        assert!(scene.now - began < 10_000, "it takes {} ms", scene.now - began);
+        start(scene, &[1]);
+        assert_later_records(scene, topic);
+        assert_set_aside(scene, topic, 1, COPIED..COUNT);
+        assert!(has_logged(scene, 1, "may or may not have been acknowledged"));
+    }
+}
+
+#[test]
+fn a_setting_makes_two_nodes_wait_for_the_third() {
+    let plan = plan(1, &[TRIPLE]).set("unproven.leader.election.enable", false);
+    let scene = &mut lose_all_but_one_copy(plan, TRIPLE);
+    start(scene, &[0, 2]);
+    scene.wait(20_000);
+    assert!(scene.produce(0, TRIPLE.key, TRIPLE.value(0)).is_err());
+    start(scene, &[1]);
+    TRIPLE.wait_for_isr(scene, ALL);
+    TRIPLE.assert_records(scene, 0..COUNT);
+}
+
+#[test]
+fn records_that_a_proven_election_drops_are_not_set_aside() {
+    let scene = &mut Scene::new(plan(1, &[TRIPLE]));
+    TRIPLE.lead(scene, 0);
+    TRIPLE.write(scene, 0..COPIED);
+    scene.kill(1);
+    scene.kill(2);
+    assert!(scene.produce(0, TRIPLE.key, TRIPLE.value(COPIED)).is_err());
+    scene.kill(0);
+    start(scene, &[1, 2]);
+    TRIPLE.wait_for_isr(scene, &[1, 2]);
+    TRIPLE.write(scene, LATER);
+    start(scene, &[0]);
+    poll(scene, "node 0 truncates", |scene| has_logged(scene, 0, "is truncated"));
+    assert_later_records(scene, TRIPLE);
+    assert!(TRIPLE.set_aside(scene, 0).is_empty());
 }

@@ -20,8 +20,6 @@ use crate::{
     tally::Tally,
 };
 
-/// Time after which every replica has a checkpoint of the high watermark, ms.
-const CHECKPOINT_MS: i64 = 6_000;
 /// Time after which a leader that may do so leads without the replicas that are down, ms.
 const ABSENCE_MS: i64 = 8_000;
 
@@ -51,9 +49,9 @@ pub(super) fn run(seed: u64) -> Result<Tally, String> {
     }
     scene.take_snapshot(bad);
     topic.write(scene, copied..end);
-    // Where the bad replica may lead, only a checkpoint tells the last one what is committed.
-    let may_lead = !is_early_in_sync && (is_snapshot || !has_elr);
-    scene.wait(if may_lead { CHECKPOINT_MS } else { rng.below(200) as i64 });
+    // After 5 s every replica has a checkpoint of the high watermark.
+    let age_ms = one_of(rng, &[200, 200, 6_000]);
+    scene.wait(rng.below(age_ms) as i64);
     match is_snapshot {
         true => assert!(scene.restore_snapshot(bad)),
         false => damage_journal(scene, bad, topic.label(end - 1).as_bytes()),
@@ -92,7 +90,7 @@ pub(super) fn run(seed: u64) -> Result<Tally, String> {
         topic.set_aside(scene, late),
     );
     for n in &lost {
-        assert!(may_lead, "node {bad} has led without record {n}");
+        assert!(!is_early_in_sync, "node {bad} has led without record {n}");
         assert!(set_aside.get(n) == Some(&topic.value(*n)), "record {n} is lost");
         assert!(has_logged(scene, late, "are set aside"));
     }

@@ -41,7 +41,7 @@ fn the_last_sound_copy_of_a_record_is_never_emptied() {
 
 #[test]
 fn a_sound_copy_survives_a_crash_of_all_nodes_whichever_return_first() {
-    let Some(tallies) = histories(SEEDS, crashes::run) else {
+    let Some(tallies) = histories(3 * SEEDS, crashes::run) else {
         return;
     };
     assert_happened(&tallies, &[("recoveries", 4), ("tails set aside", 0)]);
