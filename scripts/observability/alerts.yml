@@ -40,7 +40,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions have no leader"
+          summary: "{{ $value }} partitions have no leader that serves"
       - alert: MillraceRefusedRecords
         expr: >-
           sum by (instance, error) (rate(millrace_response_errors_total{api="Produce",

@@ -232,8 +232,8 @@ fn peers(page: &mut Page, reports: &Reports) {
 fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
     let view = &coordinator.view;
     let (mut offline, mut lagging, mut led) = (0, 0, 0);
-    for (_, _, partition) in view.image.partitions() {
-        offline += usize::from(partition.leader.is_none());
+    for (topic, index, partition) in view.image.partitions() {
+        offline += usize::from(view.image.serving_leader((topic, index, partition)).is_none());
         lagging += usize::from(partition.isr.len() < partition.replicas.len());
         led += usize::from(partition.leader == Some(view.me));
     }
@@ -257,7 +257,7 @@ fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
     );
     page.gauges(
         "millrace_cluster_offline_partitions",
-        "Partitions without a leader.",
+        "Partitions without a leader, or whose leader waits for other replicas.",
         None,
         one(f64::from(offline as u32)),
     );

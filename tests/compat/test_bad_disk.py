@@ -1,12 +1,14 @@
 """One disk loses records, and its node remembers over restarts that it may have."""
 
 import contextlib
+import json
 import pathlib
 import shutil
 import signal
 import time
 
 import pytest
+from commands import millrace
 from compacted import read, write
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import NewTopic
@@ -29,14 +31,14 @@ def state(cluster, topic="t"):
 
 def read_to_end(cluster):
     """All records, once the leader knows its high watermark. Before that, a fetch may end early."""
-    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "end", "log_level": 0})
 
     def knows_end():
-        with contextlib.suppress(KafkaException):
+        # This call of librdkafka does not ask again for the leader of a partition that was offline.
+        consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "end", "log_level": 0})
+        with contextlib.closing(consumer), contextlib.suppress(KafkaException):
             return consumer.get_watermark_offsets(TopicPartition("t", 0), timeout=2)
 
-    with contextlib.closing(consumer):
-        cluster.wait("the leader knows the end", knows_end, timeout=60)
+    cluster.wait("the leader knows the end", knows_end, timeout=60)
     return read(cluster, "t")
 
 
@@ -95,8 +97,12 @@ def lose_the_leaders_tail(cluster):
     kill_at_once(cluster.nodes)
     restore()
     start(first, cluster.node(3))
-    cluster.wait("node 2 is fenced", lambda: state(cluster) == (1, [1]))
+    cluster.wait("node 1 waits for node 2", lambda: state(cluster) == (-1, [1]))
     return written
+
+
+def status(cluster):
+    return json.loads(cluster.command("status", "--output", "json"))
 
 
 def test_a_leader_waits_for_the_only_replica_that_can_confirm_its_log(make_cluster):
@@ -104,6 +110,8 @@ def test_a_leader_waits_for_the_only_replica_that_can_confirm_its_log(make_clust
     written = lose_the_leaders_tail(cluster)
     first = cluster.node(1)
     cluster.wait("a warning", lambda: "only once it has compared its log" in first.log_text())
+    assert [one["waits_for"] for one in status(cluster)["degraded"] if one["topic"] == "t"] == [[2]]
+    assert "offline: t-0, until another replica confirms its leader's log: start node 2" in cluster.command("status")
     # An orderly stop in between does not make the log trustworthy.
     first.signal(signal.SIGTERM)
     assert first.process.wait(30) == 0
@@ -113,8 +121,8 @@ def test_a_leader_waits_for_the_only_replica_that_can_confirm_its_log(make_clust
     assert read_to_end(cluster) == written
 
 
-def test_a_leader_that_dropped_a_write_is_not_confirmed_by_a_replica_that_lags(make_cluster):
-    cluster = make_cluster(count=4, settings={"offsets.topic.num.partitions": 1})
+def drop_an_acknowledged_write(cluster):
+    """Nodes 1 and 2 acknowledge records. Node 1 returns without them, beside node 3, which never had them."""
     create(cluster, "t", [1, 2, 3])
     first, second, third, fourth = cluster.nodes
     third.kill()
@@ -123,15 +131,48 @@ def test_a_leader_that_dropped_a_write_is_not_confirmed_by_a_replica_that_lags(m
     kill_at_once([first, second, fourth])
     damage_journal(first.folder, b"<record 9>", "body")
     start(first, third, fourth)
+    return written
+
+
+def test_a_leader_that_must_have_proof_is_not_confirmed_by_a_replica_that_lags(make_cluster):
+    settings = {"offsets.topic.num.partitions": 1, "unproven.leader.election.enable": "false"}
+    cluster = make_cluster(count=4, settings=settings)
+    written = drop_an_acknowledged_write(cluster)
     # The second recovery finds no damage.
-    first.kill()
-    start(first)
-    cluster.wait("node 2 is fenced", lambda: state(cluster) == (1, [1]))
-    # Without signs of damage, the wait would end after 5 s.
+    cluster.node(1).kill()
+    start(cluster.node(1))
+    cluster.wait("node 1 waits for node 2", lambda: state(cluster) == (-1, [1]))
+    # By default the wait would end after 5 s.
     time.sleep(6)
-    assert state(cluster) == (1, [1])
-    start(second)
+    assert state(cluster) == (-1, [1])
+    start(cluster.node(2))
     assert read_to_end(cluster) == written
+
+
+@pytest.mark.parametrize("cores", [1, 2])
+def test_records_that_a_leader_has_lost_are_set_aside_reported_exported_and_dismissed(make_cluster, tmp_path, cores):
+    cluster = make_cluster(count=4, cores=cores, settings={"offsets.topic.num.partitions": 1})
+    drop_an_acknowledged_write(cluster)
+    cluster.wait("two replicas go on", lambda: state(cluster) == (1, [1, 3]))
+    end, second = len(read_to_end(cluster)), cluster.node(2)
+    start(second)
+    cluster.wait_in_sync("t")
+
+    (of_node,) = status(cluster)["set_aside"]
+    (entry,) = of_node["entries"]
+    assert (of_node["node"], entry["topic"], entry["first_offset"], entry["last_offset"]) == (2, "t", end, 9)
+    shown, _ = millrace("cluster", "status", "--bootstrap", cluster.bootstrap, code=3)
+    assert f"set aside on node 2: offsets {end}-9 of t-0, in {entry['path']}" in shown.decode()
+
+    second.signal(signal.SIGTERM)
+    assert second.process.wait(30) == 0
+    millrace("log", "export", "--data-dir", second.folder, "--to", tmp_path / "saved")
+    (saved,) = (tmp_path / "saved/set-aside/t").glob("*/*.log")
+    assert all(value in saved.read_bytes() for _, value in records(end, 10))
+    start(second)
+    assert status(cluster)["set_aside"] == [of_node]
+    (second.folder / entry["path"]).unlink()
+    assert status(cluster)["set_aside"] == []
 
 
 @pytest.mark.parametrize("damage", ["body", "header", "zeros"])

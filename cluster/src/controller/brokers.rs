@@ -11,7 +11,7 @@
 use millrace_engine::LeaderEpoch;
 use uuid::Uuid;
 
-use super::{ControllerError, leadership::Change, size, slow_disks};
+use super::{ControllerError, leadership::Change, size, slow_disks, unproven};
 use crate::{
     metadata::{
         Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PartitionImage, PartitionOf, Registration, TopicImage, slack,
@@ -265,17 +265,22 @@ pub fn elect_preferred<'a>(image: &'a Image, partitions: impl Iterator<Item = Pa
 }
 
 /// Elects any active replica, whatever it lacks, for those of these partitions that have no leader
-/// (KIP-460).
+/// (KIP-460). A leader that waits for other replicas goes on without them.
 #[must_use]
 pub fn elect_unclean<'a>(image: &'a Image, partitions: impl Iterator<Item = PartitionOf<'a>>) -> Vec<MetadataRecord> {
     let may_lead = |n: NodeId| image.is_active(n);
-    let leaderless = partitions.filter(|(_, _, p)| p.leader.is_none());
-    change_each(image, leaderless, may_lead, |change| {
+    let offline = partitions.filter(|partition| image.serving_leader(*partition).is_none());
+    let (leaderless, waiting): (Vec<_>, Vec<_>) = offline.partition(|(_, _, p)| p.leader.is_none());
+    let mut records = change_each(image, leaderless.into_iter(), may_lead, |change| {
         change.elect();
         if let (None, Some(any)) = (change.next.leader, change.any()) {
             change.lead(any);
         }
-    })
+    });
+    for (topic, index, partition) in waiting {
+        records.extend(unproven::end_wait(image, topic.key(index), partition));
+    }
+    records
 }
 
 /// After a change of configurations that concerns these partitions: where the ISR is large enough

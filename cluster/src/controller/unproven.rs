@@ -10,7 +10,7 @@ use millrace_engine::{LeaderEpoch, PartitionKey};
 
 use super::{brokers::lead_anew, size::RECORDS_MAX};
 use crate::{
-    metadata::{Facts, Image, MetadataRecord, NodeId, PROOF_LEVEL},
+    metadata::{Facts, Image, MetadataRecord, NodeId, PROOF_LEVEL, PartitionImage},
     replica::Verdict,
 };
 
@@ -49,18 +49,26 @@ pub fn store(image: &Image, leader: NodeId, reports: &[(PartitionKey, LeaderEpoc
     let mut records = Vec::new();
     for &(key, epoch, report) in reports.iter().take(RECORDS_MAX / 2) {
         let partition = image.partition(&key.topic, key.partition);
-        if !partition.is_some_and(|p| p.leader == Some(leader) && p.leader_epoch == epoch) {
+        let Some(partition) = partition.filter(|p| p.leader == Some(leader) && p.leader_epoch == epoch) else {
             continue;
-        }
+        };
         if report == Report::LacksProof {
-            records.extend(mark(image, key, epoch.next()));
-            records.extend(lead_anew(image, leader, key.topic, key.partition));
+            records.extend(end_wait(image, key, partition));
             continue;
         }
         let (facts, waiting) = (image.facts(&key), (report == Report::Waits).then_some(epoch));
         records.extend((facts.waiting != waiting).then(|| Facts { waiting, ..facts }.record(key)));
     }
     records
+}
+
+/// The records that give a partition's leader a new epoch, in which it leads without proof.
+pub(super) fn end_wait(image: &Image, key: PartitionKey, partition: &PartitionImage) -> Vec<MetadataRecord> {
+    let election = (partition.leader.iter()).flat_map(|leader| lead_anew(image, *leader, key.topic, key.partition));
+    (mark(image, key, partition.leader_epoch.next())
+        .into_iter()
+        .chain(election))
+    .collect()
 }
 
 /// The record that marks an epoch as unproven. It must come before the record that begins the epoch.

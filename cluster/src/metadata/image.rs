@@ -314,6 +314,13 @@ impl Image {
         self.facts.get(key)
     }
 
+    /// The leader that clients and operators are told: none while it waits for other replicas.
+    #[must_use]
+    pub fn serving_leader(&self, (topic, index, partition): PartitionOf<'_>) -> Option<NodeId> {
+        let waits = || self.facts(&topic.key(index)).waiting == Some(partition.leader_epoch);
+        partition.leader.filter(|_| !waits())
+    }
+
     /// Whether a topic is known to be deleted. The metadata remembers the last 10,000 such topics, from
     /// [`PROOF_LEVEL`] on.
     #[must_use]

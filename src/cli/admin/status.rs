@@ -32,7 +32,7 @@ pub struct Status {
     partitions: usize,
     /// Number of partitions with a replica that is not in sync.
     under_replicated: usize,
-    /// Number of partitions without a leader.
+    /// Number of partitions that no leader serves.
     offline: usize,
     /// The partitions that are offline or under-replicated.
     degraded: Vec<DegradedPartition>,
@@ -80,6 +80,9 @@ struct DegradedPartition {
     in_sync: Vec<i32>,
     /// Nodes with a replica that is not in sync.
     lagging: Vec<i32>,
+    /// Nodes that are down, if the partition is offline because its leader waits to compare logs with them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waits_for: Option<Vec<i32>>,
 }
 
 impl DegradedPartition {
@@ -89,12 +92,14 @@ impl DegradedPartition {
         let is_in_sync =
             |node: &i32| p.isr_nodes.contains(node) && (leader.is_none() || !p.offline_replicas.contains(node));
         let (in_sync, lagging): (Vec<i32>, _) = p.replica_nodes.iter().partition(|n| is_in_sync(n));
+        let is_elected = leader.is_none() && in_sync.iter().any(|node| !p.offline_replicas.contains(node));
         (leader.is_none() || !lagging.is_empty()).then(|| Self {
             topic: topic.to_owned(),
             partition: p.partition_index,
             leader,
             in_sync,
             lagging,
+            waits_for: is_elected.then(|| p.offline_replicas.clone()),
         })
     }
 }
@@ -106,6 +111,14 @@ impl DegradedPartition {
         let name = format!("{}-{}", self.topic, self.partition);
         match self.leader {
             None if !has_quorum => format!("offline: {name}, until the metadata quorum has a leader"),
+            None if let Some(down) = &self.waits_for => format!(
+                "offline: {name}, until another replica confirms its leader's log: {}. An unclean election goes on \
+                 without that",
+                match down.is_empty() {
+                    true => "that broker logs whom it waits for".to_owned(),
+                    false => format!("start node {}", nodes(down)),
+                }
+            ),
             None => format!(
                 "offline: {name}, until one of these nodes starts: {}",
                 nodes(&self.in_sync)

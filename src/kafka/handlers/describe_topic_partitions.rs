@@ -83,7 +83,7 @@ pub fn handle(
                 let broker = endpoints.naming(&view, image.id, index as u32, p.leader);
                 DescribeTopicPartitionsResponsePartition {
                     partition_index: index as i32,
-                    leader_id: p.leader.as_ref().map_or(-1, &broker),
+                    leader_id: (view.image.serving_leader((image, index as u32, p)).as_ref()).map_or(-1, &broker),
                     leader_epoch: p.leader_epoch.0,
                     replica_nodes: p.replicas.iter().map(&broker).collect(),
                     isr_nodes: p.isr.iter().map(&broker).collect(),

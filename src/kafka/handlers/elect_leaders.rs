@@ -1,5 +1,5 @@
 //! ElectLeaders, versions 0 to 2: preferred leaders (KIP-183), and unclean elections for partitions
-//! without a leader (KIP-460), which may lose acknowledged records.
+//! that are offline (KIP-460), which may lose acknowledged records.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,12 +23,11 @@ use crate::{
 
 /// Fails if there is nothing to elect for a partition, or nobody.
 fn check(image: &Image, topic: &str, partition: i32, unclean: bool) -> Result<(), Failure> {
-    let found = image
-        .topic(topic)
-        .and_then(|t| t.partitions.get(usize::try_from(partition).ok()?));
-    let found = found.ok_or_else(Failure::unknown_partition)?;
+    let found = image.topic(topic).zip(u32::try_from(partition).ok());
+    let found = found.and_then(|(topic, index)| Some((&**topic, index, topic.partitions.get(index as usize)?)));
+    let (topic, index, found) = found.ok_or_else(Failure::unknown_partition)?;
     if unclean {
-        return match found.leader {
+        return match image.serving_leader((topic, index, found)) {
             None if found.replicas.iter().any(|n| image.is_active(*n)) => Ok(()),
             None => Err(Failure::new(
                 ResponseError::EligibleLeadersNotAvailable,

@@ -288,7 +288,7 @@ fn describe(
         .map(|(index, p)| {
             let broker = endpoints.naming(view, image.id, index as u32, p.leader);
             // Without a leader clients soon ask again.
-            let leader = p.leader.filter(|n| !down.contains(n));
+            let leader = (view.image.serving_leader((image, index as u32, p))).filter(|n| !down.contains(n));
             let mut partition = MetadataResponsePartition {
                 partition_index: index as i32,
                 leader_id: leader.as_ref().map_or(-1, &broker),

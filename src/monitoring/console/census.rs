@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use millrace_cluster::{
     controller::leadership::min_insync,
-    metadata::{Broker, Image, NodeId, PartitionImage, TopicImage},
+    metadata::{Broker, Image, NodeId, PartitionImage, PartitionOf, TopicImage},
 };
 use serde::Serialize;
 
@@ -31,7 +31,7 @@ pub(super) struct Layout<'a> {
 }
 
 impl<'a> Layout<'a> {
-    pub(super) fn of(topic: &'a TopicImage) -> Self {
+    pub(super) fn of(image: &Image, topic: &'a TopicImage) -> Self {
         let partitions = || topic.partitions.iter();
         Self {
             name: &topic.name,
@@ -40,7 +40,10 @@ impl<'a> Layout<'a> {
                 .map(|partition| partition.replicas.len())
                 .max()
                 .unwrap_or(0),
-            offline: partitions().filter(|partition| partition.leader.is_none()).count(),
+            offline: topic
+                .enumerate()
+                .filter(|of| image.serving_leader(*of).is_none())
+                .count(),
             under_replicated: partitions().filter(|partition| is_under_replicated(partition)).count(),
         }
     }
@@ -66,14 +69,15 @@ impl Census {
         let mut census = Self::default();
         for topic in topics {
             census.topics += 1;
-            (topic.partitions.iter()).for_each(|partition| census.add(image, topic, partition));
+            topic.enumerate().for_each(|partition| census.add(image, partition));
         }
         census
     }
 
-    fn add(&mut self, image: &Image, topic: &TopicImage, partition: &PartitionImage) {
+    fn add(&mut self, image: &Image, (topic, index, partition): PartitionOf<'_>) {
         self.partitions += 1;
-        match partition.leader {
+        let leader = image.serving_leader((topic, index, partition));
+        match leader {
             Some(leader) => *self.leads.entry(leader).or_default() += 1,
             None => self.offline += 1,
         }
@@ -82,7 +86,7 @@ impl Census {
         }
         if is_under_replicated(partition) {
             self.under_replicated += 1;
-            let is_too_few = partition.leader.is_some() && partition.isr.len() < min_insync(image, topic, partition);
+            let is_too_few = leader.is_some() && partition.isr.len() < min_insync(image, topic, partition);
             self.under_min_isr += usize::from(is_too_few);
         }
     }

@@ -88,7 +88,7 @@ struct ClusterState<'a> {
     topics_left_out: usize,
     partitions: Vec<Partition>,
     partitions_left_out: usize,
-    /// Partitions without a leader, including those of topics that are left out.
+    /// Partitions that no leader serves, including those of topics that are left out.
     offline: usize,
     groups: Vec<Group>,
     groups_left_out: usize,
@@ -227,7 +227,7 @@ fn cluster<'a>(
             replicas: census.replicas(at.node),
         }
     });
-    let topics = visible.iter().take(TOPICS_MAX).map(|topic| Layout::of(topic));
+    let topics = visible.iter().take(TOPICS_MAX).map(|topic| Layout::of(image, topic));
     let on_cores = reports.iter().enumerate();
     let here = on_cores.flat_map(|(core, shard)| {
         shard

@@ -8,7 +8,7 @@ use std::{
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     controller::leadership::min_insync,
-    metadata::{ConfigResource, NodeId, PartitionImage, TopicImage},
+    metadata::{ConfigResource, NodeId, PartitionImage, PartitionOf, TopicImage},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -169,7 +169,7 @@ struct Replica {
 type States<'a> = HashMap<(NodeId, u32), &'a ReplicaState>;
 
 impl<'a> Partition<'a> {
-    fn new(partition: u32, image: &'a PartitionImage, states: &States<'a>) -> Self {
+    fn new(viewer: &Viewer, (topic, partition, image): PartitionOf<'a>, states: &States<'a>) -> Self {
         let state = image
             .leader
             .and_then(|leader| states.get(&(leader, partition)).copied());
@@ -177,7 +177,7 @@ impl<'a> Partition<'a> {
         Self {
             image,
             partition,
-            leader: image.leader.map(|node| node.0),
+            leader: (viewer.view.image.serving_leader((topic, partition, image))).map(|node| node.0),
             leader_epoch: image.leader_epoch.0,
             in_sync: image.isr.len(),
             is_under_replicated: is_under_replicated(image),
@@ -228,8 +228,8 @@ impl<'a> Partition<'a> {
     }
 }
 
-fn page<'a>(topic: &'a TopicImage, list: &List, states: &States<'a>) -> Page<Partition<'a>> {
-    let rows = (topic.enumerate()).map(|(_, partition, image)| Partition::new(partition, image, states));
+fn page<'a>(viewer: &Viewer, topic: &'a TopicImage, list: &List, states: &States<'a>) -> Page<Partition<'a>> {
+    let rows = (topic.enumerate()).map(|partition| Partition::new(viewer, partition, states));
     list.page(rows.collect(), |row| row.matches(list), |row, column| row.key(column))
 }
 
@@ -293,7 +293,7 @@ pub(super) async fn describe(console: &Rc<Console>, viewer: &Viewer, mut query: 
     let mut partitions = None;
     if METADATA_COLUMNS.contains(&list.sort) {
         let _memory = reserve_rows().await?;
-        let shown = partitions.insert(page(topic, &list, &States::new()).map(|row| row.partition).rows);
+        let shown = partitions.insert(page(viewer, topic, &list, &States::new()).map(|row| row.partition).rows);
         shown.sort_unstable();
     }
     let id = topic.id.as_u128();
@@ -321,6 +321,7 @@ pub(super) async fn describe(console: &Rc<Console>, viewer: &Viewer, mut query: 
         at_ms: gathered.at_ms,
         unanswered: gathered.gaps(),
         row: topics::Row::of(
+            viewer,
             topic,
             gathered.answers.iter().filter_map(|(_, answer)| answer.found.sums),
         ),
@@ -331,7 +332,7 @@ pub(super) async fn describe(console: &Rc<Console>, viewer: &Viewer, mut query: 
             .map(|partition| min_insync(image, topic, partition))
             .max(),
         may_read: viewer.require_login().is_ok() && viewer.may(Operation::Read, ResourceType::Topic, &name),
-        page: page(topic, &list, &states).map(|row| row.with_replicas(&states)),
+        page: page(viewer, topic, &list, &states).map(|row| row.with_replicas(&states)),
         settings_hidden: settings.as_ref().err().map(Failure::to_string),
         settings: settings.ok(),
     })

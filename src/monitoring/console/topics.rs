@@ -159,10 +159,10 @@ pub(super) struct Row<'a> {
 
 impl<'a> Row<'a> {
     /// `sums` are those of each node that leads some of the topic's partitions.
-    pub(super) fn of(topic: &'a TopicImage, sums: impl Iterator<Item = Sums>) -> Self {
+    pub(super) fn of(viewer: &Viewer, topic: &'a TopicImage, sums: impl Iterator<Item = Sums>) -> Self {
         let sums = sums.reduce(Sums::plus);
         Self {
-            layout: Layout::of(topic),
+            layout: Layout::of(&viewer.view.image, topic),
             is_internal: is_internal(&topic.name),
             volume: Volume::of(sums),
             is_partial: sums.is_none_or(|sums| sums.0 < topic.partitions.len()),
@@ -221,7 +221,7 @@ pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Quer
         .await?;
     let rows = viewer.topics().map(|topic| {
         let sums = (gathered.answers.iter()).filter_map(|(_, answer)| answer.found.get(&topic.id.as_u128()));
-        Row::of(topic, sums.copied())
+        Row::of(viewer, topic, sums.copied())
     });
     let keep = |row: &Row| (with_internal || !row.is_internal) && list.matches(row.layout.name);
     json(&Topics {

@@ -3,12 +3,13 @@
 use std::{collections::BTreeMap, ops::Range, path::Path};
 
 use millrace_engine::format::layout;
+use millrace_net::kafka::messages::MetadataRequest;
 
 use super::{
     ALL, Scene,
     bad_disks::{COPIED, assert_last_record_is_lost, write_around_a_snapshot},
     configure, has_logged, kill_all, plan, start,
-    topic::{COUNT, ONE_IN_SYNC, Topic, files_with},
+    topic::{COUNT, Election, ONE_IN_SYNC, Topic, files_with},
     wait_for_log,
 };
 use crate::{
@@ -109,16 +110,66 @@ fn two_nodes_go_on_and_the_late_one_sets_aside_what_only_it_has() {
     }
 }
 
-#[test]
-fn a_setting_makes_two_nodes_wait_for_the_third() {
+/// The leader that a Metadata response of node 2 names, or -1.
+fn told_leader(scene: &mut Scene) -> i32 {
+    let (topics, name) = (None, Some(TRIPLE.name.into()));
+    let response = scene.request(
+        2,
+        12,
+        MetadataRequest {
+            topics,
+            ..Default::default()
+        },
+    );
+    let topic = response.topics.iter().find(|topic| topic.name == name);
+    topic.expect("it exists").partitions[0].leader_id
+}
+
+/// Nodes 0 and 2 run, and may not go on without proof.
+fn wait_for_node_1() -> Scene {
     let plan = plan(1, &[TRIPLE]).set("unproven.leader.election.enable", false);
-    let scene = &mut lose_all_but_one_copy(plan, TRIPLE);
-    start(scene, &[0, 2]);
+    let mut scene = lose_all_but_one_copy(plan, TRIPLE);
+    start(&mut scene, &[0, 2]);
     scene.wait(20_000);
     assert!(scene.produce(0, TRIPLE.key, TRIPLE.value(0)).is_err());
+    assert_eq!((TRIPLE.leader(&scene), told_leader(&mut scene)), (Some(0), -1));
+    scene
+}
+
+#[test]
+fn a_setting_keeps_the_partition_offline_until_the_third_node_returns() {
+    let scene = &mut wait_for_node_1();
     start(scene, &[1]);
     TRIPLE.wait_for_isr(scene, ALL);
     TRIPLE.assert_records(scene, 0..COUNT);
+    assert!(told_leader(scene) >= 0);
+}
+
+#[test]
+fn an_unclean_election_ends_that_wait() {
+    let scene = &mut wait_for_node_1();
+    TRIPLE.elect(scene, Election::Unclean, 0);
+    TRIPLE.wait_for_isr(scene, &[0, 2]);
+    assert_eq!(told_leader(scene), 0);
+    TRIPLE.write(scene, LATER);
+    start(scene, &[1]);
+    assert_later_records(scene, TRIPLE);
+    assert_set_aside(scene, TRIPLE, 1, COPIED..COUNT);
+}
+
+#[test]
+fn a_partition_is_online_again_in_the_same_epoch_when_a_late_replica_confirms_its_leader() {
+    let scene = &mut Scene::new(plan(1, &[TRIPLE]).set("unproven.leader.election.enable", false));
+    TRIPLE.lead(scene, 0);
+    scene.kill(2);
+    TRIPLE.wait_for_isr(scene, &[0, 1]);
+    kill_all(scene);
+    start(scene, &[0, 2]);
+    poll(scene, "the partition is offline", |scene| told_leader(scene) == -1);
+    let epoch = TRIPLE.partition(scene).leader_epoch;
+    start(scene, &[1]);
+    poll(scene, "the partition is online", |scene| told_leader(scene) == 0);
+    assert_eq!(TRIPLE.partition(scene).leader_epoch, epoch);
 }
 
 #[test]
