@@ -55,7 +55,7 @@ pub fn start<P: NodePlatform>(
         context.start,
     )?);
     if node.replication.has_unchecked_logs() {
-        quorum.distrust_log();
+        quorum.distrust_log(context.shared.static_settings.allows_unproven_elections());
     }
     node.coordinate(Coordinator {
         controller: ControllerDriver::new(Rc::clone(&quorum), context.shared.shards),

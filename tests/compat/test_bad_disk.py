@@ -124,19 +124,20 @@ def test_a_leader_waits_for_the_only_replica_that_can_confirm_its_log(make_clust
 def drop_an_acknowledged_write(cluster):
     """Nodes 1 and 2 acknowledge records. Node 1 returns without them, beside node 3, which never had them."""
     create(cluster, "t", [1, 2, 3])
-    first, second, third, fourth = cluster.nodes
+    first, second, third, *others = cluster.nodes
     third.kill()
     cluster.wait("node 3 is fenced", lambda: state(cluster) == (1, [1, 2]))
     written = write(cluster, "t", records(0, 10))
-    kill_at_once([first, second, fourth])
+    kill_at_once([first, second, *others])
     damage_journal(first.folder, b"<record 9>", "body")
-    start(first, third, fourth)
+    start(first, third, *others)
     return written
 
 
 def test_a_leader_that_must_have_proof_is_not_confirmed_by_a_replica_that_lags(make_cluster):
-    settings = {"offsets.topic.num.partitions": 1, "unproven.leader.election.enable": "false"}
-    cluster = make_cluster(count=4, settings=settings)
+    cluster = make_cluster(count=5, settings={"offsets.topic.num.partitions": 1})
+    # The other voters would wait for node 2, too.
+    cluster.node(1).settings = {**cluster.node(1).settings, "unproven.leader.election.enable": "false"}
     written = drop_an_acknowledged_write(cluster)
     # The second recovery finds no damage.
     cluster.node(1).kill()

@@ -274,6 +274,10 @@ impl LogStorage {
         self.0.borrow().members.clone()
     }
 
+    pub(crate) fn hard(&self) -> HardState {
+        self.0.borrow().hard.clone()
+    }
+
     pub(crate) fn set_hard(&self, hard: HardState) {
         self.0.borrow_mut().hard = hard;
     }

@@ -182,9 +182,13 @@ impl QuorumDriver {
         })
     }
 
-    /// As [`Quorum::distrust_log`].
-    pub(crate) fn distrust_log(&self) {
-        self.quorum.borrow_mut().distrust_log();
+    /// As [`Quorum::distrust_log`]. Unless `may_give_up`, no timer ends the wait for other voters.
+    pub(crate) fn distrust_log(&self, may_give_up: bool) {
+        let mut quorum = self.quorum.borrow_mut();
+        quorum.distrust_log();
+        if !may_give_up {
+            quorum.wait_for_proof();
+        }
     }
 
     fn now(&self) -> Duration {
@@ -407,6 +411,13 @@ impl QuorumDriver {
         let received = self.quorum.borrow_mut().receive(from, bytes, now);
         if let Err(error @ QuorumError::OldCopy { .. }) = &received {
             self.fail(error.to_string());
+        }
+        if let Some(index) = self.with(Quorum::fork).filter(|_| self.failed.borrow().is_none()) {
+            self.fail(format!(
+                "the other voters have gone on without committed metadata that only this node has, from index {index} \
+                 on: a disk has lost it. This data folder may have the only copy of topics and records. Save them with \
+                 `millrace log export`, then empty the folder and start again"
+            ));
         }
         if received.is_ok() && !self.links.borrow().contains_key(&from) && self.strangers.borrow_mut().insert(from) {
             self.changed.wake_all();

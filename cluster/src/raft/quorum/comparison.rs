@@ -4,7 +4,8 @@
 //! of a lagging voter elect a leader without the entry. So such a voter first learns where the other logs
 //! end, from their vote requests, and supports only a log that is behind none of them.
 //!
-//! The wait is limited, because a quorum must also start without a voter that is gone.
+//! The wait is limited, because a quorum must also start without a voter that is gone. If that voter had the only
+//! copy of committed entries, it finds the *fork* when it returns, and keeps its log.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +17,10 @@ use super::Quorum;
 /// whose log is ahead gets as long again to win.
 const WAIT_ELECTIONS: usize = 3;
 
+/// Terms that a voter skips when it gives up the wait. Its disk may have forgotten terms, and Raft tells entries
+/// apart only by their terms.
+const SKIPPED_TERMS: u64 = 1_000;
+
 /// The last term of a log, and its last index. A greater tip is further ahead.
 type Tip = (u64, u64);
 
@@ -25,6 +30,8 @@ pub(super) struct Comparison {
     tips: BTreeMap<u64, Tip>,
     ticks: usize,
     waited_ticks: usize,
+    /// No timer ends the wait.
+    needs_proof: bool,
 }
 
 impl Comparison {
@@ -43,6 +50,43 @@ impl Quorum {
     /// before the first message.
     pub fn distrust_log(&mut self) {
         self.comparison = (!self.is_alone()).then(Comparison::default);
+    }
+
+    /// Makes a [distrusted](Self::distrust_log) log wait for the other voters without a time limit.
+    pub fn wait_for_proof(&mut self) {
+        if let Some(comparison) = &mut self.comparison {
+            comparison.needs_proof = true;
+        }
+    }
+
+    /// The index of a committed entry of this member that the quorum's leader has replaced. The member takes no
+    /// more messages then, and must stop.
+    #[must_use]
+    pub fn fork(&self) -> Option<u64> {
+        self.fork
+    }
+
+    /// The first index at which a leader's message contradicts a committed entry. The `raft` crate would panic,
+    /// or take the entries for equal.
+    pub(super) fn contradiction(&self, message: &Message) -> Option<u64> {
+        let first = match message.get_msg_type() {
+            _ if message.term < self.term() => return None,
+            MessageType::MsgAppend => (message.index, message.log_term),
+            MessageType::MsgSnapshot => {
+                let metadata = message.get_snapshot().get_metadata();
+                (metadata.index, metadata.term)
+            }
+            _ => return None,
+        };
+        let log = &self.raft.raft.raft_log;
+        let differs = |(index, term): &(u64, u64)| match log.term(*index) {
+            Ok(own @ 1..) => own != *term,
+            // A snapshot has replaced the entry, whose term was no later than the snapshot's.
+            _ => log.term(log.first_index() - 1).is_ok_and(|latest| *term > latest),
+        };
+        let named = std::iter::once(first).chain(message.entries.iter().map(|entry| (entry.index, entry.term)));
+        let mut committed = named.take_while(|(index, _)| *index <= log.committed);
+        committed.find(differs).map(|(index, _)| index)
     }
 
     fn tip(&self) -> Tip {
@@ -79,8 +123,14 @@ impl Quorum {
         comparison.ticks += 1;
         comparison.waited_ticks += usize::from(!self.heard.is_empty());
         let is_filled = has_leader && raft.commit_to_current_term();
-        if is_filled || comparison.waited_ticks > WAIT_ELECTIONS * self.election_ticks {
+        if is_filled || !comparison.needs_proof && comparison.waited_ticks > WAIT_ELECTIONS * self.election_ticks {
             self.comparison = None;
+            if !has_leader {
+                let elapsed = raft.election_elapsed;
+                raft.become_follower(raft.term + SKIPPED_TERMS, raft::INVALID_ID);
+                raft.election_elapsed = elapsed;
+                self.draw_election_timeout();
+            }
             return;
         }
         if has_leader || !raft.promotable() || comparison.ticks % raft.heartbeat_timeout() != 0 {

@@ -140,6 +140,8 @@ pub struct Quorum {
     large_changes: u64,
     /// `None` once the log is trusted.
     comparison: Option<Comparison>,
+    /// See [`fork`](Self::fork).
+    fork: Option<u64>,
 }
 
 /// Entries by which a learner may lag behind and still become a voter.
@@ -206,6 +208,7 @@ impl Quorum {
             ticks_away: 0,
             large_changes: 0,
             comparison: None,
+            fork: None,
         };
         quorum.draw_election_timeout();
         // Alone there is nobody to wait for.
@@ -410,6 +413,10 @@ impl Quorum {
         }
         if raft::raw_node::is_local_msg(message.get_msg_type()) {
             return Err(wrong(format!("node {from} sends one that never travels")));
+        }
+        self.fork = self.fork.or_else(|| self.contradiction(&message));
+        if self.fork.is_some() {
+            return Ok(());
         }
         let has = self.raft.raft.raft_log.last_index();
         // A leader tells of commits only as far as it was told that this log goes; the library

@@ -10,7 +10,7 @@ use super::{
     super::{members::node_of, storage},
     MESSAGE_BYTES_MAX, Quorum, QuorumError, SNAPSHOT_ELECTIONS, restore,
 };
-use crate::metadata::{Delta, Image, MetadataRecord, NodeId, Proposal, Snapshot, facts, record};
+use crate::metadata::{Delta, Image, MetadataRecord, NodeId, PROOF_LEVEL, Proposal, Snapshot, facts, record};
 
 /// Messages that may wait for the disk. Older ones are dropped, which Raft tolerates.
 const WAITING_MESSAGES_MAX: usize = 1_024;
@@ -121,10 +121,11 @@ impl Quorum {
         if let Some(hard) = ready.hs() {
             self.storage.set_hard(hard.clone());
         }
-        // A commit index alone need not be remembered: the others know it.
+        // A commit index alone is not worth a write, but goes with the next one: it shows a fork after a restart.
+        let latest = (self.image.feature_level >= PROOF_LEVEL).then(|| self.storage.hard());
         let persist = ready
             .must_sync()
-            .then(|| storage::encode(ready.hs(), snapshot.as_ref(), ready.entries()));
+            .then(|| storage::encode(latest.as_ref().or(ready.hs()), snapshot.as_ref(), ready.entries()));
         self.pending = Some(Pending {
             number: ready.number(),
             indexes: self.own_indexes(ready.read_states()),

@@ -18,6 +18,8 @@ use crate::{
 };
 
 const PAIR: Topic = Topic::new(0, "tail", &[0, 1]).with(&[ONE_IN_SYNC]);
+/// It has `min.insync.replicas=2`.
+const BOTH: Topic = PAIR.with(&[]);
 const TRIPLE: Topic = Topic::new(0, "tail", ALL).with(&[]);
 const MAJORITY: Topic = TRIPLE.with(&[("commit.quorum", "majority")]);
 /// The records that node 0 appends in place of the lost ones.
@@ -125,51 +127,48 @@ fn told_leader(scene: &mut Scene) -> i32 {
     topic.expect("it exists").partitions[0].leader_id
 }
 
-/// Nodes 0 and 2 run, and may not go on without proof.
+/// Node 0 has lost records, and is not a majority of the replicas without node 1.
 fn wait_for_node_1() -> Scene {
-    let plan = plan(1, &[TRIPLE]).set("unproven.leader.election.enable", false);
-    let mut scene = lose_all_but_one_copy(plan, TRIPLE);
+    let mut scene = lose_all_but_one_copy(plan(1, &[BOTH]), BOTH);
     start(&mut scene, &[0, 2]);
     scene.wait(20_000);
-    assert!(scene.produce(0, TRIPLE.key, TRIPLE.value(0)).is_err());
-    assert_eq!((TRIPLE.leader(&scene), told_leader(&mut scene)), (Some(0), -1));
+    assert!(scene.produce(0, BOTH.key, BOTH.value(0)).is_err());
+    assert_eq!((BOTH.leader(&scene), told_leader(&mut scene)), (Some(0), -1));
     scene
 }
 
 #[test]
-fn a_setting_keeps_the_partition_offline_until_the_third_node_returns() {
+fn a_partition_is_offline_until_the_replica_that_its_leader_waits_for_returns() {
     let scene = &mut wait_for_node_1();
     start(scene, &[1]);
-    TRIPLE.wait_for_isr(scene, ALL);
-    TRIPLE.assert_records(scene, 0..COUNT);
+    BOTH.wait_for_isr(scene, BOTH.replicas);
+    BOTH.assert_records(scene, 0..COUNT);
     assert!(told_leader(scene) >= 0);
 }
 
 #[test]
 fn an_unclean_election_ends_that_wait() {
     let scene = &mut wait_for_node_1();
-    TRIPLE.elect(scene, Election::Unclean, 0);
-    TRIPLE.wait_for_isr(scene, &[0, 2]);
-    assert_eq!(told_leader(scene), 0);
-    TRIPLE.write(scene, LATER);
+    BOTH.elect(scene, Election::Unclean, 0);
+    poll(scene, "the partition is online", |scene| told_leader(scene) == 0);
     start(scene, &[1]);
-    assert_later_records(scene, TRIPLE);
-    assert_set_aside(scene, TRIPLE, 1, COPIED..COUNT);
+    BOTH.wait_for_isr(scene, BOTH.replicas);
+    BOTH.write(scene, LATER);
+    assert_later_records(scene, BOTH);
+    assert_set_aside(scene, BOTH, 1, COPIED..COUNT);
 }
 
 #[test]
 fn a_partition_is_online_again_in_the_same_epoch_when_a_late_replica_confirms_its_leader() {
-    let scene = &mut Scene::new(plan(1, &[TRIPLE]).set("unproven.leader.election.enable", false));
-    TRIPLE.lead(scene, 0);
-    scene.kill(2);
-    TRIPLE.wait_for_isr(scene, &[0, 1]);
+    let scene = &mut Scene::new(plan(1, &[BOTH]));
+    BOTH.lead(scene, 0);
     kill_all(scene);
     start(scene, &[0, 2]);
     poll(scene, "the partition is offline", |scene| told_leader(scene) == -1);
-    let epoch = TRIPLE.partition(scene).leader_epoch;
+    let epoch = BOTH.partition(scene).leader_epoch;
     start(scene, &[1]);
     poll(scene, "the partition is online", |scene| told_leader(scene) == 0);
-    assert_eq!(TRIPLE.partition(scene).leader_epoch, epoch);
+    assert_eq!(BOTH.partition(scene).leader_epoch, epoch);
 }
 
 #[test]

@@ -1,0 +1,63 @@
+//! The quorum goes on without a topic that two voters had committed: one has lost it, and the other is down.
+
+use std::path::Path;
+
+use super::{
+    ALL, Scene, configure, has_logged, plan, start,
+    topic::{COUNT, Topic, files_with},
+    wait_for_log,
+};
+use crate::plan::{DATA, Plan};
+
+const OLD: Topic = Topic::new(0, "old", ALL);
+const LOST: Topic = Topic::new(1, "lost", &[0, 1]);
+
+/// Only node 1 has the topic [`LOST`] and its records, and all nodes are down. Node 1 has logged that the
+/// topic's creation is committed only if another change came after it.
+fn lose_a_topic(plan: Plan, has_later_change: bool) -> Scene {
+    let mut scene = Scene::new(plan);
+    scene.kill(2);
+    OLD.wait_for_isr(&mut scene, &[0, 1]);
+    scene.wait(500);
+    scene.take_snapshot(0);
+    scene.stage.apply(0, LOST.founding()).expect("a change");
+    LOST.write(&mut scene, 0..COUNT);
+    if has_later_change {
+        configure(&mut scene, Some(LOST), "retention.ms", "123456789");
+        scene.wait(100);
+    }
+    assert!(scene.restore_snapshot(0));
+    scene.kill(1);
+    scene
+}
+
+fn has_last_record(scene: &Scene, folder: &Path, extension: &str) -> bool {
+    !files_with(scene.host(1), folder, extension, LOST.label(COUNT - 1).as_bytes()).is_empty()
+}
+
+#[test]
+fn a_voter_stops_and_keeps_its_folder_if_the_quorum_has_replaced_its_committed_entries() {
+    for seed in 1..=3 {
+        let scene = &mut lose_a_topic(plan(seed, &[OLD]), true);
+        start(scene, &[0, 2]);
+        scene.start(1);
+        wait_for_log(scene, 1, "have gone on without committed metadata");
+        scene.wait(3_000);
+        assert!(scene.cluster.serving(1).is_none());
+        assert!(["journal", "segment"].iter().any(|kind| has_last_record(scene, Path::new(DATA), kind)));
+    }
+}
+
+#[test]
+fn a_setting_makes_two_voters_wait_for_the_third() {
+    let plan = plan(1, &[OLD]).set("unproven.leader.election.enable", false);
+    let scene = &mut lose_a_topic(plan, true);
+    scene.start(0);
+    scene.start(2);
+    scene.wait(10_000);
+    assert!(ALL.iter().all(|node| scene.cluster.serving(*node).is_none()));
+    start(scene, ALL);
+    LOST.wait_for_isr(scene, LOST.replicas);
+    LOST.assert_records(scene, 0..COUNT);
+    assert!(!has_logged(scene, 1, "exits"));
+}
