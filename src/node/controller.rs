@@ -16,13 +16,14 @@ use millrace_cluster::{
         topics::{self, Defaults, NewTopic},
     },
     cores::Homes,
-    metadata::{ConfigResource, Delta, Image, MetadataRecord, NodeId},
+    metadata::{ConfigResource, Delta, Image, MetadataRecord, NodeId, PROOF_LEVEL, TopicImage},
 };
 use millrace_engine::{
     PartitionKey, ShardId,
     host::Host,
     sync::{Budget, Permit, WaitList},
 };
+use uuid::Uuid;
 
 use super::{quorum::QuorumDriver, services::NodePlatform, state::Node};
 use crate::{
@@ -255,6 +256,15 @@ impl ControllerDriver {
             let before = node.context.view();
             let (view, changed) = self.next_view(&node.context.shared);
             let removed = changed.removed_topics(&before.image, &view.image);
+            if let Some((name, _)) = removed.iter().find(|(_, id)| is_lost(&before, &view.image, id)) {
+                self.quorum.end(format!(
+                    "the metadata lacks the topic {name:?}, and has no record of its deletion. Start this node again: \
+                     it then sets its replicas of that topic aside"
+                ));
+                let context = &node.context;
+                context.stop.wait(|| context.is_stopping().then_some(())).await;
+                return self.installs.wake_all();
+            }
             if hand_out(node, Arc::clone(&view), changed).await.is_err() {
                 self.installs.wake_all();
                 return;
@@ -264,6 +274,15 @@ impl ControllerDriver {
             (node.coordinator().groups).metadata_changed(&node.replication, &view.image, removed);
         }
     }
+}
+
+/// Whether a topic with replicas on this node is missing from the next image without having been deleted. Only a
+/// snapshot of a quorum that has lost committed entries does that, or one after very many deletions.
+fn is_lost(before: &View, image: &Image, topic: &Uuid) -> bool {
+    let is_here = |topic: &Arc<TopicImage>| topic.partitions.iter().any(|p| p.replicas.contains(&before.me));
+    before.image.feature_level >= PROOF_LEVEL
+        && !image.is_deleted(topic)
+        && before.image.topic_by_id(topic).is_some_and(is_here)
 }
 
 /// Installs a view on every shard.

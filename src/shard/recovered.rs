@@ -1,17 +1,42 @@
 //! Removes the recovered logs that the metadata no longer assigns to this node.
+//!
+//! Invariant: a log is deleted only if the metadata proves that its topic was deleted, or that every leader since
+//! its last record had all committed records. Any other log is set aside.
 
 use std::collections::HashMap;
 
-use millrace_engine::{PartitionKey, StorageError, host::Host, log::LogState, recovery, shard::ShardConfig};
+use millrace_cluster::metadata::{Image, PROOF_LEVEL};
+use millrace_engine::{
+    LeaderEpoch, PartitionKey, StorageError,
+    format::layout,
+    host::Host,
+    log::LogState,
+    recovery,
+    segment::{partition_dir, topic_dir},
+    shard::ShardConfig,
+};
 
-use super::{context::Context, view::View};
+use super::{
+    context::Context,
+    set_aside::{self, Entry, Form},
+    view::View,
+};
+
+/// Whether a log that the metadata does not assign to this node may have the only copy of acknowledged records.
+fn may_be_last_copy(image: &Image, log: &LogState) -> bool {
+    log.log_start() < log.log_end()
+        && match image.partition(&log.key.topic, log.key.partition) {
+            Some(_) => image.facts(&log.key).unproven > log.epochs.latest(),
+            None => image.feature_level >= PROOF_LEVEL && !image.is_deleted(&log.key.topic),
+        }
+}
 
 impl<H: Host> Context<H> {
-    /// Returns the `logs` that `view` places on this node, and deletes the files of the others.
+    /// Returns the `logs` that `view` places on this node, and deletes or sets aside the others.
     /// `config` is that of the first shard, and `metadata` the recovered metadata log.
     ///
     /// # Errors
-    /// The checkpoint that drops the other logs cannot be written.
+    /// The checkpoint that drops the other logs cannot be written, or a log cannot be set aside.
     pub async fn keep_assigned(
         &self,
         config: &ShardConfig,
@@ -22,6 +47,9 @@ impl<H: Host> Context<H> {
         let mut logs: Vec<LogState> = logs.into_values().collect();
         logs.sort_unstable_by_key(|log| log.key);
         let (stay, gone): (Vec<_>, Vec<_>) = logs.into_iter().partition(|log| view.placement.contains_key(&log.key));
+        for log in gone.iter().filter(|log| may_be_last_copy(&view.image, log)) {
+            self.set_replica_aside(&view.image, log).await?;
+        }
         if gone.iter().any(|log| view.image.topic_by_id(&log.key.topic).is_some()) {
             // They may be assigned to this node again; no checkpoint may say then that their old
             // logs are still here.
@@ -37,5 +65,41 @@ impl<H: Host> Context<H> {
             }
         }
         Ok(stay)
+    }
+
+    /// Moves the folder of a recovered log, unless its segments are gone: checkpoints go on naming deleted logs.
+    async fn set_replica_aside(&self, image: &Image, log: &LogState) -> Result<(), StorageError> {
+        let (host, data_dir, key) = (&self.host, &self.shared.data_dir, log.key);
+        let from = partition_dir(&layout::logs_dir(data_dir), &key);
+        let failed = |source| StorageError::Io {
+            operation: "set aside",
+            path: from.clone(),
+            source,
+        };
+        if !(host.list(&from).map_err(failed)?.iter()).any(|name| name.ends_with(".segment")) {
+            return Ok(());
+        }
+        let entry = Entry {
+            topic: (image.topic_by_id(&key.topic)).map_or_else(|| key.topic.simple().to_string(), |t| t.name.clone()),
+            key,
+            offsets: log.log_start()..log.log_end(),
+            epoch: log.epochs.latest().unwrap_or(LeaderEpoch::NONE),
+            bytes: log.size_bytes(),
+            form: Form::Replica,
+        };
+        let logs = layout::logs_dir(&data_dir.join(entry.path()));
+        let to = partition_dir(&logs, &key);
+        host.create_dir(&topic_dir(&logs, &key)).await.map_err(failed)?;
+        host.rename(&from, &to).map_err(failed)?;
+        host.sync_dir(&to).await.map_err(failed)?;
+        set_aside::sync_path(host, data_dir, &to).await.map_err(failed)?;
+        set_aside::sync_path(host, data_dir, &from).await.map_err(failed)?;
+        tracing::error!(
+            partition = %key, folder = %entry.path().display(),
+            "offsets {} to {} are set aside: the metadata has no such replica on this node, and no proof that these \
+             records were deleted or copied. `millrace log export` reads them; delete the folder to dismiss them",
+            entry.offsets.start, entry.offsets.end - 1
+        );
+        Ok(())
     }
 }

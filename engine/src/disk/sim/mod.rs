@@ -122,7 +122,10 @@ impl State {
             return;
         }
         *last = number;
-        self.durable_names.retain(|p, _| p.parent() != Some(folder));
+        // The files of a subfolder that was moved or removed have gone with it.
+        let is_gone = |below: &Path| below.parent() == Some(folder) && !self.dirs.contains(below);
+        let stays = |p: &PathBuf, of: &Path| of != folder && (!is_gone(of) || self.names.contains_key(p));
+        (self.durable_names).retain(|p, _| p.parent().is_none_or(|of| stays(p, of)));
         let in_it = names.iter().filter(|(p, _)| p.parent() == Some(folder));
         self.durable_names.extend(in_it.map(|(p, i)| (p.clone(), *i)));
     }

@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
+use millrace_cluster::controller::topics;
+
 use super::{
-    ALL, Scene, configure, has_logged, plan, start,
+    ALL, Scene, configure, has_logged, plan, poll, start,
     topic::{COUNT, Topic, files_with},
     wait_for_log,
 };
@@ -44,8 +46,41 @@ fn a_voter_stops_and_keeps_its_folder_if_the_quorum_has_replaced_its_committed_e
         wait_for_log(scene, 1, "have gone on without committed metadata");
         scene.wait(3_000);
         assert!(scene.cluster.serving(1).is_none());
-        assert!(["journal", "segment"].iter().any(|kind| has_last_record(scene, Path::new(DATA), kind)));
+        assert!(
+            ["journal", "segment"]
+                .iter()
+                .any(|kind| has_last_record(scene, Path::new(DATA), kind))
+        );
     }
+}
+
+#[test]
+fn a_voter_sets_aside_the_replicas_of_a_topic_that_is_missing_without_a_deletion() {
+    let scene = &mut lose_a_topic(plan(1, &[OLD]), false);
+    start(scene, &[0, 2]);
+    start(scene, &[1]);
+    assert!(scene.cluster.image().topic(LOST.name).is_none());
+    assert!(has_logged(
+        scene,
+        1,
+        &format!("offsets 0 to {} are set aside", COUNT - 1)
+    ));
+    scene.cut_power(1);
+    start(scene, &[1]);
+    OLD.wait_for_isr(scene, ALL);
+    assert!(has_last_record(scene, &Path::new(DATA).join("set-aside"), "segment"));
+}
+
+#[test]
+fn a_node_that_has_missed_the_deletion_of_a_topic_sets_nothing_aside() {
+    let scene = &mut Scene::new(plan(1, &[LOST]));
+    LOST.write(scene, 0..COUNT);
+    scene.kill(1);
+    (scene.stage.apply(0, topics::delete(LOST.key.topic))).expect("a change");
+    start(scene, &[1]);
+    poll(scene, "the segments are deleted", |scene| {
+        !has_last_record(scene, Path::new(DATA), "segment")
+    });
 }
 
 #[test]
