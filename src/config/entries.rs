@@ -514,6 +514,10 @@ define_broker_settings! {
             /// seconds for the nodes that are down. With false it waits until one of them returns. Give all
             /// nodes the same value.
             "unproven.leader.election.enable", Bool, "true";
+            /// A broker whose clock differs from those of a majority of the voters by more than this does not
+            /// start, and stops after 10 s. It warns from a tenth of this on. Retention can delete records
+            /// this much too early. Give all nodes the same value.
+            "broker.clock.skew.max.ms", Long(1_000, MAX), "900000";
             /// Disk space for the records that replicas have set aside because their leader lacks them. At
             /// this limit a replica keeps such records in its log, and stays out of the ISR.
             "set.aside.max.bytes", Long(0, MAX), "10737418240";

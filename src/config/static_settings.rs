@@ -161,6 +161,10 @@ impl StaticSettings {
         self.read("unproven.leader.election.enable")
     }
 
+    pub(crate) fn clock_skew_max_ms(&self) -> i64 {
+        self.read("broker.clock.skew.max.ms")
+    }
+
     pub(crate) fn set_aside_bytes_max(&self) -> u64 {
         self.read::<value::ByteSize>("set.aside.max.bytes").0
     }

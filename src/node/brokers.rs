@@ -23,7 +23,7 @@ use millrace_engine::{LeaderEpoch, PartitionKey, StorageError, host::Host, memor
 use millrace_net::quic::LinkError;
 
 use super::{
-    controller,
+    clock, controller,
     services::{NodePlatform, Surroundings},
     state::Node,
 };
@@ -208,8 +208,16 @@ pub async fn register<P: NodePlatform>(
     // When the quorum answered first after a loss of power.
     let mut asked: Option<Duration> = None;
     let loss = Loss::find(&node.context, cause).await?;
+    let mut clock = clock::Failures::default();
+    let refuse = |error: clock::ClockError| ControllerError::InvalidRequest {
+        reason: error.to_string(),
+    };
     loop {
         let done = match wait_caught_up(node).await {
+            Ok(()) if cause != Cause::Fenced && !clock.admit(node).map_err(refuse)? => {
+                node.context.host.sleep(LOOK).await;
+                continue;
+            }
             Ok(()) => {
                 let earlier = match &earlier {
                     Some(earlier) => earlier,

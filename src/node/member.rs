@@ -17,6 +17,7 @@ use millrace_engine::host::Host;
 use super::{
     balance,
     brokers::{self, Cause, RegisterError},
+    clock,
     controller::ControllerDriver,
     core_transfer::CoreTransfers,
     lease,
@@ -54,6 +55,10 @@ pub fn start<P: NodePlatform>(
         election_ms,
         context.start,
     )?);
+    let host = context.host.clone();
+    quorum.compare_clocks(context.shared.static_settings.clock_skew_max_ms(), move || {
+        host.now_ms()
+    });
     if node.replication.has_unchecked_logs() {
         quorum.distrust_log(context.shared.static_settings.allows_unproven_elections());
     }
@@ -125,6 +130,9 @@ pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registratio
         |n| async move { n.coordinator().controller.run_installs(&n).await },
     );
     spawn(node, |n| async move { lease::run(&n).await });
+    if node.peers.members().is_cluster() {
+        spawn(node, |n| async move { clock::watch(&n).await });
+    }
     spawn(node, |n| async move {
         n.coordinator().groups.run_clock(&n.replication).await
     });

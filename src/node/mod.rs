@@ -6,13 +6,15 @@
 //! brokers, [`lease`] bounds how long this node trusts its metadata, and [`liveness`] and
 //! [`suspicion`] notice dead processes. [`join`] and [`admission`] bring nodes into a cluster,
 //! [`core_transfer`] and [`balance`] move partitions between cores, and [`producer_ids`] hands out
-//! ids for producers. `slow_disk.rs` hands partitions over while the disk is slow.
+//! ids for producers. `slow_disk.rs` hands partitions over while the disk is slow, and `clock.rs` stops
+//! a broker whose clock is wrong.
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
 
 pub mod admission;
 pub mod balance;
 pub mod brokers;
+mod clock;
 pub mod controller;
 pub mod core_transfer;
 pub mod join;

@@ -166,8 +166,11 @@ pub(crate) async fn run(cluster: Rc<Cluster>, node: usize, host: SimHost, folder
             }
         }
     }
+    let has_right_clock = u128::try_from(host.now_ms()) == Ok(host.uptime().as_millis());
     match &failure {
-        Some(error @ ServeError::Join(JoinError::Refused(_))) => cluster.violate(format!("node {node}: {error}")),
+        Some(error @ ServeError::Join(JoinError::Refused(_))) if has_right_clock => {
+            cluster.violate(format!("node {node}: {error}"));
+        }
         Some(error) => tracing::info!(node, %error, "exits"),
         None if setup.has_unchecked_logs() || folder.get().has_lost_power => {}
         None => folder.update(|folder| Folder {

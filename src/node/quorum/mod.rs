@@ -1,6 +1,7 @@
 //! Driver of this node's member of the metadata quorum: writes its log, sends its messages, keeps
 //! its clock, and announces new images. The state machine is `cluster::raft`.
 
+mod clocks;
 mod link;
 mod log;
 mod steps;
@@ -98,6 +99,7 @@ pub struct QuorumDriver {
     led_before: Cell<Option<NodeId>>,
     /// Members whose liveness connection was closed, and when.
     suspected: RefCell<HashMap<NodeId, Duration>>,
+    clocks: RefCell<Option<clocks::Compared>>,
 }
 
 impl QuorumDriver {
@@ -179,6 +181,7 @@ impl QuorumDriver {
             leaderless: Cell::new(Some(Duration::ZERO)),
             led_before: Cell::new(None),
             suspected: RefCell::default(),
+            clocks: RefCell::default(),
         })
     }
 
@@ -409,6 +412,7 @@ impl QuorumDriver {
     pub fn receive(&self, from: NodeId, bytes: &[u8]) -> Result<(), QuorumError> {
         let now = self.now().as_millis() as i64;
         let received = self.quorum.borrow_mut().receive(from, bytes, now);
+        self.note_stamp(from, bytes);
         if let Err(error @ QuorumError::OldCopy { .. }) = &received {
             self.fail(error.to_string());
         }

@@ -164,9 +164,13 @@ impl QuorumDriver {
     }
 
     fn send(&self, messages: Vec<Outgoing>) {
-        let links = self.links.borrow();
-        for message in messages {
+        if messages.is_empty() {
+            return;
+        }
+        let (links, stamp) = (self.links.borrow(), self.stamp());
+        for mut message in messages {
             if let Some(link) = links.get(&message.node) {
+                message.bytes.extend_from_slice(&stamp);
                 link.send(Bytes::from(message.bytes));
             }
         }

@@ -1,10 +1,7 @@
 //! What a bad disk does to flushed data. Every acknowledged record keeps a sound copy: either only one node
 //! has such a disk, or each batch has a node on which it is never damaged.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
 
 use millrace_engine::{
     Offset, PartitionKey,
@@ -214,6 +211,6 @@ impl World {
 
 /// Sets the clock of `disk` to that of `machine`.
 fn with_time_of(machine: &SimHost, disk: SimHost) -> SimHost {
-    disk.advance(Duration::from_millis((machine.now_ms() - disk.now_ms()).max(0) as u64));
+    disk.advance(machine.uptime().saturating_sub(disk.uptime()));
     disk
 }

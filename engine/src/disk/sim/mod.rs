@@ -244,6 +244,7 @@ impl SimHost {
         {
             let mut new = host.0.borrow_mut();
             new.now_ms = old.now_ms + 1;
+            new.wall_clock_error_ms = old.wall_clock_error_ms;
             new.next_inode = old.next_inode;
             new.ids = old.ids.clone();
             new.dirs = old.dirs.clone();

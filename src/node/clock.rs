@@ -1,0 +1,95 @@
+//! Keeps a broker whose wall clock differs from the quorum's (`cluster::clocks`) out of the cluster. It refuses
+//! to start, or stops.
+
+use std::time::Duration;
+
+use millrace_cluster::metadata::PROOF_LEVEL;
+use millrace_engine::host::Host;
+
+use super::{services::NodePlatform, state::Node};
+
+/// How long a clock may be wrong or unconfirmed. Messages that waited during a pause have old times.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Time between two checks of a running broker.
+const PAUSE: Duration = Duration::from_secs(1);
+/// A skew is logged from this part of the limit on.
+const WARNING_DIVISOR: u64 = 10;
+
+const REMEDY: &str =
+    "A wrong clock would delete records on all replicas. Set it right, or raise broker.clock.skew.max.ms";
+
+/// Why a broker may not serve.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ClockError {
+    #[error(
+        "the clock of this host is {} s {} those of most voters. {REMEDY}",
+        .skew_ms.unsigned_abs() / 1_000,
+        if *.skew_ms > 0 { "ahead of" } else { "behind" }
+    )]
+    Skewed { skew_ms: i64 },
+    #[error("the clocks of the running voters differ, and no majority confirms that of this host. {REMEDY}")]
+    Unconfirmed,
+}
+
+/// Fails unless the quorum confirms this node's clock, or cannot check clocks. The result is the skew, ms.
+fn check<P: NodePlatform>(node: &Node<P>) -> Result<i64, ClockError> {
+    let quorum = &node.coordinator().controller.quorum;
+    if quorum.with(|q| q.is_alone() || q.image().feature_level < PROOF_LEVEL) {
+        return Ok(0);
+    }
+    let skew_ms = quorum.skew_ms().ok_or(ClockError::Unconfirmed)?;
+    match skew_ms.unsigned_abs() <= node.context.shared.static_settings.clock_skew_max_ms().unsigned_abs() {
+        true => Ok(skew_ms),
+        false => Err(ClockError::Skewed { skew_ms }),
+    }
+}
+
+/// For how long the checks of a clock have failed.
+#[derive(Default)]
+pub(super) struct Failures {
+    since: Option<Duration>,
+}
+
+impl Failures {
+    /// Whether a starting broker that has caught up with the quorum may register; false if it must ask again.
+    ///
+    /// # Errors
+    /// The clock has been wrong or unconfirmed for too long.
+    pub(super) fn admit<P: NodePlatform>(&mut self, node: &Node<P>) -> Result<bool, ClockError> {
+        self.note(check(node).map(drop), node.context.host.uptime())
+    }
+
+    fn note(&mut self, checked: Result<(), ClockError>, now: Duration) -> Result<bool, ClockError> {
+        self.since = checked.is_err().then(|| self.since.unwrap_or(now));
+        match checked {
+            Err(error) if self.since.is_some_and(|since| now - since >= PATIENCE) => Err(error),
+            checked => Ok(checked.is_ok()),
+        }
+    }
+}
+
+/// Stops the broker once a majority of the voters agrees on another time than its own.
+pub(super) async fn watch<P: NodePlatform>(node: &Node<P>) {
+    let context = &node.context;
+    let warning_ms = context.shared.static_settings.clock_skew_max_ms().unsigned_abs() / WARNING_DIVISOR;
+    let (mut failures, mut has_warned) = (Failures::default(), false);
+    while node.coordinator().controller.quorum.failed().is_none() && !context.is_stopping() {
+        let (skew_ms, checked) = match check(node) {
+            Ok(skew_ms) => (skew_ms, Ok(())),
+            Err(error @ ClockError::Skewed { skew_ms }) => (skew_ms, Err(error)),
+            // The other clock may be the wrong one.
+            Err(ClockError::Unconfirmed) => (0, Ok(())),
+        };
+        let is_large = skew_ms.unsigned_abs() > warning_ms;
+        if !std::mem::replace(&mut has_warned, is_large) && is_large {
+            tracing::warn!(
+                seconds_ahead = skew_ms / 1_000,
+                "the clock of this host differs from those of most voters: the broker stops beyond broker.clock.skew.max.ms"
+            );
+        }
+        if let Err(error) = failures.note(checked, context.host.uptime()) {
+            node.coordinator().controller.quorum.end(error.to_string());
+        }
+        context.sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,37 @@
+//! One host has a wrong date. Its broker must not delete records by it.
+
+use millrace_engine::Offset;
+
+use super::{
+    Scene,
+    steps::{first_partition, poll, topic_on},
+};
+use crate::{cluster::Life, plan::Plan};
+
+const MONTH_MS: i64 = 30 * 86_400_000;
+
+#[test]
+fn a_broker_with_a_wrong_date_stops_and_does_not_start_until_its_clock_is_right() {
+    let key = first_partition(uuid::Uuid::from_u128(1_000));
+    let week = topic_on(key, "week", &[0, 1, 2], &[("retention.ms", "604800000")]);
+    for (error_ms, direction) in [(MONTH_MS, "s ahead of"), (-MONTH_MS, "s behind")] {
+        let scene = &mut Scene::new(Plan::new(1).with(week.clone()));
+        assert_eq!(scene.produce(0, key, "kept"), Ok(Offset(0)));
+        scene.host(0).set_wall_clock_error(error_ms);
+        poll(scene, "the broker stops, and its next start fails", |scene| {
+            scene
+                .logged(0, "exits")
+                .iter()
+                .filter(|line| line.contains(direction))
+                .count()
+                >= 2
+        });
+        assert!(!matches!(scene.cluster.life(0), Life::Serving(_)));
+        assert!(scene.logged(1, "the clock of this host").is_empty());
+        assert_eq!(scene.read(key).records.len(), 1);
+
+        scene.host(0).set_wall_clock_error(0);
+        scene.until("the broker is back", |world| world.cluster.is_healthy());
+        assert_eq!(scene.read(key).records.len(), 1);
+    }
+}
