@@ -18,6 +18,8 @@ pub(crate) const ANCESTORS: &str = "ancestors";
 pub(crate) const OWNS_ANCESTORS: &str = "owns.ancestors";
 /// The entry that is present from the first step of a restore to its last.
 pub(crate) const RESTORING: &str = "restoring";
+/// Begins the entries with the names of announced backups, which end with the token of a claim.
+const ANNOUNCED: &str = "announced.";
 
 /// An entry about the store.
 pub(crate) fn entry<'a>(image: &'a Image, name: &str) -> Option<&'a str> {
@@ -36,6 +38,18 @@ pub(crate) fn set_entry(name: &str, value: Option<String>) -> MetadataRecord {
 /// The entry with the token of the claim that a node has found in its store.
 pub(crate) fn found_by(node: NodeId) -> String {
     format!("sees.{node}")
+}
+
+/// The entry with the announced backups in the store that has the current claim.
+pub(crate) fn announced(image: &Image) -> String {
+    format!("{ANNOUNCED}{}", entry(image, CLAIM).unwrap_or_default())
+}
+
+/// The values of those entries, for each store that the cluster has claimed.
+pub(crate) fn all_announced(image: &Image) -> Vec<&str> {
+    let resource = ConfigResource::Topic(STORE.into());
+    let entries = image.configs(&resource);
+    (entries.filter_map(|(name, value)| name.starts_with(ANNOUNCED).then_some(value))).collect()
 }
 
 /// Whether a node has found the cluster's claim, and so can read what other nodes upload.

@@ -61,7 +61,17 @@ pub(super) struct Backup {
     pub image: Image,
 }
 
+/// The stamp in a backup's name.
+pub(super) fn stamp_of(name: &str) -> Option<Stamp> {
+    let (first, second) = name.split_once('-')?;
+    Some((first.parse().ok()?, second.parse().ok()?))
+}
+
 impl Backup {
+    pub(super) fn stamp(&self) -> Stamp {
+        (self.image.version, self.time_ms.max(0).unsigned_abs())
+    }
+
     /// The feature level comes first, so that a build which cannot decode the records can say why.
     fn encode(&self) -> Bytes {
         let (version, records) = (self.image.version, self.image.snapshot());
@@ -96,22 +106,24 @@ pub(super) fn folder(cluster: &str) -> String {
 }
 
 /// Writes a backup of `image`. One of an unchanged image shows that the cluster still runs.
-pub(super) async fn write<P: NodePlatform>(tiering: &Tiering<P>, image: &Image) -> Result<(), TierError> {
+pub(super) async fn write<P: NodePlatform>(tiering: &Tiering<P>, image: &Image, stamp: Stamp) -> Result<(), TierError> {
     let context = &tiering.context;
     let entry = |(_, name)| names::set_entry(name, Some(context.shared.static_settings.get(name).into()));
     let backup = Backup {
-        time_ms: context.wall_ms(),
+        time_ms: stamp.1.cast_signed(),
         interval: tiering.settings.backup_interval,
         image: image.apply(&DELETION_SETTINGS.map(entry)),
     };
-    let stamp = (image.version, backup.time_ms.max(0).unsigned_abs());
     let sealed = context.host.spawn_blocking(move || backup.encode()).await;
     put(tiering, &folder(&image.cluster_id), stamp, sealed).await
 }
 
-/// Deletes this cluster's backups of versions below `version`, and repeated ones. The newest [`KEPT`] stay.
-pub(super) async fn remove_before<P: NodePlatform>(tiering: &Tiering<P>, version: u64) -> Result<(), TierError> {
-    let all = list(tiering, &folder(&tiering.context.view().image.cluster_id)).await?;
+/// Of `all` backups, deletes those of versions below `version`, and repeated ones. The newest [`KEPT`] stay.
+pub(super) async fn remove_before<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    all: &[Listed],
+    version: u64,
+) -> Result<(), TierError> {
     let pairs = all.windows(2).skip(KEPT - 1);
     let old = pairs.filter(|pair| pair[1].stamp.0 < version || pair[1].stamp.0 == pair[0].stamp.0);
     Ok(remove(tiering, old.map(|pair| &pair[1])).await?)
@@ -135,9 +147,7 @@ pub(super) async fn put<P: NodePlatform>(
 /// The backups in a folder, newest first.
 pub(super) async fn list<P: NodePlatform>(tiering: &Tiering<P>, folder: &str) -> Result<Vec<Listed>, RemoteError> {
     let listed = |(name, bytes): (String, u64)| {
-        let (first, second) = name.split_once('-')?;
-        let stamp = (first.parse().ok()?, second.parse().ok()?);
-        let name = format!("{folder}/{name}");
+        let (stamp, name) = (stamp_of(&name)?, format!("{folder}/{name}"));
         Some(Listed { stamp, name, bytes })
     };
     let objects = tiering.remote.list(folder.into()).await?.objects;

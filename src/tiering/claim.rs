@@ -22,7 +22,7 @@ const FOLDERS_MAX: usize = 100;
 const CHECKED_INTERVALS: u32 = 10;
 
 impl<P: NodePlatform> Tiering<P> {
-    /// Fails unless this node has lately found its cluster's claim in the store.
+    /// Fails unless this node has lately found its cluster's claim in the store, and no backup of another history.
     pub(super) async fn check_store(&self) -> Result<(), TierError> {
         let _turn = self.checking.acquire(1).await;
         let host = &self.context.host;
@@ -34,12 +34,15 @@ impl<P: NodePlatform> Tiering<P> {
         {
             return result.clone();
         }
-        let result = self.find_claim(&self.context.view().image).await;
+        let result = match self.find_claim(&self.context.view().image).await {
+            Ok(()) => self.check_history().await.map(drop),
+            failed => failed,
+        };
         let time = self.settings.task_interval * if result.is_ok() { CHECKED_INTERVALS } else { 1 };
         self.checked.replace(Some((result.clone(), host.uptime() + time)));
         match &result {
-            // The steward is about to claim it.
-            Err(TierError::Unclaimed) => {}
+            // The steward is about to claim it, or the metadata is not known to be the latest.
+            Err(TierError::Unclaimed | TierError::Superseded) => {}
             // On the steward's shard, the store works once a backup has succeeded.
             Ok(()) if self.last_backup_ms.get().is_some() => {}
             _ => self.note_store(result.clone()),

@@ -29,6 +29,13 @@ pub(crate) enum TierError {
     )]
     OtherStore { name: String },
     #[error(
+        "the object store has the backup {name}, which is not from this cluster's history: these data folders are an \
+         old copy, or a copy of them has used the store. Nothing is uploaded or deleted meanwhile. Stop the copy, or \
+         start it without remote.storage.url. To go on with these folders and give up what only the other ones have \
+         uploaded, stop those for good and delete {cluster}/metadata, /groups and /shares from the store"
+    )]
+    Forked { name: String, cluster: String },
+    #[error(
         "node {node} does not find this cluster's claim in its object store, so the replicas keep their records: give \
          all brokers the same remote.storage.url, and share a folder between them"
     )]

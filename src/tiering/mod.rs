@@ -10,11 +10,13 @@
 //! - An object is whole in the store before a catalog names it, and is read back before replicas delete
 //!   its records.
 //! - An object is deleted only if no backup names it, and no catalog ever can.
+//! - A cluster writes and deletes only while its [`history`] contains the store's newest backup.
 
 mod backup;
 mod claim;
 mod commits;
 mod error;
+mod history;
 mod offsets;
 pub(crate) mod restore;
 mod retention;

@@ -16,7 +16,7 @@ use millrace_engine::{
     sync::{Budget, Usage},
 };
 
-use super::{commits::Queue, error::TierError};
+use super::{backup::Stamp, commits::Queue, error::TierError};
 use crate::{
     config::TieringSettings,
     node::{Node, services::NodePlatform},
@@ -46,6 +46,10 @@ pub(crate) struct Tiering<P: NodePlatform> {
     pub(super) checking: Rc<Budget>,
     /// The result of the last check of the claim, and the uptime until which it counts.
     pub(super) checked: RefCell<Option<(Result<(), TierError>, Duration)>>,
+    /// The last backup that this shard has written or compared with its metadata, and whether it is this cluster's.
+    pub(super) compared: Cell<Option<(Stamp, bool)>>,
+    /// Whether this is the first shard of the quorum's leader.
+    pub(super) is_steward: Cell<bool>,
     /// The last failure of the store as a whole, until it works again.
     store_problem: RefCell<Option<TierError>>,
     /// Time of the last backup, ms since 1970, while this shard is the steward.
@@ -143,6 +147,8 @@ impl<P: NodePlatform> Tiering<P> {
             led: RefCell::default(),
             checking: Budget::new(1),
             checked: RefCell::default(),
+            compared: Cell::default(),
+            is_steward: Cell::default(),
             store_problem: RefCell::default(),
             last_backup_ms: Cell::default(),
         })

@@ -1,9 +1,9 @@
 //! What the quorum's leader does for the whole cluster: it claims the store, backs up the metadata, and
 //! sweeps. A former leader that is late does no harm, because each step is safe on any committed metadata.
 
-use std::{rc::Rc, sync::Arc};
+use std::rc::Rc;
 
-use millrace_cluster::metadata::TIERING_LEVEL;
+use millrace_cluster::metadata::{Image, TIERING_LEVEL};
 use millrace_engine::host::Host;
 
 use super::{
@@ -12,11 +12,7 @@ use super::{
     state::Tiering,
     sweep::{self, Sweeper},
 };
-use crate::{
-    node::{controller::CaughtUp, services::NodePlatform},
-    remote::names,
-    shard::view::View,
-};
+use crate::{node::services::NodePlatform, remote::names};
 
 /// Intervals between two looks at partitions, after which a failed round is repeated.
 const RETRY_INTERVALS: u32 = 5;
@@ -28,6 +24,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
     let mut report_due = due;
     while !context.is_stopping() {
         let leads = tiering.node.coordinator().controller.quorum.is_leader();
+        tiering.is_steward.set(leads);
         if !leads || context.view().image.feature_level < TIERING_LEVEL {
             previous = None;
             tiering.last_backup_ms.set(None);
@@ -58,23 +55,24 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
 /// `previous` is the metadata of the last backup that this steward has written.
 async fn round<P: NodePlatform>(
     tiering: &Tiering<P>,
-    previous: &mut Option<Arc<View>>,
+    previous: &mut Option<Image>,
     sweeper: &mut Sweeper,
 ) -> Result<(), TierError> {
-    let (context, node) = (&tiering.context, &tiering.node);
+    let context = &tiering.context;
+    let listed = tiering.check_history().await.inspect_err(|_| tiering.doubt_store())?;
     tiering.claim_store().await?;
     // The listing comes first: a topic that has objects then, and is not in later metadata, is deleted.
     let topics = sweep::list_topics(tiering, &context.view().image).await?;
-    if node.coordinator().controller.catch_up(node).await != CaughtUp::Yes {
-        return Err(TierError::Superseded);
-    }
-    let latest = context.view();
-    backup::write(tiering, &latest.image).await?;
+    let (latest, stamp) = tiering.announce(&listed).await?;
+    backup::write(tiering, &latest, stamp).await?;
+    tiering.compared.set(Some((stamp, true)));
     tiering.last_backup_ms.set(Some(context.wall_ms()));
     // Two backups are kept, so that a restore survives damage to one.
-    let Some(oldest) = previous.replace(Arc::clone(&latest)) else {
+    let Some(oldest) = previous.replace(latest.clone()) else {
         return Ok(());
     };
-    backup::remove_before(tiering, oldest.image.version).await?;
-    sweeper.sweep(tiering, [&oldest.image, &latest.image], topics).await
+    // A copy of this cluster may have written a backup since the first check.
+    let all = tiering.check_history().await?;
+    backup::remove_before(tiering, &all, oldest.version).await?;
+    sweeper.sweep(tiering, [&oldest, &latest], topics).await
 }

@@ -144,7 +144,10 @@ impl<P: NodePlatform> Led<P> {
         let before = progress.problem.replace(Some(error.clone()));
         match &error {
             // These concern all partitions, and are logged once for the shard.
-            TierError::Unclaimed | TierError::Foreign { .. } | TierError::OtherStore { .. } => {}
+            TierError::Unclaimed
+            | TierError::Foreign { .. }
+            | TierError::OtherStore { .. }
+            | TierError::Forked { .. } => {}
             TierError::Remote(cause @ (RemoteError::Store(_) | RemoteError::NoStore)) if !cause.is_damage() => {
                 tiering.doubt_store();
                 tiering.note_store(Err(error));

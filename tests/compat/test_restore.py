@@ -98,7 +98,7 @@ def store(tmp_path):
 
 @pytest.fixture
 def make_site(make_broker, store):
-    return lambda more=None: Site(make_broker(settings=store.settings({**SMALL, **(more or {})})), store)
+    return lambda more=None, **options: Site(make_broker(settings=store.settings(SMALL | (more or {})), **options), store)
 
 
 def ends(report):
@@ -244,6 +244,44 @@ def test_a_rehearsal_changes_nothing_of_the_old_cluster_and_a_take_over_leaves_o
     time.sleep(QUIET_S)
     assert store.files(f"{old.id}/**/*") == left
     assert restored.read() == orders.values[0][10:] + restored.values[0]
+
+
+def test_a_copy_of_the_data_folder_stays_out_of_the_store_until_the_operator_chooses_it(make_site, store, tmp_path):
+    live = make_site()
+    live.wait_for_backup()
+    live.close()
+    live.served.stop()
+    shutil.copytree(live.served.data_dir, tmp_path / "copy")
+    live.served.start()
+    orders = live.tiered("orders", 3)
+    orders.wait_released()
+    live.wait_for_backup()
+    live.close()
+    live.served.kill()
+    before = content(store, live)
+
+    copy = make_site(data_dir=str(tmp_path / "copy"))
+    wait("it says why it stays out", lambda: "not from this cluster's history" in copy.served.log_text())
+    own = Topic.create(copy.served, name="own")
+    own.add()
+    assert copy.commit("billing", "own", 5) == OK
+    # Its metadata gets a higher version than the newest backup has, and a restart makes it forget what it has seen.
+    for number in range(int(live.backups()[-1].name[:12])):
+        own.configure({"segment.bytes": 10**7 + number})
+    copy.close()
+    copy.served.stop()
+    copy.served.start()
+    wait("the status says why", lambda: f"delete {live.id}/metadata" in "".join(copy.run("cluster", "status")))
+    time.sleep(2 * QUIET_S)
+    assert content(store, live) == before
+
+    live.served.start()
+    assert Topic(live.served, "orders").read() == orders.values[0]
+    live.wait_for_backup()
+    live.served.kill()
+    shutil.rmtree(store.folder / live.id / "metadata")
+    Topic(copy.served, "own").wait_released()
+    store.wait_until_gone(orders)
 
 
 def test_a_take_over_keeps_records_that_were_not_restored(make_site, store):

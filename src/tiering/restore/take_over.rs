@@ -29,6 +29,8 @@ pub(super) async fn run<P: NodePlatform>(tiering: &Tiering<P>) -> Result<Waiting
     let here = tiering.context.view().image.clone();
     let origin = progress::origin(&here).filter(|_| !progress::is_running(&here));
     let origin = origin.ok_or(RestoreError::Incomplete)?;
+    // The backups under this cluster's id stand in for those of its ancestors only if they are its own.
+    tiering.check_history().await.map_err(RestoreError::not_yet)?;
     if names::entry(&here, names::OWNS_ANCESTORS).is_none() {
         check_others(tiering, &here, &origin).await?;
         if !has_own_backups(tiering, &here).await? {
