@@ -54,6 +54,12 @@ pub(crate) enum TierError {
     TooManyObjects,
     #[error("the log ends at offset {log_end}, before its backup does at {end}: the backup is kept as it is")]
     BehindBackup { log_end: Offset, end: Offset },
+    #[error(
+        "the log has other records than its backup, which ends at offset {end}, so the backup is kept as it is. \
+         `millrace cluster restore` into a new cluster gets them. To give them up and back up this log, set \
+         cleanup.policy=delete with retention.ms=-1, and then both as they were"
+    )]
+    BesideBackup { end: Offset },
     #[error("the backup {name} has {bytes} bytes, and the limit is {limit}")]
     TooLarge { name: String, bytes: u64, limit: u64 },
 }

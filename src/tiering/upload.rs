@@ -83,12 +83,18 @@ impl<P: NodePlatform> Led<P> {
     }
 
     /// Brings the backup of a compacted partition up to date, if that is due. A backup is replaced only by a
-    /// complete one.
+    /// complete one, from a log that continues it.
     pub(super) async fn back_up(&self) -> Result<(), TierError> {
         let (catalog, partition, now_ms) = (self.catalog(), &self.slot.partition, self.tiering.context.wall_ms());
         let (log_end, end) = (partition.status().log_end, catalog.end);
         if log_end < end {
             return Err(TierError::BehindBackup { log_end, end });
+        }
+        let is_continued = partition.with_state(|log| catalog.is_continued_by(log));
+        // After a restore the same records have other leader epochs.
+        let era = names::own_era(&self.tiering.context.view().image);
+        if !is_continued && catalog.has_records() && catalog.parts.last().is_some_and(|last| last.id.era == era) {
+            return Err(TierError::BesideBackup { end });
         }
         let is_bloated = catalog.bytes() > 2 * partition.size_bytes() + 2 * self.tiering.object_bytes;
         if self.due(&catalog, Offset::MAX, (None, None)).is_none() && !is_bloated {
@@ -96,12 +102,6 @@ impl<P: NodePlatform> Led<P> {
         }
         // The cleaner may have removed a tombstone that the backup lacks, or a record whose successor it lacks.
         let replaced_below = || partition.with_state(|log| log.cleaning.replaced_below());
-        let is_continued = partition.with_state(|log| catalog.is_continued_by(log));
-        // After a restore the same records have other leader epochs.
-        let era = names::own_era(&self.tiering.context.view().image);
-        if !is_continued && catalog.parts.last().is_some_and(|last| last.id.era == era) {
-            tracing::warn!(partition = %self.slot.key, "the log has other records than its backup, and replaces it");
-        }
         let is_sound = replaced_below() <= end && is_continued;
         let mut next = match is_sound && !is_bloated {
             true => Catalog::clone(&catalog),

@@ -51,7 +51,7 @@ pub(super) fn record(wire: &Wire, value: u64) -> NewRecord {
 }
 
 /// Sends a batch once.
-async fn send(wire: &Wire, key: PartitionKey, batch: &Bytes) -> Option<Result<Offset, ResponseError>> {
+pub(super) async fn send(wire: &Wire, key: PartitionKey, batch: &Bytes) -> Option<Result<Offset, ResponseError>> {
     let request = requests::produce([(key, batch.clone())], 400);
     Some(requests::produced(
         &wire.request(To::Leader(key), PRODUCE, &request).await?,

@@ -312,7 +312,7 @@ impl History {
 }
 
 /// The number of each key's last value, unless that is a tombstone.
-fn last_values(records: impl IntoIterator<Item = (Offset, Record)>) -> BTreeMap<u64, u64> {
+pub(super) fn last_values(records: impl IntoIterator<Item = (Offset, Record)>) -> BTreeMap<u64, u64> {
     let number = |bytes: Bytes| super::clients::number(&bytes);
     let pairs = (records.into_iter()).map(|(_, record)| (record.key.map_or(0, number), record.value.map(number)));
     let last = BTreeMap::from_iter(pairs);

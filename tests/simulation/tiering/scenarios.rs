@@ -1,25 +1,27 @@
 //! Scripts of single faults of tiered storage, and planted bugs that the checks must find.
 
-use std::{rc::Rc, time::Duration};
+use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
+use bytes::Bytes;
 use millrace_cluster::{
     controller::topics,
-    metadata::{NodeId, tier::Catalog},
+    metadata::{MetadataRecord, NodeId, PartitionImage, tier::Catalog},
 };
-use millrace_engine::{Offset, PartitionKey, host::Host};
+use millrace_engine::{Offset, PartitionKey, host::Host, kafka_batch};
 
 use super::{
     bucket::Bug,
-    clients::Clients,
+    clients::{self, Clients},
     faults::{Damage, STEPS},
-    history::{FRAGILE, KEPT, first_partition, fragile, tiered_topic},
+    history::{FRAGILE, KEPT, first_partition, fragile, last_values, tiered_topic},
     objects::{self, TOPICS},
     settings,
 };
 use crate::{
     admin,
     cluster::{Cluster, NODES},
-    node::{TOPIC, TOPIC_NAME},
+    logs,
+    node::{self, TOPIC, TOPIC_NAME},
     plan::Plan,
     requests,
     stage::Stage,
@@ -195,6 +197,154 @@ fn an_unclean_leader_goes_on_after_the_uploaded_records() {
             async move { clients.append(2, &mut 0).await },
         )?;
         script.check()
+    });
+}
+
+/// A compacted partition on the nodes 0 and 1, which needs only one of them.
+const STATE: PartitionKey = first_partition(23);
+
+impl Script {
+    fn compacted() -> Result<Self, String> {
+        let mut script = Self::new(STATE)?;
+        let configs = [("cleanup.policy", "compact"), ("min.insync.replicas", "1")];
+        let mut records = node::topic(STATE.topic, "state", 0, &configs);
+        records.push(MetadataRecord::Partition {
+            topic: STATE.topic.into_bytes(),
+            partition: 0,
+            state: PartitionImage::new(vec![NodeId(0), NodeId(1)]),
+        });
+        script.stage.apply(0, records)?;
+        script.stage.heal()?;
+        Ok(script)
+    }
+
+    /// Writes each of these keys, with its number as the value.
+    fn set(&mut self, keys: std::ops::Range<u64>) -> Outcome {
+        let wire = Rc::clone(&self.stage.wire);
+        self.stage.finish("keys are written", async move {
+            for key in keys {
+                let mut record = clients::record(&wire, key);
+                record.key = Some(Bytes::copy_from_slice(&key.to_le_bytes()));
+                let batch = kafka_batch::build(&[record], (-1, -1, -1));
+                while !matches!(clients::send(&wire, STATE, &batch).await, Some(Ok(_))) {
+                    wire.sleep(15).await;
+                }
+            }
+        })
+    }
+
+    fn backed_up(&self) -> BTreeMap<u64, u64> {
+        last_values(objects::uploaded(&self.cluster, STATE, Offset(0)..Offset::MAX))
+    }
+
+    /// Waits until the backup has exactly these keys, and checks that the log has them too.
+    fn check_keys(&mut self, keys: impl IntoIterator<Item = u64>) -> Outcome {
+        let expected = BTreeMap::from_iter(keys.into_iter().map(|key| (key, key)));
+        let wire = Rc::clone(&self.stage.wire);
+        let log = (self.stage).finish("the log is read", async move { logs::read(&wire, STATE).await })?;
+        assert_eq!(last_values(log.records), expected);
+        self.until("all keys are backed up", |script| {
+            script.stage.world.now % 50 == 0 && script.backed_up() == expected
+        })
+    }
+
+    /// Elects a node that is not in sync, once it is the only replica that runs.
+    fn elect_unclean(&mut self, node: usize) -> Outcome {
+        self.until("no replica may lead", |script| {
+            let (cluster, id) = (&script.cluster, NodeId(node as i32));
+            cluster.leader_of(STATE).is_none() && cluster.image().is_active(id) && cluster.serving(node).is_some()
+        })?;
+        let member = self.cluster.serving(node).expect("it runs");
+        self.stage.world.admin.elect_unclean(&member, Some(STATE.topic));
+        self.until("it is elected", |script| script.cluster.leader_of(STATE) == Some(node))
+    }
+}
+
+#[test]
+fn an_unclean_leader_of_a_compacted_partition_refills_its_log_from_the_backup() {
+    for shared in [0, 5] {
+        expect(|| {
+            let mut script = Script::compacted()?;
+            script.set(0..shared)?;
+            script.stage.world.kill(1);
+            script.set(shared..15)?;
+            // The backup has two leader epochs.
+            script.stage.world.kill(0);
+            script.stage.world.start(0);
+            script.set(15..30)?;
+            script.check_keys(0..30)?;
+            script.stage.world.kill(0);
+            script.stage.world.start(1);
+            script.elect_unclean(1)?;
+            script.set(30..70)?;
+            script.check_keys(0..70)?;
+            // The old leader finds its records in the refilled log.
+            script.stage.heal()?;
+            script.stage.world.kill(1);
+            script.check_keys(0..70)
+        });
+    }
+}
+
+#[test]
+fn a_compacted_log_with_uncommitted_records_gives_way_only_to_a_backup_that_can_be_read() {
+    expect(|| {
+        let mut script = Script::compacted()?;
+        script.set(0..5)?;
+        script.check_keys(0..5)?;
+        assert_eq!(script.cluster.leader_of(STATE), Some(0));
+        // Node 0 gets records that nobody else does.
+        script.stage.world.kill(1);
+        (0..NODES).for_each(|node| script.cluster.bucket.shut_out(node, 3_600_000));
+        script.set(100..140)?;
+        script.stage.world.kill(0);
+        script.cluster.bucket.heal();
+        script.stage.world.start(1);
+        script.elect_unclean(1)?;
+        script.set(5..20)?;
+        script.check_keys(0..20)?;
+        script.stage.world.kill(1);
+        script.cluster.bucket.shut_out(0, 3_600_000);
+        script.stage.world.start(0);
+        script.elect_unclean(0)?;
+        script.stage.step_for(2_000)?;
+        assert_eq!(
+            script.stage.world.log_ends(0, STATE).map(|(end, _)| end),
+            Some(Offset(45))
+        );
+        script.cluster.bucket.heal();
+        script.set(20..25)?;
+        script.check_keys(0..25)
+    });
+}
+
+#[test]
+fn a_compacted_log_with_other_records_than_its_backup_does_not_replace_it() {
+    expect(|| {
+        let mut script = Script::compacted()?;
+        script.set(0..5)?;
+        script.check_keys(0..5)?;
+        script.stage.world.kill(0);
+        script.stage.world.start(0);
+        script.stage.heal()?;
+        script.set(5..10)?;
+        script.check_keys(0..10)?;
+        // As if the backup had the last offsets from the first leader.
+        let mut catalog = script.catalog();
+        assert!(catalog.epochs.len() > 1);
+        catalog.epochs.truncate(1);
+        catalog.generation += 1;
+        script.stage.apply(0, vec![catalog.record(&STATE)])?;
+        script.set(10..20)?;
+        script.stage.step_for(2_000)?;
+        assert_eq!(script.catalog(), catalog);
+        for policy in ["delete", "compact"] {
+            script
+                .stage
+                .apply(0, settings("state", &[("cleanup.policy", policy)]))?;
+            script.stage.step_for(1_000)?;
+        }
+        script.check_keys(0..20)
     });
 }
 
