@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Each coordinator writes its own partition whenever that has changed. The leader epoch in the name keeps
-//! a deposed coordinator from hiding the backups of its successor.
+//! a deposed coordinator from hiding the backups of its successor. A coordinator that was elected uncleanly may
+//! lack offsets, so the last backup from before that election stays.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -20,7 +21,11 @@ use rkyv::{Archive, Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 use uuid::Uuid;
 
-use super::{Tiering, backup, error::TierError};
+use super::{
+    Tiering,
+    backup::{self, Stamp},
+    error::TierError,
+};
 use crate::{
     log_rate_limiter::LogRateLimiter,
     node::services::NodePlatform,
@@ -184,9 +189,19 @@ async fn write<P: NodePlatform>(
         let folder = format!("{}/{index}", kind.folder(&view.image.cluster_id));
         backup::put(tiering, &folder, (epoch.0.unsigned_abs().into(), round), sealed).await?;
         let all = backup::list(tiering, &folder).await?;
-        backup::remove(tiering, all.iter().skip(backup::KEPT)).await?;
+        let topic = view.image.topic(kind.topic());
+        let unclean = topic.and_then(|topic| view.image.last_unclean_election(&topic.key(index)));
+        let spared = last_before(all.iter().map(|backup| backup.stamp), unclean);
+        let old = all.iter().skip(backup::KEPT);
+        backup::remove(tiering, old.filter(|backup| Some(backup.stamp) != spared)).await?;
     }
     Ok(Some(hash))
+}
+
+/// The newest backup from before an election.
+fn last_before(stamps: impl Iterator<Item = Stamp>, election: Option<LeaderEpoch>) -> Option<Stamp> {
+    let election = u64::from(election?.0.unsigned_abs());
+    stamps.filter(|(epoch, _)| *epoch < election).max()
 }
 
 /// `None` if the term has ended: its coordinator has then dropped its groups.
@@ -224,6 +239,13 @@ mod tests {
 
     /// As feature level 12 writes it.
     const GOLDEN: &[u8] = include_bytes!("golden/offsets_12.bin");
+
+    #[test]
+    fn the_last_backup_before_an_unclean_election_is_spared() {
+        let stamps = [(7, 2), (7, 1), (5, 0), (4, 9), (4, 8)];
+        assert_eq!(last_before(stamps.into_iter(), Some(LeaderEpoch(5))), Some((4, 9)));
+        assert_eq!(last_before(stamps.into_iter(), None), None);
+    }
 
     #[test]
     fn a_backup_of_level_12_is_read() {
