@@ -2,8 +2,10 @@
 //!
 //! Allows are narrowed to the mirror's topics, unless it stands in for all of the source.
 //!
-//! Invariant: nobody is allowed anything before every denial is in force. Only ACLs that a mirror has
-//! created are removed.
+//! Invariants:
+//! - Nobody is allowed anything before every denial is in force.
+//! - Only ACLs that a mirror has created are removed, and none because this cluster has got a topic of its own.
+//! - Where everybody may use a resource without ACLs, a [`placeholder`] takes the place of its last one.
 
 use std::collections::BTreeSet;
 
@@ -26,6 +28,8 @@ use super::{
 
 /// A filter's number for any value.
 const ANY_CODE: i8 = 1;
+/// The principal of placeholders.
+const PLACEHOLDER: &str = "User:millrace-mirror-placeholder";
 
 /// The source's ACLs.
 #[derive(Default)]
@@ -34,6 +38,52 @@ pub(super) struct Listed {
     acls: Vec<Acl>,
     /// Those that this cluster cannot enforce, each with whether it denies.
     unknown: Vec<(String, bool)>,
+    /// The placeholders of the allows among those.
+    placeholders: Vec<Acl>,
+}
+
+/// How much of the source a mirror stands for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Scope {
+    /// The topics that it names.
+    Some,
+    /// All topics, in a cluster that has others too.
+    AllAmongOthers,
+    /// All of the source.
+    Whole,
+}
+
+/// An ACL that allows nothing, and keeps `allow.everyone.if.no.acl.found` from opening a resource.
+fn placeholder(resource: ResourceType, pattern: PatternType, name: &str) -> Acl {
+    Acl {
+        resource,
+        pattern,
+        name: name.into(),
+        principal: PLACEHOLDER.into(),
+        host: ANY.into(),
+        operation: Operation::All,
+        permission: Permission::Deny,
+    }
+}
+
+/// Whether `wide` is about every resource that `narrow` is about.
+fn spans(wide: &Acl, narrow: &Acl) -> bool {
+    let is_any = |acl: &Acl| acl.pattern == PatternType::Literal && acl.name == ANY;
+    wide.resource == narrow.resource
+        && match wide.pattern {
+            PatternType::Literal => is_any(wide) || (wide.pattern, &wide.name) == (narrow.pattern, &narrow.name),
+            PatternType::Prefixed => !is_any(narrow) && narrow.name.starts_with(&wide.name),
+        }
+}
+
+/// Whether a resource may be left without any ACL once `acl` is removed. A topic that is not here needs none.
+fn is_last(image: &Image, acl: &Acl) -> bool {
+    let is_used = match (acl.resource, acl.pattern) {
+        (ResourceType::Topic, PatternType::Literal) if acl.name != ANY => image.topic(&acl.name).is_some(),
+        (ResourceType::Topic, _) => image.topics().any(|topic| covers(acl, &topic.name)),
+        _ => true,
+    };
+    is_used && image.acls().contains(acl) && !image.acls().iter().any(|other| spans(other, acl) && other != acl)
 }
 
 fn read(resource: &DescribeAclsResource, entry: &AclDescription) -> Option<Acl> {
@@ -101,16 +151,36 @@ impl Listed {
                     let (principal, host, name) = (&entry.principal, &entry.host, &resource.resource_name);
                     let denies = entry.permission_type != Permission::Allow.code();
                     (listed.unknown).push((format!("the ACL of {principal} from {host} on {name}"), denies));
+                    let kind = ResourceType::from_code(resource.resource_type).filter(|_| !denies);
+                    let about = kind.zip(PatternType::from_code(resource.pattern_type));
+                    (listed.placeholders).extend(about.map(|(kind, pattern)| placeholder(kind, pattern, name)));
                 }
             }
         }
         Ok(listed)
     }
 
-    /// What a mirror of `topics` gets. `is_whole` says that this cluster stands in for all of the source.
-    /// A denial that it has `owned` stays for as long as the source has it.
-    pub(super) fn wanted(&self, topics: &BTreeSet<String>, owned: &BTreeSet<Acl>, is_whole: bool) -> Wanted {
+    /// Keeps the resources closed whose allows cannot be copied.
+    pub(super) fn add_placeholders(&mut self) {
+        self.acls.append(&mut self.placeholders);
+    }
+
+    /// What a mirror of `topics` gets. A denial that it has `owned` stays for as long as the source has it, and
+    /// so does any ACL of a mirror of all topics.
+    pub(super) fn wanted(&self, topics: &BTreeSet<String>, owned: &BTreeSet<Acl>, scope: Scope) -> Wanted {
         let mut wanted = Wanted::default();
+        let is_kept = |acl: &Acl| scope == Scope::AllAmongOthers && owned.contains(acl);
+        // These reach beyond the mirror's topics, and must not lose the denials that limit them.
+        let is_wide = |acl: &&Acl| {
+            acl.resource != ResourceType::Topic || !topics.contains(&acl.name) || acl.pattern == PatternType::Prefixed
+        };
+        let wide: Vec<_> = (self
+            .acls
+            .iter()
+            .filter(|acl| acl.permission == Permission::Allow && is_kept(acl))
+            .filter(is_wide))
+        .collect();
+        let limits_kept = |denial: &Acl| wide.iter().any(|allow| spans(allow, denial) || spans(denial, allow));
         let users = (self.acls.iter())
             .filter(|acl| acl.permission == Permission::Allow && covered(acl, topics).next().is_some());
         let users: BTreeSet<&str> = users.map(|acl| &*acl.principal).collect();
@@ -118,8 +188,8 @@ impl Listed {
         for acl in &self.acls {
             let is_of_clients = matches!(acl.resource, ResourceType::Group | ResourceType::TransactionalId);
             let is_copied = match (acl.resource, acl.permission) {
-                _ if is_whole => true,
-                (_, Permission::Deny) if owned.contains(acl) => true,
+                _ if scope == Scope::Whole || is_kept(acl) => true,
+                (_, Permission::Deny) if owned.contains(acl) || limits_kept(acl) => true,
                 (ResourceType::Topic, Permission::Deny) => covered(acl, topics).next().is_some(),
                 (ResourceType::Topic, Permission::Allow) => {
                     wanted.acls.extend(covered(acl, topics).map(|topic| Acl {
@@ -144,6 +214,10 @@ impl Listed {
                     acl.name
                 ));
             }
+        }
+        if scope == Scope::AllAmongOthers && !self.acls.is_empty() {
+            let note = "this cluster has other topics, so new ACLs are copied only as far as they are for the mirror's";
+            wanted.notes.push(note.into());
         }
         for (acl, denies) in &self.unknown {
             match denies {
@@ -197,7 +271,13 @@ pub(super) enum Change {
 }
 
 impl Change {
-    pub(super) fn records(&self, image: &Image, mirror: &str) -> Result<Vec<MetadataRecord>, MirrorError> {
+    /// `is_open` says that everybody may use a resource without ACLs.
+    pub(super) fn records(
+        &self,
+        image: &Image,
+        mirror: &str,
+        is_open: bool,
+    ) -> Result<Vec<MetadataRecord>, MirrorError> {
         let (Self::Add(acl) | Self::Remove(acl) | Self::Disown(acl)) = self;
         let name = entry_name(acl);
         let owns = |mirror: &str| image.config(&stored::acls_of(mirror), &name).is_some();
@@ -207,6 +287,19 @@ impl Change {
             Self::Add(_) if image.acls().contains(acl) && (owns(mirror) || !is_shared) => Vec::new(),
             Self::Add(_) => [access::create_acl(image, acl)?, vec![entry(Some("owned"))]].concat(),
             _ if !owns(mirror) => Vec::new(),
+            Self::Remove(_) if !is_shared && is_open && is_last(image, acl) => {
+                let stand_in = placeholder(acl.resource, acl.pattern, &acl.name);
+                let owning = stored::entry(stored::acls_of(mirror), entry_name(&stand_in), Some("owned".into()));
+                match stand_in == *acl {
+                    true => Vec::new(),
+                    false => vec![
+                        MetadataRecord::Acl(stand_in),
+                        owning,
+                        MetadataRecord::RemoveAcl(acl.clone()),
+                        entry(None),
+                    ],
+                }
+            }
             Self::Remove(_) if !is_shared => vec![MetadataRecord::RemoveAcl(acl.clone()), entry(None)],
             Self::Remove(_) => vec![entry(None)],
             // No other mirror may remove it later.
@@ -240,10 +333,22 @@ pub(super) fn changes(owned: &BTreeSet<Acl>, wanted: &BTreeSet<Acl>, orphans: &B
     ]
 }
 
+/// What becomes of a mirror's ACLs once its copies are deleted. In a cluster that `is_open` without them, those
+/// stay that are about anything which may still be there.
+pub(super) fn parting(image: &Image, mirror: &str, is_open: bool) -> [Vec<Change>; 3] {
+    let topics = image.topics().map(|topic| topic.name.clone()).collect();
+    let guards = |acl: &Acl| is_open && (acl.resource != ResourceType::Topic || covered(acl, &topics).next().is_some());
+    let (kept, unused): (BTreeSet<_>, _) = owned(image, mirror).into_iter().partition(guards);
+    let [taking, giving] = changes(&unused, &[].into(), &[].into());
+    [kept.into_iter().map(Change::Disown).collect(), taking, giving]
+}
+
 #[cfg(test)]
 mod tests {
     use Permission::{Allow, Deny};
     use ResourceType::{Cluster, Group, Topic};
+
+    use millrace_cluster::metadata::MIRROR_LEVEL;
 
     use super::*;
 
@@ -282,15 +387,62 @@ mod tests {
         };
         let topics = BTreeSet::from(["orders".to_owned()]);
         let (wanted, narrowed) = (
-            listed.wanted(&topics, &[].into(), false),
+            listed.wanted(&topics, &[].into(), Scope::Some),
             acl(Allow, "ann", Topic, "orders"),
         );
         assert_eq!(wanted.acls, kept.into_iter().chain([narrowed]).collect());
         assert_eq!(wanted.notes.len(), 2);
-        let whole = listed.wanted(&topics, &[].into(), true).acls;
+        let whole = listed.wanted(&topics, &[].into(), Scope::Whole).acls;
         assert_eq!(whole.len(), listed.acls.len());
-        let narrowed_later = listed.wanted(&topics, &whole, false).acls;
+        let narrowed_later = listed.wanted(&topics, &whole, Scope::Some).acls;
         assert_eq!(Vec::from_iter(narrowed_later.difference(&wanted.acls)), [&dropped[5]]);
+    }
+
+    #[test]
+    fn a_topic_of_its_own_takes_no_acl_from_a_standby_and_new_denials_still_limit_them() {
+        let topics = BTreeSet::from(["orders".to_owned()]);
+        let copied = [
+            acl(Allow, "ops", Cluster, "kafka-cluster"),
+            acl(Allow, "ann", Topic, "or+"),
+        ];
+        let denials = [
+            acl(Deny, "ops", Cluster, "kafka-cluster"),
+            acl(Deny, "ann", Topic, "organs"),
+        ];
+        let others = [acl(Allow, "bob", Topic, "local"), acl(Deny, "bob", Topic, "local")];
+        let listed = Listed {
+            acls: [&copied[..], &denials, &others].concat(),
+            ..Listed::default()
+        };
+        let owned = copied
+            .iter()
+            .cloned()
+            .chain([acl(Allow, "revoked", Topic, "*")])
+            .collect();
+        let wanted = listed.wanted(&topics, &owned, Scope::AllAmongOthers).acls;
+        assert_eq!(wanted, copied.into_iter().chain(denials).collect());
+    }
+
+    #[test]
+    fn an_open_cluster_keeps_a_placeholder_until_another_acl_covers_the_resource() {
+        let apply = |image: &Image, change: Change, is_open| {
+            image.apply(&change.records(image, "dr", is_open).expect("it is valid"))
+        };
+        let all = |image: &Image| Vec::from_iter(image.acls().iter().cloned());
+        let empty = Image::default().apply(&[MetadataRecord::FeatureLevel { level: MIRROR_LEVEL }]);
+        let (last, stand_in) = (
+            acl(Allow, "ann", Group, "app+"),
+            placeholder(Group, PatternType::Prefixed, "app"),
+        );
+        let copied = apply(&empty, Change::Add(last.clone()), true);
+        assert_eq!(all(&apply(&copied, Change::Remove(last.clone()), false)), []);
+        let revoked = apply(&copied, Change::Remove(last), true);
+        assert_eq!(all(&revoked), std::slice::from_ref(&stand_in));
+        for (name, is_enough) in [("app", false), ("apple+", false), ("ap+", true), ("*", true)] {
+            let other = apply(&revoked, Change::Add(acl(Allow, "bob", Group, name)), true);
+            let after = apply(&other, Change::Remove(stand_in.clone()), true);
+            assert_eq!(after.acls().contains(&stand_in), !is_enough, "{name}");
+        }
     }
 
     #[test]

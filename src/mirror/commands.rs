@@ -164,12 +164,8 @@ async fn delete<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, with_topi
             .map_or_else(Vec::new, |topic| topics::delete(topic.id)))
     });
     MirrorError::all(&deleted.await)?;
-    let [taking, giving] = acls::changes(
-        &acls::owned(&mirrors.context.view().image, name),
-        &[].into(),
-        &[].into(),
-    );
-    for changes in [taking, giving] {
+    let parting = acls::parting(&mirrors.context.view().image, name, mirrors.access.allows_without_acl);
+    for changes in parting {
         MirrorError::all(&steward::change_acls(mirrors, name, &paused, changes).await)?;
     }
     mirrors.replace(name, Some(&paused), None).await?;

@@ -7,7 +7,7 @@ use millrace_cluster::metadata::Image;
 use millrace_engine::host::Host;
 
 use super::{
-    acls::{self, Change, Listed, Wanted},
+    acls::{self, Change, Listed, Scope, Wanted},
     api::{Action, Command, Status},
     error::{MirrorError, abridged},
     groups::{self, Ends, GroupOffset},
@@ -169,7 +169,7 @@ pub(super) async fn wanted_acls<P: NodePlatform>(
     source: &Source,
     originals: &[Original],
 ) -> Result<Option<Wanted>, MirrorError> {
-    let listed = if spec.skips_acls {
+    let mut listed = if spec.skips_acls {
         Listed::default()
     } else {
         Listed::read(source).await?
@@ -186,14 +186,26 @@ pub(super) async fn wanted_acls<P: NodePlatform>(
         .chain(Copied::all(image, name).iter().map(|copy| copy.name().to_owned()))
         .collect();
     let is_alone = (image.topics()).all(|t| is_internal(&t.name) || image.mirrored().mirror_of(&t.id) == Some(name));
-    let mut wanted = listed.wanted(&topics, &acls::owned(image, name), spec.is_all && is_alone);
+    let scope = match (spec.is_all, is_alone) {
+        (true, true) => Scope::Whole,
+        (true, false) => Scope::AllAmongOthers,
+        (false, _) => Scope::Some,
+    };
+    if mirrors.access.allows_without_acl {
+        listed.add_placeholders();
+    }
+    let mut wanted = listed.wanted(&topics, &acls::owned(image, name), scope);
     if !mirrors.access.is_on {
         wanted.errors.push(MirrorError::refused(
             "the source restricts access, and this cluster has no authorizer: set authorizer.class.name on its \
              brokers, or use --no-acls",
         ));
     } else if mirrors.access.allows_without_acl {
-        (wanted.notes).push("allow.everyone.if.no.acl.found lets everybody use a copy that has no ACL".into());
+        (wanted.notes).push(
+            "allow.everyone.if.no.acl.found lets everybody use a copy that has no ACL, and likewise a group and the \
+             cluster itself"
+                .into(),
+        );
     }
     Ok(Some(wanted))
 }
@@ -278,13 +290,14 @@ pub(super) async fn change_acls<P: NodePlatform>(
     mut changes: Vec<Change>,
 ) -> Vec<MirrorError> {
     let (mirror, view) = (name.to_owned(), mirrors.context.view());
+    let is_open = mirrors.access.allows_without_acl;
     changes.retain(|change| {
         !change
-            .records(&view.image, name)
+            .records(&view.image, name, is_open)
             .is_ok_and(|records| records.is_empty())
     });
     (mirrors.change_each(name, link, changes, move |_, image, change| {
-        change.records(image, &mirror)
+        change.records(image, &mirror, is_open)
     }))
     .await
 }

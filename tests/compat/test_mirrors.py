@@ -674,12 +674,12 @@ def test_mirrors_wait_for_their_feature_level(main, make_broker, tmp_path):
     old.wait_for(main, "mirrored")
 
 
-def with_logins(make_broker, folder, certificates=None):
+def with_logins(make_broker, folder, certificates=None, **more):
     """A site with ACLs, as its super user. With certificates it has TLS, and takes no raw requests."""
     folder.mkdir()
     tls = {"ssl.keystore.location": certificates / "broker.pem"} if certificates else {"sasl.plain.without.tls": "true"}
     broker = logins.start(make_broker, "SASL_SSL" if certificates else "SASL_PLAINTEXT",
-                          **SMALL | WITH_ACLS | tls | {"super.users": "User:admin", "audit.log.path": folder / "audit"})
+                          **SMALL | WITH_ACLS | tls | more | {"super.users": "User:admin", "audit.log.path": folder / "audit"})
     options = logins.command_config(folder, logins.client(broker, certificates, **logins.ADMIN))
     return Site(broker, options, logins.ADMIN.values())
 
@@ -835,3 +835,35 @@ def test_copies_keep_their_denials_and_get_no_permissions_of_a_new_topic_with_th
     allow(main, "tenant", "--topic", "orders", "--topic", "witness", "read")
     standby.follow(main)
     assert standby.acls() == {"User:guest DENY READ TOPIC secret*", "User:tenant ALLOW READ TOPIC witness"}
+
+
+def test_a_standby_that_is_open_without_acls_opens_nothing_that_had_one(make_broker, make_site, tmp_path):
+    main = make_site(WITH_ACLS)
+    standby = with_logins(make_broker, tmp_path / "standby", **{"allow.everyone.if.no.acl.found": "true"})
+    dev = Site(standby.served, ("--command-config", add_user(standby, "dev", tmp_path)))
+    main.fill("pay", count=1)
+    allow(main, "ops", "--cluster", "all")
+    allow(main, "app", "--topic", "pay", "read")
+
+    def check_closed():
+        assert "pay" not in dev.topics()
+        dev.run("acl", "add", "--user", "dev", "--topic", "pay", "--operation", "read", code=1)
+
+    def follow():
+        standby.follow(main)
+        check_closed()
+        return standby.acls()
+
+    ops, app = "User:ops ALLOW ALL CLUSTER kafka-cluster", "User:app ALLOW READ TOPIC pay"
+    assert follow() == {ops, app}
+    dev.run("topic", "create", "scratch")
+    assert follow() == {ops, app}, "a topic of its own takes no ACL away"
+
+    main.run("acl", "delete", "--user", "app", "--topic", "pay", "--operation", "read")
+    assert follow() == {ops, "User:millrace-mirror-placeholder DENY ALL TOPIC pay"}
+    allow(main, "app", "--topic", "pay", "read")
+    wait("the placeholder goes", lambda: follow() == {ops, app})
+
+    standby.run("mirror", "delete", "dr", "--with-topics", "--yes")
+    assert standby.acls() == {ops}
+    check_closed()
