@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use millrace_cluster::metadata::{
-    FEATURE_LEVELS, Image, Snapshot,
+    FEATURE_LEVELS, Image, MetadataRecord, Snapshot,
     record::{decode, encode},
 };
 use millrace_engine::host::Host;
 
-use super::{Tiering, error::TierError};
+use super::{Tiering, error::TierError, history::GUARDED_LEVEL};
 use crate::{
+    config::{AuthorizerClass, BrokerSettings},
     node::services::NodePlatform,
     remote::{
         RemoteError,
@@ -40,6 +41,46 @@ pub(super) const DELETION_SETTINGS: [(&str, &str); 3] = [
     ("retention.bytes", "log.retention.bytes"),
     ("retention.ms", "log.retention.ms"),
 ];
+
+/// The entry about the store in which a backup has its broker's [`Access`].
+const ACCESS: &str = "access";
+
+/// What a broker's settings let clients do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Access {
+    /// There is no authorizer.
+    Open,
+    /// `allow.everyone.if.no.acl.found`.
+    OpenWithoutAcl,
+    ByAcl,
+}
+
+impl Access {
+    const NAMES: [(Self, &str); 3] = [
+        (Self::Open, "open"),
+        (Self::OpenWithoutAcl, "open.without.acl"),
+        (Self::ByAcl, "by.acl"),
+    ];
+
+    pub(super) fn of(settings: &BrokerSettings) -> Self {
+        match settings.authorizer_class_name == AuthorizerClass::Standard {
+            false => Self::Open,
+            true if settings.allow_everyone_if_no_acl_found => Self::OpenWithoutAcl,
+            true => Self::ByAcl,
+        }
+    }
+
+    /// `None` for a backup from below [`GUARDED_LEVEL`].
+    pub(super) fn in_backup(old: &Image) -> Option<Self> {
+        let stored = names::entry(old, ACCESS)?;
+        Some(Self::NAMES.iter().find(|(_, name)| *name == stored)?.0)
+    }
+
+    pub(super) fn record(self) -> MetadataRecord {
+        let name = Self::NAMES.iter().find(|(access, _)| *access == self);
+        names::set_entry(ACCESS, name.map(|(_, name)| (*name).into()))
+    }
+}
 
 /// The two numbers of a backup's name.
 pub(super) type Stamp = (u64, u64);
@@ -109,10 +150,12 @@ pub(super) fn folder(cluster: &str) -> String {
 pub(super) async fn write<P: NodePlatform>(tiering: &Tiering<P>, image: &Image, stamp: Stamp) -> Result<(), TierError> {
     let context = &tiering.context;
     let entry = |(_, name)| names::set_entry(name, Some(context.shared.static_settings.get(name).into()));
+    let mut records = DELETION_SETTINGS.map(entry).to_vec();
+    records.extend((image.feature_level >= GUARDED_LEVEL).then(|| Access::of(&context.settings()).record()));
     let backup = Backup {
         time_ms: stamp.1.cast_signed(),
         interval: tiering.settings.backup_interval,
-        image: image.apply(&DELETION_SETTINGS.map(entry)),
+        image: image.apply(&records),
     };
     let sealed = context.host.spawn_blocking(move || backup.encode()).await;
     put(tiering, &folder(&image.cluster_id), stamp, sealed).await
@@ -196,7 +239,7 @@ pub(super) async fn read_newest<P: NodePlatform, T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
-    use millrace_cluster::metadata::{MetadataRecord, NodeId, PartitionImage};
+    use millrace_cluster::metadata::{NodeId, PartitionImage};
 
     use super::*;
 
@@ -229,6 +272,17 @@ mod tests {
     fn a_backup_of_level_12_is_read() {
         assert_eq!(Backup::decode("b", &GOLDEN.into()), Ok(sample(12)));
         assert_eq!(Backup::decode("b", &sample(12).encode()), Ok(sample(12)));
+    }
+
+    #[test]
+    fn the_access_entries_of_level_13_are_read() {
+        let lines = include_str!("golden/access_13.txt").lines();
+        for (line, access) in lines.zip([Access::Open, Access::OpenWithoutAcl, Access::ByAcl]) {
+            let (name, value) = line.split_once(' ').expect("a name and a value");
+            let record = names::set_entry(name, Some(value.into()));
+            assert_eq!(access.record(), record);
+            assert_eq!(Access::in_backup(&Image::default().apply(&[record])), Some(access));
+        }
     }
 
     #[test]

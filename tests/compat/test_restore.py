@@ -372,6 +372,20 @@ def test_refusals_name_the_cause(make_site, make_broker, store, tmp_path):
     assert "has no object store" in Site(make_broker(settings=SMALL), store).refusal()
 
 
+@pytest.mark.parametrize("has_acl", [True, False])
+def test_what_an_authorizer_protected_is_restored_without_one_only_on_request(make_site, has_acl):
+    old = make_site({"authorizer.class.name": logins.AUTHORIZER, "super.users": "User:ANONYMOUS"})
+    old.tiered("pay")
+    if has_acl:
+        old.run("acl", "add", "--user", "payroll", "--topic", "pay", "--operation", "read")
+    old.lose()
+    new = make_site()
+    for options in (["--dry-run"], []):
+        assert has_all(new.refusal(*options), "authorizer.class.name", "--without-authorizer")
+    assert new.topics() == []
+    assert has_note(new.restore("--without-authorizer"), "no authorizer") and new.topics() == ["pay"]
+
+
 def test_users_and_acls_come_back_and_lock_nobody_out(make_broker, store, tmp_path):
     def as_user(broker, user, password):
         login = {"sasl.username": user, "sasl.password": password}
@@ -402,6 +416,7 @@ def test_users_and_acls_come_back_and_lock_nobody_out(make_broker, store, tmp_pa
     assert new.topics() == []
     report = new.restore()
     assert (report["users"], report["acls"]) == (2, 2) and has_note(report, "keep their passwords", "admin")
+    assert has_note(report, "allow.everyone.if.no.acl.found", "topics: secrets.")
     assert new.shown("acl", "list") == acls
     alice = as_user(new.served, "alice", "of-alice")
     assert has_all(alice.refusal("--dry-run"), "authorization failed", "Alter")

@@ -50,6 +50,10 @@ pub struct Restore {
     /// here. The old cluster must be gone for good.
     #[arg(long, conflicts_with = "dry_run")]
     take_over: bool,
+    /// Restore a cluster that restricted access although this one has no authorizer. Everybody can then use
+    /// its topics.
+    #[arg(long)]
+    without_authorizer: bool,
     /// Form of the output.
     #[arg(long, value_enum, default_value_t)]
     output: Output,
@@ -80,6 +84,7 @@ impl Restore {
         let metadata = Action::Metadata {
             cluster_id: self.cluster_id,
             is_dry_run: self.dry_run,
+            is_without_authorizer: self.without_authorizer,
         };
         let mut report: Report = session.repeat(|session| session.ask(None, &metadata).map(Ok))?;
         if report.state == State::Restoring {

@@ -20,6 +20,9 @@ pub(crate) enum Action {
     Metadata {
         cluster_id: Option<String>,
         is_dry_run: bool,
+        /// The caller accepts that nothing here enforces the old cluster's restrictions.
+        #[serde(default)]
+        is_without_authorizer: bool,
     },
     /// To every broker: [`Coordinated`].
     Groups,

@@ -44,6 +44,11 @@ pub(crate) enum RestoreError {
          yourself first with `millrace acl add`"
     )]
     LockOut,
+    #[error(
+        "the old cluster restricted access, and broker {node} has no authorizer, so everybody could use the restored \
+         topics: set authorizer.class.name on all brokers, or accept that with --without-authorizer"
+    )]
+    NoAuthorizer { node: NodeId },
     #[error("topic {topic} was created here during the restore: stop the clients, delete it, and repeat this command")]
     TopicExists { topic: String },
     #[error("group {group} has members here, so its offsets cannot be restored: stop them, and repeat this command")]

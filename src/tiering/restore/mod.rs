@@ -9,6 +9,7 @@
 //! - The metadata has all [`progress`], so every step can be repeated on any node.
 //! - A step only adds what is missing here. Once the restore is complete, it adds nothing.
 //! - No topic exists before the ACLs do, and no partition before its catalog and its topic's settings.
+//! - What an authorizer has protected is not restored without one, unless the caller says so.
 //! - Nothing of another cluster is written or deleted before a take-over.
 
 pub(crate) mod api;
@@ -33,7 +34,7 @@ use self::{
     error::abridged,
     plan::Step,
 };
-use super::Tiering;
+use super::{Tiering, backup::Access};
 use crate::{
     config::object_store::URL,
     node::{controller, services::NodePlatform},
@@ -49,9 +50,11 @@ pub(crate) async fn run<P: NodePlatform>(
     check(tiering, &command.url).await?;
     match command.action {
         Action::Check => Ok(Value::Null),
-        Action::Metadata { cluster_id, is_dry_run } => {
-            (metadata(tiering, cluster_id, is_dry_run, may_alter).await).map(json)
-        }
+        Action::Metadata {
+            cluster_id,
+            is_dry_run,
+            is_without_authorizer,
+        } => (metadata(tiering, cluster_id, (is_dry_run, is_without_authorizer), may_alter).await).map(json),
         Action::Groups => groups::restore(tiering).await.map(json),
         Action::Finish => finish(tiering).await.map(json),
         Action::TakeOver => take_over::run(tiering).await.map(json),
@@ -88,7 +91,7 @@ async fn check<P: NodePlatform>(tiering: &Tiering<P>, url: &str) -> Result<(), R
 async fn metadata<P: NodePlatform>(
     tiering: &Tiering<P>,
     wanted: Option<String>,
-    is_dry_run: bool,
+    (is_dry_run, is_without_authorizer): (bool, bool),
     may_alter: &dyn Fn(&Acls) -> bool,
 ) -> Result<Report, RestoreError> {
     let (node, here) = (&tiering.node, tiering.context.view().image.clone());
@@ -114,6 +117,12 @@ async fn metadata<P: NodePlatform>(
         &tiering.context.shared.static_settings,
         &mut notes,
     );
+    let access = Access::of(&tiering.context.settings());
+    if plan::lacks_authorizer(&old, access) && !is_without_authorizer {
+        let node = tiering.context.shared.node_id;
+        return Err(RestoreError::NoAuthorizer { node });
+    }
+    notes.extend(plan::wider_rights(&old, &here, access));
     let brokers = controller::defaults(node, &here).brokers.len();
     let origin = match begun {
         Some(origin) => origin,

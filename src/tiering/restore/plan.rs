@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use millrace_cluster::{
     access::{
-        acl::{Acl, ResourceType},
+        acl::{Acl, Acls, Decision, Operation as Right, Permission, ResourceType, Subject},
         quota::QuotaEntity,
         scram::ScramMechanism,
     },
@@ -30,7 +30,7 @@ use crate::{
     config::{Alterable, StaticSettings},
     remote::names,
     shard::topics::is_internal,
-    tiering::backup::DELETION_SETTINGS,
+    tiering::backup::{Access, DELETION_SETTINGS},
 };
 
 /// The old cluster may have gone on after its backup, and its clients ignore lower leader epochs.
@@ -183,6 +183,51 @@ pub(super) fn origin(
         groups,
         notes,
     }
+}
+
+/// Whether the old cluster restricted access, and a broker with this `access` does not. A backup that does not
+/// tell shows it by its ACLs.
+pub(super) fn lacks_authorizer(old: &Image, access: Access) -> bool {
+    access == Access::Open
+        && match Access::in_backup(old) {
+            Some(Access::Open) => false,
+            Some(Access::ByAcl) => true,
+            Some(Access::OpenWithoutAcl) | None => !old.acls().is_empty(),
+        }
+}
+
+/// A note for each way in which clients may do more here than in the old cluster.
+pub(super) fn wider_rights(old: &Image, here: &Image, access: Access) -> Vec<String> {
+    let before = Access::in_backup(old);
+    if lacks_authorizer(old, access) {
+        return vec!["This cluster has no authorizer, so everybody can use everything, whatever the ACLs say.".into()];
+    }
+    if access == Access::Open || before == Some(Access::Open) {
+        return Vec::new();
+    }
+    let mut notes = Vec::new();
+    if access == Access::OpenWithoutAcl && before != Some(access) {
+        let (principal, host) = ("", "");
+        let decide =
+            |acls: &Acls, name| acls.decide(Subject { principal, host }, Right::Read, ResourceType::Topic, name);
+        let is_bare = |name| {
+            [old, here]
+                .iter()
+                .all(|image| decide(image.acls(), name) == Decision::NoEntries)
+        };
+        let bare = abridged(topics(old).map(|topic| &*topic.name).filter(|name| is_bare(*name)));
+        notes.push(format!(
+            "allow.everyone.if.no.acl.found lets everybody use what has no ACL here{}.",
+            bare.map(|list| format!(", such as these topics: {list}"))
+                .unwrap_or_default()
+        ));
+    }
+    let own = (here.acls().iter()).filter(|acl| acl.permission == Permission::Allow && !old.acls().contains(acl));
+    let users: BTreeSet<_> = own.map(|acl| &acl.principal).collect();
+    notes.extend(
+        abridged(users).map(|list| format!("These users keep permissions that the backup does not have: {list}.")),
+    );
+    notes
 }
 
 /// They decide who may go on with the restore, so they all come in its first change.
@@ -359,6 +404,7 @@ fn partitions(
 #[cfg(test)]
 mod tests {
     use millrace_cluster::{
+        access::acl::PatternType,
         controller::placement::Place,
         metadata::{NodeId, TIERING_LEVEL},
     };
@@ -461,6 +507,45 @@ mod tests {
         assert_eq!(
             (&last.replicas[..], last.leader_epoch.0),
             (&[NodeId(1)][..], EPOCHS_SKIPPED)
+        );
+    }
+
+    #[test]
+    fn wider_rights_are_refused_or_named() {
+        let acl = MetadataRecord::Acl(Acl {
+            resource: ResourceType::Topic,
+            pattern: PatternType::Literal,
+            name: "pay".into(),
+            principal: "User:ann".into(),
+            host: "*".into(),
+            operation: Right::Read,
+            permission: Permission::Allow,
+        });
+        for (before, has_acl, is_refused) in [
+            (None, false, false),
+            (None, true, true),
+            (Some(Access::Open), true, false),
+            (Some(Access::OpenWithoutAcl), false, false),
+            (Some(Access::OpenWithoutAcl), true, true),
+            (Some(Access::ByAcl), false, true),
+        ] {
+            let records = before
+                .map(Access::record)
+                .into_iter()
+                .chain(has_acl.then(|| acl.clone()));
+            let old = cluster("old").apply(&Vec::from_iter(records));
+            assert_eq!(lacks_authorizer(&old, Access::Open), is_refused, "{before:?} {has_acl}");
+            assert!(!lacks_authorizer(&old, Access::ByAcl));
+        }
+        let (old, empty) = (
+            cluster("old").apply(&[topic(ID), Access::ByAcl.record()]),
+            cluster("new"),
+        );
+        assert!(wider_rights(&old, &empty, Access::ByAcl).is_empty());
+        let notes = wider_rights(&old, &empty.apply(&[acl]), Access::OpenWithoutAcl);
+        assert!(
+            notes[0].contains("topics: orders") && notes[1].contains("User:ann"),
+            "{notes:?}"
         );
     }
 
