@@ -55,9 +55,7 @@ class Node:
         command = [str(self.binary), "serve", "--data-dir", str(self.folder), "--node-id", str(self.number)]
         command += ["--kafka-listen", f"127.0.0.1:{self.port}", "--cores", str(self.cores), "--memory", "256MiB"]
         command += ["--cluster-listen", f"{self.cluster_host}:{self.cluster_port}", "--peers", self.peers]
-        # Older builds lack these settings.
-        patience = PATIENCE if self.binary == BINARY else {}
-        for name, value in (patience | self.settings).items():
+        for name, value in (PATIENCE | self.settings).items():
             command += ["--set", f"{name}={value}"]
         self.process = subprocess.Popen(
             command + list(extra),

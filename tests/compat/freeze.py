@@ -2,10 +2,11 @@
 
     git worktree add ../release COMMIT && (cd ../release && cargo build)
     MILLRACE_TEST_BINARY=$PWD/../release/target/debug/millrace \\
-      target/test-tools/venv/bin/python tests/compat/freeze.py COMMIT one-node three-nodes tiered interface
+      target/test-tools/venv/bin/python tests/compat/freeze.py COMMIT one-node three-nodes tiered mirror interface
 
-writes COMMIT-one-node.tar.xz, COMMIT-three-nodes.tar.xz, COMMIT-tiered.tar.xz and COMMIT-interface.txt. The
-tests find them by these names. The build must have feature level 8 or above, and 12 for `tiered`.
+writes COMMIT-one-node.tar.xz, COMMIT-three-nodes.tar.xz, COMMIT-tiered.tar.xz, COMMIT-mirror.tar.xz and
+COMMIT-interface.txt. The tests find them by these names. The build must have feature level 8 or above, 11 for
+`mirror`, and 12 for `tiered`.
 """
 
 import argparse
@@ -22,10 +23,12 @@ import time
 import compacted
 import frozen_coordinators
 import interface
+import moving
 from cluster import Cluster
+from commands import shown
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from conftest import BINARY, Broker
+from conftest import BINARY, PORTS_OF_NODE, Broker
 from frozen_folders import EXPECTED, FROZEN, MEMORY, MEMORY_JOURNAL_DIR, OPEN_TO_ALL, PASSWORDS, SETTINGS
 from frozen_folders import digest, partition, read
 from tiering import PAUSED, TIERED, Store, Topic
@@ -327,6 +330,61 @@ def tiered(path):
         broker.cleanup()
 
 
+def mirror(path):
+    """A standby, as node 0, and its source. It has mirrors that copy, one of them inside a transaction, one that is
+    paused and one that is promoted, with copied settings, group offsets and ACLs."""
+    source, standby = (Broker(settings={**OPEN_TO_ALL, **WHILE_WRITING}) for _ in range(2))
+    # The standby stores this address. It lies between the ports of other tests and the ephemeral ones.
+    source.port = 30_000 + PORTS_OF_NODE * len(list(FROZEN.glob("*-mirror.tar.xz")))
+    try:
+        writer, copier = Writer(source.start()), Writer(standby.start())
+        writer.create("orders", [[0], [0]], {"max.message.bytes": "2000000"})
+        for topic in ("payments", "audit", "moved"):
+            writer.create(topic, [[0]])
+        writer.create("ticks", [[0]], {"durability": "memory"})
+        for name in writer.expected["records"]:
+            writer.produce(name, 10)
+        for codec in CODECS:
+            writer.produce("orders/0", 10, conf={"compression.type": codec})
+        writer.commit("billing", {"orders/0": 25, "orders/1": 3})
+        writer.command("acl add --user alice --topic orders --operation read")
+        writer.command("acl add --user bob --topic ord* --operation read --deny")
+        choices = {"dr": "--pattern ord.* --exclude .*-tmp", "spare": "--topic payments --keep 7d",
+                   "paused": "--topic audit --rate 1000000", "move": "--topic moved"}
+        for name, choice in choices.items():
+            copier.command(f"mirror create {name} --from {source.bootstrap} {choice}")
+        moving.wait_for_copy(source, standby, "orders", "payments", "audit", "moved")
+        copier.command("mirror promote move")
+        copier.command("mirror pause paused")
+
+        # All of that is in the standby's segments now, and what follows only in its journals.
+        assert standby.stop() == 0
+        standby.start()
+        copier.client.close()
+        writer.trim("orders/0", 15)
+        writer.produce("orders/1", 10)
+        producer = TransactionalWriter(writer.client, 2, "of-payments").started()
+        for outcome in (ABORT, COMMIT):
+            assert (producer.write("payments", 0, f"committed: {outcome}"), producer.end(outcome)) == (OK, OK)
+        writer.client.wait_until_stable("payments")
+        writer.expected["records"] |= read(writer.conf, ["payments/0"])
+        assert producer.write("payments", 0, "open") == OK
+        copied = {name: list(records) for name, records in writer.expected["records"].items() if name != "ticks/0"}
+        writer.produce("audit/0", 5)
+        moving.wait_for_copy(source, standby, "orders", "payments")
+        wait("the log start follows", lambda: moving.offsets(standby, "orders", moving.EARLIEST) == [15, 0])
+        wait("the group follows", lambda: [copier.client.group_offset("billing", "orders", p) for p in (0, 1)] == [25, 3])
+        writer.expected |= {"copied": copied, "source_port": source.port, "acls": shown(standby, "acl", "list"),
+                            "source_id": shown(source, "cluster", "status")["cluster_id"]}
+        standby.kill()
+        writer.produce("orders/1", 5)
+        source.kill()
+        pack(path, {0: standby.data_dir, "source": source.data_dir}, writer.expected)
+    finally:
+        source.cleanup()
+        standby.cleanup()
+
+
 def listing(path):
     sections = ["\n".join([f"[{name}]", *sorted(part())]) for name, part in interface.PARTS.items()]
     with open(path, "x") as file:
@@ -337,6 +395,7 @@ MAKERS = {
     "one-node": (one_node, "tar.xz"),
     "three-nodes": (three_nodes, "tar.xz"),
     "tiered": (tiered, "tar.xz"),
+    "mirror": (mirror, "tar.xz"),
     "interface": (listing, "txt"),
 }
 

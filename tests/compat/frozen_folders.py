@@ -26,11 +26,13 @@ MEMORY_JOURNAL_DIR = f"/proc/self/cwd/{MEMORY}"
 RELEASE = pathlib.Path(__file__).with_name("upgrade-from").read_text().strip()
 PREVIOUS = os.environ.get("MILLRACE_TEST_PREVIOUS")
 needs_previous = pytest.mark.skipif(not PREVIOUS, reason="needs the build of tests/compat/upgrade-from")
-PREVIOUS_LEVEL = 8
+PREVIOUS_LEVEL = 12
 NEWEST_LEVEL = int(re.search(r"FEATURE_LEVELS: .* = \(1, (\d+)\)", (ROOT / "cluster/src/metadata/mod.rs").read_text())[1])
 # No build founds a cluster below its own level, so tests of lower levels begin with these archives.
 ONE_NODE_AT_LEVEL_2 = "2f02460-one-node.tar.xz"
 THREE_NODES_AT_LEVEL_2 = "2f02460-three-nodes.tar.xz"
+ONE_NODE_AT_LEVEL_8 = "346af391-one-node.tar.xz"
+THREE_NODES_AT_LEVEL_8 = "346af391-three-nodes.tar.xz"
 
 SETTINGS = {
     # Batches of more than a 16th of it go straight to their segments, as pending extents.
@@ -114,6 +116,11 @@ def open_broker(make_broker, name, to, rebooted=False, settings=OPEN_TO_ALL, **o
 def open_cluster(make_cluster, name, rebooted=False, settings=None, binary=BINARY):
     """Returns a cluster on the folders of three nodes, and what it should hold."""
     cluster = make_cluster(settings={**SETTINGS, **(settings or {})}, racks=True, start=False)
+    return cluster, start_on_folders(cluster, name, rebooted, binary)
+
+
+def start_on_folders(cluster, name, rebooted=False, binary=BINARY):
+    """Starts a cluster that has `SETTINGS` and racks on the folders of three nodes. Returns what it should hold."""
     expected = unpack(name, cluster.dir, rebooted)
     for node in cluster.nodes:
         node.binary, node.settings["memory.journal.dir"] = binary, cluster.dir
@@ -121,7 +128,7 @@ def open_cluster(make_cluster, name, rebooted=False, settings=None, binary=BINAR
         cluster.start_all()
     for topic in [*expected["topics"], "__consumer_offsets"]:
         cluster.wait_in_sync(topic)
-    return cluster, expected
+    return expected
 
 
 def replace_build(node, binary):

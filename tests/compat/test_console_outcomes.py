@@ -1,8 +1,8 @@
 """The console marks records of aborted and open transactions."""
 
-import os
 import time
 
+import frozen_folders
 import pytest
 from browser import console_tab, needs_chromium
 from commands import millrace
@@ -52,9 +52,18 @@ def cluster():
     cluster.cleanup()
 
 
-def start_and_write(cluster):
+@pytest.fixture
+def cluster_at_level_8():
+    cluster = ConsoleCluster(frozen_folders.SETTINGS)
+    try:
+        frozen_folders.start_on_folders(cluster, frozen_folders.THREE_NODES_AT_LEVEL_8)
+        yield cluster
+    finally:
+        cluster.cleanup()
+
+
+def create_and_write(cluster):
     """Node 1 leads the topic."""
-    cluster.start_all()
     admin = cluster.admin()
     admin.create_topics([NewTopic("t", 1, replica_assignment=[[1, 3]])])["t"].result(30)
     return write(cluster.bootstrap)
@@ -66,7 +75,8 @@ def wait_for(cluster, at, expected):
 
 
 def test_every_route_marks_them_on_the_leader_and_on_another_node(cluster):
-    _, slow = start_and_write(cluster)
+    cluster.start_all()
+    _, slow = create_and_write(cluster)
     for at in (1, 2):
         wait_for(cluster, at, EXPECTED)
         assert marks(cluster.get("browse", at, topic="t", offset=0)) == EXPECTED
@@ -77,11 +87,10 @@ def test_every_route_marks_them_on_the_leader_and_on_another_node(cluster):
     cluster.until("browse", lambda page: ("pending", "aborted") in marks(page), topic="t")
 
 
-@pytest.mark.skipif("MILLRACE_TEST_PREVIOUS" not in os.environ, reason="needs the build of tests/compat/upgrade-from")
-def test_records_of_an_older_leader_do_not_pass_for_committed(cluster):
-    # It founds the cluster, at its own feature level.
-    cluster.node(1).binary = os.environ["MILLRACE_TEST_PREVIOUS"]
-    _producers = start_and_write(cluster)
+def test_records_of_an_older_leader_do_not_pass_for_committed(cluster_at_level_8):
+    # Below feature level 9 a leader sends no marks to other nodes, like a build that has none.
+    cluster = cluster_at_level_8
+    _producers = create_and_write(cluster)
     wait_for(cluster, 2, [(value, "unknown") for value, _ in EXPECTED])
     assert marks(cluster.get("browse", 2, topic="t", isolation="read_committed")) == [("done", None)]
 

@@ -1,5 +1,6 @@
 """A cluster of the previous release is upgraded under load, and feature levels are raised."""
 
+import contextlib
 import json
 import signal
 import subprocess
@@ -13,8 +14,8 @@ from compacted import PROMPT, WHOLE_LOG, latest, read, versions, wait_for, write
 from confluent_kafka import KafkaException, Producer
 from conftest import BINARY
 from frozen_folders import (
-    NEWEST_LEVEL, PREVIOUS, PREVIOUS_LEVEL, RELEASE, THREE_NODES_AT_LEVEL_2, needs_previous, open_cluster,
-    replace_build,
+    NEWEST_LEVEL, PREVIOUS, PREVIOUS_LEVEL, RELEASE, SETTINGS, THREE_NODES_AT_LEVEL_2, THREE_NODES_AT_LEVEL_8,
+    needs_previous, open_cluster, replace_build, unpack,
 )
 from frozen_folders import read as read_frozen
 
@@ -118,6 +119,40 @@ def test_a_cluster_of_the_previous_release_rolls_to_the_newest_level(make_cluste
     frozen_coordinators.check_aborted(cluster)
 
 
+def test_a_cluster_at_level_8_waits_for_its_last_node_and_rises_under_load(make_cluster):
+    cluster = make_cluster(settings=SETTINGS, racks=True, start=False)
+    expected = unpack(THREE_NODES_AT_LEVEL_8, cluster.dir)
+    for node in cluster.nodes:
+        node.settings["memory.journal.dir"] = cluster.dir
+    *early, last = cluster.nodes
+    with contextlib.chdir(cluster.dir):
+        for node in early:
+            node.launch()
+        for node in early:
+            node.wait_ready()
+        # The metadata has node 3 as the release of level 8 registered it.
+        assert "broker 3 runs a build that knows levels up to 8" in command(cluster, "cluster", "upgrade", code=1)
+        last.launch().wait_ready()
+    for topic in expected["topics"]:
+        cluster.wait_in_sync(topic)
+    cluster.create("load")
+    cluster.create("paid", 1)
+    load = Load(cluster, "load", pause=0.1)
+    commit(cluster, "paid")
+    cluster.wait("the load runs", lambda: len(load.acked) > 250)
+
+    raised = json.loads(cluster.command("upgrade", "--output", "json"))
+    assert (raised["level"], raised["target_level"]) == (8, NEWEST_LEVEL)
+    assert shown(cluster, "cluster", "status")["features"]["level"] == NEWEST_LEVEL
+    commit(cluster, "paid")
+    cluster.wait("both transactions are visible", lambda: len(read(cluster, "paid")) == 2)
+    before = len(load.acked)
+    cluster.wait("the load goes on", lambda: len(load.acked) > before + 250)
+    assert load.finish() > 500
+    assert read_frozen({"bootstrap.servers": cluster.bootstrap}, expected["records"]) == expected["records"]
+    frozen_coordinators.check_aborted(cluster)
+
+
 def test_new_capabilities_wait_for_their_levels(make_cluster):
     cluster, written = cluster_at_level_2(make_cluster)
     load = Load(cluster, "load", pause=0.1)
@@ -154,7 +189,9 @@ def test_new_capabilities_wait_for_their_levels(make_cluster):
     assert "mirrors need feature level 11" in command(cluster, *mirror, code=1)
     assert cluster.command("upgrade", "--to", 11) == "the feature level is now 11: mirrors (level 11)\n"
     assert "needs feature level 12" in command(cluster, "config", "set", "topic", "paid", "remote.storage.enable=true", code=1)
-    assert cluster.command("upgrade") == "the feature level is now 12: tiered storage (level 12)\n"
+    assert cluster.command("upgrade", "--to", 12) == "the feature level is now 12: tiered storage (level 12)\n"
+    if NEWEST_LEVEL > 12:
+        assert cluster.command("upgrade").startswith(f"the feature level is now {NEWEST_LEVEL}: ")
     wait_for(cluster, "state", latest(written["state"]))
     assert read(cluster, "history") == written["history"]
     assert "feature level" not in cluster.command("status")

@@ -8,7 +8,7 @@ import threading
 from commands import run, shown
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
-from frozen_folders import AUTHORIZER, NEWEST_LEVEL, PREVIOUS, needs_previous
+from frozen_folders import AUTHORIZER, NEWEST_LEVEL, PREVIOUS, PREVIOUS_LEVEL, needs_previous
 from group_requests import GroupClient, Member
 from kafka_tools import needs_java
 from kafka_tools import run as java
@@ -165,22 +165,23 @@ def test_kafkas_tool_finds_groups_by_their_settings(broker):
 
 
 @needs_previous
-def test_the_previous_release_refuses_the_folder_and_leaves_it_whole(make_broker):
+def test_the_previous_release_opens_the_folder_only_at_its_level_and_leaves_it_whole(make_broker):
     broker = make_broker()
-
-    def refusal():
-        broker.kill()
-        command = [PREVIOUS, "serve", "--data-dir", broker.data_dir, "--kafka-listen", "127.0.0.1:0"]
-        command += ["--set", "admin.listen="]
-        refused = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60)
-        assert refused.returncode == 1
-        broker.start()
-        return refused.stderr
-
     identity = pathlib.Path(broker.data_dir, "millrace.identity")
     assert "\nlayout = 1\n" in identity.read_text()
     run(broker, "config", "set", "group", "g", f"{COPY}=true")
     # Builds that cannot read settings of groups refuse any layout but 1.
     assert "\nlayout = 2\n" in identity.read_text()
-    assert f"the cluster is at feature level {NEWEST_LEVEL}" in refusal()
-    assert own(broker, "g") == {COPY: "true"}
+    broker.kill()
+    if NEWEST_LEVEL > PREVIOUS_LEVEL:
+        command = [PREVIOUS, "serve", "--data-dir", broker.data_dir, "--kafka-listen", "127.0.0.1:0"]
+        command += ["--set", "admin.listen="]
+        refused = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60)
+        assert refused.returncode == 1
+        assert f"the cluster is at feature level {NEWEST_LEVEL}" in refused.stderr
+    else:
+        broker.process_options = {"executable": PREVIOUS}
+        assert own(broker.start(), "g") == {COPY: "true"}
+        broker.kill()
+        broker.process_options = {}
+    assert own(broker.start(), "g") == {COPY: "true"}

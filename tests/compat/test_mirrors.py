@@ -19,7 +19,7 @@ from cluster import PARTITIONS, Load, read_all
 from commands import BOM, millrace
 from conftest import free_port
 from disks import KEPT_FREE, fill, loop_mounts_can_be_made
-from frozen_folders import PREVIOUS_LEVEL, RELEASE, open_broker
+from frozen_folders import ONE_NODE_AT_LEVEL_8, open_broker
 from group_requests import LEAVE, Member
 from share_offsets import SETTINGS, Offsets, Worker
 from transaction_requests import ABORT, COMMIT, MOVED, OK, Writer, batch, wait
@@ -666,9 +666,9 @@ def test_a_mirror_waits_for_room_on_a_full_disk(small_disk, main, make_site):
 
 def test_mirrors_wait_for_their_feature_level(main, make_broker, tmp_path):
     main.fill("mirrored")
-    old = Site(open_broker(make_broker, f"{RELEASE[:8]}-one-node.tar.xz", tmp_path)[0])
+    old = Site(open_broker(make_broker, ONE_NODE_AT_LEVEL_8, tmp_path)[0])
     said = old.refusal("create", "dr", "--from", main.bootstrap, "--all")
-    assert has_all(said, "level 11", f"has {PREVIOUS_LEVEL}", "millrace cluster upgrade"), said
+    assert has_all(said, "level 11", "has 8", "millrace cluster upgrade"), said
     old.run("cluster", "upgrade")
     old.follow(main)
     old.wait_for(main, "mirrored")
