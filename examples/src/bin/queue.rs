@@ -55,7 +55,9 @@ fn work(mut worker: ShareConsumer<Mail>) -> Result<(), Error> {
         let (record, lease) = match worker.recv() {
             Ok(next) => next,
             Err(error @ Error::Consume(_)) => {
-                eprintln!("{error}"); // the records that it concerns come again
+                // The records that it concerns come again. After a mail of another version, this
+                // worker only repeats the error. It stays up: a restart would use another delivery.
+                eprintln!("{error}");
                 continue;
             }
             Err(error) => return Err(error),

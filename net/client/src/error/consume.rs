@@ -9,7 +9,8 @@ use super::{Error, RefusedRecord};
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the fields are explained by the messages")]
 pub enum ConsumeError {
-    /// The record's fingerprint is not that of the consumer's type. The record is skipped.
+    /// The record's fingerprint is not that of the consumer's type. The record is skipped. A
+    /// `ShareConsumer` [releases it and stops](crate::ShareConsumer#records-of-another-type).
     #[error("offset {offset} of {topic}-{partition} is not a {expected}: {reason}")]
     WrongType {
         topic: String,
@@ -114,7 +115,8 @@ pub enum ConsumeError {
     Fenced { group: String, instance_id: String },
     /// The record does not have the layout of the consumer's derived type. A `Consumer` reads and commits
     /// nothing beyond it in its partition, and repeats this error each second until `skip_record` or a
-    /// seek. A `ShareConsumer` releases the record for another member.
+    /// seek. A `ShareConsumer` releases the record for another member, and
+    /// [stops](crate::ShareConsumer#records-of-another-type) unless the record states no type.
     #[error("{0}")]
     OtherLayout(Box<RefusedRecord>),
     /// The member has left its group because the application did not ask for records. It joins again.

@@ -10,8 +10,8 @@ use std::{
 use super::lease::{Claim, Lease, Verdict};
 use crate::{
     consumer::{batch::Batch, position::TopicPartition, record::Record},
-    error::Error,
-    typed::{Raw, Readable},
+    error::{ConsumeError, Error},
+    typed::{FINGERPRINT_HEADER, Raw, Readable},
 };
 
 /// Acquired offsets with the same delivery count.
@@ -47,6 +47,16 @@ impl Waiting {
             self.pass(offsets.end);
             self.claim.post(offsets, verdict);
         }
+    }
+
+    /// Releases the offsets before `end`, for which the application gets this error.
+    #[cold]
+    fn release_unread(&mut self, end: i64, error: &Error) {
+        if !is_of_other_type(error) {
+            return self.settle_before(end, Verdict::Return);
+        }
+        self.claim.refusal.get_or_init(|| error.clone());
+        self.settle_before(end, Verdict::Refuse);
     }
 
     /// Moves on within the first run.
@@ -113,7 +123,8 @@ impl<T: Readable> ShareBatch<T> {
     /// Lends the next record; `None` after the last.
     ///
     /// An error stands in for the records that it names. They are released, and the next call
-    /// continues after them.
+    /// continues after them. A record of another type also
+    /// [stops the consumer](super::ShareConsumer#records-of-another-type).
     #[inline]
     pub fn next_record(&mut self) -> Option<Result<(Record<'_, T>, Lease), Error>> {
         self.has_next().then(|| self.take())
@@ -124,7 +135,7 @@ impl<T: Readable> ShareBatch<T> {
     pub(super) fn take(&mut self) -> Result<(Record<'_, T>, Lease), Error> {
         let mut end = 0;
         let taken = self.records.take(|next_offset, _| end = next_offset);
-        let record = taken.inspect_err(|_| self.waiting.settle_before(end, Verdict::Return))?;
+        let record = taken.inspect_err(|error| self.waiting.release_unread(end, error))?;
         let delivery_count = self.waiting.runs[0].delivery_count;
         self.waiting.pass(end);
         let lease = Lease::new(Arc::clone(&self.waiting.claim), record.offset(), delivery_count);
@@ -135,6 +146,18 @@ impl<T: Readable> ShareBatch<T> {
 impl<T> fmt::Debug for ShareBatch<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ShareBatch({} offsets of {})", self.offset_count(), self.partition())
+    }
+}
+
+/// Whether the record states a type, so that a worker of that type can read it. One that states
+/// none must not stop every worker: it runs into the delivery limit, like one that is invalid.
+fn is_of_other_type(error: &Error) -> bool {
+    match error {
+        Error::Consume(ConsumeError::OtherLayout(record)) => {
+            (record.headers.iter()).any(|(name, _)| name == FINGERPRINT_HEADER.as_bytes())
+        }
+        Error::Consume(ConsumeError::WrongType { .. }) => true,
+        _ => false,
     }
 }
 

@@ -37,6 +37,17 @@ use crate::{
 /// Each record is delivered at least once, and in no promised order. With a runtime the methods
 /// that wait are async, and dropping their futures loses no record. An error leaves the consumer
 /// usable. A drop does not block: the consumer closes in the background.
+///
+/// # Records of another type
+///
+/// A record that states another type than `T` is for a worker of that type, such as a newer one. It
+/// is an `OtherLayout` or a `WrongType` error, and is released. The consumer then stops, so that it
+/// uses only one of the record's deliveries: it hands out what it has already acquired, fetches
+/// nothing more, leaves its partitions to other members, and repeats the error about once a second.
+/// [`subscribe`](Self::subscribe) starts it again.
+///
+/// A record that states no type, or is invalid, does not stop the consumer. It is an error and is
+/// released each time, until it reaches the delivery limit.
 pub struct ShareConsumer<T = Raw, R: Runtime = Blocking> {
     /// Its records are lent without the machine's lock. It is dropped first, so that they are
     /// released.
@@ -68,7 +79,8 @@ impl<T: Readable, R: Runtime> ShareConsumer<T, R> {
     }
 
     /// Takes records of these topics instead of the earlier ones. With no topics the member leaves
-    /// its group. Leases stay valid.
+    /// its group. Leases stay valid. It also ends a stop at a
+    /// [record of another type](Self#records-of-another-type).
     ///
     /// # Errors
     /// [`Error::Config`] for an impossible name.

@@ -26,6 +26,8 @@ pub(super) enum Verdict {
     Gap,
     /// A release of what the application has dropped.
     Return,
+    /// A release of a record of another type, which stops the consumer.
+    Refuse,
     /// A renewal of records that wait for the application.
     Prolong,
 }
@@ -36,7 +38,7 @@ impl Verdict {
         match self {
             Self::Gap => 0,
             Self::Accept => 1,
-            Self::Release | Self::Return => 2,
+            Self::Release | Self::Return | Self::Refuse => 2,
             Self::Reject => 3,
             Self::Renew | Self::Prolong => 4,
         }
@@ -110,6 +112,8 @@ pub(super) struct Claim {
     pub(super) is_lapsed: AtomicBool,
     /// Why the broker has dropped all these locks.
     pub(super) loss: OnceLock<Error>,
+    /// The error of the first record that got [`Verdict::Refuse`].
+    pub(super) refusal: OnceLock<Error>,
 }
 
 impl Claim {

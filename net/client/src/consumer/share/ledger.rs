@@ -33,6 +33,8 @@ use crate::{
 const LINGER: Duration = Duration::from_millis(5);
 /// Failed verdicts that wait for a poll. Further ones show in the counters and in the next flush.
 const FAILURES_MAX: usize = 1024;
+/// Time between two reports of a refusal, so that a loop that goes on after errors does not spin.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// Counters of a share consumer, since it was created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -110,6 +112,12 @@ impl Holding {
     }
 }
 
+/// The first record of another type.
+struct Refusal {
+    error: Error,
+    repeat_at: Instant,
+}
+
 pub(super) struct Ledger {
     config: ConsumerConfig,
     shared: Arc<Shared>,
@@ -131,7 +139,9 @@ pub(super) struct Ledger {
     unflushed_failure: Option<Error>,
     /// Set once records have come that this build cannot decompress. More fetches would only use up
     /// their deliveries.
-    pub(super) missing_feature: Option<Error>,
+    missing_feature: Option<Error>,
+    /// The same for records of another type, until the application subscribes again.
+    refusal: Option<Refusal>,
     pub(super) stats: ShareStats,
 }
 
@@ -152,6 +162,7 @@ impl Ledger {
             failures: VecDeque::new(),
             unflushed_failure: None,
             missing_feature: None,
+            refusal: None,
             stats: ShareStats::default(),
         }
     }
@@ -183,6 +194,7 @@ impl Ledger {
             waiting_from: start.into(),
             is_lapsed: false.into(),
             loss: Default::default(),
+            refusal: Default::default(),
         });
         let unsettled = runs.iter().map(|run| count(&run.offsets)).sum();
         let mut readable = VecDeque::with_capacity(runs.len());
@@ -228,6 +240,26 @@ impl Ledger {
             self.missing_feature.clone_from(&sound.error);
         }
         sound.error.map_or(Ok(()), Err)
+    }
+
+    /// Whether records have come that only other members can read.
+    pub(super) fn is_stopped(&self) -> bool {
+        self.missing_feature.is_some() || self.refusal.is_some()
+    }
+
+    /// Why it is stopped, if it is time to say so.
+    pub(super) fn report_stop(&mut self, now: Instant) -> Option<Error> {
+        if let Some(refusal) = self.refusal.as_mut().filter(|refusal| refusal.repeat_at <= now) {
+            refusal.repeat_at = now + REFUSAL_PAUSE;
+            return Some(refusal.error.clone());
+        }
+        self.missing_feature.clone()
+    }
+
+    /// Ends a stop for records of another type.
+    pub(super) fn forget_refusals(&mut self, now: Instant) {
+        self.collect(now);
+        self.refusal = None;
     }
 
     /// Whether verdicts for this broker are still to be given.
@@ -310,6 +342,13 @@ impl Ledger {
             if holding.unsettled == 0 {
                 self.holdings.remove(&claim.id);
             }
+            // The stop comes before the release is sent, so no fetch can acquire the record again.
+            if verdict == Verdict::Refuse {
+                self.refusal.get_or_insert_with(|| Refusal {
+                    error: claim.refusal.get().expect("it is set before the verdict").clone(),
+                    repeat_at: now + REFUSAL_PAUSE,
+                });
+            }
             if verdict.is_explicit() {
                 self.active_at = now;
             } else if claim.is_lapsed() {
@@ -348,7 +387,7 @@ impl Ledger {
     pub(super) fn confirm(&mut self, now: Instant, acknowledgement: &Acknowledgement) {
         let counter = match acknowledgement.verdict {
             Verdict::Accept => &mut self.stats.accepted,
-            Verdict::Release | Verdict::Return => &mut self.stats.released,
+            Verdict::Release | Verdict::Return | Verdict::Refuse => &mut self.stats.released,
             Verdict::Reject => &mut self.stats.rejected,
             Verdict::Renew | Verdict::Gap => return,
             Verdict::Prolong => {

@@ -106,6 +106,7 @@ impl ShareMachine {
         self.member.subscribe(Interest::named(topics));
         self.sources.invalidate();
         self.drop_unwanted();
+        self.ledger.forget_refusals(self.network.now());
         self.ledger.active_at = self.network.now();
         Ok(())
     }
@@ -141,7 +142,7 @@ impl ShareMachine {
         }
         self.ledger.collect(now);
         self.demand.note_empty_poll(now);
-        self.ledger.missing_feature.clone().map(Err)
+        self.ledger.report_stop(now).map(Err)
     }
 
     /// Sends the verdicts that have been given, without waiting for more.
@@ -218,7 +219,7 @@ impl ShareMachine {
 
     fn follow_group(&mut self, now: Instant) {
         let is_absent = self.ledger.active_at + self.config.max_poll_interval <= now;
-        let has_work = !self.member.interest().is_empty() && !is_absent && self.ledger.missing_feature.is_none();
+        let has_work = !self.member.interest().is_empty() && !is_absent && !self.ledger.is_stopped();
         self.member.advance(now, &mut self.network);
         if self.member.is_known() && (!has_work || self.is_closing && self.sessions.is_empty()) {
             self.member.leave(now);
@@ -270,7 +271,7 @@ impl ShareMachine {
     }
 
     fn send_fetches(&mut self) {
-        if !self.ledger.queue.is_empty() || self.is_closing || self.ledger.missing_feature.is_some() {
+        if !self.ledger.queue.is_empty() || self.is_closing || self.ledger.is_stopped() {
             return self.demand.close();
         }
         let leaders = self.sources.leaders.len();
@@ -316,7 +317,7 @@ impl ShareMachine {
         let stalled = self.sources.check_progress(&mut self.network, &self.config, has_waited);
         let is_joining = self.member.state() == State::Joining;
         // A share group gives every member a partition, unless it cannot store their state.
-        let is_waiting = is_joining || (self.is_reading() && self.sources.is_empty());
+        let is_waiting = is_joining || (self.is_reading() && self.sources.is_empty() && !self.ledger.is_stopped());
         if !is_waiting {
             self.joining_since = None;
         }

@@ -13,6 +13,8 @@
 //! - A record is accepted only by [`Lease::accept`].
 //! - An acquired offset counts as a gap only if sound batches show that it has no record. Every other
 //!   offset that is not handed to the application is released.
+//! - Once a record of another type is released, nothing is fetched until the application subscribes
+//!   again. Each fetch would use up one of that record's deliveries.
 
 mod batch;
 mod config;

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use millrace_client::{
-    Error, ShareConfig,
+    Error, ShareConfig, Value,
     consumer::ConsumeError,
     network::Machine,
     share::{Lease, ShareBatch, ShareMachine},
+    typed::{FINGERPRINT_HEADER, Fingerprint, Readable},
 };
 use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
 
@@ -151,6 +152,90 @@ fn records_that_cannot_be_read_are_released_and_never_gaps() {
         );
         assert_eq!(script.verdicts(), ["release 0:0-0, release 0:2-3"]);
     }
+}
+
+#[derive(rkyv::Archive, Value)]
+struct Derived(u64);
+
+#[derive(rkyv::Archive)]
+struct ByHand<const VERSION: u32>([u8; 8]);
+
+impl<const VERSION: u32> Value for ByHand<VERSION> {
+    const NAME: &str = "test.ByHand";
+    const VERSION: u32 = VERSION;
+}
+
+/// A worker whose only record states the second version of `ByHand`.
+fn behind_its_producer() -> Worker {
+    let mut script = worker(1, 1, ShareConfig::new("g"));
+    script.logs[0].batches.clear();
+    script.logs[0].end = 0;
+    let fingerprint = Fingerprint::of::<ByHand<2>>();
+    let mut batch = script.logs[0].numbered(0);
+    let headers = [(FINGERPRINT_HEADER.into(), Some(fingerprint.as_bytes().to_vec().into()))];
+    batch.push(0, None, Some([&[0; 8][..]]), &headers);
+    script.logs[0].append(&batch.finish((-1, -1, -1)));
+    script
+}
+
+fn check_stop_at_another_type<T: Readable>() {
+    let mut script = behind_its_producer();
+    let mut batch = script.batch().typed::<T>();
+    let refusal = batch
+        .next_record()
+        .expect("an error")
+        .map(drop)
+        .expect_err("another type");
+    script.logs[0].write(1);
+    let (start, mut reports) = (script.now, 0);
+    // Longer than `stall_timeout`, after which a member without partitions would say so.
+    while script.now < start + 60 * SECOND {
+        let repeated = script.poll(2 * SECOND).expect("something").expect_err("no batch");
+        assert_eq!(repeated.to_string(), refusal.to_string());
+        reports += 1;
+    }
+    assert!(reports <= 60, "{reports}");
+    assert_eq!(script.verdicts(), ["release 0:0-0", "close"]);
+    assert_eq!((script.queue.asked.len(), script.beats.epoch), (1, 0));
+    assert!(!script.consumer.is_drained());
+
+    script.consumer.subscribe([TOPIC]).expect("a topic");
+    assert_eq!(lease(&mut script.batch()).offset(), 1);
+}
+
+#[test]
+fn a_record_of_another_type_stops_the_worker_until_it_subscribes_again() {
+    check_stop_at_another_type::<Derived>();
+    check_stop_at_another_type::<ByHand<1>>();
+}
+
+#[test]
+fn a_worker_that_stops_hands_out_what_it_has_acquired() {
+    let mut script = behind_its_producer();
+    script.logs[0].write(1);
+    script.queue.forced = vec![(0, 1)];
+    let mut batch = script.batch().typed::<ByHand<1>>();
+    assert!(matches!(batch.next_record(), Some(Err(_))));
+    script.run(2 * SECOND);
+    let (_, lease) = batch.next_record().expect("a record").expect("it is readable");
+    lease.accept();
+    script.flush().expect("confirmed");
+    assert_eq!(script.verdicts(), ["release 0:0-0", "accept 0:1-1", "close"]);
+}
+
+#[test]
+fn a_record_that_states_no_type_does_not_stop_the_worker() {
+    let mut script = worker(1, 2, ShareConfig::new("g"));
+    let refusal = script
+        .batch()
+        .typed::<Derived>()
+        .next_record()
+        .map(|next| next.map(drop));
+    assert!(
+        matches!(refusal, Some(Err(Error::Consume(ConsumeError::OtherLayout(_))))),
+        "{refusal:?}"
+    );
+    assert_eq!(lease(&mut script.batch()).offset(), 1);
 }
 
 #[test]

@@ -191,6 +191,49 @@ fn a_typed_worker_reads_in_place_and_an_invalid_record_becomes_a_dead_letter() {
     assert_eq!(next(&mut letters), 7);
 }
 
+#[derive(rkyv::Archive, rkyv::Serialize, Value)]
+#[value(name = "test.Task")]
+struct OldTask {
+    id: u64,
+}
+
+#[derive(rkyv::Archive, rkyv::Serialize, Value)]
+#[value(name = "test.Task", version = 2)]
+struct NewTask {
+    id: u64,
+    fee: u32,
+}
+
+#[test]
+fn an_old_worker_leaves_all_records_of_a_newer_type_to_a_new_one() {
+    let cluster = Cluster::shared();
+    let limit = [("share.delivery.count.limit", Some("2"))];
+    let (topic, group) = (cluster.topic(1), group(&cluster, &limit));
+    let tasks = Producer::<NewTask>::new(&cluster.config(), ProducerConfig::new()).expect("a producer");
+    for id in 0..20 {
+        tasks.send(Record::new(&topic, &NewTask { id, fee: 0 })).expect("room");
+    }
+    tasks.flush().expect("written");
+    let mut old = ShareConsumer::<OldTask>::new(&cluster.config(), ShareConfig::new(&*group)).expect("a consumer");
+    old.subscribe([&*topic]).expect("a topic");
+    for _ in 0..3 {
+        match old.recv_timeout(PATIENCE).map(|next| next.is_some()) {
+            Err(Error::Consume(ConsumeError::OtherLayout(record))) => assert_eq!(record.offset, 0),
+            other => panic!("{other:?}"),
+        }
+    }
+    let mut new = ShareConsumer::<NewTask>::new(&cluster.config(), ShareConfig::new(group)).expect("a consumer");
+    new.subscribe([&*topic]).expect("a topic");
+    let mut ids = [(); 20].map(|()| {
+        let (record, lease) = new.recv_timeout(PATIENCE).expect("no failure").expect("a record");
+        lease.accept();
+        record.value().expect("a value").id.to_native()
+    });
+    ids.sort_unstable();
+    assert!(ids.into_iter().eq(0..20), "{ids:?}");
+    old.close(PATIENCE).expect("closed");
+}
+
 #[test]
 fn a_group_of_another_type_and_a_missing_topic_are_reported() {
     let cluster = Cluster::shared();
