@@ -80,6 +80,11 @@ fn layer(module: &str) -> usize {
     1 + found.unwrap_or(LAYERS.len())
 }
 
+fn repository() -> &'static Path {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    package.ancestors().nth(2).expect("the package is tests/text")
+}
+
 fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder).expect("a folder of the sources") {
         let path = entry.expect("an entry of it").path();
@@ -266,7 +271,7 @@ fn cycles(files: &[(impl AsRef<str>, impl AsRef<str>)]) -> Vec<String> {
 
 #[test]
 fn no_cycle_of_imports_crosses_a_folder() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = repository();
     let mut files = Vec::new();
     for folder in SOURCES {
         sources(&root.join(folder), &mut files);
@@ -321,7 +326,7 @@ fn cycles_are_found_however_they_are_written() {
 
 #[test]
 fn no_layer_uses_one_above_it() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let root = repository().join("src");
     let files = read_crate(&root);
     assert!(files.len() > 50, "the sources are in {}", root.display());
     // Released paths lead to modules that have moved to higher layers.
@@ -336,7 +341,7 @@ fn no_layer_uses_one_above_it() {
 
 #[test]
 fn the_layers_take_time_tasks_and_files_from_their_host() {
-    let files = read_crate(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    let files = read_crate(&repository().join("src"));
     let is_simulated = |file: &str| {
         let is_in_layer = module_of(file).first().is_some_and(|module| LAYERS.contains(module));
         is_in_layer && !LINUX_ONLY.iter().any(|path| file.starts_with(path))

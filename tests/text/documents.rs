@@ -25,7 +25,8 @@ const PRODUCT: &[&str] = &[
 ];
 
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    package.ancestors().nth(2).expect("the package is tests/text")
 }
 
 fn read(path: &Path) -> String {
