@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what scripts/test.sh needs into a folder, or by apt-get. What is there already stays.
 #
-# usage: scripts/test-tools.sh FOLDER [lint] [clients] [release] [api] [model] [s3]
+# usage: scripts/test-tools.sh FOLDER [lint] [python] [clients] [release] [api] [model] [s3]
 set -euo pipefail
 WORK=$(realpath -m "$1")
 shift
@@ -174,11 +174,12 @@ seaweedfs() {
 for part in "$@"; do
   case "$part" in
     lint) lint ;;
+    python) python_clients ;;
     clients) clients ;;
     release) previous_release ;;
     api) semver_checks ;;
     model) need_package spin spin ;;
     s3) seaweedfs ;;
-    *) echo "test-tools.sh: there are lint, clients, release, api, model and s3, and no $part" >&2; exit 2 ;;
+    *) echo "test-tools.sh: there are lint, python, clients, release, api, model and s3, and no $part" >&2; exit 2 ;;
   esac
 done

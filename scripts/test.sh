@@ -9,7 +9,8 @@ usage: scripts/test.sh [all | lint | rust | clients [PYTEST ARGUMENTS…]]
   lint      formatting, licences and banned crates; ruff, mypy, shellcheck, ESLint and tsc;
             the client for macOS, and its packages; the model of majority commits
   rust      clippy, docs; unit, property, crash and simulation tests
-  clients   real clients and tools against brokers of this checkout
+  clients   real clients and tools against brokers of this checkout. It builds the broker, and
+            the other programs that the selected tests run
 
 The packages that the tests need are installed into target/test-tools, or by apt-get. The last
 lines list the slowest client tests and Rust test programs, what failed, and which tests were
@@ -42,6 +43,7 @@ WORKERS=4
 SLOWEST=25
 
 passed=0 failed=0 skipped=0 remarks=() durations=() in_memory='' spare_what='' spare_pid=''
+test_files=(tests/compat)
 
 step() { # WHAT BEGINS
   printf 'test.sh: %d:%02d %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$1" >&2
@@ -132,15 +134,38 @@ linted() {
   RUSTC_WORKSPACE_WRAPPER=clippy-driver cargo "$@"
 }
 
-# Builds the tests and programs. Meanwhile tools are installed, which mostly waits for the network.
-build() { # PARTS OF test-tools.sh…
-  step "installing tools; clippy, building"
-  scripts/test-tools.sh "$WORK" "$@" >"$WORK/tools.log" 2>&1 &
-  local installing=$! status=0
-  linted test "${PACKAGES[@]}" --all-targets --no-run --quiet 2>&1 | tee "$WORK/build.log" || status=$?
+compile_examples() {
   # They choose other features of rkyv, and have the client as an application gets it by default.
-  linted build --manifest-path examples/Cargo.toml --target-dir "$TARGET" --locked --quiet 2>&1 |
-    tee -a "$WORK/build.log" || status=$?
+  linted build --manifest-path examples/Cargo.toml --target-dir "$TARGET" --locked --quiet
+}
+
+compile_everything() {
+  local status=0
+  linted test "${PACKAGES[@]}" --all-targets --no-run --quiet || status=$?
+  compile_examples || status=$?
+  return "$status"
+}
+
+# The broker, and the programs that markers `runs` name.
+compile_programs() { # PROGRAMS…
+  local program binaries=(--bin millrace)
+  for program in "$@"; do
+    [[ $program != millrace-* ]] || binaries+=(--bin "$program")
+  done
+  # Dependencies get the features that they have in tests only if a test is built, too. Without this
+  # small one, many crates would be compiled a second time.
+  linted build "${PACKAGES[@]}" "${binaries[@]}" --test layers --quiet || return
+  [[ " $* " != *" examples "* ]] || compile_examples
+}
+
+# Compiles. Meanwhile tools are installed, which mostly waits for the network.
+build() { # PARTS OF test-tools.sh AS ONE WORD, COMMAND…
+  step "installing tools; clippy, building"
+  local parts status=0
+  read -r -a parts <<<"$1"
+  scripts/test-tools.sh "$WORK" "${parts[@]}" >"$WORK/tools.log" 2>&1 &
+  local installing=$!
+  "${@:2}" 2>&1 | tee "$WORK/build.log" || status=$?
   wait "$installing" || status=$?
   cat "$WORK/tools.log" >&2
   if grep -q '^warning' "$WORK/build.log"; then
@@ -191,7 +216,23 @@ run_pytest() { # ARGUMENTS…
   # process a little later. Exit code 5: the arguments select no test of this part.
   "$WORK/venv/bin/python" -m pytest -q -W ignore -rfEs --color=no --strict-markers --timeout "$timeout" \
     --durations=0 --durations-min=5 -o "faulthandler_timeout=$((timeout + 30))" \
-    -o faulthandler_exit_on_timeout=true -o "cache_dir=$WORK/pytest" tests/compat "$@" || [ $? = 5 ]
+    -o faulthandler_exit_on_timeout=true -o "cache_dir=$WORK/pytest" "${test_files[@]}" "$@" || [ $? = 5 ]
+}
+
+# Builds the broker, and only those other programs that the selected tests run.
+build_for_clients() { # PYTEST ARGUMENTS…
+  local programs tools=clients selection="$WORK/selection.txt"
+  step "selecting client tests"
+  scripts/test-tools.sh "$WORK" python
+  : >"$selection"
+  run_pytest "$@" --collect-only --selection-to="$selection" >"$WORK/selection.log" 2>&1 ||
+    { cat "$WORK/selection.log" >&2; return 1; }
+  [ -s "$selection" ] || return 0
+  # Each worker would otherwise import all test files, which takes longer than most tests.
+  mapfile -t test_files < <(sed -n 's/^file //p' "$selection")
+  mapfile -t programs < <(sed -n 's/^program //p' "$selection")
+  [[ " ${programs[*]} " != *" release "* ]] || tools+=" release"
+  build "$tools" compile_programs "${programs[@]}"
 }
 
 clients() { # PYTEST ARGUMENTS…
@@ -224,9 +265,9 @@ trap 'exit 143' TERM
 case "$what" in
   all)
     in_spare_time "building the last release" scripts/test-tools.sh "$WORK" release
-    build lint clients; lint; rust; clients "$@"
+    build "lint clients" compile_everything; lint; rust; clients "$@"
     ;;
   lint) scripts/test-tools.sh "$WORK" lint; lint ;;
-  rust) build; rust; documentation; finish_spare ;;
-  clients) build clients release; clients "$@" ;;
+  rust) build "" compile_everything; rust; documentation; finish_spare ;;
+  clients) build_for_clients "$@"; clients "$@" ;;
 esac

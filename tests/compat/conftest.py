@@ -45,6 +45,9 @@ NEED_DISK = {"test_bench", "test_cluster_surroundings", "test_containers", "test
 # inputs, and run on both sizes of cluster.
 SOAK = int(os.environ.get("MILLRACE_TEST_SOAK", "0"))
 
+# What the marker `runs` can name: two programs of the workspace, those of examples/, and the last release.
+PROGRAMS = {"millrace-bench", "millrace-compat", "examples", "release"}
+
 CLONE_NEWNET = 0x40000000
 PORTS_OF_NODE = 4
 
@@ -52,6 +55,7 @@ PORTS_OF_NODE = 4
 def pytest_addoption(parser):
     parser.addoption("--part", choices=["alone", "together"], help="only tests with the marker `alone`, or only the others")
     parser.addoption("--apache-kafka", action="store_true", help="test Apache Kafka instead, where a file says so")
+    parser.addoption("--selection-to", type=pathlib.Path, help="lists the files of the selected tests, and the programs that they run")
 
 
 def pytest_collection_modifyitems(config, items):
@@ -59,11 +63,28 @@ def pytest_collection_modifyitems(config, items):
         items[:] = [item for item in items if not any(mark.kwargs.get("only") for mark in item.iter_markers("soak"))]
     if part := config.getoption("part"):
         items[:] = [item for item in items if bool(item.get_closest_marker("alone")) == (part == "alone")]
+    for item in items:
+        if "release" in programs_of(item) and "MILLRACE_TEST_PREVIOUS" not in os.environ:
+            item.add_marker(pytest.mark.skip(reason="needs the build of tests/compat/upgrade-from"))
+
+
+def programs_of(item):
+    programs = {program for mark in item.iter_markers("runs") for program in mark.args}
+    assert programs <= PROGRAMS, f"{item.nodeid} runs unknown programs: {programs - PROGRAMS}"
+    return programs
+
+
+def pytest_collection_finish(session):
+    if path := session.config.getoption("selection_to"):
+        lines = {f"file {item.path}\n" for item in session.items}
+        lines |= {f"program {program}\n" for item in session.items for program in programs_of(item)}
+        path.write_text("".join(sorted(lines)))
 
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "alone: its subject is a time limit, so no other test may run beside it")
     config.addinivalue_line("markers", "soak(only=False): scripts/soak.sh runs a longer form of it, or the only one")
+    config.addinivalue_line("markers", "runs(*programs): what scripts/test.sh must build for it besides the broker")
     enter_own_network()
 
 

@@ -132,4 +132,5 @@ class Program:
 
 
 def example(cluster, name, *arguments):
+    """Starts a program of examples/, for a test with the marker `runs("examples")`."""
     return Program(cluster, name, "env", f"BOOTSTRAP={cluster.bootstrap}", BINARY.parent / name, *arguments)

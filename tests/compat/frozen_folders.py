@@ -25,7 +25,7 @@ MEMORY_JOURNAL_DIR = f"/proc/self/cwd/{MEMORY}"
 # The last release, its build, and the feature levels that it and this build give a new cluster.
 RELEASE = pathlib.Path(__file__).with_name("upgrade-from").read_text().strip()
 PREVIOUS = os.environ.get("MILLRACE_TEST_PREVIOUS")
-needs_previous = pytest.mark.skipif(not PREVIOUS, reason="needs the build of tests/compat/upgrade-from")
+needs_previous = pytest.mark.runs("release")
 PREVIOUS_LEVEL = 12
 NEWEST_LEVEL = int(re.search(r"FEATURE_LEVELS: .* = \(1, (\d+)\)", (ROOT / "cluster/src/metadata/mod.rs").read_text())[1])
 # No build founds a cluster below its own level, so tests of lower levels begin with these archives.

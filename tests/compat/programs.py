@@ -15,5 +15,6 @@ BENCH = BINARY.with_name("millrace-bench")
 # The marks of tests of the benchmark harness. Its smoke test, test_benchmark.py, runs in CI.
 BENCH_MARKS = [
     pytest.mark.soak(only=True),
+    pytest.mark.runs("millrace-bench"),
     pytest.mark.skipif(not BENCH.exists(), reason="the workspace's binaries are not built"),
 ]

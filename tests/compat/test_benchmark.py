@@ -4,9 +4,11 @@ import json
 import pathlib
 import subprocess
 
+import pytest
 from conftest import BINARY
 
 
+@pytest.mark.runs("millrace-bench")
 def test_librdkafka_receives_all_that_it_produced(broker, tmp_path):
     harness = pathlib.Path(BINARY).with_name("millrace-bench")
     command = [harness, "run", "--target", broker.bootstrap, "--client", "librdkafka", "--workload", "end-to-end"]

@@ -1,7 +1,6 @@
 """Three nodes under load while some of them are killed, paused or restarted."""
 
 import collections
-import os
 import re
 import signal
 import socket
@@ -14,6 +13,7 @@ from cluster import PARTITIONS, Load
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 from conftest import BINARY
+from frozen_folders import PREVIOUS, needs_previous
 from timing import limit
 
 
@@ -224,11 +224,11 @@ def test_a_group_goes_on_with_its_offsets_when_its_coordinator_is_killed(make_cl
     load.finish()
 
 
-@pytest.mark.skipif("MILLRACE_TEST_PREVIOUS" not in os.environ, reason="needs the build of tests/compat/upgrade-from")
+@needs_previous
 def test_an_upgrade_rolls_from_the_previous_build_under_load(make_cluster):
     cluster = make_cluster(start=False)
     for node in cluster.nodes:
-        node.binary = os.environ["MILLRACE_TEST_PREVIOUS"]
+        node.binary = PREVIOUS
     cluster.start_all()
     cluster.create("t")
     load = Load(cluster, "t")

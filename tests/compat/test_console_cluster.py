@@ -4,7 +4,6 @@ import contextlib
 import functools
 import http.client
 import json
-import os
 import signal
 import time
 
@@ -13,7 +12,7 @@ from cluster import free_ports
 from commands import run
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import NewTopic
-from frozen_folders import SETTINGS, THREE_NODES_AT_LEVEL_2, unpack
+from frozen_folders import PREVIOUS, SETTINGS, THREE_NODES_AT_LEVEL_2, needs_previous, unpack
 from logins import ADMIN, AUTHORIZER, client, command_config, start
 from monitoring import get, get_by_tls
 from timing import wait
@@ -178,10 +177,10 @@ def test_a_paused_node_and_a_killed_node_are_named_and_the_rest_is_shown(own_con
     assert [(row["leader"], row["records"]) for row in offline["rows"]] == [(None, None)]
 
 
-@pytest.mark.skipif("MILLRACE_TEST_PREVIOUS" not in os.environ, reason="needs the build of tests/compat/upgrade-from")
+@needs_previous
 def test_the_consoles_of_two_releases_show_each_other(make_cluster):
     cluster, ports = make_cluster(count=2, start=False), free_ports(2)
-    cluster.node(1).binary = os.environ["MILLRACE_TEST_PREVIOUS"]
+    cluster.node(1).binary = PREVIOUS
     for node, port in zip(cluster.nodes, ports, strict=True):
         node.settings = {"admin.listen": f"127.0.0.1:{port}", "offsets.topic.num.partitions": 2,
                          "transaction.state.log.num.partitions": 2}

@@ -12,6 +12,8 @@ from conftest import BINARY, ROOT
 from faults import ROUNDS, Faults, example, sizes, start_cluster
 from shell import run
 
+pytestmark = pytest.mark.runs("examples")
+
 SYMBOLS = ["ACME", "GLOBEX", "INITECH", "UMBRELLA"]
 
 

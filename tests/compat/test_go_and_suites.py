@@ -50,6 +50,7 @@ def test_kafkajs_logs_in(encrypted):
 
 
 @pytest.mark.skipif(not RUST, reason="scripts/test.sh builds the program and names it")
+@pytest.mark.runs("millrace-compat")
 def test_rdkafka_and_rskafka(make_broker):
     # The program expects new topics with one partition.
     run(RUST, make_broker(settings={"num.partitions": "1"}).bootstrap)

@@ -13,6 +13,7 @@ from confluent_kafka import Producer
 from conftest import BINARY, Broker
 from disks import loop_mounts_can_be_made
 from frames import connect
+from frozen_folders import PREVIOUS, needs_previous
 from mock_file import FSYNC, READ, WRITE, MockFile
 from raw_requests import produce
 from record_batches import batch, record
@@ -22,7 +23,6 @@ pytestmark = pytest.mark.skipif(
     not (os.path.exists("/dev/fuse") and loop_mounts_can_be_made()), reason="needs root, FUSE and loop devices"
 )
 
-PREVIOUS = os.environ.get("MILLRACE_TEST_PREVIOUS")
 SETTINGS = {"journal.bytes": 16 << 20, "disk.free.bytes.min": 1 << 20, "cores": 1}
 LATE = b"this write is late"
 WAITING = "waiting for the disk to finish the writes of an earlier process"
@@ -78,14 +78,12 @@ def kill_during_segment_write(broker, disk):
     return values
 
 
-@pytest.mark.parametrize("killed", ["this build", "the previous release"])
+@pytest.mark.parametrize("killed", ["this build", pytest.param("the previous release", marks=needs_previous)])
 @pytest.mark.parametrize("kill, file", [(kill_during_journal_write, ".journal"), (kill_during_segment_write, ".segment")])
 def test_a_start_waits_for_the_writes_of_a_killed_broker(slow, kill, file, killed):
     broker, disk = slow
     builds = [BINARY]
     if killed == "the previous release":
-        if not PREVIOUS:
-            pytest.skip("needs the build of tests/compat/upgrade-from")
         # After a rollback. The previous release founds the cluster, at a feature level that it knows.
         builds = [PREVIOUS, BINARY, PREVIOUS]
     broker.process_options = {"executable": builds[0]}

@@ -108,6 +108,7 @@ def test_partitions_whose_state_is_unavailable_do_not_count_as_empty(make_cluste
     assert worker.returncode == 0 and sorted(map(int, (first + rest).split())) == list(range(40))
 
 
+@pytest.mark.runs("examples")
 def test_the_example_retries_and_makes_dead_letters(make_cluster):
     queue = example(start_cluster(make_cluster, 1), "queue")
     attempts = {"ada": 1, "busy": 2, "always-busy": 3, "nobody": 1}

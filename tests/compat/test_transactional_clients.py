@@ -171,7 +171,7 @@ def installed(folder):
     pytest.param(program(pathlib.Path(GO, "sarama-transactions")), "code = 90", id="sarama", marks=installed(GO)),
     pytest.param(program("env", f"NODE_PATH={MODULES}", "node", HERE / "js" / "kafkajs-transactions.js"),
                  "INVALID_PRODUCER_EPOCH", id="kafkajs", marks=installed(JS)),
-    pytest.param(program(RUST), "fenced", id="rdkafka", marks=installed(RUST)),
+    pytest.param(program(RUST), "fenced", id="rdkafka", marks=[installed(RUST), pytest.mark.runs("millrace-compat")]),
 ])
 def test_a_zombie_is_fenced_and_only_committed_records_are_read(bootstrap, steps, error):
     client = Client(bootstrap)
