@@ -3,12 +3,15 @@
 set -euo pipefail
 usage() {
   cat <<'HELP'
-usage: scripts/test.sh [all | lint | rust | clients [PYTEST ARGUMENTS…]]
+usage: scripts/test.sh [all | lint | rust [TARGET [FILTER…]] | clients [PYTEST ARGUMENTS…]]
 
   all       everything, as CI does (default)
   lint      formatting, licences and banned crates; ruff, mypy, shellcheck, ESLint and tsc;
             the client for macOS, and its packages; the model of majority commits
-  rust      clippy, docs; unit, property, crash and simulation tests
+  rust      clippy, docs; unit, property, crash and simulation tests. With a TARGET it builds and
+            runs only that: a test program such as `simulation`, `it` or `documents`, or `lib`, `bins`
+            or `doc`. `engine:it` runs only that of millrace-engine, and `millrace:lib` the broker's
+            unit tests. Further arguments go to the program, such as a filter or --nocapture
   clients   real clients and tools against brokers of this checkout. It builds the broker, and
             the other programs that the selected tests run
 
@@ -86,6 +89,25 @@ durations_in() { # LOG
     END { for (test in seconds) printf "%.1f %s\n", seconds[test], test }' "$1"
 }
 
+# Prints a command for each failed Rust test in a log. The one that cargo suggests has other features
+# and no clippy, and would compile our crates again.
+repetitions_in() { # LOG
+  awk -v command="${MILLRACE_SEED:+MILLRACE_SEED=$MILLRACE_SEED }scripts/test.sh rust" '
+    /^failures:$/ { is_list = 1; count = 0; next }
+    is_list && /^    [^ ]+$/ { names[++count] = $1; next }
+    { is_list = 0 }
+    /^error: (doc)?test failed, to rerun pass `-p / {
+      split($0, quoted, "`")
+      split(quoted[2], words, " ")
+      crate = words[2]
+      sub(/^millrace-/, "", crate)
+      target = words[3] == "--test" ? words[4] : words[3] == "--bin" ? "bins" : substr(words[3], 3)
+      if (!count) print "repeat it: " command " " crate ":" target
+      for (i = 1; i <= count; i++) print "repeat it: " command " " crate ":" target " --exact " names[i]
+      count = 0
+    }' "$1"
+}
+
 # Runs cargo test or pytest, and adds its tests to the counts.
 count() { # WHAT, COMMAND…
   step "$1"
@@ -104,6 +126,7 @@ count() { # WHAT, COMMAND…
     END { print passed + 0, failed + 0, skipped + 0 }' "$log")
   passed=$((passed + new_passed)) failed=$((failed + new_failed)) skipped=$((skipped + new_skipped))
   mapfile -t -O "${#remarks[@]}" remarks < <(grep -aE '^(FAILED|ERROR|SKIPPED) |^test .* \.\.\. (FAILED|ignored)' "$log")
+  mapfile -t -O "${#remarks[@]}" remarks < <(repetitions_in "$log")
   mapfile -t -O "${#durations[@]}" durations < <(durations_in "$log")
   if [ "$status" != 0 ] && [ "$new_failed" = 0 ]; then
     fail "$1: exit code $status"
@@ -202,6 +225,28 @@ rust() {
   count "examples in the documentation" "${test[@]}" --doc
 }
 
+# One target, with the features of the whole workspace. `--package` would change those, so cargo builds
+# the target in every crate that has it, and a runner leaves out the programs of the other crates.
+rust_target() { # [CRATE:]TARGET, ARGUMENTS OF THE TEST PROGRAM…
+  local target=${1#*:} package='' test=(linted test "${PACKAGES[@]}" --no-fail-fast)
+  [[ $1 != *:* ]] || package=${1%%:*}
+  [[ $package =~ ^(millrace.*)?$ ]] || package=millrace-$package
+  case "$target" in
+    lib | bins | doc) test+=("--$target") ;;
+    *) test+=(--test "$target") ;;
+  esac
+  # The client's tests start brokers.
+  if [[ $target = it && $package =~ ^(millrace-client)?$ && -z ${MILLRACE_TEST_BINARY:-} ]]; then
+    build "" compile_programs
+  fi
+  [ "$target" = doc ] || build "" "${test[@]}" --no-run --quiet
+  if [ -n "$package" ]; then
+    local runner="[ \"\$CARGO_PKG_NAME\" != $package ] || exec \"\$@\""
+    test+=(--config "target.'cfg(all())'.runner = ['sh', '-c', '$runner', 'sh']")
+  fi
+  count "Rust tests" "${test[@]}" -- "${@:2}"
+}
+
 # It holds cargo's lock, so no build may follow.
 # shellcheck disable=SC2016
 documentation() {
@@ -268,6 +313,12 @@ case "$what" in
     build "lint clients" compile_everything; lint; rust; clients "$@"
     ;;
   lint) scripts/test-tools.sh "$WORK" lint; lint ;;
-  rust) build "" compile_everything; rust; documentation; finish_spare ;;
+  rust)
+    if [ $# = 0 ]; then
+      build "" compile_everything; rust; documentation; finish_spare
+    else
+      rust_target "$@"
+    fi
+    ;;
   clients) build_for_clients "$@"; clients "$@" ;;
 esac

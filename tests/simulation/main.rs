@@ -27,7 +27,7 @@
 //! `cluster/sim` has the same histories of the state machines alone: hundreds of times as many in
 //! the same time, with consumer groups, idempotent producers and planted bugs.
 //!
-//! `MILLRACE_SEED=7 cargo test --test simulation -- --nocapture` repeats one history of each kind,
+//! `MILLRACE_SEED=7 scripts/test.sh rust simulation --nocapture` repeats one history of each kind,
 //! with the brokers' logs. `MILLRACE_SEEDS=60` runs so many of each kind, as `scripts/soak.sh` does.
 
 mod admin;
@@ -101,7 +101,7 @@ fn number_in(variable: &str) -> Option<u64> {
 fn try_history<T>(seed: u64, run: fn(u64) -> Result<T, String>) -> Result<T, String> {
     let outcome = panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| Err("a panic, which is printed above".into()));
     outcome.map_err(|found| {
-        format!("seed {seed}: {found}\nrepeat it: MILLRACE_SEED={seed} cargo test --test simulation -- --nocapture")
+        format!("seed {seed}: {found}\nrepeat it: MILLRACE_SEED={seed} scripts/test.sh rust simulation --nocapture")
     })
 }
 

@@ -1,7 +1,7 @@
 //! Partitions are transferred between shards while they are written to. A power cut at every
 //! operation that changes the disk leaves all that was acknowledged, and nothing else.
 //!
-//! Repeat one case with `MILLRACE_SEED=n cargo test -p millrace-engine --test it core_transfer`.
+//! Repeat one case with `MILLRACE_SEED=n scripts/test.sh rust engine:it core_transfer`.
 
 use std::{
     cell::{Cell, RefCell},

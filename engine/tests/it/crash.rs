@@ -1,7 +1,7 @@
 //! Crash tests: the power is cut at every operation of a workload that changes the disk. Recovery
 //! must then give a prefix of each log that holds everything acknowledged.
 //!
-//! Repeat one case with `MILLRACE_SEED=n cargo test -p millrace-engine --test it crash`.
+//! Repeat one case with `MILLRACE_SEED=n scripts/test.sh rust engine:it crash`.
 
 use std::{
     cell::{Cell, RefCell},

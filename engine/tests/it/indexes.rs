@@ -1,7 +1,7 @@
 //! Indexes of segments: they are right after any truncation, crash or power cut, and a start after
 //! a crash reads little of the segments.
 //!
-//! Repeat one case with `MILLRACE_SEED=n cargo test -p millrace-engine --test it indexes`.
+//! Repeat one case with `MILLRACE_SEED=n scripts/test.sh rust engine:it indexes`.
 
 use std::cell::RefCell;
 

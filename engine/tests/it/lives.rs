@@ -3,7 +3,7 @@
 //! that fails or is full. After each life all records are there that were acknowledged in any of
 //! them.
 //!
-//! Repeat one case with `MILLRACE_SEED=n cargo test -p millrace-engine --test it lives`.
+//! Repeat one case with `MILLRACE_SEED=n scripts/test.sh rust engine:it lives`.
 
 use std::{cell::RefCell, collections::BTreeMap, io, rc::Rc, time::Duration};
 

@@ -1,7 +1,7 @@
 //! Batches that are acknowledged before they are written. A kill loses none of them. Whatever else
 //! loses some leaves a prefix of each log, and is reported at the next start.
 //!
-//! Repeat one case with `MILLRACE_SEED=n cargo test -p millrace-engine --test it memory_journal`.
+//! Repeat one case with `MILLRACE_SEED=n scripts/test.sh rust engine:it memory_journal`.
 
 use std::{cell::RefCell, path::Path, rc::Rc, time::Duration};
 

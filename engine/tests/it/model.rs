@@ -2,7 +2,7 @@
 //! segments roll, batches leave memory and the journal's files are used again, and restarts in
 //! between, clean or killed.
 //!
-//! Repeat one case with `MILLRACE_SEED=n cargo test -p millrace-engine --test it model`.
+//! Repeat one case with `MILLRACE_SEED=n scripts/test.sh rust engine:it model`.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 

@@ -2,7 +2,7 @@
 //! What is found of a partition is always one whole replica: the last one that had begun or, before
 //! that is durable, the one before; never a mixture.
 //!
-//! Repeat one case with `MILLRACE_SEED=n cargo test -p millrace-engine --test it replica_removal`.
+//! Repeat one case with `MILLRACE_SEED=n scripts/test.sh rust engine:it replica_removal`.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 

@@ -1,7 +1,7 @@
 //! A follower's log: appends at a leader's offsets, truncations at any batch, power cuts at every
 //! operation. After recovery the log holds what was acknowledged, and no truncated batch.
 //!
-//! Repeat one case with `MILLRACE_SEED=n cargo test -p millrace-engine --test it truncation`.
+//! Repeat one case with `MILLRACE_SEED=n scripts/test.sh rust engine:it truncation`.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 

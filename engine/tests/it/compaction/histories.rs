@@ -1,7 +1,7 @@
 //! Random histories of appends, transactions, truncations, deletions and core transfers beside passes
 //! and a consumer, checked against the model: as they run, and after a cut at every write.
 //!
-//! Repeat one case with `MILLRACE_SEED=n cargo test -p millrace-engine --test it compaction`.
+//! Repeat one case with `MILLRACE_SEED=n scripts/test.sh rust engine:it compaction`.
 
 use std::{
     cell::{Cell, RefCell},

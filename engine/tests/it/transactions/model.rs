@@ -1,7 +1,7 @@
 //! Interleaved transactions on a replica, with truncations, lost indexes, and two power cuts. The
 //! model is the list of batches; it derives everything else from that list each time.
 //!
-//! Repeat one case with `MILLRACE_SEED=n cargo test -p millrace-engine --test it transactions::model`.
+//! Repeat one case with `MILLRACE_SEED=n scripts/test.sh rust engine:it transactions::model`.
 
 use millrace_engine::{
     disk::sim::{Fault, SimRng},
