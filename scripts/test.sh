@@ -3,9 +3,11 @@
 set -euo pipefail
 usage() {
   cat <<'HELP'
-usage: scripts/test.sh [all | lint | rust [TARGET [FILTER…]] | clients [PYTEST ARGUMENTS…]]
+usage: scripts/test.sh [all | quick | lint | rust [TARGET [FILTER…]] | clients [PYTEST ARGUMENTS…]]
 
   all       everything, as CI does (default)
+  quick     clippy; the Rust tests with one seed, and the broker's simulation with two of each kind;
+            the Python clients. It needs no root, Java, Go or npm
   lint      formatting, licences and banned crates; ruff, mypy, shellcheck, ESLint and tsc;
             the client for macOS, and its packages; the model of majority commits
   rust      clippy, docs; unit, property, crash and simulation tests. With a TARGET it builds and
@@ -23,7 +25,7 @@ HELP
 }
 what=${1:-all}
 case "$what" in
-  all | lint | rust | clients) ;;
+  all | quick | lint | rust | clients) ;;
   help | -h | --help) usage; exit ;;
   *) usage >&2; exit 2 ;;
 esac
@@ -218,11 +220,25 @@ lint() {
   fi
 }
 
-rust() {
+rust_programs() {
   local test=(linted test "${PACKAGES[@]}" --no-fail-fast)
   count "Rust tests" "${test[@]}" --tests -- --exact "${RUST_ALONE[@]/#/--skip=}"
   count "Rust tests of times" "${test[@]}" --tests --quiet -- --exact --test-threads=1 "${RUST_ALONE[@]}"
-  count "examples in the documentation" "${test[@]}" --doc
+}
+
+rust() {
+  rust_programs
+  count "examples in the documentation" linted test "${PACKAGES[@]}" --no-fail-fast --doc
+}
+
+# Each seed is chosen alone, because the checks of what histories have covered need many of them.
+rust_with_few_seeds() {
+  local simulation=(linted test "${PACKAGES[@]}" --test simulation) kinds
+  MILLRACE_SEED=1 MILLRACE_LOGGING_LEVEL=error rust_programs
+  # The random histories: the tests of main.rs, less those with seeds of their own, and of `random`.
+  mapfile -t kinds < <("${simulation[@]}" --quiet -- --list --skip mistake --skip a_seed_gives |
+    sed -nE 's/^([a-z0-9_]+|.*::random::.*): test$/\1/p')
+  MILLRACE_SEED=2 MILLRACE_LOGGING_LEVEL=error count "a second seed" "${simulation[@]}" -- --exact "${kinds[@]}"
 }
 
 # One target, with the features of the whole workspace. `--package` would change those, so cargo builds
@@ -311,6 +327,11 @@ case "$what" in
   all)
     in_spare_time "building the last release" scripts/test-tools.sh "$WORK" release
     build "lint clients" compile_everything; lint; rust; clients "$@"
+    ;;
+  quick)
+    build python linted test "${PACKAGES[@]}" --tests --no-run --quiet
+    test_files=(tests/compat/test_python_clients.py)
+    rust_with_few_seeds; clients
     ;;
   lint) scripts/test-tools.sh "$WORK" lint; lint ;;
   rust)
