@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use millrace_cluster::metadata::{
-    FEATURE_LEVELS, Image, MetadataRecord, Snapshot,
+    FEATURE_LEVELS, Image, MetadataRecord, PROOF_LEVEL, Snapshot,
     record::{decode, encode},
 };
 use millrace_engine::host::Host;
 
-use super::{Tiering, error::TierError, history::GUARDED_LEVEL};
+use super::{Tiering, error::TierError};
 use crate::{
     config::{AuthorizerClass, BrokerSettings},
     node::services::NodePlatform,
@@ -70,7 +70,7 @@ impl Access {
         }
     }
 
-    /// `None` for a backup from below [`GUARDED_LEVEL`].
+    /// `None` for a backup from below [`PROOF_LEVEL`].
     pub(super) fn in_backup(old: &Image) -> Option<Self> {
         let stored = names::entry(old, ACCESS)?;
         Some(Self::NAMES.iter().find(|(_, name)| *name == stored)?.0)
@@ -151,7 +151,7 @@ pub(super) async fn write<P: NodePlatform>(tiering: &Tiering<P>, image: &Image, 
     let context = &tiering.context;
     let entry = |(_, name)| names::set_entry(name, Some(context.shared.static_settings.get(name).into()));
     let mut records = DELETION_SETTINGS.map(entry).to_vec();
-    records.extend((image.feature_level >= GUARDED_LEVEL).then(|| Access::of(&context.settings()).record()));
+    records.extend((image.feature_level >= PROOF_LEVEL).then(|| Access::of(&context.settings()).record()));
     let backup = Backup {
         time_ms: stamp.1.cast_signed(),
         interval: tiering.settings.backup_interval,

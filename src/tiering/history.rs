@@ -6,7 +6,7 @@
 //!
 //! Invariant: the latest metadata has the name of the newest backup that this history has announced and written.
 
-use millrace_cluster::metadata::{Image, MetadataRecord};
+use millrace_cluster::metadata::{Image, MetadataRecord, PROOF_LEVEL};
 
 use super::{
     backup::{self, Backup, Listed, Stamp},
@@ -18,8 +18,6 @@ use crate::{
     remote::names,
 };
 
-/// The feature level from which backups are announced, and say how their cluster restricts access.
-pub(super) const GUARDED_LEVEL: u16 = 13;
 /// Announced backups that may still arrive, beside those that the store has.
 const PENDING_MAX: usize = 64;
 /// Listings that one check makes while backups replace each other.
@@ -52,7 +50,7 @@ fn announcement(image: &Image, listed: &[Stamp], next: Stamp) -> MetadataRecord 
     names::set_entry(&name, Some(texts.join(" ")))
 }
 
-/// Whether `here` can have come from a backup that is not announced. Below [`GUARDED_LEVEL`] none is, and only
+/// Whether `here` can have come from a backup that is not announced. Below [`PROOF_LEVEL`] none is, and only
 /// the numbers that never decrease can tell.
 fn may_follow(here: &Image, old: &Image) -> bool {
     let mut starts = old.brokers().filter_map(|before| {
@@ -64,7 +62,7 @@ fn may_follow(here: &Image, old: &Image) -> bool {
     let mut catalogs = (old.catalogs().iter())
         .filter_map(|(key, before)| Some((before, here.catalogs().get(key)?)))
         .map(|(before, now)| (before.generation, &before.parts, now.generation, &now.parts));
-    old.feature_level < GUARDED_LEVEL
+    old.feature_level < PROOF_LEVEL
         && old.version <= here.version
         && starts.all(|follows| follows)
         && catalogs.all(|(before, parts, now, parts_now)| before < now || before == now && parts == parts_now)
@@ -98,7 +96,7 @@ impl<P: NodePlatform> Tiering<P> {
         let compared = self.compared.get();
         let is_known = |image: &Image| {
             // Only the steward deletes, so the other shards save themselves a download of each backup.
-            let is_trusted = image.feature_level < GUARDED_LEVEL && !self.is_steward.get() && stamp.0 <= image.version;
+            let is_trusted = image.feature_level < PROOF_LEVEL && !self.is_steward.get() && stamp.0 <= image.version;
             is_announced(image, stamp)
                 || compared.is_some_and(|(known, is_own)| is_own && (known == stamp || is_trusted))
         };
@@ -136,7 +134,7 @@ impl<P: NodePlatform> Tiering<P> {
         if controller.catch_up(node).await != CaughtUp::Yes {
             return Err(TierError::Superseded);
         }
-        if context.view().image.feature_level < GUARDED_LEVEL {
+        if context.view().image.feature_level < PROOF_LEVEL {
             return Ok(stamped(&context.view().image));
         }
         let decide = |image: &Image| {
@@ -213,13 +211,13 @@ mod tests {
             image.version = version;
             image
         };
-        let here = image(GUARDED_LEVEL, 50, 3);
+        let here = image(PROOF_LEVEL, 50, 3);
         for (old, follows) in [
             (image(12, 40, 2), true),
             (image(12, 50, 3), true),
             (image(12, 51, 3), false),
             (image(12, 40, 4), false),
-            (image(GUARDED_LEVEL, 40, 2), false),
+            (image(PROOF_LEVEL, 40, 2), false),
         ] {
             assert_eq!(may_follow(&here, &old), follows, "{old:?}");
         }
