@@ -4,8 +4,8 @@
 //! holds the facts and their immutable image, [`controller`] turns `(image, request)` into
 //! `(records, response)`, [`group`] and [`transaction`] are the coordinators, [`access`] says who
 //! clients are and what they may do, [`cores`] says which core of a node has what, [`lease`] how
-//! long a node may trust its metadata, [`disk_watch`] when its disk is slow, [`clocks`] whether its
-//! clock is right. The drivers are the node's.
+//! long a node may trust its metadata, [`distance`] when it needs longer leases, [`disk_watch`] when
+//! its disk is slow, [`clocks`] whether its clock is right. The drivers are the node's.
 //!
 //! A module's head lists the invariants that it keeps. A panic ends the broker, so an assertion
 //! checks only our own logic: no client, peer or stored record can make it fail.
@@ -15,6 +15,7 @@ pub mod clocks;
 pub mod controller;
 pub mod cores;
 pub mod disk_watch;
+pub mod distance;
 pub mod group;
 pub mod lease;
 pub mod metadata;

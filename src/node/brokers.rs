@@ -449,8 +449,9 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
         let active: Vec<NodeId> = controller.quorum.with(|q| q.image().active().collect::<Vec<_>>());
         let is_silent = |broker: NodeId| {
             let quorum = &controller.quorum;
-            // Older builds take their leases from the session timeout.
-            let is_patient = quorum.is_busy() || quorum.with(|q| q.image().feature_level) < RECOVERY_LEVEL;
+            // Older builds and distant brokers take their leases from the session timeout.
+            let has_long_lease = |image: &Image| image.feature_level < RECOVERY_LEVEL || image.is_distant(broker);
+            let is_patient = quorum.is_busy() || quorum.with(|q| has_long_lease(q.image()));
             let timeout = if is_patient {
                 settings.broker_session_timeout
             } else {

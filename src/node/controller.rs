@@ -194,7 +194,7 @@ impl ControllerDriver {
     ///
     /// # Errors
     /// [`Stopping`]: the broker stops without it.
-    async fn wait_installed(&self, context: &Context<impl Host>, version: u64) -> Result<(), Stopping> {
+    pub(super) async fn wait_installed(&self, context: &Context<impl Host>, version: u64) -> Result<(), Stopping> {
         let ended = || match self.installed.get() >= version {
             true => Some(Ok(())),
             false => context.is_stopping().then_some(Err(Stopping)),

@@ -1,8 +1,14 @@
 //! Renews this node's lease (`cluster::lease`) and hands it to every shard.
 
-use std::{rc::Rc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    time::Duration,
+};
 
+use futures_lite::future;
 use millrace_cluster::{
+    distance::Distance,
     lease::{self, Lease, Renewal},
     metadata::NodeId,
     raft::Quorum,
@@ -10,7 +16,7 @@ use millrace_cluster::{
 use millrace_engine::{host::Host, sync::concurrently};
 
 use super::{
-    controller::CaughtUp,
+    quorum::QuorumDriver,
     services::{NodePlatform, Surroundings},
     state::Node,
 };
@@ -18,7 +24,7 @@ use super::{
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::coordinator::lease";
 
-/// Renewals per lease duration. With the default settings, 500 ms of the lease remain at each
+/// Renewals within the length of a short lease. With the default settings, 500 ms of the lease remain at each
 /// renewal, which is more than most elections of the quorum's leader take.
 const RENEWALS: u32 = 6;
 /// Election timeouts that the failover timeout should last, so that requests outlast an election.
@@ -31,7 +37,6 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
     }
     let settings = node.context.settings();
     let failover = node.context.shared.static_settings.fault_timeouts().failover;
-    let length = lease::length(failover);
     if failover < settings.controller_quorum_election_timeout * ELECTIONS_MIN {
         tracing::warn!(
             target: LOG_TARGET,
@@ -39,71 +44,150 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
              controller.quorum.election.timeout.ms: brokers may refuse requests while the metadata quorum elects a leader"
         );
     }
-    // When every shard last had all metadata.
-    let mut installed = node.context.host.time_since_boot();
-    let mut lease = Lease::Until(Duration::ZERO);
-    hand_out(node, lease).await;
-    while !node.context.is_stopping() {
-        let began = node.context.host.time_since_boot();
-        let holds = lease.holds(|| began);
-        let mut renewal = renew(node, holds, length).await;
-        if renewal == Renewal::Confirmed {
-            installed = began;
-        } else if renewal == Renewal::Failed
-            && holds
-            // A successor waits for this node's replicas until they leave the ISR for their lag.
-            && began - installed < settings.replica_lag_time_max / 2
-            && is_registered(node).await
-        {
-            renewal = Renewal::Confirmed;
-        }
-        let now = node.context.host.time_since_boot();
-        let renewed = lease.after(renewal, began, now, length);
-        if renewed != lease {
-            report(lease, renewed);
-            lease = renewed;
-            hand_out(node, lease).await;
-        }
-        node.context
-            .sleep((began + length / RENEWALS).saturating_sub(now))
-            .await;
-    }
-}
-
-async fn renew<P: NodePlatform>(node: &Rc<Node<P>>, holds: bool, length: Duration) -> Renewal {
-    let coordinator = node.coordinator();
-    let controller = &coordinator.controller;
-    let catch_up = || async { controller.catch_up(node).await == CaughtUp::Yes };
-    if !holds {
-        // The quorum's leader may have proposed to fence this node before it heard from it again.
-        let is_current = catch_up().await && controller.quorum.apply_log(&node.context.host).await && catch_up().await;
-        return if is_current {
-            Renewal::Confirmed
-        } else {
-            Renewal::Failed
-        };
-    }
-    // The lease must still hold when the other voters have been probed.
-    let late = async {
-        node.context.sleep(length / 3).await;
-        false
+    let short = lease::length(failover);
+    let long = lease::length(settings.broker_session_timeout);
+    let keeper = Keeper {
+        node,
+        quorum: &node.coordinator().controller.quorum.clone(),
+        interval: short / RENEWALS,
+        lease: Cell::new(Lease::Until(Duration::ZERO)),
+        installed: Cell::new(node.context.host.time_since_boot()),
+        distance: RefCell::new(Distance::new(node.context.shared.node_id, short, long)),
     };
-    if futures_lite::future::or(catch_up(), late).await {
-        Renewal::Confirmed
-    } else if is_indispensable(node).await {
-        Renewal::Indispensable
-    } else {
-        Renewal::Failed
+    future::or(keeper.keep_lease(), keeper.keep_metadata()).await;
+}
+
+struct Keeper<'a, P: NodePlatform> {
+    node: &'a Rc<Node<P>>,
+    quorum: &'a QuorumDriver,
+    /// Time between two renewals.
+    interval: Duration,
+    lease: Cell<Lease>,
+    /// When every shard last had all metadata.
+    installed: Cell<Duration>,
+    distance: RefCell<Distance>,
+}
+
+impl<P: NodePlatform> Keeper<'_, P> {
+    fn now(&self) -> Duration {
+        self.node.context.host.time_since_boot()
+    }
+
+    fn holds(&self) -> bool {
+        self.lease.get().holds(|| self.now())
+    }
+
+    fn next_length(&self) -> Duration {
+        self.distance.borrow_mut().next_length(self.now())
+    }
+
+    async fn keep_lease(&self) {
+        hand_out(self.node, self.lease.get()).await;
+        while !self.node.context.is_stopping() {
+            let (began, length) = (self.now(), self.next_length());
+            let (renewal, from) = self.renew(length).await.unwrap_or((Renewal::Failed, began));
+            // A long lease needs the mark in the metadata for the whole renewal.
+            let (lease, length) = (self.lease.get(), length.min(self.next_length()));
+            let renewed = lease.after(renewal, from, self.now(), length);
+            if let Some(took) = self.quorum.take_response_time() {
+                self.distance.borrow_mut().observe(took, self.now());
+            }
+            if renewed != lease {
+                report(lease, renewed);
+                self.lease.set(renewed);
+                hand_out(self.node, renewed).await;
+            }
+            (self
+                .node
+                .context
+                .sleep((began + self.interval).saturating_sub(self.now())))
+            .await;
+        }
+    }
+
+    /// A renewal and the time from which it counts; `None` if it has failed.
+    async fn renew(&self, length: Duration) -> Option<(Renewal, Duration)> {
+        let (context, host) = (&self.node.context, &self.node.context.host);
+        if self.quorum.with(Quorum::is_alone) {
+            return Some((Renewal::Confirmed, self.now()));
+        }
+        if self.quorum.is_lost() {
+            let probed = self.now();
+            return (self.holds() && is_indispensable(self.node).await).then_some((Renewal::Indispensable, probed));
+        }
+        let confirming = async { Ok(self.quorum.confirm(host).await) };
+        let mut confirmed = match future::or(confirming, async { Err(self.become_indispensable().await) }).await {
+            Ok(confirmed) => confirmed?,
+            Err(probed) => return Some((Renewal::Indispensable, probed)),
+        };
+        let has_lapsed = !self.holds();
+        if has_lapsed {
+            // The quorum's leader may have proposed to fence this node before it heard from it again. It proposes
+            // nothing of the kind for the length of a lease after that.
+            let until = confirmed.asked + length;
+            self.quorum.apply_log(host).await.then_some(())?;
+            confirmed = self.quorum.confirm(host).await.filter(|_| self.now() < until)?;
+        }
+        let controller = &self.node.coordinator().controller;
+        let installing = async { controller.wait_installed(context, confirmed.version).await.is_ok() };
+        let late = async {
+            match has_lapsed {
+                true => future::pending().await,
+                false => context.sleep(2 * self.interval).await,
+            }
+            false
+        };
+        if future::or(installing, late).await {
+            self.installed.set(confirmed.asked);
+            return Some((Renewal::Confirmed, confirmed.asked));
+        }
+        // The shards may be installing a large change. A successor waits for this node's replicas until they leave
+        // the ISR for their lag.
+        let is_recent = confirmed.asked < self.installed.get() + context.settings().replica_lag_time_max / 2;
+        let is_registered = self.quorum.with(|q| q.image().is_active(q.node()));
+        (!has_lapsed && is_recent && is_registered).then_some((Renewal::Confirmed, confirmed.asked))
+    }
+
+    /// Ends once the quorum is late and this node is indispensable, with the time before the other voters were probed.
+    async fn become_indispensable(&self) -> Duration {
+        let context = &self.node.context;
+        // The lease must still hold when the other voters have been probed.
+        context.sleep(self.interval).await;
+        while self.holds() && !context.is_stopping() {
+            context.sleep(self.interval).await;
+            let probed = self.now();
+            if is_indispensable(self.node).await {
+                return probed;
+            }
+        }
+        future::pending().await
+    }
+
+    /// Tells the quorum how long this node's leases are.
+    async fn keep_metadata(&self) {
+        let context = &self.node.context;
+        while !context.is_stopping() {
+            context.sleep(self.interval).await;
+            let due = self.quorum.with(|q| self.distance.borrow().due(q.image(), self.now()));
+            if let Some((is_distant, record)) = due
+                && (self.quorum.change(&context.host, |_| (vec![record.clone()], ())).await).is_ok()
+            {
+                self.distance.borrow_mut().committed(is_distant);
+                report_distance(is_distant);
+            }
+        }
     }
 }
 
-/// Whether the quorum responds and has not fenced this node. This node's shards may still be
-/// installing a large change.
-async fn is_registered<P: NodePlatform>(node: &Rc<Node<P>>) -> bool {
-    let quorum = Rc::clone(&node.coordinator().controller.quorum);
-    !quorum.is_lost()
-        && quorum.catch_up(&node.context.host).await.is_some()
-        && quorum.with(|q| q.image().is_active(q.node()))
+fn report_distance(is_distant: bool) {
+    match is_distant {
+        true => tracing::warn!(
+            target: LOG_TARGET,
+            "the metadata quorum responds too slowly for broker.failover.timeout.ms: if this broker falls silent, it is \
+             fenced only after broker.session.timeout.ms"
+        ),
+        false => tracing::info!(target: LOG_TARGET, "broker.failover.timeout.ms applies to this broker again"),
+    }
 }
 
 /// Whether the other voters that may be running lack a majority without this node. A voter counts

@@ -8,7 +8,7 @@ use millrace_engine::host::Host;
 
 use super::context::Context;
 
-/// Longest wait of a request for a renewal that is in progress. One attempt takes up to 500 ms.
+/// Longest wait of a request for a renewal that is in progress. One attempt usually takes up to 500 ms.
 const RENEWAL_PATIENCE: Duration = Duration::from_secs(1);
 
 impl<H: Host> Context<H> {

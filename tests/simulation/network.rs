@@ -40,6 +40,8 @@ struct State {
     outages: RefCell<BTreeMap<Pair, i64>>,
     /// Until when frames from one node to another are held up.
     holds: RefCell<BTreeMap<(usize, usize), i64>>,
+    /// The time that each frame from a node takes in addition, ms.
+    delays: RefCell<BTreeMap<usize, i64>>,
 }
 
 /// One direction of a stream.
@@ -112,7 +114,8 @@ impl SendFrames for Sender {
             let mut queue = self.0.frames.borrow_mut();
             let frame = Bytes::from(parts.concat());
             let delay = self.1.as_ref().map_or(0, |tap| tap(&frame));
-            let arrives = network.0.now.get() + 1 + network.below(4) as i64 + delay;
+            let distance = network.0.delays.borrow().get(&self.0.direction.0).copied().unwrap_or(0);
+            let arrives = network.0.now.get() + 1 + network.below(4) as i64 + delay + distance;
             let last = queue.back().map_or(0, |(at, _)| *at);
             let held = network.0.holds.borrow().get(&self.0.direction).copied();
             queue.push_back((arrives.max(last).max(held.unwrap_or(0)), frame));
@@ -187,6 +190,7 @@ impl Network {
             pipes: RefCell::default(),
             outages: RefCell::default(),
             holds: RefCell::default(),
+            delays: RefCell::default(),
         }))
     }
 
@@ -257,8 +261,14 @@ impl Network {
         self.0.holds.borrow_mut().insert((from, to), self.0.now.get() + ms);
     }
 
-    /// Ends all outages.
+    /// Delays all frames from a node, until the network heals.
+    pub(crate) fn delay(&self, from: usize, ms: i64) {
+        self.0.delays.borrow_mut().insert(from, ms);
+    }
+
+    /// Ends all outages and delays.
     pub(crate) fn heal(&self) {
+        self.0.delays.borrow_mut().clear();
         self.0.outages.borrow_mut().clear();
     }
 

@@ -1,4 +1,4 @@
-//! The table of *facts*: what the quorum has decided about partitions and topics, beside their records.
+//! The table of *facts*: what the quorum has decided about partitions, topics and brokers, beside their records.
 //!
 //! [`MetadataRecord`] is released and cannot grow, so a row is stored as a configuration entry of a topic that
 //! cannot exist. Only this module knows that form. Rows are no settings, and do not count towards their limit.
@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | `facts/TOPIC_ID` | a partition's index | its [`Facts`], such as `log-start=50 unproven=7` |
 //! | `facts/deleted` | a deleted topic's id | empty; only snapshots have these, oldest first |
+//! | `facts/distant` | a node id | `true` while that broker takes long leases (`distance.rs`), or `false` |
 //!
 //! # Invariants
 //!
@@ -19,13 +20,14 @@ use imbl::{OrdSet, Vector};
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
 use uuid::Uuid;
 
-use super::{ConfigResource, MetadataRecord, SharedMap, record::DecodeError};
+use super::{ConfigResource, MetadataRecord, NodeId, SharedMap, record::DecodeError};
 
 /// The number of deleted topics whose ids the metadata remembers.
 const DELETED_TOPICS_MAX: usize = 10_000;
 
 const PREFIX: &str = "facts/";
 const DELETED: &str = "deleted";
+const DISTANT: &str = "distant";
 
 /// What the quorum has decided about one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -77,10 +79,16 @@ fn entry(of: impl fmt::Display, name: impl ToString, value: String) -> MetadataR
     }
 }
 
+/// The record that says whether a broker takes long leases.
+pub(crate) fn distant(node: NodeId, is_distant: bool) -> MetadataRecord {
+    entry(DISTANT, node, is_distant.to_string())
+}
+
 /// A row of the table.
 pub(super) enum Row {
     Partition(PartitionKey, Facts),
     DeletedTopic(Uuid),
+    Distant(NodeId, bool),
 }
 
 impl Row {
@@ -97,6 +105,10 @@ impl Row {
         let of = resource.strip_prefix(PREFIX)?;
         let row = || match of {
             DELETED => Some(Self::DeletedTopic(name.parse().ok()?)),
+            DISTANT => Some(Self::Distant(
+                NodeId(name.parse().ok()?),
+                value.as_deref()?.parse().ok()?,
+            )),
             topic => {
                 let (topic, partition) = (topic.parse().ok()?, name.parse().ok()?);
                 let facts = Facts::parse(value.as_deref()?)?;
@@ -119,6 +131,7 @@ pub(super) struct Table {
     deleted: OrdSet<Uuid>,
     /// The ids in `deleted`, oldest first.
     deleted_in_order: Vector<Uuid>,
+    pub(super) distant: OrdSet<NodeId>,
 }
 
 impl Table {
@@ -153,14 +166,17 @@ impl Table {
         let mut partitions = Vec::from_iter(&self.partitions);
         partitions.sort_unstable_by_key(|(key, _)| **key);
         let deleted = self.deleted_in_order.iter().map(|id| entry(DELETED, id, String::new()));
-        (partitions.into_iter().map(|(key, facts)| facts.record(*key))).chain(deleted)
+        let brokers = self.distant.iter().map(|node| distant(*node, true));
+        (partitions.into_iter().map(|(key, facts)| facts.record(*key)))
+            .chain(deleted)
+            .chain(brokers)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Image, NodeId, PROOF_LEVEL, PartitionImage};
+    use crate::metadata::{Image, PROOF_LEVEL, PartitionImage};
 
     const KEY: PartitionKey = PartitionKey {
         topic: Uuid::from_u128(9),
@@ -208,6 +224,19 @@ mod tests {
         let restored = Image::default().apply(&Vec::from_iter(table.snapshot()));
         let forgotten = Vec::from_iter(ids.filter(|id| !restored.is_deleted(id)));
         assert_eq!(forgotten, [Uuid::from_u128(DELETED_TOPICS_MAX as u128)]);
+    }
+
+    #[test]
+    fn a_distant_broker_keeps_its_stored_form_and_outlasts_a_snapshot() {
+        let stored = MetadataRecord::Config {
+            resource: ConfigResource::Topic("facts/distant".into()),
+            name: "3".into(),
+            value: Some("true".into()),
+        };
+        assert_eq!(distant(NodeId(3), true), stored);
+        let restored = Image::default().apply(&Image::default().apply(&[stored]).snapshot());
+        assert!(restored.is_distant(NodeId(3)) && !restored.is_distant(NodeId(2)));
+        assert!(!restored.apply(&[distant(NodeId(3), false)]).is_distant(NodeId(3)));
     }
 
     #[test]

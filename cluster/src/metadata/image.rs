@@ -328,6 +328,12 @@ impl Image {
         self.facts.is_deleted(topic)
     }
 
+    /// Whether a broker takes long leases, and so is fenced only after its session timeout.
+    #[must_use]
+    pub fn is_distant(&self, node: NodeId) -> bool {
+        self.facts.distant.contains(&node)
+    }
+
     /// The image that results from more records.
     #[must_use]
     pub fn apply(&self, records: &[MetadataRecord]) -> Self {
@@ -361,6 +367,8 @@ impl Image {
             }
             Row::Partition(..) => {}
             Row::DeletedTopic(id) => self.facts.note_deleted(id),
+            Row::Distant(node, true) => _ = self.facts.distant.insert(node),
+            Row::Distant(node, false) => _ = self.facts.distant.remove(&node),
         }
     }
 

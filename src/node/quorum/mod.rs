@@ -4,6 +4,7 @@
 mod clocks;
 mod link;
 mod log;
+mod read_index;
 mod steps;
 
 use std::{
@@ -49,13 +50,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time without a leader after which a change fails. Callers that try again at once rely on this
 /// wait.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for learning the commit index, after which requests are answered from this node's metadata.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time without a leader after which nobody waits for the quorum. Elections take less, unless a
 /// majority is gone.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(2);
-/// Time after which the leader is asked again: a question is lost when the leader changes.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// Time after which a proposal without a result is repeated, as it may be lost. If both are there,
 /// only the first takes effect. Doubled with each repetition: a large proposal may take longer on a
 /// busy machine, and copies of it would slow the quorum down further.
@@ -80,8 +77,7 @@ pub struct QuorumDriver {
     has_work: Cell<bool>,
     /// Wakes at a new image, a new leader, and the end of a proposal.
     changed: WaitList,
-    /// Commit indexes that the leader has reported, by question.
-    indexes: RefCell<HashMap<u64, u64>>,
+    queries: RefCell<read_index::Queries>,
     /// Results of this node's proposals: whether each took effect.
     outcomes: RefCell<HashMap<u64, bool>>,
     next_id: Cell<u64>,
@@ -168,7 +164,7 @@ impl QuorumDriver {
             work: WaitList::default(),
             has_work: Cell::new(true),
             changed: WaitList::default(),
-            indexes: RefCell::default(),
+            queries: RefCell::default(),
             outcomes: RefCell::default(),
             // Larger than any id of an earlier start.
             next_id: Cell::new(start << 32),
@@ -546,49 +542,6 @@ impl QuorumDriver {
                 return Ok(version);
             }
         }
-    }
-
-    /// Waits until this member has applied everything that was committed before the call, on any
-    /// node. Returns the version of the image, or `None` if the quorum does not answer in time.
-    pub async fn catch_up<H: Host>(&self, host: &H) -> Option<u64> {
-        let asks = CATCH_UP_TIMEOUT.as_millis() / ASK_AGAIN.as_millis();
-        let mut asked = Vec::new();
-        for _ in 0..asks {
-            let id = self.next_id.get();
-            self.next_id.set(id + 1);
-            self.quorum.borrow_mut().ask_index(id);
-            self.wake();
-            asked.push(id);
-            let caught_up = self.changed.wait(|| {
-                let indexes = self.indexes.borrow();
-                let index = asked.iter().find_map(|id| indexes.get(id))?;
-                let quorum = self.quorum.borrow();
-                (quorum.applied_index() >= *index).then(|| quorum.image().version)
-            });
-            let patience = async {
-                host.sleep(ASK_AGAIN).await;
-                None
-            };
-            let version = futures_lite::future::or(async { Some(caught_up.await) }, patience).await;
-            if version.is_some() {
-                return version;
-            }
-        }
-        None
-    }
-
-    /// Waits until this member has applied the entries that its log has now. False if they are not
-    /// committed in time.
-    pub async fn apply_log<H: Host>(&self, host: &H) -> bool {
-        let (last, began) = (self.with(|q| q.matched(self.node_id)), self.now());
-        // Entries that change no metadata wake nobody.
-        while Some(self.with(Quorum::applied_index)) < last {
-            if self.since(began) >= CATCH_UP_TIMEOUT {
-                return false;
-            }
-            host.sleep(TICK).await;
-        }
-        true
     }
 
     fn check(&self) -> Result<(), MetadataError> {

@@ -129,14 +129,13 @@ impl QuorumDriver {
             }
         }
         news |= !finished.indexes.is_empty();
-        self.indexes.borrow_mut().extend(finished.indexes);
+        self.queries.borrow_mut().note_responses(finished.indexes, self.now());
         news |= self.note_leader();
         if news {
             self.changed.wake_all();
             // Results that nobody waits for any more.
             let next = self.next_id.get();
             self.outcomes.borrow_mut().retain(|id, _| id + 1_000 > next);
-            self.indexes.borrow_mut().retain(|id, _| id + 1_000 > next);
         }
     }
 

@@ -10,6 +10,7 @@ mod leases;
 mod load;
 mod majority;
 mod repairs;
+mod slow_links;
 mod slow_nodes;
 mod steps;
 mod timeouts;

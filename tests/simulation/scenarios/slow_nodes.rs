@@ -28,7 +28,7 @@ use crate::{
 const SEEDS: RangeInclusive<u64> = 1..=2;
 const STRAGGLER: &str = "a follower is far behind";
 
-fn with_default_timeouts(seed: u64) -> Scene {
+pub(super) fn with_default_timeouts(seed: u64) -> Scene {
     let plan = Plan::new(seed)
         .set("broker.session.timeout.ms", 3_000)
         .set("broker.failover.timeout.ms", 900)
@@ -36,7 +36,7 @@ fn with_default_timeouts(seed: u64) -> Scene {
     Scene::new(plan)
 }
 
-fn quorum_leader(scene: &Scene) -> usize {
+pub(super) fn quorum_leader(scene: &Scene) -> usize {
     let leads = |node: &usize| {
         let member = scene.cluster.member(*node).expect("it runs");
         member.coordinator().controller.quorum.is_leader()

@@ -134,6 +134,7 @@ pub struct Quorum {
     needs_snapshot: bool,
     seed: u64,
     election_ticks: usize,
+    election_ms: i64,
     /// Ticks since [`begin`](Self::begin) was called last.
     ticks_away: usize,
     /// See [`large_changes`](Self::large_changes).
@@ -205,6 +206,7 @@ impl Quorum {
             seed: config.seed ^ id.rotate_left(32),
             needs_snapshot: false,
             election_ticks: election,
+            election_ms: config.election_ms,
             ticks_away: 0,
             large_changes: 0,
             comparison: None,
@@ -443,12 +445,24 @@ impl Quorum {
         if self.is_held_back(&message) {
             return Ok(());
         }
-        let stepped = self.raft.step(message);
+        let (led, stepped) = (self.is_leader(), self.raft.step(message));
+        if self.is_leader() && !led {
+            self.count_voters_as_active(now_ms);
+        }
         self.draw_election_timeout();
         match stepped {
             // Of a member that was removed, or of a term gone by: dropped, as Raft wants it.
             Ok(()) | Err(raft::Error::StepPeerNotFound | raft::Error::ProposalDropped) => Ok(()),
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Lets the votes count as signs of life. A new leader steps down unless a majority responds within one
+    /// election timeout, which a long round trip would not allow.
+    fn count_voters_as_active(&mut self, now_ms: i64) {
+        for (id, progress) in self.raft.raft.mut_prs().iter_mut() {
+            let heard = self.heard.get(&node_of(*id));
+            progress.recent_active |= heard.is_some_and(|at| now_ms - at < self.election_ms);
         }
     }
 

@@ -1,0 +1,73 @@
+//! Links between nodes that are slow but lose nothing, under the default timeouts.
+
+use millrace_cluster::metadata::NodeId;
+
+use super::{
+    Scene,
+    load::Load,
+    slow_nodes::{quorum_leader, with_default_timeouts},
+    steps::{freeze, latest_offset, leader, poll},
+};
+use crate::{cluster::NODES, node::key};
+
+/// Time in which brokers adapt to their links, ms.
+const SETTLING_MS: i64 = 8_000;
+
+/// Asserts that these nodes have a lease at every moment of 5 s.
+#[track_caller]
+fn assert_leases(scene: &mut Scene, nodes: &[usize]) {
+    for _ in 0..1_000 {
+        scene.wait(5);
+        let lacks_lease = |node: &&usize| !scene.cluster.serving(**node).expect("it runs").context.has_lease();
+        assert_eq!(nodes.iter().find(lacks_lease), None, "at {} ms", scene.now);
+    }
+}
+
+fn distant(scene: &Scene) -> Vec<usize> {
+    let image = scene.cluster.image();
+    (0..NODES)
+        .filter(|node| image.is_distant(NodeId(*node as i32)))
+        .collect()
+}
+
+#[test]
+fn a_cluster_serves_and_fails_over_with_round_trips_of_300_ms() {
+    for (seed, one_way_ms) in [(1, 75), (2, 150), (3, 150)] {
+        let scene = &mut with_default_timeouts(seed);
+        let load = Load::start(scene, &[key(0), key(1), key(2)]);
+        (0..NODES).for_each(|node| scene.cluster.network.delay(node, one_way_ms));
+        scene.wait(SETTLING_MS);
+        assert_leases(scene, &[0, 1, 2]);
+        assert!(scene.cluster.is_healthy());
+        load.progress(scene);
+
+        let victim = quorum_leader(scene);
+        scene.kill(victim);
+        load.progress(scene);
+        scene.wait(SETTLING_MS);
+        assert_leases(scene, &[(victim + 1) % NODES, (victim + 2) % NODES]);
+        scene.start(victim);
+        scene.until("the node is back", |world| world.cluster.is_healthy());
+        load.finish(scene);
+    }
+}
+
+#[test]
+fn only_a_distant_broker_takes_long_leases_and_it_is_fenced_after_they_end() {
+    let scene = &mut with_default_timeouts(1);
+    let far = (quorum_leader(scene) + 1) % NODES;
+    scene.cluster.network.delay(far, 400);
+    scene.wait(SETTLING_MS);
+    assert_leases(scene, &[0, 1, 2]);
+    assert_eq!((distant(scene), leader(scene, key(far as u32))), (vec![far], far));
+    assert_eq!(latest_offset(scene, far, key(far as u32)), Ok(0));
+
+    freeze(scene, &[far]);
+    scene.until("it is fenced", |world| {
+        !world.cluster.image().is_active(NodeId(far as i32))
+    });
+    assert!(!scene.cluster.serving(far).expect("it runs").context.has_lease());
+    scene.heal();
+    scene.wait(60_000);
+    poll(scene, "it is near again", |scene| distant(scene).is_empty());
+}
