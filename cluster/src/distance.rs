@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use crate::metadata::{Image, MetadataRecord, NodeId, PROOF_LEVEL, facts};
 
-/// A renewal is slow if it takes more than this part of a short lease, and quick if it takes less than half of that.
+/// A response is slow if it takes more than this part of a short lease, and quick if it takes less than half of that.
 const SLOW_DIVISOR: u32 = 3;
-/// Slow renewals in a row that make a broker distant. One may have waited for a pause or an election.
-const SLOW_RENEWALS: u32 = 3;
-/// Time without a slow renewal after which a broker is near again.
+/// Slow responses in a row that make a broker distant. A few may have waited for a pause or an election.
+const SLOW_RESPONSES: u32 = 8;
+/// Time with only quick responses after which a broker is near again.
 const QUICK_TIME: Duration = Duration::from_secs(60);
 
 /// Which leases one broker takes. Times are of the lease's clock.
@@ -22,8 +22,8 @@ pub struct Distance {
     me: NodeId,
     short: Duration,
     long: Duration,
-    slow_renewals: u32,
-    /// While the broker is distant: the last time at which a renewal was not quick.
+    slow_responses: u32,
+    /// While the broker is distant: the last time at which a response was not quick.
     slow_at: Option<Duration>,
     /// The broker has committed its mark since it became distant.
     is_marked: bool,
@@ -39,23 +39,23 @@ impl Distance {
             me,
             short,
             long,
-            slow_renewals: 0,
+            slow_responses: 0,
             slow_at: None,
             is_marked: false,
             long_until: Duration::ZERO,
         }
     }
 
-    /// Notes the time that the quorum took to respond.
+    /// Notes the time that the quorum took to respond. Call it once in each interval between renewals that has a response.
     pub fn observe(&mut self, took: Duration, now: Duration) {
         let slow = self.short / SLOW_DIVISOR;
-        self.slow_renewals = if took > slow {
-            self.slow_renewals.saturating_add(1)
+        self.slow_responses = if took > slow {
+            self.slow_responses.saturating_add(1)
         } else {
             0
         };
         self.slow_at = match self.slow_at {
-            None => (self.slow_renewals >= SLOW_RENEWALS && self.long > self.short).then_some(now),
+            None => (self.slow_responses >= SLOW_RESPONSES && self.long > self.short).then_some(now),
             Some(_) if took > slow / 2 => Some(now),
             Some(at) => Some(at).filter(|at| now < *at + QUICK_TIME),
         };
@@ -106,12 +106,12 @@ mod tests {
     fn long_leases_last_only_while_the_mark_is_committed() {
         let (mut distance, s) = (Distance::new(NodeId(1), SHORT, LONG), Duration::from_secs);
         let image = at_level(PROOF_LEVEL);
-        for took in [SLOW, SLOW, QUICK, SLOW, SLOW, SLOW] {
+        for took in [&[SLOW; 7][..], &[QUICK], &[SLOW; 8]].concat() {
             assert_eq!(distance.due(&image, s(1)), None);
             distance.observe(took, s(1));
         }
         assert_eq!(distance.due(&at_level(PROOF_LEVEL - 1), s(1)), None);
-        let (is_distant, record) = distance.due(&image, s(1)).expect("three renewals were slow");
+        let (is_distant, record) = distance.due(&image, s(1)).expect("eight responses were slow");
         let image = image.apply(&[record]);
         assert_eq!((is_distant, distance.next_length(s(1))), (true, SHORT));
         distance.committed(true);

@@ -23,7 +23,8 @@ use millrace_engine::{LeaderEpoch, PartitionKey, StorageError, host::Host, memor
 use millrace_net::quic::LinkError;
 
 use super::{
-    clock, controller,
+    clock,
+    controller::{self, Standing},
     services::{NodePlatform, Surroundings},
     state::Node,
 };
@@ -413,7 +414,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
         let fenced = controller
             .quorum
             .with(|q| q.image().broker(me).is_some_and(|b| b.fenced));
-        if fenced && !node.context.is_stop_wanted() {
+        if fenced && controller.standing.get() == Standing::Usual && !node.context.is_stop_wanted() {
             if refusal.is_none() {
                 tracing::warn!(target: LOG_TARGET, "this broker was fenced because it did not answer in time; registering again");
             }

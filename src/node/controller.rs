@@ -54,6 +54,16 @@ pub enum CaughtUp {
     NoQuorum,
 }
 
+/// Whether this broker has fenced itself because it got no lease.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Standing {
+    Usual,
+    /// Its proposal may be committed at any time, so it takes no lease.
+    Resigning,
+    /// It registers again only with a lease.
+    Resigned,
+}
+
 /// Access of this node to the controller.
 pub struct ControllerDriver {
     /// This node's member of the metadata quorum.
@@ -72,6 +82,7 @@ pub struct ControllerDriver {
     /// Held while the placement of partitions changes.
     placing: Rc<Budget>,
     homes: RefCell<Homes>,
+    pub(super) standing: Cell<Standing>,
 }
 
 impl ControllerDriver {
@@ -90,6 +101,7 @@ impl ControllerDriver {
             installs: WaitList::default(),
             placing: Budget::new(1),
             homes: RefCell::new(homes),
+            standing: Cell::new(Standing::Usual),
         }
     }
 

@@ -1,4 +1,5 @@
-//! Renews this node's lease (`cluster::lease`) and hands it to every shard.
+//! Renews this node's lease (`cluster::lease`) and hands it to every shard. A broker that the quorum hears, but
+//! that gets no lease, fences itself.
 
 use std::{
     cell::{Cell, RefCell},
@@ -8,14 +9,16 @@ use std::{
 
 use futures_lite::future;
 use millrace_cluster::{
+    controller::brokers,
     distance::Distance,
     lease::{self, Lease, Renewal},
-    metadata::NodeId,
+    metadata::{Image, NodeId},
     raft::Quorum,
 };
 use millrace_engine::{host::Host, sync::concurrently};
 
 use super::{
+    controller::{ControllerDriver, Standing},
     quorum::QuorumDriver,
     services::{NodePlatform, Surroundings},
     state::Node,
@@ -46,9 +49,11 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
     }
     let short = lease::length(failover);
     let long = lease::length(settings.broker_session_timeout);
+    let controller = &node.coordinator().controller;
     let keeper = Keeper {
         node,
-        quorum: &node.coordinator().controller.quorum.clone(),
+        controller,
+        quorum: &controller.quorum,
         interval: short / RENEWALS,
         lease: Cell::new(Lease::Until(Duration::ZERO)),
         installed: Cell::new(node.context.host.time_since_boot()),
@@ -59,6 +64,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
 
 struct Keeper<'a, P: NodePlatform> {
     node: &'a Rc<Node<P>>,
+    controller: &'a ControllerDriver,
     quorum: &'a QuorumDriver,
     /// Time between two renewals.
     interval: Duration,
@@ -82,20 +88,23 @@ impl<P: NodePlatform> Keeper<'_, P> {
     }
 
     async fn keep_lease(&self) {
+        let standing = &self.controller.standing;
         hand_out(self.node, self.lease.get()).await;
         while !self.node.context.is_stopping() {
-            let (began, length) = (self.now(), self.next_length());
-            let (renewal, from) = self.renew(length).await.unwrap_or((Renewal::Failed, began));
+            let (began, length, before) = (self.now(), self.next_length(), standing.get());
+            let renewed = self.renew(length).await;
+            let counts = before == standing.get() && before != Standing::Resigning;
+            let (renewal, from) = renewed.filter(|_| counts).unwrap_or((Renewal::Failed, began));
             // A long lease needs the mark in the metadata for the whole renewal.
             let (lease, length) = (self.lease.get(), length.min(self.next_length()));
             let renewed = lease.after(renewal, from, self.now(), length);
-            if let Some(took) = self.quorum.take_response_time() {
-                self.distance.borrow_mut().observe(took, self.now());
-            }
             if renewed != lease {
                 report(lease, renewed);
                 self.lease.set(renewed);
                 hand_out(self.node, renewed).await;
+            }
+            if self.holds() {
+                standing.set(Standing::Usual);
             }
             (self
                 .node
@@ -128,8 +137,7 @@ impl<P: NodePlatform> Keeper<'_, P> {
             self.quorum.apply_log(host).await.then_some(())?;
             confirmed = self.quorum.confirm(host).await.filter(|_| self.now() < until)?;
         }
-        let controller = &self.node.coordinator().controller;
-        let installing = async { controller.wait_installed(context, confirmed.version).await.is_ok() };
+        let installing = async { self.controller.wait_installed(context, confirmed.version).await.is_ok() };
         let late = async {
             match has_lapsed {
                 true => future::pending().await,
@@ -163,20 +171,62 @@ impl<P: NodePlatform> Keeper<'_, P> {
         future::pending().await
     }
 
-    /// Tells the quorum how long this node's leases are.
+    /// Tells the quorum how long this node's leases are, or that it gets none.
     async fn keep_metadata(&self) {
-        let context = &self.node.context;
+        let (context, quorum) = (&self.node.context, self.quorum);
+        // Only this task's own sleeps count, so that a pause of the process does not.
+        let mut lapsed_for = Duration::ZERO;
         while !context.is_stopping() {
             context.sleep(self.interval).await;
-            let due = self.quorum.with(|q| self.distance.borrow().due(q.image(), self.now()));
+            if let Some(took) = self.quorum.take_response_time() {
+                self.distance.borrow_mut().observe(took, self.now());
+            }
+            let due = quorum.with(|q| self.distance.borrow().due(q.image(), self.now()));
+            let is_in_vain = !self.holds() && due.is_none() && !quorum.is_busy();
+            lapsed_for = match is_in_vain && quorum.with(|q| q.leader().is_some() && can_resign(q.image(), q.node())) {
+                true => lapsed_for + self.interval,
+                false => Duration::ZERO,
+            };
+            if lapsed_for > context.settings().broker_session_timeout {
+                self.resign().await;
+            }
             if let Some((is_distant, record)) = due
-                && (self.quorum.change(&context.host, |_| (vec![record.clone()], ())).await).is_ok()
+                && (quorum.change(&context.host, |_| (vec![record.clone()], ())).await).is_ok()
             {
                 self.distance.borrow_mut().committed(is_distant);
                 report_distance(is_distant);
             }
         }
     }
+
+    /// Fences this broker. It waits for no other shard, because one may hang.
+    async fn resign(&self) {
+        let (context, quorum, me) = (&self.node.context, self.quorum, self.quorum.node_id());
+        tracing::error!(
+            target: LOG_TARGET,
+            "this broker gets no lease, and hands over its partitions: one of its cores hangs, or the metadata quorum is \
+             too far away for broker.session.timeout.ms"
+        );
+        self.controller.standing.set(Standing::Resigning);
+        let decide = |image: &Image| match can_resign(image, me) {
+            true => brokers::fence(image, me),
+            false => Vec::new(),
+        };
+        let fencing = async {
+            while !context.is_stopping() && quorum.change_in_parts(&context.host, decide).await.is_err() {
+                context.sleep(self.interval).await;
+            }
+        };
+        // The quorum's leader may fence it first, while its own proposal is lost.
+        let fenced = (quorum.changes()).wait(|| quorum.with(|q| !q.image().is_active(me)).then_some(()));
+        future::or(fencing, fenced).await;
+        self.controller.standing.set(Standing::Resigned);
+    }
+}
+
+/// The last active broker stays, for the partitions that need no lease.
+fn can_resign(image: &Image, me: NodeId) -> bool {
+    image.is_active(me) && image.active().any(|node| node != me)
 }
 
 fn report_distance(is_distant: bool) {

@@ -6,7 +6,7 @@ use super::{
     Scene,
     load::Load,
     slow_nodes::{quorum_leader, with_default_timeouts},
-    steps::{freeze, latest_offset, leader, poll},
+    steps::{freeze, latest_offset, leader, poll, recover},
 };
 use crate::{cluster::NODES, node::key};
 
@@ -70,4 +70,28 @@ fn only_a_distant_broker_takes_long_leases_and_it_is_fenced_after_they_end() {
     scene.heal();
     scene.wait(60_000);
     poll(scene, "it is near again", |scene| distant(scene).is_empty());
+}
+
+#[test]
+fn a_broker_that_is_too_far_for_any_lease_hands_over_until_it_gets_one() {
+    let scene = &mut with_default_timeouts(1);
+    let far = (quorum_leader(scene) + 1) % NODES;
+    // Its messages still come often enough for the quorum's leader.
+    for ms in (100..=1_500).step_by(100) {
+        scene.cluster.network.delay(far, ms);
+        scene.wait(400);
+    }
+    scene.wait(2 * SETTLING_MS);
+    assert!(!scene.logged(far, "gets no lease").is_empty());
+    let (successor, version) = (leader(scene, key(far as u32)), scene.cluster.version());
+    assert!(successor != far && !scene.cluster.image().is_active(NodeId(far as i32)));
+    scene.wait(SETTLING_MS);
+    assert_eq!(
+        (
+            latest_offset(scene, successor, key(far as u32)),
+            scene.cluster.version()
+        ),
+        (Ok(0), version)
+    );
+    recover(scene);
 }
