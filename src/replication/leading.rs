@@ -237,7 +237,8 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
         if !failed.is_empty() {
             tracing::error!(
                 partitions = failed.len(),
-                "logs of partitions that this broker leads have failed or have no disk space: it asks for other leaders"
+                "logs of partitions that this broker leads have failed or have no disk space, or this core reaches none of \
+                 their followers: it asks for other leaders"
             );
             let partitions = failed.iter().map(|slot| (slot.key.topic, slot.key.partition)).collect();
             if let Err(error) = hand_over(&replication, &failed, replication.controller().give_up(partitions)).await {
@@ -293,14 +294,14 @@ async fn hand_over<P: Platform, E>(
 type Proposals = Vec<(Rc<Slot>, (IsrChange, Option<usize>))>;
 
 /// ISRs to propose, and partitions that another replica should lead because the
-/// log here takes no appends. Leaders that are comparing logs add to `verdicts`.
+/// log here takes no appends or no follower can be reached. Leaders that are comparing logs add to `verdicts`.
 fn look_at_leaderships<P: Platform>(
     replication: &Rc<Replication<P>>,
     slots: Vec<Rc<Slot>>,
     verdicts: &mut Verdicts,
 ) -> (Proposals, Vec<Rc<Slot>>) {
     let (now, view) = (replication.context.monotonic_ms(), replication.context.view());
-    let (mut proposals, mut failed) = (Vec::new(), Vec::new());
+    let (mut proposals, mut failed, blocked) = (Vec::new(), Vec::new(), link::blocked(replication));
     for slot in slots {
         let has_failed = slot.partition.check_healthy().is_err();
         let takes_no_appends = has_failed || replication.context.engine.lacks_room(&slot.partition);
@@ -329,11 +330,12 @@ fn look_at_leaderships<P: Platform>(
             notify_links(replication, &slot);
             slot.partition.waits.wake_all();
         }
+        let unreachable = link::unreachable(&slot, &blocked);
         let found = slot.update_leader(replication, |leader| {
             // Others may lack room, too. With fewer than `min.insync.replicas` of them the next leader
             // could not even learn the high watermark.
             let lacks_room = takes_no_appends && !has_failed;
-            if others_can || lacks_room && leader.others_are_enough(now) {
+            if others_can || lacks_room && leader.others_are_enough(now) || leader.is_cut_off(&unreachable, now) {
                 return None;
             }
             let incarnation = |node| brokers::incarnation(&view.image, node);

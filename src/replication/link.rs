@@ -90,6 +90,8 @@ pub(super) struct Link<P: Platform> {
     version: Cell<u16>,
     /// What the stream runs on, while it is open.
     connection: RefCell<Option<P::Connection>>,
+    /// The last attempt to open the stream has failed.
+    is_down: Cell<bool>,
     /// Packets of earlier connections: sent, lost.
     packets_before: Cell<(u64, u64)>,
 }
@@ -99,6 +101,23 @@ fn destination(slot: &Slot, follower: NodeId) -> Destination {
     let replica = slot.replica();
     let is_in_sync = replica.leader().is_some_and(|l| l.isr().contains(&follower));
     (follower, shard, if is_in_sync { Lane::Live } else { Lane::CatchUp })
+}
+
+/// The streams to in-sync followers that cannot be opened, although the quorum hears those brokers and this one.
+pub(super) fn blocked<P: Platform>(replication: &Replication<P>) -> Vec<Destination> {
+    let (context, links) = (&replication.context, replication.links.borrow());
+    let down = links.values().filter(|link| link.is_down.get()).map(|link| link.to);
+    down.filter(|to| to.2 == Lane::Live && context.view().image.is_active(to.0) && context.has_lease())
+        .collect()
+}
+
+/// The followers of a partition that are behind one of the [`blocked`] streams.
+pub(super) fn unreachable(slot: &Slot, blocked: &[Destination]) -> Vec<NodeId> {
+    (blocked
+        .iter()
+        .filter(|to| destination(slot, to.0) == **to)
+        .map(|to| to.0))
+    .collect()
 }
 
 /// The link for a partition and a follower. It is created when it is first needed.
@@ -117,6 +136,7 @@ pub(super) fn to<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, fol
         restarts: Cell::new(0),
         version: Cell::new(0),
         connection: RefCell::default(),
+        is_down: Cell::new(false),
         packets_before: Cell::default(),
     });
     replication.links.borrow_mut().insert(to, Rc::clone(&link));
@@ -196,7 +216,9 @@ impl<P: Platform> Link<P> {
         let mut logged = String::new();
         while !context.is_stopping() {
             self.wake.wait(|| (!self.due.borrow().is_empty()).then_some(())).await;
-            let ended = match replication.connector().open(follower, shard).await {
+            let opened = replication.connector().open(follower, shard).await;
+            self.is_down.set(opened.is_err());
+            let ended = match opened {
                 Ok(stream) => {
                     tracing::debug!(%follower, %shard, "connected to a follower");
                     pause = RETRY_MIN;

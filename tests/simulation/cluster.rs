@@ -56,6 +56,8 @@ pub(crate) struct Cluster {
     pub(crate) plan: Plan,
     pub(crate) network: Network,
     pub(crate) call_faults: Rc<CallFaults>,
+    /// The node that can open no streams to followers. Its member of the quorum still reaches the others.
+    pub(crate) blocked_leader: Cell<Option<usize>>,
     /// The way to the cluster that mirrors here copy from.
     pub(crate) remote: RefCell<Weak<Surroundings>>,
     /// The object store, which the nodes use if the plan says so.
@@ -78,6 +80,7 @@ impl Cluster {
         Rc::new(Self {
             network: Network::new(plan.seed ^ 0xae),
             call_faults: CallFaults::new(plan.seed ^ 0x64),
+            blocked_leader: Cell::default(),
             bucket: Bucket::new(&plan),
             deletable: RefCell::default(),
             plan,

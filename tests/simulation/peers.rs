@@ -94,6 +94,9 @@ impl Dialer {
 
 impl Connector<Simulated> for Dialer {
     fn open(&self, follower: NodeId, shard: ShardId) -> BoxedLocal<Result<Stream<Simulated>, LinkError>> {
+        if self.cluster().blocked_leader.get() == Some(self.from) {
+            return Box::pin(async { Err(LinkError::Lost("the port is blocked".into())) });
+        }
         let dialer = self.clone();
         let serve = |peer: Broker, from, (tx, rx): Ends| async move {
             // Why it ended is the leader's to tell.

@@ -44,6 +44,9 @@ use crate::metadata::{NodeId, PartitionImage};
 /// Time for which a follower that could not take records counts as one that cannot, unless it has
 /// taken some since.
 const REFUSAL_MS: i64 = 30_000;
+/// Time for which a leader tries to reach running followers before it hands over to them. It is longer than the
+/// pause between two attempts to connect.
+const CUT_OFF_MS: i64 = 2_000;
 /// Bytes of one partition that one follower may be sent before it has answered that earlier ones
 /// are durable.
 pub const IN_FLIGHT_BYTES: usize = 4 << 20;
@@ -192,6 +195,8 @@ pub struct Leader {
     low_watermark: Offset,
     lag_ms: i64,
     stopwatch: Stopwatch,
+    /// Since when no in-sync follower can be reached.
+    cut_off_ms: Option<i64>,
     pub(super) removals: Removals,
     /// Records below this offset are in the object store.
     uploaded_end: Offset,
@@ -225,6 +230,7 @@ impl Leader {
             low_watermark: Offset(0),
             lag_ms,
             stopwatch: Stopwatch::default(),
+            cut_off_ms: None,
             removals: Removals::default(),
             uploaded_end: Offset(0),
             comparison: None,
@@ -328,6 +334,16 @@ impl Leader {
         let has_refused = |f: &Follower| f.refused_ms.is_some_and(|at| now_ms - at < REFUSAL_MS);
         let in_sync = self.isr.iter().filter_map(|node| self.followers.get(node));
         in_sync.filter(|follower| !has_refused(follower)).count() >= self.min_insync
+    }
+
+    /// Whether this leader should hand over, because it is the one that is cut off: for a while it has reached none of
+    /// its in-sync followers, which can go on without it. `unreachable` are those whose brokers run.
+    pub fn is_cut_off(&mut self, unreachable: &[NodeId], now_ms: i64) -> bool {
+        let mut others = self.isr.iter().filter(|node| **node != self.me);
+        // With one follower, either side may be at fault.
+        let is_alone = others.clone().count() >= self.min_insync.max(2) && others.all(|n| unreachable.contains(n));
+        self.cut_off_ms = is_alone.then(|| self.cut_off_ms.unwrap_or(now_ms));
+        self.cut_off_ms.is_some_and(|since| now_ms - since >= CUT_OFF_MS)
     }
 
     /// Whether a follower outside the ISR may hold enough to join it.

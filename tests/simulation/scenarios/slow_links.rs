@@ -1,4 +1,4 @@
-//! Links between nodes that are slow but lose nothing, under the default timeouts.
+//! Links between nodes that are slow or blocked, under the default timeouts.
 
 use millrace_cluster::metadata::NodeId;
 
@@ -94,4 +94,18 @@ fn a_broker_that_is_too_far_for_any_lease_hands_over_until_it_gets_one() {
         (Ok(0), version)
     );
     recover(scene);
+}
+
+#[test]
+fn a_leader_that_reaches_none_of_its_running_followers_hands_over() {
+    let scene = &mut with_default_timeouts(1);
+    let load = Load::start(scene, &[key(0)]);
+    load.progress(scene);
+    scene.cluster.blocked_leader.set(Some(0));
+    (1..NODES).for_each(|other| scene.cluster.network.cut_for(0, other, 0));
+    let waited = load.longest_wait(scene, SETTLING_MS);
+    assert!((2_000..3_500).contains(&waited), "{waited} ms");
+    assert!(leader(scene, key(0)) != 0 && scene.cluster.image().is_active(NodeId(0)));
+    scene.cluster.blocked_leader.set(None);
+    load.finish(scene);
 }
