@@ -22,7 +22,7 @@ use std::{
     io,
     ops::{Deref, DerefMut},
     rc::Rc,
-    sync::{Arc, Mutex},
+    sync::{Arc, LazyLock, Mutex},
 };
 
 use bytes::Bytes;
@@ -31,7 +31,10 @@ use millrace_engine::{
     kafka_batch::{self, NewRecord},
 };
 use millrace_net::kafka::{errors::ResponseError, messages::Request};
-use tracing::subscriber::DefaultGuard;
+use tracing::{
+    Dispatch,
+    subscriber::{DefaultGuard, NoSubscriber},
+};
 
 use crate::{
     logs,
@@ -81,6 +84,10 @@ impl DerefMut for Scene {
 
 impl Scene {
     fn new(plan: Plan) -> Self {
+        // While only one subscriber exists, `tracing` asks the current thread whether a span is wanted, and keeps the
+        // result. A history on another thread would then hide the spans that name the nodes.
+        static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::new()));
+        LazyLock::force(&SECOND);
         let log = Log::default();
         let writer = log.clone();
         let logging = tracing_subscriber::fmt().with_ansi(false).without_time();
