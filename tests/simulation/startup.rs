@@ -145,7 +145,7 @@ pub(crate) async fn run(cluster: Rc<Cluster>, node: usize, host: SimHost, folder
     let (setup, first, others) = assemble::shards(shared, clients, storage, plan.buffers, folder.get().is_unclean);
     let (ports, (ended, ends)) = (Ports(Rc::clone(&cluster)), flume::unbounded());
     for shard in others {
-        let (on, ports, ended) = (host.clone(), ports.clone(), ended.clone());
+        let (on, ports, ended) = (host.for_shard(), ports.clone(), ended.clone());
         host.spawn(async move { _ = ended.send(shard.run(on, &ports).await) });
     }
     let mut steps = Steps {

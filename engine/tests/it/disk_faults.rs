@@ -13,7 +13,7 @@ use millrace_engine::{
     LeaderEpoch, Offset,
     disk::sim::{Fault, SimHost},
     format::layout::BLOCK,
-    host::Host,
+    host::{Host, HostFile, OpenMode},
     kafka_batch::{self, NewRecord},
     log::{LogConfig, LogState},
     recovery,
@@ -548,4 +548,21 @@ fn records_before_a_block_that_cannot_be_read_can_be_read() {
             .expect_err("unreadable");
     })
     .expect("ends");
+}
+
+#[test]
+fn a_failed_flush_of_the_file_system_is_reported_to_every_shard_and_to_each_file_that_it_has_lost() {
+    let host = SimHost::new();
+    let other = host.for_shard();
+    let flushes = async {
+        let file = other.open("/file".as_ref(), OpenMode::Create).await.expect("a file");
+        file.write_at(other.buffer(4_096), 0).await.expect("a write");
+        host.inject(Fault::FlushError(0));
+        let mut failed = Vec::new();
+        for _ in 0..2 {
+            failed.push([host.sync_all().await, other.sync_all().await, file.flush().await].map(|r| r.is_err()));
+        }
+        failed
+    };
+    assert_eq!(host.run(flushes).expect("it ends"), [[true; 3], [false; 3]]);
 }

@@ -15,6 +15,8 @@ pub(super) struct Inode {
     pub current: Vec<u8>,
     /// Blocks that are not durable, with the number of their last write.
     pub dirty: BTreeMap<u64, u64>,
+    /// A flush of the whole file system has lost writes of this file. As on Linux, the file's next flush fails too.
+    pub has_unreported_loss: bool,
 }
 
 impl Inode {

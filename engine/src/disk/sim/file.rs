@@ -100,7 +100,7 @@ impl HostFile for SimFile {
         let mut s = self.host.0.borrow_mut();
         let failed = count_down(&mut s.fail_flush);
         let inode = s.inodes.get_mut(&self.inode).expect("open files have an inode");
-        if failed {
+        if std::mem::take(&mut inode.has_unreported_loss) || failed {
             inode.lost();
             return Err(eio());
         }

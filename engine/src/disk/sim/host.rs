@@ -144,12 +144,16 @@ impl Host for SimHost {
         let failed = count_down(&mut s.fail_flush);
         for (id, inode) in &mut s.inodes {
             match flushes.get(id) {
-                _ if failed => inode.lost(),
+                _ if failed => {
+                    inode.has_unreported_loss |= !inode.dirty.is_empty();
+                    inode.lost();
+                }
                 Some(flush) => inode.flushed(flush),
                 None => {}
             }
         }
-        if failed {
+        s.failed_syncs += u64::from(failed);
+        if self.1.replace(s.failed_syncs) != s.failed_syncs {
             return Err(eio());
         }
         let folders: HashSet<PathBuf> = (names.keys().chain(s.durable_names.keys()))

@@ -17,7 +17,7 @@ mod memory;
 mod rng;
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{BTreeMap, HashMap, HashSet, VecDeque},
     future::{Future, pending},
     io,
@@ -89,6 +89,8 @@ struct State {
     cut_at: Option<u64>,
     fail_write: Option<u64>,
     fail_flush: Option<u64>,
+    /// Failed flushes of the whole file system. Linux reports them once to each descriptor (errseq).
+    failed_syncs: u64,
     /// Blocks that cannot be read: inode and number.
     unreadable: HashSet<(u64, u64)>,
     capacity: u64,
@@ -131,9 +133,9 @@ impl State {
     }
 }
 
-/// The simulated machine. Clones share it.
+/// The simulated machine. Clones share it, and the number of failed flushes of the file system that they have reported.
 #[derive(Clone)]
-pub struct SimHost(Rc<RefCell<State>>);
+pub struct SimHost(Rc<RefCell<State>>, Rc<Cell<u64>>);
 
 impl Default for SimHost {
     fn default() -> Self {
@@ -145,7 +147,7 @@ impl SimHost {
     /// An empty disk.
     #[must_use]
     pub fn new() -> Self {
-        Self(Rc::new(RefCell::new(State {
+        let state = State {
             inodes: HashMap::new(),
             next_inode: 0,
             submitted: BTreeMap::new(),
@@ -168,6 +170,7 @@ impl SimHost {
             cut_at: None,
             fail_write: None,
             fail_flush: None,
+            failed_syncs: 0,
             unreadable: HashSet::new(),
             capacity: u64::MAX,
             lacks_descriptors: false,
@@ -175,7 +178,14 @@ impl SimHost {
             wall_clock_error_ms: 0,
             timers: BTreeMap::new(),
             spawned: VecDeque::new(),
-        })))
+        };
+        Self(Rc::new(RefCell::new(state)), Rc::default())
+    }
+
+    /// The same machine for another shard, which has its own descriptor for flushes of the file system.
+    #[must_use]
+    pub fn for_shard(&self) -> Self {
+        Self(Rc::clone(&self.0), Rc::new(Cell::new(self.0.borrow().failed_syncs)))
     }
 
     /// Arranges a fault.
@@ -320,6 +330,8 @@ impl SimHost {
             new.names = old.names.clone();
             new.durable_names = old.durable_names.clone();
             new.inodes = old.inodes.clone();
+            // The kernel forgets such an error when it evicts the inode.
+            (new.inodes.values_mut()).for_each(|inode| inode.has_unreported_loss = false);
             new.next_write = old.next_write;
             new.late = old.late.clone();
             new.tmpfs = old.tmpfs.after_kill();
