@@ -188,6 +188,8 @@ fn nothing_is_lost_under_any_mix_of_features_and_faults() {
         ("core moves", 5),
         ("hanging disks", 2),
         ("one-way stalls", 2),
+        ("slow links", 2),
+        ("wrong clocks", 1),
         ("long absences", 1),
         ("orderly stops", 3),
         ("replicas removed", 3),

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use millrace_engine::{
-    Offset, PartitionKey,
+    Offset,
     disk::sim::{Fault, SimHost},
     format::layout,
     host::Host,
@@ -134,9 +134,6 @@ impl World {
     pub(super) fn needs_operator(&self) -> bool {
         let image = self.cluster.image();
         image.partitions().any(|(topic, index, p)| {
-            if self.lacks_deleted_records(topic.key(index)) {
-                return true;
-            }
             let (&[holder], []) = (&p.isr[..], &p.elr[..]) else {
                 return false;
             };
@@ -147,16 +144,6 @@ impl World {
                 || log.is_some_and(|log| {
                     holes(&log).any(|hole| hole.end > log.status().high_watermark || log.check_healthy().is_err())
                 })
-        })
-    }
-
-    /// Whether the leader's damaged records are deleted on another replica, by a DeleteRecords that has failed.
-    fn lacks_deleted_records(&self, key: PartitionKey) -> bool {
-        let log_of = |node| self.cluster.replica(node, key)?.context.engine.partition(&key);
-        let latest_start = (0..NODES).filter_map(log_of).map(|log| log.status().log_start).max();
-        self.cluster.leader_of(key).and_then(log_of).is_some_and(|log| {
-            let mut holes = log.damage().into_iter().filter_map(|mark| mark.offsets).flatten();
-            latest_start > Some(log.status().log_start) && holes.any(|hole| Some(hole.start) < latest_start)
         })
     }
 

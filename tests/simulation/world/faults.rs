@@ -15,6 +15,8 @@ use crate::{
     startup::{self, Folder},
 };
 
+const MONTH_MS: i64 = 30 * 86_400_000;
+
 impl World {
     /// The process of a broker ends: it is killed, or its machine loses power.
     pub(crate) fn crash(&mut self, node: usize) {
@@ -95,7 +97,7 @@ impl World {
 
     fn inject_slow_fault(&mut self, node: usize) {
         let host = self.host(node).clone();
-        let event = match self.rng.below(14) {
+        let event = match self.rng.below(19) {
             0..=1 => {
                 host.set_disk_latency(Duration::from_millis(self.rng.below(12)));
                 "slow disks"
@@ -115,6 +117,18 @@ impl World {
                 );
                 self.cluster.network.hold(node, to, ms as i64);
                 "one-way stalls"
+            }
+            16..=17 => {
+                self.cluster
+                    .network
+                    .delay(node, self.rng.below(SESSION_MS as u64 / 2) as i64);
+                "slow links"
+            }
+            18 => {
+                // Only one machine of a history has a wrong clock.
+                let (node, months) = (self.cluster.plan.seed as usize % NODES, self.rng.below(3) as i64 - 1);
+                self.host(node).set_wall_clock_error(months * MONTH_MS);
+                "wrong clocks"
             }
             6 => {
                 self.crash(node);
@@ -215,6 +229,7 @@ impl World {
             let machine = &mut self.machines[node];
             (machine.paused_until, machine.away_until, machine.turns) = (0, 0, turns);
             machine.host.set_disk_latency(Duration::ZERO);
+            machine.host.set_wall_clock_error(0);
             machine.is_restarting = true;
             self.start(node);
         }
