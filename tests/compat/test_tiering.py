@@ -100,6 +100,7 @@ def test_list_offsets_tells_where_the_tiers_begin_and_end(broker):
 
     topic = Topic.create(broker, TIERED | PAUSED)
     topic.add()
+    wait("the leader has begun its catalog", lambda: topic.offset(EARLIEST_PENDING_UPLOAD) != -1)
     assert places(topic) == [0, 0, -1, 0, 10]
     assert topic.listed(LATEST_TIERED) == (-1, -1, -1)
     topic.configure(dict.fromkeys(PAUSED))
