@@ -140,7 +140,18 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     pub(super) async fn get<E>(
         &self,
         host: &impl Host,
+        entry: (K, u64),
+        download: impl Future<Output = Result<V, E>>,
+    ) -> Result<V, E> {
+        self.get_fitting(host, entry, |_| true, download).await
+    }
+
+    /// As [`get`](Self::get), but a value that does not fit is replaced.
+    pub(super) async fn get_fitting<E>(
+        &self,
+        host: &impl Host,
         (key, bytes): (K, u64),
+        fits: impl Fn(&V) -> bool,
         download: impl Future<Output = Result<V, E>>,
     ) -> Result<V, E> {
         let entry = |value, held_until| Entry {
@@ -153,10 +164,12 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         let look = || {
             let mut entries = self.entries.borrow_mut();
             if let Some(found) = entries.by_key.get(&key) {
-                let (value, held_until) = (found.value.clone()?, found.held_until);
-                entries.remove(&key);
-                entries.insert(key, entry(Some(value.clone()), held_until));
-                return Some(Some(value));
+                let value = found.value.clone()?;
+                let found = entries.remove(&key).filter(|_| fits(&value));
+                if let Some(found) = found {
+                    entries.insert(key, found);
+                    return Some(Some(value));
+                }
             }
             self.make_room(&mut entries, bytes, host.uptime()).then(|| {
                 entries.insert(key, entry(None, Duration::MAX));
@@ -190,6 +203,18 @@ mod tests {
     use super::*;
 
     const HOLD: Duration = Duration::from_secs(2);
+
+    #[test]
+    fn a_value_that_does_not_fit_is_downloaded_again() {
+        let (host, cache) = (SimHost::new(), Cache::new(20, HOLD));
+        let get = |value: u32| {
+            cache.get_fitting(&host, (0, 10), move |found| *found <= value, async move {
+                Ok::<_, ()>(value)
+            })
+        };
+        let found = host.run(async { [get(28).await, get(22).await, get(28).await] });
+        assert_eq!((found, cache.usage().used), (Some([Ok(28), Ok(22), Ok(22)]), 10));
+    }
 
     #[test]
     fn a_value_stays_until_it_is_read_or_its_hold_ends() {

@@ -100,7 +100,9 @@ impl<H: Host> Remote<H> {
     pub(super) async fn load(&self, key: PartitionKey, object: &Part, chunk: &Chunk) -> Result<Loaded, RemoteError> {
         let download = async { Ok(Rc::new((chunk.clone(), self.batches(key, object, chunk).await?))) };
         let entry = ((key, self.histories.get(), chunk.end - 1), chunk.bytes);
-        self.chunks.get(&self.context.host, entry, download).await
+        // Records that were uploaded again are cut into other chunks, and one of those may end at the same offset.
+        let fits = |loaded: &Loaded| loaded.0.base <= chunk.base;
+        (self.chunks.get_fitting(&self.context.host, entry, fits, download)).await
     }
 
     /// Fails if the last download for this offset has just failed.
