@@ -175,6 +175,8 @@ struct Asked {
     source_id: Uuid,
     source_epoch: i32,
     position: Position,
+    /// The position has just been moved up to the source's log start.
+    is_placed: bool,
 }
 
 /// Fetches from one broker of the source.
@@ -312,6 +314,7 @@ impl<P: NodePlatform> Lane<P> {
                     source_id: track.source_id,
                     source_epoch: track.source_epoch,
                     position: track.position.unwrap_or(Position::new(Offset(0), None)),
+                    is_placed: false,
                 };
                 let is_out_of_range = std::mem::take(&mut track.is_out_of_range);
                 due.push((
@@ -403,6 +406,7 @@ impl<P: NodePlatform> Lane<P> {
                 );
             }
             let since = recent.get(&named(asked)).filter(|_| end == 0);
+            asked.is_placed = true;
             asked.position = (asked.position).starting_at(Offset(since.map_or(start, |since| start.max(*since))));
         }
         Ok(())
@@ -425,8 +429,14 @@ impl<P: NodePlatform> Lane<P> {
             ))
         };
         if data.error_code == ResponseError::OffsetOutOfRange.code() {
-            self.update(asked, |track| track.is_out_of_range = true);
-            return Err(shorter());
+            self.update(asked, |track| (track.is_out_of_range, track.is_doubted) = (true, true));
+            // The source may only have deleted old records, which is no reason to give the copy up.
+            return Err(match asked.is_placed {
+                true => shorter(),
+                false => {
+                    MirrorError::not_yet("the source lacks the copy's next offset, and is asked for its log start")
+                }
+            });
         }
         MirrorError::check(data.error_code, || asked.topic.to_string())?;
         if data.high_watermark > i64::MAX / 2 {
