@@ -511,8 +511,8 @@ define_broker_settings! {
         }
         "Proofs before deletions" {
             /// After a crash, a replica or a voter whose log nobody can confirm leads once it has waited a few
-            /// seconds for the nodes that are down. With false it waits until one of them returns. Give all
-            /// nodes the same value.
+            /// seconds for the nodes that are down. With false it waits until an in-sync or eligible replica,
+            /// or enough voters, return. Give all nodes the same value.
             "unproven.leader.election.enable", Bool, "true";
             /// A broker whose clock differs from those of a majority of the voters by more than this does not
             /// start, and stops after 10 s. It warns from a tenth of this on. Retention can delete records

@@ -156,6 +156,7 @@ def test_records_that_a_leader_has_lost_are_set_aside_reported_exported_and_dism
     drop_an_acknowledged_write(cluster)
     cluster.wait("two replicas go on", lambda: state(cluster) == (1, [1, 3]))
     end, second = len(read_to_end(cluster)), cluster.node(2)
+    write(cluster, "t", records(100, 101))
     start(second)
     cluster.wait_in_sync("t")
 

@@ -15,7 +15,8 @@
 //! - no replica at all has a log that is ahead.
 //!
 //! Any other election is *unproven*. It may go ahead after a [`Wait`], but the metadata then marks its epoch,
-//! and replicas set aside the records that its leader lacks (`controller/unproven.rs`).
+//! and replicas set aside the records that its leader lacks (`controller/unproven.rs`). Until that leader appends, it
+//! still yields to a late replica whose log extends its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,9 +62,9 @@ pub enum Wait {
     /// The topic prefers a loss of records to a wait, or the wait is over.
     Never,
     /// For a few seconds (KIP-966), and until a majority of the replicas has been compared. It also waits for
-    /// enough votes to be sure of its log unless a disk is bad.
+    /// enough votes to be sure of its log unless a disk is bad, and for a holder that has stated a longer log.
     Briefly,
-    /// Until the election is proven.
+    /// Until the election is proven, or no holder is left to wait for.
     Always,
     /// As [`Briefly`](Self::Briefly) with any number of votes, for a topic that accepts a loss of unflushed records.
     ForMajority,
@@ -82,6 +83,8 @@ pub(super) struct Comparison {
     slack: usize,
     own_doubt: Doubt,
     doubts: BTreeMap<NodeId, Doubt>,
+    /// The replica that has responded with more records after the leadership began without proof.
+    late: Option<NodeId>,
 }
 
 impl Comparison {
@@ -94,7 +97,19 @@ impl Comparison {
             slack,
             own_doubt,
             doubts: BTreeMap::new(),
+            late: None,
         }
+    }
+
+    /// A comparison that only hands over to a late replica, if its log extends `own`.
+    pub(super) fn with_late(own: Tip, (node, tip): (NodeId, Tip), now_ms: i64) -> Option<Self> {
+        let (late, first) = (Some(node), Self::new(own, Doubt::UncleanStop, 0, now_ms));
+        first.is_extended_by(tip).then_some(Self { late, ..first })
+    }
+
+    /// The leader's tip, unless the leadership has already begun once.
+    pub(super) fn first_tip(&self) -> Option<Tip> {
+        self.late.is_none().then_some(self.own)
     }
 
     /// Whether a follower has stated its tip, and is sent nothing until the verdict.
@@ -149,6 +164,14 @@ impl Comparison {
         wait: Wait,
         now_ms: i64,
     ) -> Verdict {
+        let may_still_wait = now_ms - self.began_ms < OPTIONAL_WAIT_MS;
+        if let Some(late) = self.late {
+            return match self.is_ahead(late) && image.replicas.contains(&late) {
+                true if is_active(late) => Verdict::YieldTo(late),
+                true if may_still_wait => Verdict::Pending,
+                _ => Verdict::LeadWithout(vec![late]),
+            };
+        }
         let is_holder = |n: &NodeId| image.isr.contains(n) || image.elr.contains(n);
         // A replica that is being added may have a stale log from an earlier assignment.
         let others =
@@ -177,7 +200,6 @@ impl Comparison {
             false => !is_proven && ahead.is_empty(),
         };
         let is_silent = |n: &NodeId| !self.responses.contains_key(n);
-        let may_still_wait = now_ms - self.began_ms < OPTIONAL_WAIT_MS;
         if may_still_wait && others().any(|n| is_silent(&n) && is_active(n) && is_awaited(&n)) {
             return Verdict::Pending;
         }
@@ -196,6 +218,7 @@ impl Comparison {
         let must_wait = match wait {
             Wait::Never => false,
             Wait::ForMajority => may_still_wait || !is_majority,
+            Wait::Briefly if missed.iter().any(|n| self.is_ahead(*n)) => true,
             Wait::Briefly => may_still_wait || !is_majority || votes(Doubt::UncleanStop) <= self.slack,
             Wait::Always => true,
         };

@@ -34,7 +34,7 @@ use std::{
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 
 use super::{
-    comparison::Comparison,
+    comparison::{Comparison, Tip, Verdict},
     majority::{CommitRule, Doubt},
     message::{FollowerStatus, LogEnds, Order},
     stragglers::Stopwatch,
@@ -202,6 +202,8 @@ pub struct Leader {
     uploaded_end: Offset,
     /// After an unclean stop or an election with slack, until the leadership begins.
     pub(super) comparison: Option<Comparison>,
+    /// The tip with which the leadership began, if that was without proof.
+    unproven_tip: Option<Tip>,
 }
 
 impl Leader {
@@ -234,6 +236,7 @@ impl Leader {
             removals: Removals::default(),
             uploaded_end: Offset(0),
             comparison: None,
+            unproven_tip: None,
         }
     }
 
@@ -291,10 +294,11 @@ impl Leader {
     }
 
     /// Ends the comparison of logs, and has the followers probed again.
-    pub(super) fn end_comparison(&mut self, now_ms: i64) {
+    pub(super) fn end_comparison(&mut self, verdict: &Verdict, now_ms: i64) {
         let Some(comparison) = self.comparison.take() else {
             return;
         };
+        self.unproven_tip = comparison.first_tip().filter(|_| *verdict != Verdict::Lead);
         for (_, follower) in (self.followers.iter_mut()).filter(|(node, _)| comparison.holds_back(**node)) {
             follower.probe_again();
             follower.caught_up_ms = now_ms;
@@ -426,7 +430,7 @@ impl Leader {
             Progress::Due(order) => {
                 let order = *order;
                 assert!(
-                    order == Order::Probe || self.comparison.is_none(),
+                    order == Order::Probe || self.comparison.as_ref().and_then(Comparison::first_tip).is_none(),
                     "node {node:?} is sent {order:?} during {:?}",
                     self.comparison
                 );
@@ -564,6 +568,13 @@ impl Leader {
         let Some(follower) = self.followers.get_mut(&node).filter(|f| f.round == round) else {
             return false;
         };
+        // A replica that is being added may have a stale log from an earlier assignment.
+        if let (None, Some(own), FollowerStatus::Log(ends)) = (&self.comparison, self.unproven_tip, status)
+            && epochs.latest().unwrap_or(LeaderEpoch::NONE) == own.0
+            && !self.adding.contains(&node)
+        {
+            self.comparison = Comparison::with_late(own, (node, (ends.last_epoch, ends.log_end)), now_ms);
+        }
         if let Some(comparison) = &mut self.comparison {
             match status {
                 FollowerStatus::Log(ends) => {

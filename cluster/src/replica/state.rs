@@ -203,7 +203,7 @@ impl Replica {
     ) -> Verdict {
         let verdict = self.verdict(image, is_active, wait, now_ms);
         if let Some(leader) = self.leader_mut().filter(|_| verdict.leads()) {
-            leader.end_comparison(now_ms);
+            leader.end_comparison(&verdict, now_ms);
             self.trust = Trust::Complete;
             // Producers could not send their batches again during the comparison.
             self.expect_gaps_of_predecessor(image, now_ms);

@@ -158,7 +158,7 @@ fn the_wait_for_a_holder_that_is_down_depends_on_the_settings() {
         (Wait::Briefly, vec![(1, (3, 100))], 0, false),
         (Wait::Briefly, vec![(1, (3, 100))], LATE_MS, true),
         (Wait::Briefly, vec![], LATE_MS, false),
-        (Wait::Briefly, vec![(1, (3, 100)), (2, (3, 500))], LATE_MS, true),
+        (Wait::Briefly, vec![(1, (3, 100)), (2, (3, 500))], LATE_MS, false),
         (Wait::Always, vec![(1, (3, 100))], LATE_MS, false),
     ] {
         let mut replica = elected(&image, true);
@@ -170,6 +170,21 @@ fn the_wait_for_a_holder_that_is_down_depends_on_the_settings() {
         assert_eq!(verdict, expected(nodes(&[2])), "{wait:?} {responses:?} {now_ms}");
         assert_eq!(replica.check_leads(EPOCH).is_ok(), leads);
     }
+}
+
+#[test]
+fn a_leader_that_nobody_has_confirmed_yields_to_a_late_replica_with_more_records() {
+    let image = partition(&[0], &[]);
+    let mut replica = elected(&image, true);
+    assert!(replica.compare(&image, |_| false, Wait::Always, 0).leads());
+    respond(&mut replica, 1, (3, 490));
+    assert_eq!(replica.check_leads(EPOCH), Ok(()));
+    respond(&mut replica, 2, (3, 500));
+    assert!(replica.check_leads(EPOCH).is_err());
+    assert_eq!(
+        replica.compare(&image, |_| true, Wait::Always, 0),
+        Verdict::YieldTo(NodeId(2))
+    );
 }
 
 #[test]

@@ -153,9 +153,9 @@ fn an_unclean_election_ends_that_wait() {
     poll(scene, "the partition is online", |scene| told_leader(scene) == 0);
     start(scene, &[1]);
     BOTH.wait_for_isr(scene, BOTH.replicas);
-    BOTH.write(scene, LATER);
-    assert_later_records(scene, BOTH);
-    assert_set_aside(scene, BOTH, 1, COPIED..COUNT);
+    // Node 0 has appended nothing in their place.
+    BOTH.assert_records(scene, 0..COUNT);
+    assert!(BOTH.set_aside(scene, 1).is_empty());
 }
 
 #[test]
