@@ -3,7 +3,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     rc::Rc,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -268,10 +268,9 @@ impl ControllerDriver {
             let before = node.context.view();
             let (view, changed) = self.next_view(&node.context.shared);
             let removed = changed.removed_topics(&before.image, &view.image);
-            if let Some((name, _)) = removed.iter().find(|(_, id)| is_lost(&before, &view.image, id)) {
-                self.quorum.end(format!(
-                    "the metadata lacks the topic {name:?}, and has no record of its deletion. Start this node again: \
-                     it then sets its replicas of that topic aside"
+            if let Some(reason) = last_copy(node, (&before, &view), &changed, &removed).await {
+                (self.quorum).end(format!(
+                    "{reason}. Start this node again: it then sets those records aside"
                 ));
                 let context = &node.context;
                 context.stop.wait(|| context.is_stopping().then_some(())).await;
@@ -286,6 +285,43 @@ impl ControllerDriver {
             (node.coordinator().groups).metadata_changed(&node.replication, &view.image, removed);
         }
     }
+}
+
+/// Why the next view must not be installed: it would delete records of which this node may have the last copy.
+async fn last_copy<P: NodePlatform>(
+    node: &Rc<Node<P>>,
+    (before, next): (&View, &Arc<View>),
+    changed: &Delta,
+    removed: &HashSet<(String, Uuid)>,
+) -> Option<String> {
+    if let Some((name, _)) = removed.iter().find(|(_, id)| is_lost(before, &next.image, id)) {
+        return Some(format!(
+            "the metadata lacks the topic {name:?}, and has no record of its deletion"
+        ));
+    }
+    let is_leaving =
+        |key: &PartitionKey| !next.placement.contains_key(key) && next.image.last_unproven_election(key).is_some();
+    let leaving: Vec<PartitionKey> = match changed.since(before.image.version) {
+        Some(keys) => keys.iter().copied().filter(is_leaving).collect(),
+        None => before.placement.keys().copied().filter(is_leaving).collect(),
+    };
+    for (key, shard) in leaving
+        .into_iter()
+        .filter_map(|key| Some((key, before.placement.get(&key)?.index())))
+    {
+        let next = Arc::clone(next);
+        let look = move |n: Rc<Node<P>>| async move {
+            n.replication
+                .slot(&key)
+                .is_some_and(|slot| slot.may_be_last_copy(&next.image))
+        };
+        if let Ok(true) = node.router.call(node, shard, look).await {
+            return Some(format!(
+                "partition {key} has moved away before this replica was compared with a leader that has no proof"
+            ));
+        }
+    }
+    None
 }
 
 /// Whether a topic with replicas on this node is missing from the next image without having been deleted. Only a

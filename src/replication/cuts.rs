@@ -1,4 +1,4 @@
-//! What a follower does before it drops records for its leader.
+//! What a replica does before it drops records for its leader, or for the object store.
 //!
 //! Invariant: it drops a record only with proof that the record was never committed or that the leader has it,
 //! or after it has set the record aside. A topic whose settings accept a loss of records is exempt.
@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use millrace_cluster::{
-    metadata::NodeId,
+    metadata::{NodeId, tier::Catalog},
     replica::{
         Request,
         follower::{self, Decision},
@@ -23,16 +23,20 @@ use super::{
     slot::Slot,
 };
 
-/// Records that must stay in the log for now.
+/// Why records must stay in the log for now.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "offsets {first} to {last} may have been acknowledged, and cannot be set aside: {source}. This replica keeps them \
-     and stays out of the ISR. To give them up, set unclean.leader.election.enable=true until it is in sync"
-)]
-pub(super) struct Kept {
-    first: Offset,
-    last: Offset,
-    source: SetAsideError,
+pub(super) enum Kept {
+    #[error(
+        "offsets {first} to {last} may have been acknowledged, and cannot be set aside: {source}. This replica keeps \
+         them and stays out of the ISR. To give them up, set unclean.leader.election.enable=true until it is in sync"
+    )]
+    NotSetAside {
+        first: Offset,
+        last: Offset,
+        source: SetAsideError,
+    },
+    #[error("the log has committed records, and is copied again only once it has left the ISR")]
+    InSync,
 }
 
 /// Prepares what a follower has decided to do for a `request` of `leader`. The caller has the slot's turn.
@@ -46,12 +50,28 @@ pub(super) async fn before_order<P: Platform>(
     decision: Decision,
 ) -> Result<(), Kept> {
     let status = slot.partition.status();
-    if let Some(dropped) = follower::dropped_of(decision, status.log_start..status.log_end) {
+    let (whole, is_restart) = (
+        status.log_start..status.log_end,
+        matches!(decision, Decision::Restart { .. }),
+    );
+    if is_restart && is_unchecked(replication, slot) {
+        // The leader's log starts too late to show which of these records it has ever had.
+        set_aside(replication, slot, leader, whole, false).await?;
+    } else if let Some(dropped) = follower::dropped_of(decision, whole) {
         let checkpoint = replication.checkpoints.recall(slot).unwrap_or_default();
         let (committed_end, epoch) =
             (slot.partition).with_state(|log| (log.known_committed_end(), log.epochs.epoch_of(dropped.start)));
         let is_committed = dropped.start < committed_end.max(checkpoint);
-        if is_committed || replication.context.view().image.last_unproven_election(&slot.key) > epoch {
+        let view = replication.context.view();
+        let is_unproven = view.image.last_unproven_election(&slot.key) > epoch;
+        let found = view.image.find(&slot.key.topic, slot.key.partition);
+        let is_counted_on =
+            found.is_some_and(|(topic, p)| p.isr.contains(&view.me) && !may_lose(&replication.context, topic));
+        // The leader only suspects that this log is stale. Its next order will drop nothing that it lacks.
+        if is_restart && is_committed && !is_unproven && is_counted_on {
+            return Err(Kept::InSync);
+        }
+        if is_committed || is_unproven {
             set_aside(replication, slot, leader, dropped, is_committed).await?;
         }
     }
@@ -93,6 +113,29 @@ pub(super) async fn before_rebuild<P: Platform>(
     Ok(())
 }
 
+/// Prepares that an elected replica's log is emptied for the records of a catalog. The log is set aside whole if it has
+/// other records at their offsets.
+///
+/// # Errors
+/// [`Kept`]: the log must stay as it is.
+pub(super) async fn before_refill<P: Platform>(
+    replication: &Replication<P>,
+    slot: &Slot,
+    catalog: &Catalog,
+) -> Result<(), Kept> {
+    let (status, me) = (slot.partition.status(), replication.context.shared.node_id);
+    let last_shared = status.log_end.min(catalog.end) - 1;
+    let own =
+        (slot.partition.with_state(|log| log.epochs.epoch_of(last_shared))).filter(|_| last_shared >= status.log_start);
+    match own
+        .zip(catalog.epoch_of(last_shared))
+        .is_some_and(|(own, stored)| own != stored)
+    {
+        true => set_aside(replication, slot, me, status.log_start..status.log_end, false).await,
+        false => Ok(()),
+    }
+}
+
 async fn set_aside<P: Platform>(
     replication: &Replication<P>,
     slot: &Slot,
@@ -114,7 +157,7 @@ async fn set_aside<P: Platform>(
         return Ok(());
     }
     let copied = setting_aside::copy(replication, slot, &topic.name, offsets).await;
-    if let Some(entry) = copied.map_err(|source| Kept { first, last, source })? {
+    if let Some(entry) = copied.map_err(|source| Kept::NotSetAside { first, last, source })? {
         let what = match is_committed {
             true => "some of which were committed",
             false => "which may or may not have been acknowledged",

@@ -50,12 +50,20 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
     deletions::meet(replication, &slot).await;
     // A failed log can be read, and followers can copy it.
     if is_unfit(replication, &slot) || has_failed && others_can_lead(context, &slot) {
+        if has_failed && !others_can_lead(context, &slot) && !slot.is_wait_logged.replace(true) {
+            tracing::error!(
+                partition = %slot.key,
+                "this broker cannot lead, because its log has failed before it could follow a deletion or the object \
+                 store: start another replica, or restart this broker"
+            );
+        }
         // `run` asks for another leader.
         return replication.watch(&slot);
     }
     if !is_due() {
         return;
     }
+    slot.checked_in.set(epoch);
     if context.view().image.last_unclean_election(&slot.key) == Some(epoch) {
         tracing::error!(
             partition = %slot.key, log_end = %slot.partition.status().log_end,

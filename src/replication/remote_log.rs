@@ -13,13 +13,13 @@ use bytes::BytesMut;
 use futures_lite::future;
 use millrace_cluster::metadata::tier::{Catalog, Role};
 use millrace_engine::{
-    LeaderEpoch, Offset,
+    LeaderEpoch, Offset, StorageError,
     kafka_batch::{Marker, Outcome},
     log::{EpochCache, LogState, OpenTransaction},
     shard::FetchedBatch,
 };
 
-use super::{Replication, services::Platform, slot::Slot};
+use super::{Replication, cuts, services::Platform, slot::Slot};
 use crate::{error::BrokerError, remote::format};
 
 /// Pause after a failed attempt to refill a log.
@@ -197,8 +197,21 @@ async fn deposed(slot: &Slot, epoch: LeaderEpoch) {
     slot.partition.waits.events.wait(is_over).await;
 }
 
-/// Empties a log that ends before the uploaded records do, or that has others in their place. Uploaded
-/// records are committed, so it has nothing that they lack.
+/// Empties a log, after it has set aside the records that it has in place of the catalog's.
+async fn restart<P: Platform>(
+    replication: &Replication<P>,
+    slot: &Slot,
+    catalog: &Catalog,
+    at: Offset,
+) -> Result<(), BrokerError> {
+    let saved = cuts::before_refill(replication, slot, catalog).await;
+    saved.map_err(|kept| StorageError::Offline {
+        cause: kept.to_string(),
+    })?;
+    Ok(replication.context.engine.restart_at(&slot.partition, at).await?)
+}
+
+/// Empties a log that ends before the uploaded records do, or that has others in their place.
 async fn give_way<P: Platform>(
     replication: &Replication<P>,
     slot: &Slot,
@@ -211,7 +224,7 @@ async fn give_way<P: Platform>(
             "the log of a new leader lacks records that are in the object store: it is emptied, and goes on after them"
         );
     }
-    Ok(replication.context.engine.restart_at(&slot.partition, at).await?)
+    restart(replication, slot, catalog, at).await
 }
 
 /// Empties a compacted log that does not lead up to its backup, once all of the backup has been read back.
@@ -240,11 +253,7 @@ async fn make_room<P: Platform>(
         partition = %key, log_end = %slot.partition.status().log_end,
         "the log of a new leader does not lead up to the records of its backup: it is emptied, and refilled"
     );
-    Ok(replication
-        .context
-        .engine
-        .restart_at(&slot.partition, catalog.start)
-        .await?)
+    restart(replication, slot, catalog, catalog.start).await
 }
 
 /// Appends the next chunk of a backup. After the last one, ends the transactions whose markers are

@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 use millrace_cluster::{
     lease,
-    metadata::{NodeId, tier::Catalog},
+    metadata::{Image, NodeId, tier::Catalog},
     replica::{Leader, Replica, ReplicaError, Timing, follower::Log, sequence_gap_grace},
 };
 use millrace_engine::{
@@ -28,7 +28,10 @@ use millrace_engine::{
 };
 
 use super::{Replication, services::Platform};
-use crate::{error::BrokerError, shard::context::Context};
+use crate::{
+    error::BrokerError,
+    shard::{context::Context, recovered},
+};
 
 /// A replica on this shard.
 pub struct Slot {
@@ -51,8 +54,8 @@ pub struct Slot {
     pub(super) waits_since: Cell<Option<Duration>>,
     /// That reason was logged.
     pub(super) is_wait_logged: Cell<bool>,
-    /// The last leader epoch in which this process found the log to be a prefix of the leader's, or set aside
-    /// the rest.
+    /// The last leader epoch in which this process led, found the log to be a prefix of the leader's, or set
+    /// aside the rest.
     pub(super) checked_in: Cell<LeaderEpoch>,
     /// Bytes that the last attempt to set records aside had reached when it ran out of room.
     pub(super) set_aside_bytes_min: Cell<u64>,
@@ -147,6 +150,12 @@ impl Slot {
     #[must_use]
     pub fn follower_lags(&self) -> Vec<(NodeId, u64)> {
         self.replica().leader().map_or_else(Vec::new, |l| l.lags().collect())
+    }
+
+    /// Whether the log may have the only copy of records that the leader of an unproven election lacked.
+    pub(crate) fn may_be_last_copy(&self, image: &Image) -> bool {
+        image.last_unproven_election(&self.key) > Some(self.checked_in.get())
+            && self.partition.with_state(|log| recovered::may_be_last_copy(image, log))
     }
 
     /// Fails unless this replica leads under `epoch`.

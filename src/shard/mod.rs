@@ -15,7 +15,7 @@ pub mod install;
 mod lease;
 pub mod levels;
 pub(crate) mod pools;
-mod recovered;
+pub(crate) mod recovered;
 pub mod scrubber_stats;
 pub(crate) mod set_aside;
 pub mod settings;

@@ -5,7 +5,10 @@
 
 use std::collections::HashMap;
 
-use millrace_cluster::metadata::{Image, PROOF_LEVEL};
+use millrace_cluster::{
+    controller::leadership,
+    metadata::{Image, PROOF_LEVEL},
+};
 use millrace_engine::{
     LeaderEpoch, PartitionKey, StorageError,
     format::layout,
@@ -23,10 +26,13 @@ use super::{
 };
 
 /// Whether a log that the metadata does not assign to this node may have the only copy of acknowledged records.
-fn may_be_last_copy(image: &Image, log: &LogState) -> bool {
+pub(crate) fn may_be_last_copy(image: &Image, log: &LogState) -> bool {
     log.log_start() < log.log_end()
-        && match image.partition(&log.key.topic, log.key.partition) {
-            Some(_) => image.facts(&log.key).unproven > log.epochs.latest(),
+        && match image.find(&log.key.topic, log.key.partition) {
+            Some((topic, _)) => {
+                image.last_unproven_election(&log.key) > log.epochs.latest()
+                    && !leadership::unclean_allowed(image, topic)
+            }
             None => image.feature_level >= PROOF_LEVEL && !image.is_deleted(&log.key.topic),
         }
 }

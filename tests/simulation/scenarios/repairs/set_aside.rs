@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, ops::Range, path::Path};
 
-use millrace_engine::format::layout;
+use millrace_cluster::metadata::MetadataRecord;
+use millrace_engine::{Offset, format::layout};
 use millrace_net::kafka::messages::MetadataRequest;
 
 use super::{
@@ -14,7 +15,9 @@ use super::{
 };
 use crate::{
     plan::{DATA, Plan},
+    requests,
     scenarios::steps::poll,
+    wire::To,
 };
 
 const PAIR: Topic = Topic::new(0, "tail", &[0, 1]).with(&[ONE_IN_SYNC]);
@@ -109,6 +112,48 @@ fn two_nodes_go_on_and_the_late_one_sets_aside_what_only_it_has() {
         assert_later_records(scene, topic);
         assert_set_aside(scene, topic, 1, COPIED..COUNT);
         assert!(has_logged(scene, 1, "may or may not have been acknowledged"));
+    }
+}
+
+/// Nodes 0 and 2 have gone on without the records that only node 1 has.
+fn go_on_without_node_1() -> Scene {
+    let mut scene = lose_all_but_one_copy(plan(1, &[TRIPLE]), TRIPLE);
+    start(&mut scene, &[0, 2]);
+    TRIPLE.wait_for_isr(&mut scene, &[0, 2]);
+    TRIPLE.write(&mut scene, LATER.start..LATER.start + COUNT);
+    scene
+}
+
+#[test]
+fn a_late_node_sets_its_log_aside_if_the_leaders_starts_after_it() {
+    let scene = &mut go_on_without_node_1();
+    let (leader, to) = (To::Leader(TRIPLE.key), Offset(COUNT + 1));
+    let deleted = scene.run(async move |wire| requests::delete_records(wire, leader, (TRIPLE.name, 0), to).await);
+    assert_eq!(deleted, Some(to));
+    start(scene, &[1]);
+    TRIPLE.wait_for_isr(scene, ALL);
+    assert_set_aside(scene, TRIPLE, 1, 0..COUNT);
+}
+
+#[test]
+fn a_late_node_sets_aside_a_replica_that_has_moved_away() {
+    for is_running in [false, true] {
+        let scene = &mut go_on_without_node_1();
+        if is_running {
+            scene.cluster.blocked_leader.set(Some(0));
+            start(scene, &[1]);
+        }
+        let mut partition = TRIPLE.partition(scene);
+        partition.replicas.retain(|node| node.0 != 1);
+        let record = MetadataRecord::Partition {
+            topic: TRIPLE.key.topic.into_bytes(),
+            partition: 0,
+            state: partition,
+        };
+        scene.stage.apply(0, vec![record]).expect("a change");
+        scene.start(1);
+        wait_for_log(scene, 1, &format!("offsets 0 to {} are set aside", COUNT - 1));
+        assert_eq!(has_logged(scene, 1, "has moved away"), is_running);
     }
 }
 
