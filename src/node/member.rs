@@ -60,7 +60,10 @@ pub fn start<P: NodePlatform>(
         host.now_ms()
     });
     if node.replication.has_unchecked_logs() {
-        quorum.distrust_log(context.shared.static_settings.allows_unproven_elections());
+        quorum.distrust_log(
+            context.shared.static_settings.allows_unproven_elections(),
+            context.wall_ms(),
+        );
     }
     node.coordinate(Coordinator {
         controller: ControllerDriver::new(Rc::clone(&quorum), context.shared.shards),

@@ -182,9 +182,10 @@ impl QuorumDriver {
     }
 
     /// As [`Quorum::distrust_log`]. Unless `may_give_up`, no timer ends the wait for other voters.
-    pub(crate) fn distrust_log(&self, may_give_up: bool) {
+    pub(crate) fn distrust_log(&self, may_give_up: bool, wall_ms: i64) {
         let mut quorum = self.quorum.borrow_mut();
         quorum.distrust_log();
+        quorum.note_start_time(wall_ms);
         if !may_give_up {
             quorum.wait_for_proof();
         }

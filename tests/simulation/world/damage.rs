@@ -164,11 +164,16 @@ impl World {
         let Some(snapshot) = self.machines[node].snapshot.take() else {
             return false;
         };
-        self.end_process(node, Life::NoProcess, |host, _| with_time_of(host, snapshot));
+        self.restore_disk(node, snapshot);
         self.crashes += 1;
         tracing::info!(node, at = self.now, "restored a snapshot");
         self.cluster.count("snapshots restored");
         true
+    }
+
+    /// Ends a broker, and gives its machine this disk.
+    pub(crate) fn restore_disk(&mut self, node: usize, disk: SimHost) {
+        self.end_process(node, Life::NoProcess, |host, _| with_time_of(host, disk));
     }
 
     /// Gives a node that is down an empty data folder.

@@ -17,9 +17,14 @@ use super::Quorum;
 /// whose log is ahead gets as long again to win.
 const WAIT_ELECTIONS: usize = 3;
 
-/// Terms that a voter skips when it gives up the wait. Its disk may have forgotten terms, and Raft tells entries
-/// apart only by their terms.
+/// The least number of terms that a voter skips after it has given up the wait. Its disk may have forgotten terms,
+/// and Raft tells entries apart only by their terms.
 const SKIPPED_TERMS: u64 = 1_000;
+/// The voter skips at least to the number of seconds since this time, s since 1970. A restored disk then neither
+/// repeats an earlier skip nor falls below it.
+const TERMS_BEGIN_S: i64 = 1_600_000_000;
+/// DescribeQuorum has 31 bits for a term.
+const CLOCK_TERM_MAX: i64 = 1 << 30;
 
 /// The last term of a log, and its last index. A greater tip is further ahead.
 type Tip = (u64, u64);
@@ -50,6 +55,30 @@ impl Quorum {
     /// before the first message.
     pub fn distrust_log(&mut self) {
         self.comparison = (!self.is_alone()).then(Comparison::default);
+    }
+
+    /// Notes the wall clock at the start, ms since 1970, for the terms that a [distrusted](Self::distrust_log) log skips.
+    pub fn note_start_time(&mut self, wall_ms: i64) {
+        self.clock_term = (wall_ms / 1_000 - TERMS_BEGIN_S)
+            .clamp(0, CLOCK_TERM_MAX)
+            .unsigned_abs();
+    }
+
+    /// Skips terms before the first election after an unproven wait. A message that another voter also lacks a leader
+    /// begins that election, so a member that has merely not reached the leader yet deposes nobody.
+    pub(super) fn skip_terms_before(&mut self, message: &Message) {
+        let begins_election = match message.get_msg_type() {
+            MessageType::MsgRequestPreVote | MessageType::MsgRequestVote => true,
+            MessageType::MsgRequestPreVoteResponse => !message.reject,
+            _ => false,
+        };
+        if self.owes_skip && begins_election {
+            let (term, raft) = ((self.term() + SKIPPED_TERMS).max(self.clock_term), &mut self.raft.raft);
+            raft.become_follower(term, raft::INVALID_ID);
+            // The member campaigns at its next tick.
+            raft.election_elapsed = 2 * self.election_ticks;
+            self.owes_skip = false;
+        }
     }
 
     /// Makes a [distrusted](Self::distrust_log) log wait for the other voters without a time limit.
@@ -125,12 +154,7 @@ impl Quorum {
         let is_filled = has_leader && raft.commit_to_current_term();
         if is_filled || !comparison.needs_proof && comparison.waited_ticks > WAIT_ELECTIONS * self.election_ticks {
             self.comparison = None;
-            if !has_leader {
-                let elapsed = raft.election_elapsed;
-                raft.become_follower(raft.term + SKIPPED_TERMS, raft::INVALID_ID);
-                raft.election_elapsed = elapsed;
-                self.draw_election_timeout();
-            }
+            self.owes_skip = !has_leader;
             return;
         }
         if has_leader || !raft.promotable() || comparison.ticks % raft.heartbeat_timeout() != 0 {

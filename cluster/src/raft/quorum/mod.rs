@@ -141,6 +141,10 @@ pub struct Quorum {
     large_changes: u64,
     /// `None` once the log is trusted.
     comparison: Option<Comparison>,
+    /// The comparison has ended without proof, and no leader has been known since.
+    owes_skip: bool,
+    /// See [`note_start_time`](Self::note_start_time).
+    clock_term: u64,
     /// See [`fork`](Self::fork).
     fork: Option<u64>,
 }
@@ -210,6 +214,8 @@ impl Quorum {
             ticks_away: 0,
             large_changes: 0,
             comparison: None,
+            owes_skip: false,
+            clock_term: 0,
             fork: None,
         };
         quorum.draw_election_timeout();
@@ -445,10 +451,12 @@ impl Quorum {
         if self.is_held_back(&message) {
             return Ok(());
         }
+        self.skip_terms_before(&message);
         let (led, stepped) = (self.is_leader(), self.raft.step(message));
         if self.is_leader() && !led {
             self.count_voters_as_active(now_ms);
         }
+        self.owes_skip &= self.leader().is_none();
         self.draw_election_timeout();
         match stepped {
             // Of a member that was removed, or of a term gone by: dropped, as Raft wants it.

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use millrace_cluster::controller::topics;
+use millrace_cluster::{controller::topics, raft::Quorum};
 
 use super::{
-    ALL, Scene, configure, has_logged, plan, poll, start,
+    ALL, Scene, configure, has_logged, plan, poll, start, stop,
     topic::{COUNT, Topic, files_with},
     wait_for_log,
 };
@@ -52,6 +52,27 @@ fn a_voter_stops_and_keeps_its_folder_if_the_quorum_has_replaced_its_committed_e
                 .any(|kind| has_last_record(scene, Path::new(DATA), kind))
         );
     }
+}
+
+#[test]
+fn a_restored_voter_does_not_repeat_the_term_that_it_has_forgotten() {
+    let term = |scene: &Scene| {
+        let member = scene.cluster.member(0).expect("it runs");
+        member.coordinator().controller.quorum.with(Quorum::term)
+    };
+    let scene = &mut Scene::new(plan(1, &[OLD]));
+    let before = scene.host(0).after_kill();
+    stop(scene, &[1]);
+    scene.kill(0);
+    scene.wait(1_000);
+    start(scene, &[0]);
+    let forgotten = term(scene);
+    assert!(forgotten > 1_000, "no term was skipped");
+    scene.wait(2_000);
+    scene.kill(2);
+    scene.restore_disk(0, before);
+    start(scene, &[0, 1]);
+    assert!(term(scene) > forgotten, "{} after {forgotten}", term(scene));
 }
 
 #[test]
