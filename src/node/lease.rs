@@ -12,7 +12,7 @@ use millrace_cluster::{
     controller::brokers,
     distance::Distance,
     lease::{self, Lease, Renewal},
-    metadata::{Image, NodeId},
+    metadata::{Image, NodeId, PROOF_LEVEL},
     raft::Quorum,
 };
 use millrace_engine::{host::Host, sync::concurrently};
@@ -182,20 +182,27 @@ impl<P: NodePlatform> Keeper<'_, P> {
                 self.distance.borrow_mut().observe(took, self.now());
             }
             let due = quorum.with(|q| self.distance.borrow().due(q.image(), self.now()));
-            let is_in_vain = !self.holds() && due.is_none() && !quorum.is_busy();
+            let is_in_vain = !self.holds() && !quorum.is_busy();
             lapsed_for = match is_in_vain && quorum.with(|q| q.leader().is_some() && can_resign(q.image(), q.node())) {
                 true => lapsed_for + self.interval,
                 false => Duration::ZERO,
             };
-            if lapsed_for > context.settings().broker_session_timeout {
+            let patience = context.settings().broker_session_timeout;
+            if lapsed_for > patience {
                 self.resign().await;
             }
-            if let Some((is_distant, record)) = due
-                && (quorum.change(&context.host, |_| (vec![record.clone()], ())).await).is_ok()
-            {
-                self.distance.borrow_mut().committed(is_distant);
-                report_distance(is_distant);
+            // With a hanging core it could not fence others.
+            if self.controller.standing.get() != Standing::Usual {
+                quorum.hand_over();
             }
+            let Some((is_distant, record)) = due else { continue };
+            if (quorum.change(&context.host, |_| (vec![record.clone()], ())).await).is_err() {
+                lapsed_for += patience;
+                continue;
+            }
+            self.distance.borrow_mut().committed(is_distant);
+            report_distance(is_distant);
+            lapsed_for = Duration::ZERO;
         }
     }
 
@@ -224,9 +231,12 @@ impl<P: NodePlatform> Keeper<'_, P> {
     }
 }
 
-/// The last active broker stays, for the partitions that need no lease.
+/// A majority of the brokers stays, because appends need no lease. Below the level of long leases, a long link would
+/// be enough to fence a broker.
 fn can_resign(image: &Image, me: NodeId) -> bool {
-    image.is_active(me) && image.active().any(|node| node != me)
+    image.feature_level >= PROOF_LEVEL
+        && image.is_active(me)
+        && 2 * (image.active().count() - 1) > image.brokers().count()
 }
 
 fn report_distance(is_distant: bool) {

@@ -97,6 +97,21 @@ fn a_broker_that_is_too_far_for_any_lease_hands_over_until_it_gets_one() {
 }
 
 #[test]
+fn a_majority_goes_on_taking_records_if_no_follower_of_the_quorum_gets_a_lease() {
+    let scene = &mut with_default_timeouts(1);
+    for ms in (50..=400).step_by(50) {
+        (0..NODES).for_each(|node| scene.cluster.network.delay(node, ms));
+        scene.wait(2_000);
+    }
+    scene.wait(2 * SETTLING_MS);
+    assert_eq!(scene.cluster.image().active().count(), 2);
+    poll(scene, "a record is acknowledged", |scene| {
+        let node = leader(scene, key(0));
+        scene.produce(node, key(0), "x").is_ok()
+    });
+}
+
+#[test]
 fn a_leader_that_reaches_none_of_its_running_followers_hands_over() {
     let scene = &mut with_default_timeouts(1);
     let load = Load::start(scene, &[key(0)]);
