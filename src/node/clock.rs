@@ -6,7 +6,10 @@ use std::time::Duration;
 use millrace_cluster::metadata::PROOF_LEVEL;
 use millrace_engine::host::Host;
 
-use super::{services::NodePlatform, state::Node};
+use super::{
+    services::{NodePlatform, Surroundings},
+    state::Node,
+};
 
 /// How long a clock may be wrong or unconfirmed. Messages that waited during a pause have old times.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -29,6 +32,8 @@ pub(super) enum ClockError {
     Skewed { skew_ms: i64 },
     #[error("the clocks of the running voters differ, and no majority confirms that of this host. {REMEDY}")]
     Unconfirmed,
+    #[error("the clock of this host was set while the broker started: start it again")]
+    SetMeanwhile,
 }
 
 /// Fails unless the quorum confirms this node's clock, or cannot check clocks. The result is the skew, ms.
@@ -54,9 +59,17 @@ impl Failures {
     /// Whether a starting broker that has caught up with the quorum may register; false if it must ask again.
     ///
     /// # Errors
-    /// The clock has been wrong or unconfirmed for too long.
+    /// The clock has been wrong or unconfirmed for too long, or was set after the start.
     pub(super) fn admit<P: NodePlatform>(&mut self, node: &Node<P>) -> Result<bool, ClockError> {
-        self.note(check(node).map(drop), node.context.host.uptime())
+        let context = &node.context;
+        // Transactions and sessions keep the time of the start for as long as the process runs.
+        let set_by_ms = context.monotonic_ms().abs_diff(context.wall_ms());
+        if node.peers.members().is_cluster()
+            && set_by_ms > context.shared.static_settings.clock_skew_max_ms().unsigned_abs()
+        {
+            return Err(ClockError::SetMeanwhile);
+        }
+        self.note(check(node).map(drop), context.host.uptime())
     }
 
     fn note(&mut self, checked: Result<(), ClockError>, now: Duration) -> Result<bool, ClockError> {
@@ -78,7 +91,7 @@ pub(super) async fn watch<P: NodePlatform>(node: &Node<P>) {
             Ok(skew_ms) => (skew_ms, Ok(())),
             Err(error @ ClockError::Skewed { skew_ms }) => (skew_ms, Err(error)),
             // The other clock may be the wrong one.
-            Err(ClockError::Unconfirmed) => (0, Ok(())),
+            Err(_) => (0, Ok(())),
         };
         let is_large = skew_ms.unsigned_abs() > warning_ms;
         if !std::mem::replace(&mut has_warned, is_large) && is_large {

@@ -133,9 +133,13 @@ fn clients(static_settings: &StaticSettings) -> Clients {
     }
 }
 
+fn is_on_time(host: &SimHost) -> bool {
+    u128::try_from(host.now_ms()) == Ok(host.uptime().as_millis())
+}
+
 /// Runs a broker until it stops by itself or is told to. Its [`Life`] then says how it has ended.
 pub(crate) async fn run(cluster: Rc<Cluster>, node: usize, host: SimHost, folder: Rc<Cell<Folder>>) {
-    let plan = &cluster.plan;
+    let (plan, had_right_clock) = (&cluster.plan, is_on_time(&host));
     let storage = ShardConfig {
         unwritten: plan::storage(plan.shards).unwritten,
         ..plan.storage.clone()
@@ -166,7 +170,7 @@ pub(crate) async fn run(cluster: Rc<Cluster>, node: usize, host: SimHost, folder
             }
         }
     }
-    let has_right_clock = u128::try_from(host.now_ms()) == Ok(host.uptime().as_millis());
+    let has_right_clock = had_right_clock && is_on_time(&host);
     match &failure {
         Some(error @ ServeError::Join(JoinError::Refused(_))) if has_right_clock => {
             cluster.violate(format!("node {node}: {error}"));

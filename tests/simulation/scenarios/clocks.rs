@@ -30,8 +30,11 @@ fn a_broker_with_a_wrong_date_stops_and_does_not_start_until_its_clock_is_right(
         assert!(scene.logged(1, "the clock of this host").is_empty());
         assert_eq!(scene.read(key).records.len(), 1);
 
+        scene.until("it starts again", |world| world.cluster.member(0).is_some());
         scene.host(0).set_wall_clock_error(0);
         scene.until("the broker is back", |world| world.cluster.is_healthy());
+        let context = &scene.cluster.serving(0).expect("it runs").context;
+        assert_eq!(context.monotonic_ms(), context.wall_ms());
         assert_eq!(scene.read(key).records.len(), 1);
     }
 }
