@@ -13,33 +13,37 @@ use millrace_records::Record;
 
 use super::{COMMITTED, DELIVERY_LIMIT, GROUPS, LETTERED, producers::is_aborted};
 use crate::{
+    cluster::Cluster,
     logs::{self, Log},
     node::{LOCK_MS, TABLE, TABLE_NAME, key},
     tally::Tally,
 };
 
-/// What locks last for. A leader without followers begins again in the same epoch when it gets one.
+/// What locks last for. A leader without followers begins again in the same epoch when it gets one, or moves to
+/// another core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Leadership {
     leader: NodeId,
     epoch: LeaderEpoch,
     has_followers: bool,
+    core: Option<usize>,
 }
 
 impl Leadership {
     /// That of `node`, who may not be the leader.
-    pub(super) fn of(node: NodeId, image: &Image, key: PartitionKey) -> Self {
+    pub(super) fn of(node: NodeId, image: &Image, cluster: &Cluster, key: PartitionKey) -> Self {
         let partition = image.partition(&key.topic, key.partition).expect("it was founded");
         Self {
             leader: node,
             epoch: partition.leader_epoch,
             has_followers: partition.replicas.len() > 1,
+            core: cluster.replica(node.0 as usize, key).map(|shard| shard.context.shard),
         }
     }
 
     /// Whether it is that of the latest metadata. A broker may not know that it is not.
-    pub(super) fn has_lasted(self, latest: &Image, key: PartitionKey) -> bool {
-        self == Self::of(self.leader, latest, key)
+    pub(super) fn has_lasted(self, cluster: &Cluster, key: PartitionKey) -> bool {
+        self == Self::of(self.leader, &cluster.image(), cluster, key)
     }
 }
 

@@ -223,7 +223,12 @@ fn begin(shared: &Shared, session: &Session, group: usize, key: PartitionKey) ->
         group,
         key,
         holder: session.holder,
-        leadership: Leadership::of(NodeId(node as i32), &member.context.view().image, key),
+        leadership: Leadership::of(
+            NodeId(node as i32),
+            &member.context.view().image,
+            &shared.wire.cluster,
+            key,
+        ),
         event: shared.ledger.borrow_mut().event(),
         at: shared.wire.now(),
     })
@@ -243,7 +248,7 @@ async fn fetch(
         is_empty &= data.error_code == 0 && data.acquired_records.is_empty();
         match requests::result(data.error_code) {
             Ok(()) if !data.acquired_records.is_empty() => {
-                let has_lasted = begun[&key].leadership.has_lasted(&shared.wire.cluster.image(), key);
+                let has_lasted = begun[&key].leadership.has_lasted(&shared.wire.cluster, key);
                 shared.check(|ledger, now| ledger.deliver(&begun[&key], has_lasted, &data, now));
                 deliveries.push((key, data));
             }
@@ -269,7 +274,7 @@ async fn acknowledge(
     let request = begin(shared, session, group, key)?;
     let locked_until = shared.ledger.borrow_mut().begin_acknowledgement(&request, &verdicts);
     let result = session.acknowledge(key, &verdicts).await;
-    let has_lasted = request.leadership.has_lasted(&shared.wire.cluster.image(), key);
+    let has_lasted = request.leadership.has_lasted(&shared.wire.cluster, key);
     let answer = match result {
         Some(Ok(())) => Answer::Confirmed,
         Some(Err(error @ (ResponseError::InvalidRecordState | ResponseError::InvalidRequest))) => {
