@@ -4,14 +4,20 @@ set -euo pipefail
 usage() {
   cat <<'HELP'
 usage: scripts/soak.sh [MINUTES]
+       scripts/soak.sh api | client | model | stutters
+       scripts/soak.sh seeds [MINUTES]
        scripts/soak.sh programs [ROUNDS [PYTEST ARGUMENTS…]]
 
-The first form runs scripts/check-api.sh, builds the client's packages, tests its POSIX backend,
-checks the model of majority commits with large bounds and runs one round of the second form. Then
-it looks for seeds that fail in the engine's crash tests and in the simulations, for 60 minutes
-unless stated. A failure names its seed.
+The first form runs all parts, and one round of `programs`. Each part also runs alone:
 
-The second runs the client tests that have the marker `soak`:
+  api        scripts/check-api.sh
+  client     builds the client's packages, and tests its POSIX backend
+  model      checks the model of majority commits with large bounds
+  stutters   simulates a disk that stutters for an hour
+  seeds      looks for seeds that fail in the engine's crash tests and in the simulations, for 60
+             minutes unless stated. A failure names its seed
+
+`programs` runs the client tests that have the marker `soak`:
   - Streams, Connect, Flink and other programs on one node and three, while brokers and programs are
     killed and partitions move
   - Streams and a plain group that move from three nodes of Apache Kafka with a mirror, while leaders
@@ -36,30 +42,40 @@ if [ "${1:-}" = programs ] && [[ ${2:-5} =~ ^[1-9][0-9]*$ ]]; then
   export MILLRACE_TEST_WEED=$tools/seaweedfs/bin/weed
   exec scripts/test.sh clients -m soak "${@:3}"
 fi
-if [ $# -gt 1 ] || [[ ! "${1:-60}" =~ ^[0-9]+$ ]]; then
-  usage >&2
-  exit 2
-fi
-scripts/check-api.sh
-scripts/check-client.sh package
-scripts/check-client.sh portable
-scripts/test-tools.sh "${CARGO_TARGET_DIR:-target}/test-tools" model
-scripts/check-model.sh large
-scripts/soak.sh programs 1
-until=$((SECONDS + ${1:-60} * 60))
-# More of the first seeds than CI runs.
-MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace --test simulation
-MILLRACE_STUTTER_SECONDS=3600 cargo test --quiet --release -p millrace --test simulation stutters_for_long
-# Other seeds in each run.
-from=$(date +%s)
-while [ "$SECONDS" -lt "$until" ]; do
-  echo "soak.sh: seeds from $from" >&2
-  export MILLRACE_SEEDS_FROM=$from
-  cargo run --quiet -p millrace-sim -- --seeds 5000 --from "$from"
-  cargo test --quiet -p millrace-engine --test it
+
+seeds() { # MINUTES
+  local until=$((SECONDS + $1 * 60)) from
+  # More of the first seeds than CI runs.
   MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace --test simulation
-  MILLRACE_TEST_GROUP_SEEDS=2000 cargo test --quiet -p millrace-cluster --test it histories
-  cargo build --quiet
-  MILLRACE_SEEDS=5000 cargo test --quiet -p millrace-client --test it -- seeded scripted
-  from=$((from + 10000))
-done
+  # Other seeds in each run.
+  from=$(date +%s)
+  while [ "$SECONDS" -lt "$until" ]; do
+    echo "soak.sh: seeds from $from" >&2
+    export MILLRACE_SEEDS_FROM=$from
+    cargo run --quiet -p millrace-sim -- --seeds 5000 --from "$from"
+    cargo test --quiet -p millrace-engine --test it
+    MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace --test simulation
+    MILLRACE_TEST_GROUP_SEEDS=2000 cargo test --quiet -p millrace-cluster --test it histories
+    cargo build --quiet
+    MILLRACE_SEEDS=5000 cargo test --quiet -p millrace-client --test it -- seeded scripted
+    from=$((from + 10000))
+  done
+}
+
+if [[ $* =~ ^[0-9]*$ ]]; then
+  for part in api client model stutters; do
+    scripts/soak.sh "$part"
+  done
+  scripts/soak.sh programs 1
+  seeds "${1:-60}"
+elif [[ $* =~ ^seeds( [0-9]+)?$ ]]; then
+  seeds "${2:-60}"
+else
+  case "$*" in
+    api) scripts/check-api.sh ;;
+    client) scripts/check-client.sh package; scripts/check-client.sh portable ;;
+    model) scripts/test-tools.sh "${CARGO_TARGET_DIR:-target}/test-tools" model; scripts/check-model.sh large ;;
+    stutters) MILLRACE_STUTTER_SECONDS=3600 cargo test --quiet --release -p millrace --test simulation stutters_for_long ;;
+    *) usage >&2; exit 2 ;;
+  esac
+fi
