@@ -190,7 +190,7 @@ async fn write<P: NodePlatform>(
         backup::put(tiering, &folder, (epoch.0.unsigned_abs().into(), round), sealed).await?;
         let all = backup::list(tiering, &folder).await?;
         let topic = view.image.topic(kind.topic());
-        let unclean = topic.and_then(|topic| view.image.last_unclean_election(&topic.key(index)));
+        let unclean = topic.and_then(|topic| view.image.last_unproven_election(&topic.key(index)));
         let spared = last_before(all.iter().map(|backup| backup.stamp), unclean);
         let old = all.iter().skip(backup::KEPT);
         backup::remove(tiering, old.filter(|backup| Some(backup.stamp) != spared)).await?;

@@ -107,11 +107,11 @@ impl Partitions {
             .flat_map(|(topic, _, indexes)| indexes.iter().map(move |&partition| PartitionKey { topic, partition }))
     }
 
-    /// These partitions with their last unclean elections, to be added to a transaction. `None` if
-    /// they have had none.
+    /// These partitions with their last unclean or unproven elections, to be added to a transaction.
+    /// `None` if they have had none.
     #[must_use]
     pub fn with_unclean_elections(&self, image: &Image) -> Option<Self> {
-        let last = |key: PartitionKey| Some((key, image.last_unclean_election(&key)?));
+        let last = |key: PartitionKey| Some((key, image.last_unproven_election(&key)?));
         let unclean_elections: BTreeMap<_, _> = self.keys().filter_map(last).collect();
         (!unclean_elections.is_empty()).then(|| Self {
             topics: self.topics.clone(),
@@ -119,12 +119,12 @@ impl Partitions {
         })
     }
 
-    /// A partition that has had an unclean election since it was added, and so may have lost
+    /// A partition that has had such an election since it was added, and so may have lost
     /// records of the transaction.
     #[must_use]
     pub fn find_unclean(&self, image: &Image) -> Option<PartitionKey> {
         self.keys()
-            .find(|key| image.last_unclean_election(key) > self.unclean_elections.get(key).copied())
+            .find(|key| image.last_unproven_election(key) > self.unclean_elections.get(key).copied())
     }
 
     pub(super) fn contains(&self, key: PartitionKey) -> bool {

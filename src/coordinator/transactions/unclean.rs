@@ -1,5 +1,5 @@
-//! Keeps a transaction from committing if one of its partitions has had an unclean election since
-//! it was added. Transactional batches are flushed, so no other election loses them.
+//! Keeps a transaction from committing if one of its partitions has had an unclean or unproven
+//! election since it was added. Transactional batches are flushed, so no other election loses them.
 //!
 //! The transaction's record and the metadata both store the last such election, and a commit
 //! compares them. So it does not matter which coordinator was running at the time.
@@ -58,7 +58,7 @@ impl Abort {
         tracing::warn!(
             transactional_id = ?id, partition = %self.partition,
             "aborted a transaction instead of committing it: this partition may have lost its records in an unclean \
-             election"
+             election, or in one without proof"
         );
     }
 }

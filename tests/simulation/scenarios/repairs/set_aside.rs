@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Range, path::Path};
 
 use millrace_cluster::metadata::MetadataRecord;
 use millrace_engine::{Offset, format::layout};
-use millrace_net::kafka::messages::MetadataRequest;
+use millrace_net::kafka::{errors::ResponseError, messages::MetadataRequest};
 
 use super::{
     ALL, Scene,
@@ -16,7 +16,10 @@ use super::{
 use crate::{
     plan::{DATA, Plan},
     requests,
-    scenarios::steps::poll,
+    scenarios::{
+        steps::poll,
+        writer::{self, Protocol, Writer},
+    },
     wire::To,
 };
 
@@ -155,6 +158,24 @@ fn a_late_node_sets_aside_a_replica_that_has_moved_away() {
         wait_for_log(scene, 1, &format!("offsets 0 to {} are set aside", COUNT - 1));
         assert_eq!(has_logged(scene, 1, "has moved away"), is_running);
     }
+}
+
+#[test]
+fn a_transaction_whose_record_is_set_aside_does_not_commit() {
+    let scene = &mut Scene::new(writer::plan(1).with(TRIPLE.founding()));
+    let mut writer = Writer::start(scene, "torn", Protocol::V2, 120_000);
+    assert_eq!(writer.write(scene, TRIPLE.key, "kept"), Ok(()));
+    scene.kill(2);
+    TRIPLE.wait_for_isr(scene, &[0, 1]);
+    scene.wait(500);
+    scene.take_snapshot(0);
+    assert_eq!(writer.write(scene, TRIPLE.key, "lost"), Ok(()));
+    assert!(scene.restore_snapshot(0));
+    kill_all(scene);
+    start(scene, &[0, 2]);
+    TRIPLE.wait_for_isr(scene, &[0, 2]);
+    assert_eq!(writer.end(scene, true), Err(ResponseError::InvalidTxnState));
+    assert_eq!(writer::settled(scene, TRIPLE.key), [""; 0]);
 }
 
 /// The leader that a Metadata response of node 2 names, or -1.
