@@ -413,6 +413,15 @@ impl QuorumDriver {
         if let Err(error @ QuorumError::OldCopy { .. }) = &received {
             self.fail(error.to_string());
         }
+        let changes = self.quorum.borrow_mut().take_dropped_changes();
+        if changes > 0 {
+            tracing::error!(
+                target: LOG_TARGET,
+                changes,
+                "the other voters have gone on without the last changes of the metadata that this node has, which may or \
+                 may not have been acknowledged. Check the topics, settings and ACLs that were changed just before the crash"
+            );
+        }
         if let Some(index) = self.with(Quorum::fork).filter(|_| self.failed.borrow().is_none()) {
             self.fail(format!(
                 "the other voters have gone on without committed metadata that only this node has, from index {index} \

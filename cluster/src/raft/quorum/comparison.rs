@@ -9,7 +9,10 @@
 
 use std::collections::BTreeMap;
 
-use raft::eraftpb::{Message, MessageType};
+use raft::{
+    GetEntriesContext,
+    eraftpb::{Entry, Message, MessageType},
+};
 
 use super::Quorum;
 
@@ -93,6 +96,30 @@ impl Quorum {
     #[must_use]
     pub fn fork(&self) -> Option<u64> {
         self.fork
+    }
+
+    /// The number of changes that this member has dropped for a leader without proof, since the last call. It did not
+    /// know them to be committed, but they may have been.
+    pub fn take_dropped_changes(&mut self) -> usize {
+        std::mem::take(&mut self.dropped_changes)
+    }
+
+    /// Counts the changes that a leader's message is about to replace, if that leader has skipped terms since.
+    pub(super) fn count_dropped_changes(&mut self, message: &Message) {
+        let log = &self.raft.raft.raft_log;
+        let is_taken = message.term >= self.term() && log.match_term(message.index, message.log_term);
+        if message.get_msg_type() != MessageType::MsgAppend || !is_taken || message.index < log.committed {
+            return;
+        }
+        let differs = |entry: &&Entry| entry.index <= log.last_index() && !log.match_term(entry.index, entry.term);
+        let Some(first) = message.entries.iter().find(differs) else {
+            return;
+        };
+        let own = log
+            .entries(first.index, None, GetEntriesContext::empty(false))
+            .unwrap_or_default();
+        let is_dropped = |entry: &&Entry| !entry.data.is_empty() && entry.term + SKIPPED_TERMS <= message.term;
+        self.dropped_changes += own.iter().filter(is_dropped).count();
     }
 
     /// The first index at which a leader's message contradicts a committed entry. The `raft` crate would panic,

@@ -145,6 +145,8 @@ pub struct Quorum {
     owes_skip: bool,
     /// See [`note_start_time`](Self::note_start_time).
     clock_term: u64,
+    /// See [`take_dropped_changes`](Self::take_dropped_changes).
+    dropped_changes: usize,
     /// See [`fork`](Self::fork).
     fork: Option<u64>,
 }
@@ -216,6 +218,7 @@ impl Quorum {
             comparison: None,
             owes_skip: false,
             clock_term: 0,
+            dropped_changes: 0,
             fork: None,
         };
         quorum.draw_election_timeout();
@@ -452,6 +455,7 @@ impl Quorum {
             return Ok(());
         }
         self.skip_terms_before(&message);
+        self.count_dropped_changes(&message);
         let (led, stepped) = (self.is_leader(), self.raft.step(message));
         if self.is_leader() && !led {
             self.count_voters_as_active(now_ms);

@@ -81,6 +81,7 @@ fn a_voter_sets_aside_the_replicas_of_a_topic_that_is_missing_without_a_deletion
     start(scene, &[0, 2]);
     start(scene, &[1]);
     assert!(scene.cluster.image().topic(LOST.name).is_none());
+    assert!(has_logged(scene, 1, "without the last changes of the metadata"));
     assert!(has_logged(
         scene,
         1,
