@@ -1,12 +1,12 @@
 //! Liveness connections: an idle TCP connection to each other member. The kernel closes it when the
 //! member's process dies, long before a timeout would tell. It is only a hint: a member that still
-//! sends messages is alive, and without such a connection the timeout decides.
+//! sends messages or accepts connections is alive, and without such a connection the timeout decides.
 
 use std::{
     io::ErrorKind,
     net::{IpAddr, SocketAddr, TcpListener},
     rc::Rc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use futures_lite::AsyncReadExt;
@@ -30,14 +30,12 @@ const RETRY: Duration = Duration::from_millis(500);
 /// Connections held at once; further ones are closed.
 const HELD_MAX: usize = 1_024;
 /// Connections held for one address, so that one host cannot use up all places. The newest is
-/// closed, not the oldest: the end of one that was held for a while is taken for this process's
-/// death.
+/// closed, not the oldest: builds up to 0.2 take the end of one that was held for a while for this
+/// process's death.
 const HELD_MAX_PER_ADDRESS: usize = 64;
-/// A connection that ends sooner may not have been accepted. It says nothing about the process,
-/// unless its port refuses the next one.
-const HELD_FOR_MIN: Duration = Duration::from_secs(1);
-/// Time in which the kernel closes all sockets of a killed process, on a busy machine.
-const EXIT: Duration = Duration::from_millis(100);
+/// Pauses before each check whether a port refuses connections, ms. The kernel closes all sockets of
+/// a killed process within their sum, also on a busy machine.
+const EXIT_PAUSES_MS: [u64; 4] = [0, 5, 20, 75];
 
 /// Binds the port for liveness connections, unless it is in use. With SO_REUSEPORT it could share
 /// another broker's port for clients, and hold half of their connections without a response.
@@ -95,18 +93,12 @@ pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
             && let Ok(mut stream) = connect(&node.context, address).await
         {
             suspicion::trust(&node, peer).await;
-            let began = Instant::now();
             let ended = stream.read(&mut [0; 1]).await;
             if ended.is_err_and(|error| error.kind() == ErrorKind::TimedOut) {
                 // Its host or the network has failed. A new connection tells when it is back.
                 continue;
             }
-            let mut has_died = began.elapsed() >= HELD_FOR_MIN;
-            if !has_died {
-                node.context.host.sleep(EXIT).await;
-                has_died = introduce::is_refused(&node.peers, &address.to_string()).await;
-            }
-            if has_died && !node.context.is_stopping() {
+            if has_died(&node, address).await && !node.context.is_stopping() {
                 suspicion::suspect(&node, peer).await;
             }
         }
@@ -114,6 +106,17 @@ pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
         let started = node.registrations.wait(|| (incarnation() != watched).then_some(()));
         futures_lite::future::or(started, node.context.host.sleep(RETRY)).await;
     }
+}
+
+/// Whether a member's port refuses connections. A proxy also closes those of a process that lives and holds a lease.
+async fn has_died(node: &Node, address: SocketAddr) -> bool {
+    for ms in EXIT_PAUSES_MS {
+        node.context.host.sleep(Duration::from_millis(ms)).await;
+        if introduce::is_refused(&node.peers, &address.to_string()).await {
+            return true;
+        }
+    }
+    false
 }
 
 async fn connect(context: &Context, address: SocketAddr) -> std::io::Result<TcpStream> {

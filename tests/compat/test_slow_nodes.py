@@ -1,13 +1,58 @@
 """Nodes that hang. tests/simulation/scenarios/slow_nodes.rs has the times."""
 
+import contextlib
+import ctypes
 import json
+import os
 import signal
+import socket
+import stat
 import subprocess
+import time
 
 import pytest
 from cluster import Load, free_ports
 from disks import loop_mounts_can_be_made
 from monitoring import get, samples
+
+PIDFD_GETFD = 438
+
+
+def end_connections(node, port):
+    """Ends a node's TCP connections to a port, as a proxy does with idle ones. Returns their number."""
+    pid, ended = node.process.pid, 0
+    with contextlib.ExitStack() as stack:
+        process = os.pidfd_open(pid)
+        stack.callback(os.close, process)
+        for number in os.listdir(f"/proc/{pid}/fd"):
+            copy = ctypes.CDLL(None).syscall(PIDFD_GETFD, process, int(number), 0)
+            if copy < 0:
+                continue
+            if not stat.S_ISSOCK(os.fstat(copy).st_mode):
+                os.close(copy)
+                continue
+            with contextlib.suppress(OSError), socket.socket(fileno=copy) as found:
+                if found.type == socket.SOCK_STREAM and found.getpeername() == ("127.0.0.1", port):
+                    found.shutdown(socket.SHUT_RDWR)
+                    ended += 1
+    return ended
+
+
+def test_a_paused_broker_whose_port_still_accepts_is_not_fenced_for_a_closed_connection(make_cluster):
+    cluster = make_cluster(settings={"broker.session.timeout.ms": 60_000})
+    *others, paused = cluster.nodes
+    # A node tries to open its liveness connections twice a second.
+    time.sleep(1.5)
+    paused.signal(signal.SIGSTOP)
+    # A message that is still on its way would show that the broker lives.
+    time.sleep(0.5)
+    # The first connection is from before the node's registration, and is opened again at once.
+    for _ in range(2):
+        cluster.wait("a connection is ended", lambda: sum(end_connections(n, paused.cluster_port) for n in others))
+        time.sleep(2)
+    assert not any("fencing" in node.log_text() for node in others)
+    paused.kill()
+    cluster.wait("its death is still noticed", lambda: any("fencing" in node.log_text() for node in others))
 
 
 @pytest.mark.skipif(not loop_mounts_can_be_made(), reason="needs root and loop devices")
