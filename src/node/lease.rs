@@ -106,11 +106,8 @@ impl<P: NodePlatform> Keeper<'_, P> {
             if self.holds() {
                 standing.set(Standing::Usual);
             }
-            (self
-                .node
-                .context
-                .sleep((began + self.interval).saturating_sub(self.now())))
-            .await;
+            let pause = (began + self.interval).saturating_sub(self.now());
+            self.node.context.sleep(pause).await;
         }
     }
 
@@ -120,13 +117,15 @@ impl<P: NodePlatform> Keeper<'_, P> {
         if self.quorum.with(Quorum::is_alone) {
             return Some((Renewal::Confirmed, self.now()));
         }
-        if self.quorum.is_lost() {
-            let probed = self.now();
-            return (self.holds() && is_indispensable(self.node).await).then_some((Renewal::Indispensable, probed));
-        }
-        let confirming = async { Ok(self.quorum.confirm(host).await) };
+        let confirming = async {
+            match self.quorum.is_lost() {
+                true => Ok(None),
+                false => Ok(self.quorum.confirm(host).await),
+            }
+        };
         let mut confirmed = match future::or(confirming, async { Err(self.become_indispensable().await) }).await {
-            Ok(confirmed) => confirmed?,
+            Ok(Some(confirmed)) => confirmed,
+            Ok(None) => return Some((Renewal::Indispensable, self.probe().await?)),
             Err(probed) => return Some((Renewal::Indispensable, probed)),
         };
         let has_lapsed = !self.holds();
@@ -156,15 +155,20 @@ impl<P: NodePlatform> Keeper<'_, P> {
         (!has_lapsed && is_recent && is_registered).then_some((Renewal::Confirmed, confirmed.asked))
     }
 
-    /// Ends once the quorum is late and this node is indispensable, with the time before the other voters were probed.
+    /// The time before the other voters were probed, if the lease holds and this node is indispensable.
+    async fn probe(&self) -> Option<Duration> {
+        let probed = self.now();
+        (self.holds() && is_indispensable(self.node).await).then_some(probed)
+    }
+
+    /// Ends once the quorum is late and a [`probe`](Self::probe) succeeds.
     async fn become_indispensable(&self) -> Duration {
         let context = &self.node.context;
         // The lease must still hold when the other voters have been probed.
         context.sleep(self.interval).await;
         while self.holds() && !context.is_stopping() {
             context.sleep(self.interval).await;
-            let probed = self.now();
-            if is_indispensable(self.node).await {
+            if let Some(probed) = self.probe().await {
                 return probed;
             }
         }

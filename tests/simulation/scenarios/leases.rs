@@ -209,6 +209,16 @@ fn a_node_that_sees_the_others_die_goes_on_serving_reads() {
 }
 
 #[test]
+fn a_node_that_sees_the_others_die_keeps_a_lease_that_is_longer_than_a_query() {
+    let plan = Plan::new(1).set("broker.session.timeout.ms", 3_000);
+    let scene = &mut Scene::new(plan.set("broker.failover.timeout.ms", 3_000));
+    scene.kill(1);
+    scene.kill(2);
+    scene.wait(6_000);
+    assert_eq!(latest_offset(scene, 0, key(0)), Ok(0));
+}
+
+#[test]
 fn the_death_of_those_that_took_over_does_not_bring_a_leadership_back() {
     for seed in SEEDS {
         let scene = &mut led_by_node_0(seed);
