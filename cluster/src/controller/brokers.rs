@@ -15,6 +15,7 @@ use super::{ControllerError, leadership::Change, size, slow_disks, unproven};
 use crate::{
     metadata::{
         Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PartitionImage, PartitionOf, Registration, TopicImage, slack,
+        unclean,
     },
     replica::IsrProposal,
 };
@@ -234,8 +235,16 @@ pub fn alter_isr_and_slack<'a>(
             // The leader acts on its slack with the next record of the partition, so there must be one.
             change.next.partition_epoch += 1;
         }
+        let mut joined = change.next.clone();
         change.end_reassignment();
-        let partition = record(topic, wish.partition, p, change.next);
+        let mut last = p;
+        // A replica that joins the ISR and leads in one record would count as elected uncleanly.
+        if unclean::is_election(p, &change.next) {
+            records.extend(record(topic, wish.partition, p, joined.clone()));
+            joined.partition_epoch = p.partition_epoch + 1;
+            last = &joined;
+        }
+        let partition = record(topic, wish.partition, last, change.next);
         let slack = (change.slack != before).then(|| slack::record(topic.key(wish.partition), change.slack));
         // A part may end between the two records, and only too much slack is safe.
         let both = match change.slack > before {

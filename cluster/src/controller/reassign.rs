@@ -149,7 +149,7 @@ mod tests {
             },
             leadership,
         },
-        metadata::ConfigResource,
+        metadata::{ConfigResource, RECOVERY_LEVEL},
     };
 
     fn reassignment(replicas: Option<&[i32]>) -> Reassignment {
@@ -191,6 +191,15 @@ mod tests {
             "the old leader is gone"
         );
         assert!(p.adding.is_empty() && p.removing.is_empty());
+    }
+
+    #[test]
+    fn the_last_replica_to_join_does_not_lead_by_an_unclean_election() {
+        let image = cluster_of(4, &[1, 2, 3]).apply(&[MetadataRecord::FeatureLevel { level: RECOVERY_LEVEL }]);
+        let image = in_sync(&apply(&image, Some(&[4, 2, 3])), &[1, 2, 3, 4]);
+        let (p, key) = (partition(&image), image.topic_by_id(&TOPIC).expect("it exists").key(0));
+        assert_eq!((p.leader, p.replicas), (Some(NodeId(4)), nodes([4, 2, 3])));
+        assert_eq!(image.last_unclean_election(&key), None);
     }
 
     #[test]

@@ -12,7 +12,7 @@ mod node_id;
 pub mod record;
 pub(crate) mod slack;
 pub mod tier;
-mod unclean;
+pub(crate) mod unclean;
 
 pub use delta::Delta;
 pub use facts::Facts;

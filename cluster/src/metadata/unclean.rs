@@ -15,7 +15,7 @@ pub(super) fn resource(topic: &Uuid) -> ConfigResource {
 }
 
 /// Whether the leader of `after` was neither in sync nor eligible.
-pub(super) fn is_election(before: &PartitionImage, after: &PartitionImage) -> bool {
+pub(crate) fn is_election(before: &PartitionImage, after: &PartitionImage) -> bool {
     after.leader != before.leader
         && (after.leader).is_some_and(|leader| !before.isr.contains(&leader) && !before.elr.contains(&leader))
 }
