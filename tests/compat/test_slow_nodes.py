@@ -4,6 +4,7 @@ import contextlib
 import ctypes
 import json
 import os
+import pathlib
 import signal
 import socket
 import stat
@@ -16,6 +17,9 @@ from disks import loop_mounts_can_be_made
 from monitoring import get, samples
 
 PIDFD_GETFD = 438
+PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
+# Makes `waitpid` take a thread that is no child.
+WAIT_ALL = 0x40000000
 
 
 def end_connections(node, port):
@@ -36,6 +40,37 @@ def end_connections(node, port):
                     found.shutdown(socket.SHUT_RDWR)
                     ended += 1
     return ended
+
+
+@contextlib.contextmanager
+def hanging(node, name):
+    """Stops one thread of a node."""
+    tasks = pathlib.Path(f"/proc/{node.process.pid}/task")
+    thread = min(int(task.name) for task in tasks.iterdir() if (task / "comm").read_text().strip() == name)
+    ptrace = ctypes.CDLL(None).ptrace
+    assert (ptrace(PTRACE_SEIZE, thread, None, None), ptrace(PTRACE_INTERRUPT, thread, None, None)) == (0, 0)
+    try:
+        os.waitpid(thread, WAIT_ALL)
+        yield
+    finally:
+        ptrace(PTRACE_DETACH, thread, None, None)
+
+
+@pytest.mark.alone
+def test_a_broker_with_a_hanging_core_hands_over_until_the_core_goes_on(make_cluster):
+    cluster = make_cluster(cores=2)
+    cluster.create("t")
+    cluster.wait_in_sync("t")
+    load, sick = Load(cluster, "t"), cluster.node(3)
+    cluster.wait("records are acknowledged", lambda: len(load.acked) > 50)
+    with hanging(sick, "shard-1"):
+        # Its own metadata is stuck, so nobody may ask it.
+        sick.is_paused = True
+        cluster.wait("it says why", lambda: "gets no lease" in sick.log_text(), timeout=40)
+        cluster.wait("others lead", lambda: all(3 not in p.isrs for p in cluster.partitions("t").values()))
+    sick.is_paused = False
+    cluster.wait_in_sync("t")
+    assert load.finish() > 50
 
 
 def test_a_paused_broker_whose_port_still_accepts_is_not_fenced_for_a_closed_connection(make_cluster):
