@@ -248,3 +248,32 @@ fn a_start_after_a_crash_does_not_read_all_of_a_segment() {
         assert!(read < 3 << 20, "life {life}: {read} bytes were read for one record");
     }
 }
+
+#[test]
+fn a_search_by_time_skips_no_record_while_the_high_watermark_advances() {
+    for turns in 0..40 {
+        let (host, model, mut rng) = (SimHost::new(), RefCell::new(Model::default()), SimRng::new(1));
+        let search = async {
+            let shard = open(&host, LOG).await.expect("a shard");
+            for _ in 0..30 {
+                append(&shard, &model, 0, &mut rng).await.expect("an append");
+            }
+            shard.flush_all().await.expect("a flush");
+            let partition = shard.partition(&key(0)).expect("added");
+            let advancing = async {
+                for _ in 0..turns {
+                    host.yield_now().await;
+                }
+                shard.advance_high_watermark(&partition, Offset(30));
+            };
+            futures_lite::future::zip(shard.find_time(key(0), 0, &Plain), advancing)
+                .await
+                .0
+        };
+        let found = host.run(search).expect("it ends").expect("a search");
+        assert!(
+            found.is_none_or(|found| found.offset == Offset(0)),
+            "{found:?} after {turns} turns"
+        );
+    }
+}

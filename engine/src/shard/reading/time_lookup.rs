@@ -152,7 +152,8 @@ impl<H: Host> Shard<H> {
         times: &impl RecordTimes,
     ) -> Result<Option<FoundTime>, ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
-        let mut end = from;
+        // A limit that grew during the search would find a later record than one that it had hidden before.
+        let (mut end, first_limit) = (from, limit(&partition.state.borrow()));
         loop {
             // The records that a segment's largest timestamp is of may have been deleted.
             let (log_start, segment) = {
@@ -166,7 +167,7 @@ impl<H: Host> Shard<H> {
             let Some(segment) = segment else {
                 return Ok(None);
             };
-            let limit = |state: &LogState| limit(state).min(end);
+            let limit = |state: &LogState| limit(state).min(first_limit).min(end);
             let found = (self.find_in_segment(&partition, segment, log_start, timestamp, limit, times)).await?;
             if found.is_some() || end == Offset::MAX {
                 return Ok(found);
