@@ -157,6 +157,8 @@ impl Runs {
             }
         }
         runs.drop_finished();
+        // The write that would have raised the stored start may have failed after a later one.
+        runs.has_unwritten |= runs.start > start;
         runs.assert_consistent();
         runs
     }

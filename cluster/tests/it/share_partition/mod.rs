@@ -217,6 +217,13 @@ fn a_loaded_state_delivers_its_gaps_and_nothing_below_its_start() {
 }
 
 #[test]
+fn a_loaded_state_stores_the_start_offset_that_its_finished_records_give() {
+    let batches = [stored(4..8, DeliveryState::Acknowledged, 1)];
+    let mut state = SharePartition::load(Offset(4), &batches, LIMITS, Rc::default());
+    assert_eq!(state.take_write().map(|write| write.start_offset), Some(Offset(8)));
+}
+
+#[test]
 fn holes_and_a_moving_log_start_archive_what_nobody_holds() -> Outcome {
     let mut queue = Queue::new(LIMITS, &[]);
     queue.log = vec![5..10, 11..15, 1_000_000..1_000_005];
