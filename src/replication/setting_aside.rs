@@ -11,7 +11,7 @@ use std::{
 };
 
 use millrace_engine::{
-    LeaderEpoch, Offset, ReadError,
+    LeaderEpoch, Offset, ReadError, StorageError,
     format::layout::BLOCK,
     host::{Host, HostFile, OpenMode},
     late_writes,
@@ -161,8 +161,8 @@ async fn write(
     Ok(len)
 }
 
-/// Appends batches from offset `from` on to `out`, and returns the next offset. Offsets that are known to be
-/// damaged are skipped: this replica has no copy of them to save.
+/// Appends batches from offset `from` on to `out`, and returns the next offset. Damaged offsets are
+/// skipped: this replica has no copy of them to save.
 async fn read_into(
     context: &Context<impl Host>,
     slot: &Slot,
@@ -177,7 +177,10 @@ async fn read_into(
         }
         Err(error) => {
             let mut damaged = slot.partition.damaged_offsets().into_iter();
-            (damaged.find(|range| range.contains(&from)).map(|range| range.end)).ok_or(error)
+            let known_end = damaged.find(|range| range.contains(&from)).map(|range| range.end);
+            // A segment that waits for its repair is not searched for further damage.
+            let is_corrupt = matches!(error, ReadError::Storage(StorageError::Corrupt { .. }));
+            known_end.or(is_corrupt.then_some(from + 1)).ok_or(error)
         }
     }
 }

@@ -9,8 +9,8 @@ use millrace_net::kafka::{errors::ResponseError, messages::MetadataRequest};
 use super::{
     ALL, Scene,
     bad_disks::{COPIED, assert_last_record_is_lost, write_around_a_snapshot},
-    configure, has_logged, kill_all, plan, start,
-    topic::{COUNT, Election, ONE_IN_SYNC, Topic, files_with},
+    configure, has_logged, kill_all, plan, start, stop,
+    topic::{COUNT, Election, ONE_IN_SYNC, Part, Topic, files_with},
     wait_for_log,
 };
 use crate::{
@@ -136,6 +136,26 @@ fn a_late_node_sets_its_log_aside_if_the_leaders_starts_after_it() {
     start(scene, &[1]);
     TRIPLE.wait_for_isr(scene, ALL);
     assert_set_aside(scene, TRIPLE, 1, 0..COUNT);
+}
+
+#[test]
+fn a_late_node_sets_aside_the_sound_records_around_damage_that_nobody_has_found() {
+    const DAMAGED: i64 = 30;
+    let scene = &mut go_on_without_node_1();
+    // An orderly stop moves the records to the segment, before the leader can reach them.
+    scene.cluster.blocked_leader.set(Some(0));
+    start(scene, &[1]);
+    stop(scene, &[1]);
+    TRIPLE.damage(scene, 1, DAMAGED, Part::Payload);
+    scene.cluster.blocked_leader.set(None);
+    start(scene, &[1]);
+    TRIPLE.wait_for_isr(scene, ALL);
+    assert!(
+        TRIPLE
+            .set_aside(scene, 1)
+            .into_keys()
+            .eq((COPIED..COUNT).filter(|n| *n != DAMAGED))
+    );
 }
 
 #[test]
