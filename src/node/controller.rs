@@ -29,6 +29,7 @@ use super::{quorum::QuorumDriver, services::NodePlatform, state::Node};
 use crate::{
     config::Alterable,
     error::{BrokerError, MetadataError},
+    replication::cuts,
     router::Stopping,
     shard::{
         context::{Context, Shared},
@@ -299,8 +300,7 @@ async fn last_copy<P: NodePlatform>(
             "the metadata lacks the topic {name:?}, and has no record of its deletion"
         ));
     }
-    let is_leaving =
-        |key: &PartitionKey| !next.placement.contains_key(key) && next.image.last_unproven_election(key).is_some();
+    let is_leaving = |key: &PartitionKey| !next.placement.contains_key(key) && next.image.facts(key).unproven.is_some();
     let leaving: Vec<PartitionKey> = match changed.since(before.image.version) {
         Some(keys) => keys.iter().copied().filter(is_leaving).collect(),
         None => before.placement.keys().copied().filter(is_leaving).collect(),
@@ -310,11 +310,7 @@ async fn last_copy<P: NodePlatform>(
         .filter_map(|key| Some((key, before.placement.get(&key)?.index())))
     {
         let next = Arc::clone(next);
-        let look = move |n: Rc<Node<P>>| async move {
-            n.replication
-                .slot(&key)
-                .is_some_and(|slot| slot.may_be_last_copy(&next.image))
-        };
+        let look = move |n: Rc<Node<P>>| async move { cuts::may_be_last_copy(&n.replication, key, &next.image) };
         if let Ok(true) = node.router.call(node, shard, look).await {
             return Some(format!(
                 "partition {key} has moved away before this replica was compared with a leader that has no proof"

@@ -6,14 +6,14 @@
 use std::ops::Range;
 
 use millrace_cluster::{
-    metadata::{NodeId, tier::Catalog},
+    metadata::{Image, NodeId, tier::Catalog},
     replica::{
         Request,
         follower::{self, Decision},
         message::Order,
     },
 };
-use millrace_engine::Offset;
+use millrace_engine::{Offset, PartitionKey};
 
 use super::{
     Replication,
@@ -22,6 +22,7 @@ use super::{
     setting_aside::{self, SetAsideError},
     slot::Slot,
 };
+use crate::shard::recovered;
 
 /// Why records must stay in the log for now.
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +55,7 @@ pub(super) async fn before_order<P: Platform>(
         status.log_start..status.log_end,
         matches!(decision, Decision::Restart { .. }),
     );
-    if is_restart && is_unchecked(replication, slot) {
+    if is_restart && is_unchecked(replication, slot) && !is_uploaded(slot) {
         // The leader's log starts too late to show which of these records it has ever had.
         set_aside(replication, slot, leader, whole, false).await?;
     } else if let Some(dropped) = follower::dropped_of(decision, whole) {
@@ -92,7 +93,28 @@ pub(super) async fn before_order<P: Platform>(
 /// Whether a log may have records that a leader of an unproven election lacks, and that are not set aside.
 pub(super) fn is_unchecked<P: Platform>(replication: &Replication<P>, slot: &Slot) -> bool {
     let checked_in = slot.checked_in.get().max(slot.partition.status().latest_epoch);
-    replication.context.view().image.last_unproven_election(&slot.key) > Some(checked_in)
+    replication.context.view().image.facts(&slot.key).unproven > Some(checked_in)
+}
+
+/// Whether the object store has the log's last record, and so all earlier ones.
+fn is_uploaded(slot: &Slot) -> bool {
+    let status = slot.partition.status();
+    (slot.catalog()).is_some_and(|catalog| catalog.epoch_of(status.log_end - 1) == Some(status.latest_epoch))
+}
+
+/// Whether a replica that `next` removes from this shard may have the only copy of acknowledged records.
+pub(crate) fn may_be_last_copy<P: Platform>(replication: &Replication<P>, key: PartitionKey, next: &Image) -> bool {
+    let (view, mark) = (replication.context.view(), next.facts(&key).unproven);
+    let (Some(slot), Some((topic, partition))) = (replication.slot(&key), view.image.find(&key.topic, key.partition))
+    else {
+        return false;
+    };
+    // A reassignment removes an in-sync replica only after its leader has compared it.
+    let is_checked = mark <= Some(slot.checked_in.get())
+        || partition.isr.contains(&view.me) && view.image.facts(&key).unproven == mark;
+    !is_checked
+        && !may_lose(&replication.context, topic)
+        && slot.partition.with_state(|log| recovered::may_be_last_copy(next, log))
 }
 
 /// Prepares that a failed log is emptied. A failed log is not compared with its leader's, so an

@@ -63,7 +63,6 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
     if !is_due() {
         return;
     }
-    slot.checked_in.set(epoch);
     if context.view().image.last_unclean_election(&slot.key) == Some(epoch) {
         tracing::error!(
             partition = %slot.key, log_end = %slot.partition.status().log_end,
@@ -89,8 +88,9 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
     }
     drop(turn);
     slot.partition.waits.wake_all();
-    if slot.replica().is_comparing() {
-        replication.look_at_isrs();
+    match slot.replica().is_comparing() {
+        true => replication.look_at_isrs(),
+        false => slot.checked_in.set(epoch),
     }
     if !is_sole {
         notify_links(replication, &slot);
@@ -335,6 +335,7 @@ fn look_at_leaderships<P: Platform>(
             continue;
         }
         if verdicts.add(replication, &slot) {
+            slot.checked_in.set(slot.replica().epoch());
             notify_links(replication, &slot);
             slot.partition.waits.wake_all();
         }

@@ -11,7 +11,7 @@
 
 pub mod calls;
 mod comparing;
-mod cuts;
+pub(crate) mod cuts;
 mod deletions;
 pub mod following;
 pub mod high_watermark_checkpoints;

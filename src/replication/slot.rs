@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 use millrace_cluster::{
     lease,
-    metadata::{Image, NodeId, tier::Catalog},
+    metadata::{NodeId, tier::Catalog},
     replica::{Leader, Replica, ReplicaError, Timing, follower::Log, sequence_gap_grace},
 };
 use millrace_engine::{
@@ -28,10 +28,7 @@ use millrace_engine::{
 };
 
 use super::{Replication, services::Platform};
-use crate::{
-    error::BrokerError,
-    shard::{context::Context, recovered},
-};
+use crate::{error::BrokerError, shard::context::Context};
 
 /// A replica on this shard.
 pub struct Slot {
@@ -150,12 +147,6 @@ impl Slot {
     #[must_use]
     pub fn follower_lags(&self) -> Vec<(NodeId, u64)> {
         self.replica().leader().map_or_else(Vec::new, |l| l.lags().collect())
-    }
-
-    /// Whether the log may have the only copy of records that the leader of an unproven election lacked.
-    pub(crate) fn may_be_last_copy(&self, image: &Image) -> bool {
-        image.last_unproven_election(&self.key) > Some(self.checked_in.get())
-            && self.partition.with_state(|log| recovered::may_be_last_copy(image, log))
     }
 
     /// Fails unless this replica leads under `epoch`.

@@ -27,15 +27,13 @@ use super::{
 
 /// Whether a log that the metadata does not assign to this node may have the only copy of acknowledged records.
 pub(crate) fn may_be_last_copy(image: &Image, log: &LogState) -> bool {
-    // Older builds record the end of some reassignments as unclean elections.
-    let has_proofs = image.feature_level >= PROOF_LEVEL;
-    let is_unproven = || match image.find(&log.key.topic, log.key.partition) {
-        Some((topic, _)) => {
-            image.last_unproven_election(&log.key) > log.epochs.latest() && !leadership::unclean_allowed(image, topic)
+    log.log_start() < log.log_end()
+        && match image.find(&log.key.topic, log.key.partition) {
+            Some((topic, _)) => {
+                image.facts(&log.key).unproven > log.epochs.latest() && !leadership::unclean_allowed(image, topic)
+            }
+            None => image.feature_level >= PROOF_LEVEL && !image.is_deleted(&log.key.topic),
         }
-        None => !image.is_deleted(&log.key.topic),
-    };
-    has_proofs && log.log_start() < log.log_end() && is_unproven()
 }
 
 impl<H: Host> Context<H> {

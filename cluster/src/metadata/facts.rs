@@ -35,7 +35,8 @@ const DISTANT: &str = "distant";
 pub struct Facts {
     /// DeleteRecords has deleted all records below this offset.
     pub log_start: Offset,
-    /// The last leader epoch whose leader had no proof that its log has all committed records.
+    /// The last leader epoch whose leader had no proof that its log has all committed records, or was elected
+    /// uncleanly.
     pub unproven: Option<LeaderEpoch>,
     /// The leader of this epoch does not serve, because it waits for other replicas.
     pub waiting: Option<LeaderEpoch>,

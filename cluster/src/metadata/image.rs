@@ -486,6 +486,17 @@ impl Image {
         if self.feature_level >= RECOVERY_LEVEL && before.is_some_and(|before| unclean::is_election(before, state)) {
             let epoch = state.leader_epoch.0.to_string();
             self.set_config(&unclean::resource(&topic), &partition.to_string(), Some(&epoch));
+            // Below this level the end of a reassignment can look like an unclean election.
+            if self.feature_level >= PROOF_LEVEL {
+                let (key, unproven) = (PartitionKey { topic, partition }, Some(state.leader_epoch));
+                self.facts.set(
+                    key,
+                    Facts {
+                        unproven,
+                        ..self.facts.get(&key)
+                    },
+                );
+            }
         }
         let Some(topic) = self.by_id.get_mut(&topic).map(Arc::make_mut) else {
             return;

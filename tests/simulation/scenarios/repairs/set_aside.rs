@@ -1,6 +1,6 @@
 //! A leader goes on without acknowledged records, and the replica that has them returns.
 
-use std::{collections::BTreeMap, ops::Range, path::Path};
+use std::{collections::BTreeMap, ops::Range, path::Path, time::Duration};
 
 use millrace_cluster::metadata::MetadataRecord;
 use millrace_engine::{Offset, format::layout};
@@ -17,7 +17,7 @@ use crate::{
     plan::{DATA, Plan},
     requests,
     scenarios::{
-        steps::poll,
+        steps::{core_of, move_to_cores, poll},
         writer::{self, Protocol, Writer},
     },
     wire::To,
@@ -196,6 +196,31 @@ fn a_transaction_whose_record_is_set_aside_does_not_commit() {
     TRIPLE.wait_for_isr(scene, &[0, 2]);
     assert_eq!(writer.end(scene, true), Err(ResponseError::InvalidTxnState));
     assert_eq!(writer::settled(scene, TRIPLE.key), [""; 0]);
+}
+
+#[test]
+fn a_replica_that_was_compared_leaves_an_idle_partition_quietly_after_a_core_move() {
+    let scene = &mut Scene::new(plan(1, &[TRIPLE]));
+    TRIPLE.lead(scene, 0);
+    TRIPLE.write(scene, 0..COPIED);
+    scene.kill(2);
+    TRIPLE.wait_for_isr(scene, &[0, 1]);
+    kill_all(scene);
+    start(scene, &[0, 2]);
+    TRIPLE.wait_for_isr(scene, &[0, 2]);
+    start(scene, &[1]);
+    TRIPLE.wait_for_isr(scene, ALL);
+    assert!(scene.cluster.image().facts(&TRIPLE.key).unproven.is_some());
+    scene.wait(500);
+    let other_core = 1 - core_of(scene, 1, TRIPLE.key);
+    move_to_cores(scene, 1, &[(TRIPLE.key, other_core)]);
+    let member = scene.cluster.serving(0).expect("it runs");
+    (scene.admin).remove_replica(&member, TRIPLE.key, 1, Duration::from_secs(30));
+    poll(scene, "the replica is removed", |scene| {
+        scene.cluster.replica(1, TRIPLE.key).is_none()
+    });
+    scene.wait(1_000);
+    assert!(!has_logged(scene, 1, "has moved away") && !has_logged(scene, 1, "set aside"));
 }
 
 /// The leader that a Metadata response of node 2 names, or -1.
