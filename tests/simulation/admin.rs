@@ -5,11 +5,11 @@ use std::{cell::Cell, path::Path, rc::Rc, time::Duration};
 use millrace::{config::Alterable, kafka::common::core_dirs::core_dir, node::controller};
 use millrace_cluster::{
     controller::{
-        ControllerError, brokers,
+        ControllerError, brokers, members,
         reassign::{self, Reassignment},
         topics::{self, NewTopic},
     },
-    metadata::{Image, MetadataRecord, NodeId},
+    metadata::{FEATURE_LEVELS, Image, MetadataRecord, NodeId},
 };
 use millrace_engine::{PartitionKey, host::Host};
 use millrace_net::kafka::{errors::ResponseError, messages::alter_replica_log_dirs::*};
@@ -71,7 +71,7 @@ impl Admin {
         let topic = NewTopic {
             name: SCRATCH.into(),
             partitions: 1,
-            replication_factor: NODES as i16,
+            replication_factor: cluster.plan.replicas(0).len() as i16,
             assignments: Vec::new(),
             configs: configs.map(|(name, value)| (name.into(), Some(value.into()))).collect(),
         };
@@ -124,7 +124,7 @@ impl Admin {
     /// Removes the followers of a partition whose bit is set, if the others are enough, and takes them
     /// on again at once.
     pub(crate) fn replace_followers(&self, member: &Member, key: PartitionKey, bits: u64) {
-        let all = all_replicas(key.partition);
+        let all = self.cluster.plan.replicas(key.partition);
         self.spawn(member, |member| async move {
             let fewer = |image: &Image| {
                 let leader = image.partition(&key.topic, key.partition).and_then(|p| p.leader);
@@ -138,7 +138,7 @@ impl Admin {
 
     /// Removes any replica of a partition, even its leader, and adds it again after a while.
     pub(crate) fn remove_replica(&self, member: &Member, key: PartitionKey, node: usize, time: Duration) {
-        let all = all_replicas(key.partition);
+        let all = self.cluster.plan.replicas(key.partition);
         self.spawn(member, |member| async move {
             let fewer: Vec<_> = all.iter().copied().filter(|other| other.0 as usize != node).collect();
             change(&member, |image| assign(image, key, fewer.clone())).await;
@@ -150,8 +150,9 @@ impl Admin {
     /// Gives a partition all its replicas back, in case [`replace_followers`](Self::replace_followers)
     /// was interrupted.
     pub(crate) fn restore_followers(&self, member: &Member, key: PartitionKey) {
+        let all = self.cluster.plan.replicas(key.partition);
         self.spawn(member, |member| async move {
-            change(&member, |image| assign(image, key, all_replicas(key.partition))).await;
+            change(&member, |image| assign(image, key, all.clone())).await;
         });
     }
 
@@ -166,6 +167,35 @@ impl Admin {
         self.spawn(member, |member| async move {
             change(&member, |image| assign(image, key, all_replicas(node as u32))).await;
             change(&member, |image| brokers::elect_preferred(image, image.partitions())).await;
+        });
+    }
+
+    /// Lets this replica lead a partition that has no leader, whatever it lacks.
+    pub(crate) fn elect_replica(&self, member: &Member, key: PartitionKey, node: usize) {
+        let prefer = move |image: &Image| {
+            let mut replicas = image
+                .partition(&key.topic, key.partition)
+                .map_or_else(Vec::new, reassign::target);
+            replicas.sort_by_key(|replica| replica.0 as usize != node);
+            assign(image, key, replicas)
+        };
+        let elect = move |image: &Image| {
+            brokers::elect_unclean(
+                image,
+                image.partitions().filter(|(topic, index, _)| topic.key(*index) == key),
+            )
+        };
+        self.spawn(member, |member| async move {
+            change(&member, prefer).await;
+            change(&member, elect).await;
+        });
+    }
+
+    /// Raises the feature level by one.
+    pub(crate) fn raise_level(&self, member: &Member) {
+        let raise = |image: &Image| members::raise_level(image, FEATURE_LEVELS.1.min(image.feature_level + 1));
+        self.spawn(member, |member| async move {
+            change(&member, |image| raise(image).unwrap_or_default()).await
         });
     }
 
@@ -218,7 +248,7 @@ fn assign(image: &Image, key: PartitionKey, replicas: Vec<NodeId>) -> Vec<Metada
     };
     let record = reassign::alter(image, &wish).ok().flatten();
     record
-        .filter(|_| image.brokers().count() == NODES)
+        .filter(|_| image.brokers().count() == image.members().count())
         .into_iter()
         .collect()
 }

@@ -20,7 +20,7 @@ use super::{
     tiering::bucket::Bucket,
 };
 
-/// Brokers of the cluster.
+/// Replicas of a topic, and brokers of most clusters.
 pub(crate) const NODES: usize = 3;
 
 /// A shard of a running node: the first one, unless a partition is named.
@@ -68,8 +68,6 @@ pub(crate) struct Cluster {
     /// Connections of clients so far.
     connections: Cell<usize>,
     image: RefCell<Image>,
-    /// The version of the metadata that each node was last seen with.
-    versions: [Cell<u64>; NODES],
     elections: Cell<usize>,
     /// What was seen first that must not be.
     violation: RefCell<Option<String>>,
@@ -83,15 +81,18 @@ impl Cluster {
             blocked_leader: Cell::default(),
             bucket: Bucket::new(&plan),
             deletable: RefCell::default(),
+            nodes: RefCell::new(vec![Reachable::default(); plan.nodes]),
             plan,
             remote: RefCell::default(),
-            nodes: RefCell::new(vec![Reachable::default(); NODES]),
             connections: Cell::new(0),
             image: RefCell::default(),
-            versions: Default::default(),
             elections: Cell::new(0),
             violation: RefCell::default(),
         })
+    }
+
+    pub(crate) fn nodes(&self) -> Range<usize> {
+        0..self.plan.nodes
     }
 
     pub(crate) fn count(&self, event: &'static str) {
@@ -237,12 +238,7 @@ impl Cluster {
                 .is_some_and(|member| !member.context.is_stop_wanted());
             image.is_active(NodeId(node as i32)) && is_up && self.shards(node).iter().all(has_all)
         };
-        (0..NODES).all(is_current) && image.partitions().all(|(_, _, p)| p.isr.len() == p.replicas.len())
-    }
-
-    /// Whether a node, which may be down, has applied every change that any node has.
-    pub(crate) fn has_all_metadata(&self, node: usize) -> bool {
-        self.versions[node].get() == self.image.borrow().version
+        self.nodes().all(is_current) && image.partitions().all(|(_, _, p)| p.isr.len() == p.replicas.len())
     }
 
     /// Changes of leader epochs so far.
@@ -260,10 +256,9 @@ impl Cluster {
 
     /// Takes over newer metadata of any node. Epochs must not go back, and none has two leaders.
     pub(crate) fn observe(&self) {
-        for member in (0..NODES).filter_map(|node| self.member(node)) {
+        for member in self.nodes().filter_map(|node| self.member(node)) {
             let quorum = Rc::clone(&member.coordinator().controller.quorum);
             let version = quorum.with(|q| q.image().version);
-            self.versions[member.context.shared.node_id.0 as usize].set(version);
             if version <= self.image.borrow().version {
                 continue;
             }

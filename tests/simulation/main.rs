@@ -1,4 +1,4 @@
-//! Seeded histories and scripted scenarios of three whole brokers, on simulated disks, clocks and
+//! Seeded histories and scripted scenarios of whole brokers, on simulated disks, clocks and
 //! network. ARCHITECTURE.md says what runs here and what does not.
 //!
 //! `world/` has the machines and their faults, `startup.rs` a broker's process, and `plan.rs` the
@@ -62,6 +62,8 @@ mod world;
 
 use std::{fmt::Debug, panic, rc::Rc, thread};
 
+use millrace_cluster::metadata::CLUSTER_WIDE_LEVEL;
+
 use self::{
     plan::Plan,
     tally::{Tally, assert_happened},
@@ -87,6 +89,8 @@ const BAD_DISK_SEEDS: u64 = 6;
 const GROUP_SEEDS: u64 = 16;
 /// The same for histories that mix everything.
 const MIXED_SEEDS: u64 = 20;
+/// The same for histories of one node, of five, and of an upgrade.
+const SHAPE_SEEDS: u64 = 4;
 /// The same for histories of two clusters and a mirror: one for each ending.
 const MIRROR_SEEDS: u64 = 3;
 /// The same for each kind of history with an object store.
@@ -158,18 +162,14 @@ fn mixed_and_tiered(seed: u64) -> Result<Tally, String> {
 
 fn run_workload(plan: Plan, workload: u64) -> Result<Tally, String> {
     let tally = Rc::clone(&plan.tally);
-    let result = match workload {
+    match workload {
         0 => histories::run(plan, Mistake::None).map(drop),
         1 => exactly_once::run(plan.with_lazy_flushes()).map(drop),
         2 => real_clients::run(plan, real_clients::Mistake::None).map(drop),
         3 => consumer_groups::run(plan).map(drop),
         _ => share_groups::run(plan).map(drop),
-    };
-    let tally = tally.take();
-    match result {
-        Err(found) if tally.get(world::STALLS) == 0 => Err(found),
-        _ => Ok(tally),
-    }
+    }?;
+    Ok(tally.take())
 }
 
 #[test]
@@ -197,7 +197,45 @@ fn nothing_is_lost_under_any_mix_of_features_and_faults() {
     ];
     assert_happened(&tallies, &in_ten_histories);
     let stalls = tallies.iter().filter(|tally| tally.get(world::STALLS) > 0).count();
-    assert!(stalls <= 1 + tallies.len() / 50, "{stalls} histories have ended early");
+    assert!(
+        stalls <= 1 + tallies.len() / 50,
+        "{stalls} histories have needed an unclean election"
+    );
+}
+
+#[test]
+fn nothing_is_lost_by_one_node() {
+    let run = |seed| run_workload(Plan::mixed(seed).with_nodes(1), 0);
+    if let Some(tallies) = histories(SHAPE_SEEDS, run) {
+        assert_happened(&tallies, &[("records acknowledged", 1_000)]);
+    }
+}
+
+#[test]
+fn nothing_is_lost_by_five_nodes() {
+    let run = |seed| run_workload(Plan::mixed(seed).with_nodes(5), 0);
+    if let Some(tallies) = histories(SHAPE_SEEDS, run) {
+        assert_happened(&tallies, &[("records acknowledged", 1_000), ("core moves", 2)]);
+    }
+}
+
+#[test]
+fn nothing_is_lost_while_the_feature_level_is_raised() {
+    let run = |seed| {
+        // Only the highest level promises to survive a bad disk.
+        let (level, bad_disk) = (CLUSTER_WIDE_LEVEL + (seed % 5) as u16, None);
+        run_workload(
+            Plan {
+                level,
+                bad_disk,
+                ..Plan::mixed(seed)
+            },
+            seed / 5 % 5,
+        )
+    };
+    if let Some(tallies) = histories(SHAPE_SEEDS, run) {
+        assert_happened(&tallies, &[("attempts to raise the level", 20)]);
+    }
 }
 
 #[test]
@@ -345,7 +383,10 @@ fn a_mirror_copies_every_batch_to_its_offset_and_a_switch_loses_none() {
     ];
     assert_happened(&tallies, &in_ten_histories);
     let stalls = tallies.iter().filter(|tally| tally.get(world::STALLS) > 0).count();
-    assert!(stalls <= 1 + tallies.len() / 25, "{stalls} histories have ended early");
+    assert!(
+        stalls <= 1 + tallies.len() / 25,
+        "{stalls} histories have needed an unclean election"
+    );
 }
 
 #[test]
@@ -361,7 +402,10 @@ fn check_tiering(run: fn(u64) -> Result<Tally, String>, usual: &[(&str, usize)],
     let rare = if tallies.len() >= 20 { rare } else { &[] };
     assert_happened(&tallies, &[usual, rare].concat());
     let stalls = tallies.iter().filter(|tally| tally.get(world::STALLS) > 0).count();
-    assert!(stalls <= 1 + tallies.len() / 25, "{stalls} histories have ended early");
+    assert!(
+        stalls <= 1 + tallies.len() / 25,
+        "{stalls} histories have needed an unclean election"
+    );
 }
 
 #[test]

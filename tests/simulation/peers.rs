@@ -37,7 +37,7 @@ use millrace_engine::{ShardId, disk::sim::SimHost, host::Host};
 use millrace_net::quic::LinkError;
 
 use super::{
-    cluster::{Cluster, Life, NODES},
+    cluster::{Cluster, Life},
     network::{Ends, Simulated},
     node::Broker,
     real_clients::sockets::Driven,
@@ -133,7 +133,8 @@ impl Peers {
             host: broker.context.host.clone(),
         };
         broker.connect_by(dialer.clone());
-        let addresses = (0..NODES)
+        let addresses = cluster
+            .nodes()
             .map(|node| (NodeId(node as i32), Self::address(node)))
             .collect();
         Rc::new(Self {

@@ -8,7 +8,7 @@ use millrace::{
 };
 use millrace_cluster::{
     access::acl::{Acl, Operation, PatternType, Permission, ResourceType},
-    metadata::{ConfigResource, MetadataRecord},
+    metadata::{ConfigResource, FEATURE_LEVELS, MetadataRecord, NodeId, PartitionImage},
 };
 use millrace_engine::{ShardId, disk::sim::SimRng, shard::ShardConfig};
 
@@ -21,12 +21,17 @@ use crate::{
 
 /// The data folder of every machine.
 pub(crate) const DATA: &str = "/data";
+pub(crate) const UNPROVEN_ELECTIONS: &str = "unproven.leader.election.enable";
 
 #[derive(Clone)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) cluster_id: &'static str,
+    /// Brokers, all of which vote. Topics have three replicas, or as many as there are brokers.
+    pub(crate) nodes: usize,
     pub(crate) shards: usize,
+    /// The feature level that the cluster is founded with. The operator raises it among the faults.
+    pub(crate) level: u16,
     /// The metadata that the cluster is founded with.
     pub(crate) founding: Vec<MetadataRecord>,
     /// Broker settings that replace those of [`Plan::settings`].
@@ -95,7 +100,9 @@ impl Plan {
         Self {
             seed,
             cluster_id: "simulated",
+            nodes: NODES,
             shards: 2,
+            level: FEATURE_LEVELS.1,
             founding,
             overrides: Vec::new(),
             storage: storage(2),
@@ -166,6 +173,10 @@ impl Plan {
         if rng.below(4) < if plan.has_bit_rot { 3 } else { 1 } {
             plan = plan.patient();
         }
+        // A bad disk while another node is down may cost records otherwise, as in `scenarios/repairs/random`.
+        if plan.bad_disk.is_some() {
+            plan = plan.set(UNPROVEN_ELECTIONS, false);
+        }
         if SimRng::new(seed ^ 0x3a70).below(2) == 0 {
             plan = plan.at_majority();
         }
@@ -174,6 +185,28 @@ impl Plan {
             .set("max.inflight.requests.per.connection", one_of(rng, &[1, 100]))
             .set("replica.lag.time.max.ms", one_of(rng, &[2_500, 10_000]))
             .set("broker.failover.timeout.ms", one_of(rng, &[300, SESSION_MS]))
+    }
+
+    /// The same cluster with so many brokers. A single one has no second copy to make up for a fault that loses data.
+    pub(crate) fn with_nodes(mut self, nodes: usize) -> Self {
+        self.nodes = nodes;
+        let replicas = Vec::from_iter((0..PARTITIONS).map(|partition| self.replicas(partition)));
+        for record in &mut self.founding {
+            if let MetadataRecord::Partition { partition, state, .. } = record {
+                *state = PartitionImage::new(replicas[*partition as usize].clone());
+            }
+        }
+        if nodes > 1 {
+            return self;
+        }
+        (self.bad_disk, self.has_bit_rot) = (None, false);
+        self.set("min.insync.replicas", 1)
+    }
+
+    /// The replicas of the partition with this index; each index prefers another leader.
+    pub(crate) fn replicas(&self, partition: u32) -> Vec<NodeId> {
+        let replica = |n: usize| NodeId(((n + partition as usize) % self.nodes) as i32);
+        (0..self.nodes.min(NODES)).map(replica).collect()
     }
 
     /// All topics commit at a majority, the internal ones too.
@@ -191,7 +224,7 @@ impl Plan {
     /// The nodes whose files may be damaged.
     pub(crate) fn damaged_nodes(&self) -> impl Iterator<Item = usize> + use<> {
         let (bad_disk, has_bit_rot) = (self.bad_disk, self.has_bit_rot);
-        (0..NODES).filter(move |node| has_bit_rot || bad_disk == Some(*node))
+        (0..self.nodes).filter(move |node| has_bit_rot || bad_disk == Some(*node))
     }
 
     /// Adds to the metadata that the cluster is founded with.

@@ -30,7 +30,7 @@ use millrace::{
 };
 use millrace_cluster::{
     group::GroupMemory,
-    metadata::{self, ClientListener, FEATURE_LEVELS, Image, NodeId, Registration},
+    metadata::{self, ClientListener, Image, NodeId, Registration},
     peer::{Hello, Introduction, StreamKind, VERSIONS},
     raft,
 };
@@ -38,7 +38,7 @@ use millrace_engine::{ShardId, disk::sim::SimHost, host::Host, log::LogState, sh
 use uuid::Uuid;
 
 use crate::{
-    cluster::{Cluster, Life, Member, NODES},
+    cluster::{Cluster, Life, Member},
     network::Simulated,
     peers::{Peers, Ports},
     plan::{self, DATA, Plan},
@@ -68,7 +68,7 @@ impl Folder {
         member.directory != self.directory.into_bytes() && self.generation.is_some_and(|own| own < member.generation)
     }
 
-    /// An empty folder. Those of the founders have the ids 0 to 2.
+    /// An empty folder. Those of the founders have the ids of their nodes.
     pub(crate) fn new(id: u128) -> Self {
         Self {
             directory: Uuid::from_u128(id),
@@ -138,8 +138,8 @@ fn is_on_time(host: &SimHost) -> bool {
 }
 
 /// Runs a broker until it stops by itself or is told to. Its [`Life`] then says how it has ended.
-pub(crate) async fn run(cluster: Rc<Cluster>, node: usize, host: SimHost, folder: Rc<Cell<Folder>>) {
-    let (plan, had_right_clock) = (&cluster.plan, is_on_time(&host));
+pub(crate) async fn run(cluster: Rc<Cluster>, node: usize, host: SimHost, folder: Rc<Cell<Folder>>, plan: Plan) {
+    let (plan, had_right_clock) = (&plan, is_on_time(&host));
     let storage = ShardConfig {
         unwritten: plan::storage(plan.shards).unwritten,
         ..plan.storage.clone()
@@ -220,8 +220,8 @@ impl Steps {
         let records = self.ports.0.plan.founding.clone();
         raft::found(
             self.cluster_id(),
-            (0..NODES).map(member).collect(),
-            FEATURE_LEVELS.1,
+            self.ports.0.nodes().map(member).collect(),
+            self.ports.0.plan.level,
             records,
         )
     }
@@ -230,7 +230,7 @@ impl Steps {
     /// that keeps its data folder names its cluster.
     async fn ask_for_admission(&self, member: &Member, cluster_id: &str) -> u32 {
         let (cluster, folder) = (&self.ports.0, self.folder.get());
-        for other in (0..NODES).filter(|other| *other != self.node).cycle() {
+        for other in cluster.nodes().filter(|other| *other != self.node).cycle() {
             member.context.sleep(Duration::from_millis(50)).await;
             let Some(peer) = cluster
                 .member(other)
@@ -276,7 +276,7 @@ impl Startup<Simulated> for Steps {
         let (engine, folder) = (&node.context.engine, self.folder.get());
         let (mut stored, damage) = quorum::read_log(engine, metadata).await.map_err(JoinError::from)?;
         self.ports.listen(&node.peers)?;
-        let is_founder = folder.directory.as_u128() < NODES as u128;
+        let is_founder = folder.directory.as_u128() < self.ports.0.plan.nodes as u128;
         match folder.generation {
             Some(_) if damage.is_some() => {
                 self.set_generation(self.ask_for_admission(node, self.cluster_id()).await);

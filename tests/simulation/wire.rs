@@ -17,7 +17,7 @@ use millrace_net::kafka::messages::Request;
 
 use crate::{
     call_faults::{Stray, Strays},
-    cluster::{Cluster, Member, NODES},
+    cluster::{Cluster, Member},
     connection::{self, CLIENT_IP, Connection},
 };
 
@@ -152,7 +152,7 @@ impl Wire {
     }
 
     pub(crate) fn any_node(&self) -> usize {
-        self.below(NODES as u64) as usize
+        self.below(self.cluster.plan.nodes as u64) as usize
     }
 
     /// The node that a request goes to now.

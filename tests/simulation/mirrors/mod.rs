@@ -48,7 +48,7 @@ use crate::{
     plan::Plan,
     real_clients::sockets,
     tally::Tally,
-    world::{RECOVERY_MS, STALLS},
+    world::RECOVERY_MS,
 };
 
 /// Time with faults before the mirror's end begins, and the longest time with faults after that, ms.
@@ -126,11 +126,8 @@ pub(crate) fn run(seed: u64) -> Result<Tally, String> {
     let copy = sites::standby(Plan::mixed(SimRng::new(seed).next_u64() >> 1), &source);
     let tally = Rc::clone(&source.tally);
     let result = Sites::new(source, copy).and_then(|sites| History::new(sites, ending).run(ending));
-    let tally = tally.take();
-    match result {
-        Err(found) if tally.get(STALLS) == 0 => Err(format!("{ending:?}: {found}")),
-        _ => Ok(tally),
-    }
+    result.map_err(|found| format!("{ending:?}: {found}"))?;
+    Ok(tally.take())
 }
 
 impl History {

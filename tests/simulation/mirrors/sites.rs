@@ -228,10 +228,7 @@ impl Sites {
     }
 
     pub(super) fn timed_out(&self, what: &str) -> String {
-        let [source, copy] = self.worlds().map(|world| {
-            world.note_timeout();
-            world.state()
-        });
+        let [source, copy] = self.worlds().map(World::state);
         format!("it does not come about that {what}\nsource: {source}\ncopy: {copy}")
     }
 

@@ -182,7 +182,6 @@ impl History {
         while !is_reached(self) {
             self.step()?;
             if self.world.now > until {
-                self.world.note_timeout();
                 let idle: Vec<bool> = self.others.iter().map(|other| other.is_idle()).collect();
                 return Err(format!(
                     "it does not come about that {what}: idle {idle:?}, copied {}, the reader is at {:?}; {}",

@@ -24,7 +24,7 @@ use crate::{
     plan::Plan,
     stage::Stage,
     tally::Tally,
-    world::{RECOVERY_MS, STALLS},
+    world::RECOVERY_MS,
 };
 
 /// Time with faults, ms.
@@ -94,12 +94,8 @@ fn plan(seed: u64) -> Plan {
 pub(crate) fn run(seed: u64) -> Result<Tally, String> {
     let plan = plan(seed);
     let tally = Rc::clone(&plan.tally);
-    let result = History::new(plan).run();
-    let tally = tally.take();
-    match result {
-        Err(found) if tally.get(STALLS) == 0 => Err(found),
-        _ => Ok(tally),
-    }
+    History::new(plan).run()?;
+    Ok(tally.take())
 }
 
 struct History {
@@ -201,7 +197,6 @@ impl History {
         while !is_reached(&self.stage) {
             self.step()?;
             if self.stage.world.now > until {
-                self.stage.world.note_timeout();
                 return Err(format!(
                     "it does not come about that {what}: {}",
                     self.stage.world.state()

@@ -8,7 +8,7 @@ use super::{RECOVERY_MS, World};
 use crate::{
     admin::SCRATCH,
     clients::{plain, records},
-    cluster::{Member, NODES},
+    cluster::Member,
     groups::GROUPS,
     node::{PARTITIONS, SESSION_MS},
     tiering::read_replica,
@@ -37,7 +37,7 @@ impl World {
         if self.cluster.plan.damaged_nodes().next().is_some() {
             let replaced = |world: &Self| world.cluster.plan.tally.borrow().get("metadata logs replaced");
             let before = replaced(self);
-            (0..NODES).for_each(|node| self.kill(node));
+            self.cluster.nodes().for_each(|node| self.kill(node));
             self.heal();
             self.wait_for_repairs()?;
             if replaced(self) > before {
@@ -49,7 +49,7 @@ impl World {
             self.check_store()?;
             self.compare_logs(RECOVERY_MS)?;
         }
-        (0..NODES).for_each(|node| self.count_repairs(node));
+        self.cluster.nodes().for_each(|node| self.count_repairs(node));
         let mut tally = self.cluster.plan.tally.borrow_mut();
         tally.add("ms", self.now as usize);
         tally.add("records acknowledged", self.clients.acknowledged.get());
@@ -104,7 +104,7 @@ impl World {
     pub(super) fn check_offsets(&mut self) -> Result<(), String> {
         let reads = self.groups.reads.get();
         self.step_until("no offset of a deleted topic is left", RECOVERY_MS, |world| {
-            for node in (0..NODES).filter(|_| world.now % 10 == 0) {
+            for node in world.cluster.nodes().filter(|_| world.now % 10 == 0) {
                 (0..GROUPS).for_each(|group| world.groups.start_read(node, group));
             }
             let scratch = world.cluster.image().topic(SCRATCH).map(|topic| topic.id);
@@ -118,7 +118,7 @@ impl World {
     pub(super) fn check_nobody_is_fenced_in_vain(&mut self) -> Result<(), String> {
         // A reassignment raises the leader epoch too, and so does a move to another core.
         self.step_until("the operator's changes end", RECOVERY_MS, |world| {
-            let mut members = (0..NODES).filter_map(|node| world.cluster.member(node));
+            let mut members = world.cluster.nodes().filter_map(|node| world.cluster.member(node));
             world.admin.is_idle() && members.all(|member| member.coordinator().core_transfers.is_idle())
         })?;
         self.step_for(SESSION_MS)?;
@@ -127,11 +127,11 @@ impl World {
         })?;
         let (elections, offline) = (self.cluster.elections(), self.crashes);
         for _ in 0..2 {
-            let members = (0..NODES).filter_map(|node| self.cluster.member(node));
+            let members = self.cluster.nodes().filter_map(|node| self.cluster.member(node));
             members.for_each(|member| member.coordinator().controller.quorum.hand_over());
             self.step_for(100)?;
         }
-        (0..NODES).for_each(|node| self.pause(node, COMMON_PAUSE_MS));
+        self.cluster.nodes().for_each(|node| self.pause(node, COMMON_PAUSE_MS));
         self.step_for(COMMON_PAUSE_MS + SESSION_MS)?;
         // A disk may still fail for a fault that was arranged earlier.
         match self.cluster.elections() == elections || self.crashes > offline {
@@ -140,11 +140,18 @@ impl World {
         }
     }
 
+    /// The nodes that have a replica of a partition when the faults are over.
+    fn replicas(&self, key: PartitionKey) -> impl Iterator<Item = usize> + use<> {
+        (self.cluster.plan.replicas(key.partition).into_iter()).map(|node| node.0 as usize)
+    }
+
     /// Whether all replicas have all that their leaders have, and know that it is committed.
     fn are_equal(&self) -> bool {
         self.is_restored()
             && (0..PARTITIONS).all(|partition| {
-                let mut ends = (0..NODES).map(|node| self.log_ends(node, plain(partition)));
+                let mut ends = self
+                    .replicas(plain(partition))
+                    .map(|node| self.log_ends(node, plain(partition)));
                 let first = ends.next().flatten();
                 first.is_some_and(|(log_end, high_watermark)| log_end == high_watermark) && ends.all(|end| end == first)
             })
@@ -159,7 +166,7 @@ impl World {
             let known = self.clients.partitions[key.partition as usize].borrow();
             // Some may have yet to delete what others have deleted.
             (logs.iter_mut()).for_each(|log| log.retain(|offset, _| *offset >= known.deleted_below));
-            for (node, log) in logs.iter().enumerate() {
+            for (node, log) in self.replicas(key).zip(&logs) {
                 let mut due = known.values.range(known.deleted_below..);
                 if let Some((offset, value)) = due.find(|(offset, value)| log.get(offset) != Some(value)) {
                     let found = log.get(offset);
@@ -168,7 +175,7 @@ impl World {
                     ));
                 }
                 if *log != logs[0] {
-                    return Err(format!("the replicas of {key} on the nodes 0 and {node} differ"));
+                    return Err(format!("the replica of {key} on node {node} differs from the first"));
                 }
             }
         }
@@ -177,11 +184,12 @@ impl World {
 
     /// The records of all replicas at one moment. A request that was still on its way makes it read again.
     fn read_replicas(&mut self, key: PartitionKey) -> Result<Vec<BTreeMap<Offset, u64>>, String> {
-        let ends = |world: &Self| Vec::from_iter((0..NODES).map(|node| world.log_ends(node, key)));
+        let ends = |world: &Self| Vec::from_iter(world.replicas(key).map(|node| world.log_ends(node, key)));
         loop {
             self.step_until("all replicas stay equal", RECOVERY_MS, Self::are_equal)?;
             let before = ends(self);
-            let logs = (0..NODES)
+            let logs = self
+                .replicas(key)
                 .map(|node| match self.cluster.plan.has_store {
                     true => self.read_tiers(node, key),
                     false => self.read_log(node, key),

@@ -8,7 +8,6 @@ use millrace_engine::{
     disk::sim::{Fault, SimHost},
     format::layout,
     host::Host,
-    shard::Partition,
 };
 
 use super::World;
@@ -29,13 +28,12 @@ impl World {
             (0..4).for_each(|_| _ = self.rot_one_batch());
         }
         let Some(node) = self.cluster.plan.bad_disk else { return };
-        // The quorum can lose a change that only a forgetful voter and one other have (docs/limits.md).
-        let may_forget = (0..NODES).all(|other| other == node || self.cluster.has_all_metadata(other));
         match self.rng.below(12) {
             0 | 1 => self.take_snapshot(node),
             // All nodes die at once, and the bad disk returns as it was, or with damage in its journal.
-            2 if may_forget => {
-                (0..NODES)
+            2 => {
+                self.cluster
+                    .nodes()
                     .filter(|other| *other != node)
                     .for_each(|other| self.crash(other));
                 if !self.restore_snapshot(node) {
@@ -43,7 +41,7 @@ impl World {
                     self.damage_file(node, &layout::journal_dir(Path::new(DATA)));
                 }
             }
-            3 if may_forget => self.damage_file(node, Path::new(DATA)),
+            3 => self.damage_file(node, Path::new(DATA)),
             _ => self.damage_file(node, &layout::logs_dir(Path::new(DATA))),
         }
     }
@@ -57,19 +55,31 @@ impl World {
             let log = self.cluster.replica(node, key)?.context.engine.partition(&key)?;
             log.check_healthy().is_ok().then(|| log.status().high_watermark)
         };
-        let everywhere = (0..NODES).map(committed).min()?.filter(|_| self.cluster.is_healthy())?;
+        let nodes = Vec::from_iter(
+            self.cluster
+                .plan
+                .replicas(key.partition)
+                .iter()
+                .map(|node| node.0 as usize),
+        );
+        let everywhere = nodes
+            .iter()
+            .copied()
+            .map(committed)
+            .min()?
+            .filter(|_| self.cluster.is_healthy())?;
         let offset = Offset(self.rng.below(everywhere.0 as u64) as i64);
         let value = *self.clients.partitions[key.partition as usize]
             .borrow()
             .values
             .get(&offset)?;
         let (sound, bytes) = (
-            (value / VALUES_PER_BATCH) as usize % NODES,
+            nodes[(value / VALUES_PER_BATCH) as usize % NODES],
             [value.to_le_bytes(), [FILLING; 8]].concat(),
         );
         let folder = layout::logs_dir(Path::new(DATA)).join(key.topic.simple().to_string());
         let spared = self.rng.below(3 * NODES as u64) as usize;
-        for node in (0..NODES).filter(|node| ![sound, spared].contains(node)) {
+        for node in nodes.into_iter().filter(|node| ![sound, spared].contains(node)) {
             let host = self.host(node);
             let is_segment = |path: &PathBuf| {
                 path.starts_with(&folder) && path.extension().is_some_and(|extension| extension == "segment")
@@ -125,26 +135,6 @@ impl World {
         machine.is_damaged = true;
         tracing::info!(node, at = self.now, file = %path.display(), byte = at, event);
         self.cluster.count(event);
-    }
-
-    /// Whether the only replica that is in sync or eligible is emptied, or has damage in uncommitted records
-    /// or from the time when it was the only replica.
-    /// Other faults have disqualified its followers, so no broker can know that they have all that was
-    /// acknowledged (docs/limits.md).
-    pub(super) fn needs_operator(&self) -> bool {
-        let image = self.cluster.image();
-        image.partitions().any(|(topic, index, p)| {
-            let (&[holder], []) = (&p.isr[..], &p.elr[..]) else {
-                return false;
-            };
-            let (key, node) = (topic.key(index), holder.0 as usize);
-            let log = (self.cluster.replica(node, key)).and_then(|shard| shard.context.engine.partition(&key));
-            let holes = |log: &Partition| log.damage().into_iter().filter_map(|mark| mark.offsets).flatten();
-            self.machines[node].folder.get().is_new()
-                || log.is_some_and(|log| {
-                    holes(&log).any(|hole| hole.end > log.status().high_watermark || log.check_healthy().is_err())
-                })
-        })
     }
 
     /// Notes that a test has damaged a data folder. The operator empties it if the broker refuses it.

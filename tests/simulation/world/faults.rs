@@ -3,14 +3,14 @@
 
 use std::{rc::Rc, time::Duration};
 
-use millrace_cluster::metadata::ConfigResource;
+use millrace_cluster::metadata::{ConfigResource, PROOF_LEVEL};
 use millrace_engine::{PartitionKey, disk::sim::Fault, host::Host};
 
 use super::{TURNS_MAX, World};
 use crate::{
     admin,
     clients::plain,
-    cluster::{Life, Member, NODES},
+    cluster::{Life, Member},
     node::{self, PARTITIONS, SESSION_MS, TOPIC_NAME, key},
     startup::{self, Folder},
 };
@@ -58,14 +58,15 @@ impl World {
 
     /// Call it once a millisecond while a history has faults.
     pub(crate) fn inject_fault(&mut self) {
+        (self.operator.is_on_call, self.operator.waits_since) = (true, self.now);
         if self.cluster.plan.has_store {
             self.inject_store_fault();
         }
-        let node = self.rng.below(NODES as u64) as usize;
+        let node = self.any_node();
         match self.rng.below(1_500) {
             0 => self.crash(node),
             // Power is lost everywhere.
-            1 if self.rng.below(4) == 0 => (0..NODES).for_each(|node| self.crash(node)),
+            1 if self.rng.below(4) == 0 => self.cluster.nodes().for_each(|node| self.crash(node)),
             2..=21 if self.machines[node].away_until <= self.now => self.start(node),
             22 => self.machines[node].paused_until = self.now + self.rng.below(3 * SESSION_MS as u64) as i64,
             23 | 24 => self.machines[node].turns = 1 + self.rng.below(TURNS_MAX),
@@ -79,11 +80,16 @@ impl World {
                 };
                 self.machines[node].host.inject(fault);
             }
-            26..=29 => self.cluster.network.cut(node, self.rng.below(NODES as u64) as usize),
+            26..=29 => {
+                let other = self.any_node();
+                self.cluster.network.cut(node, other);
+            }
             // It is cut off from all others, and clients still reach it.
             30 => {
                 let ms = self.rng.below(3 * SESSION_MS as u64) as i64;
-                (0..NODES).for_each(|other| self.cluster.network.cut_for(node, other, ms));
+                self.cluster
+                    .nodes()
+                    .for_each(|other| self.cluster.network.cut_for(node, other, ms));
             }
             200..=202 if self.cluster.plan.has_slow_faults => self.inject_slow_fault(node),
             300..=305 => self.damage(),
@@ -93,6 +99,10 @@ impl World {
                 }
             }
         }
+    }
+
+    fn any_node(&mut self) -> usize {
+        self.rng.below(self.cluster.plan.nodes as u64) as usize
     }
 
     fn inject_slow_fault(&mut self, node: usize) {
@@ -111,10 +121,7 @@ impl World {
                 "orderly stops"
             }
             7..=8 => {
-                let (to, ms) = (
-                    self.rng.below(NODES as u64) as usize,
-                    self.rng.below(2 * SESSION_MS as u64),
-                );
+                let (to, ms) = (self.any_node(), self.rng.below(2 * SESSION_MS as u64));
                 self.cluster.network.hold(node, to, ms as i64);
                 "one-way stalls"
             }
@@ -124,9 +131,13 @@ impl World {
                     .delay(node, self.rng.below(SESSION_MS as u64 / 2) as i64);
                 "slow links"
             }
-            18 => {
+            // A single broker has nothing to compare its clock with, and neither has one below this level.
+            18 if self.cluster.plan.nodes > 1 && self.cluster.plan.level >= PROOF_LEVEL => {
                 // Only one machine of a history has a wrong clock.
-                let (node, months) = (self.cluster.plan.seed as usize % NODES, self.rng.below(3) as i64 - 1);
+                let (node, months) = (
+                    self.cluster.plan.seed as usize % self.cluster.plan.nodes,
+                    self.rng.below(3) as i64 - 1,
+                );
                 self.host(node).set_wall_clock_error(months * MONTH_MS);
                 "wrong clocks"
             }
@@ -137,7 +148,8 @@ impl World {
             }
             _ => {
                 let (key, time) = (self.any_partition(), Duration::from_millis(self.rng.below(600)));
-                let Some(member) = self.cluster.serving(self.rng.below(NODES as u64) as usize) else {
+                let asked = self.any_node();
+                let Some(member) = self.cluster.serving(asked) else {
                     return;
                 };
                 // A hanging disk delays the metadata that ends a leadership.
@@ -166,8 +178,8 @@ impl World {
     /// that one is sound.
     pub(crate) fn replace_followers(&mut self, member: &Member, key: PartitionKey) {
         let followers = match self.cluster.plan.bad_disk {
-            Some(_) => 1 << self.rng.below(NODES as u64),
-            None => self.rng.below(1 << NODES),
+            Some(_) => 1 << self.any_node(),
+            None => self.rng.below(1 << self.cluster.plan.nodes),
         };
         self.admin.replace_followers(member, key, followers);
     }
@@ -190,10 +202,13 @@ impl World {
             // A short stall leaves a replica behind the majority, and in the ISR.
             149..=154 if self.cluster.plan.has_majorities => {
                 let node = member.context.shared.node_id.0 as usize;
-                let (to, ms) = (self.rng.below(NODES as u64 + 1) as usize, self.rng.below(200));
-                match to {
-                    NODES => self.host(node).hang_disk(Duration::from_millis(ms)),
-                    _ => self.cluster.network.hold(node, to, ms as i64),
+                let (to, ms) = (
+                    self.rng.below(self.cluster.plan.nodes as u64 + 1) as usize,
+                    self.rng.below(200),
+                );
+                match to == self.cluster.plan.nodes {
+                    true => self.host(node).hang_disk(Duration::from_millis(ms)),
+                    false => self.cluster.network.hold(node, to, ms as i64),
                 }
             }
             _ => {}
@@ -225,7 +240,7 @@ impl World {
         self.heal_store();
         // A slower machine would be a straggler again and again, with ever longer quiet periods.
         let turns = self.machines.iter().map(|machine| machine.turns).max().unwrap_or(1);
-        for node in 0..NODES {
+        for node in self.cluster.nodes() {
             let machine = &mut self.machines[node];
             (machine.paused_until, machine.away_until, machine.turns) = (0, 0, turns);
             machine.host.set_disk_latency(Duration::ZERO);

@@ -1,33 +1,29 @@
-//! Three machines, their network and the clients' machine, in virtual time.
+//! The brokers' machines, their network and the clients' machine, in virtual time.
 //!
-//! `faults.rs` and `damage.rs` harm them, `checks.rs` has the checks at the end of a history, and
+//! `faults.rs` and `damage.rs` harm them, `operator.rs` attends to them, `checks.rs` has the checks at the end of a history, and
 //! `histories.rs` the histories of the plain clients alone.
 
 mod checks;
 mod damage;
 mod faults;
 pub(crate) mod histories;
+mod operator;
 
-use std::{
-    cell::Cell,
-    collections::BTreeMap,
-    rc::{Rc, Weak},
-    time::Duration,
-};
+use std::{cell::Cell, rc::Rc, time::Duration};
 
-use millrace::server::ServeError;
 use millrace_cluster::{controller::reassign, metadata::NodeId};
 use millrace_engine::{
-    Offset, PartitionKey, StorageError,
+    Offset, PartitionKey,
     disk::sim::{Process, SimHost, SimRng},
     host::Host,
-    shard::Partition,
 };
 
+use self::operator::Operator;
+pub(crate) use self::operator::STALLS;
 use super::{
     admin::Admin,
     clients::{Clients, PLAIN_NAME},
-    cluster::{Cluster, Life, Member, NODES},
+    cluster::{Cluster, Life, Member},
     groups::Groups,
     node::{TABLE_NAME, TOPIC_NAME},
     plan::Plan,
@@ -44,8 +40,6 @@ const RESTART_MS: i64 = 500;
 /// Longest time that anything may take after the faults, ms. A broker whose journal is full because a
 /// segment cannot be written takes 10 s to give up.
 pub(crate) const RECOVERY_MS: i64 = 40_000;
-/// The event of a history that ends in the stall of [`World::needs_operator`].
-pub(crate) const STALLS: &str = "stalls that need an operator";
 
 struct Machine {
     host: SimHost,
@@ -60,8 +54,6 @@ struct Machine {
     away_until: i64,
     /// Turns in 1 ms.
     turns: u64,
-    /// The first log of each partition that was seen failed in this process.
-    failed_logs: BTreeMap<PartitionKey, Weak<Partition>>,
     /// A copy of the disk that was made while this process ran.
     snapshot: Option<SimHost>,
     /// A fault has damaged the data folder, so the broker may refuse it.
@@ -78,25 +70,9 @@ impl Machine {
             paused_until: 0,
             away_until: 0,
             turns: 1,
-            failed_logs: BTreeMap::new(),
             snapshot: None,
             is_damaged: false,
         }
-    }
-
-    /// Whether a replica has failed in a move to another core, which only a restart ends, or again after it
-    /// was rebuilt. The broker then leaves it alone for longer than a history lasts. Call it at every step,
-    /// because a rebuild is quick.
-    fn needs_restart(&mut self, shard: &Member) -> bool {
-        let logs = shard.context.engine.partitions();
-        logs.iter().filter(|log| log.check_healthy().is_err()).any(|log| {
-            let first = self.failed_logs.entry(log.key).or_insert_with(|| Rc::downgrade(log));
-            first.as_ptr() != Rc::as_ptr(log)
-                || log.is_held()
-                || log
-                    .check_healthy()
-                    .is_err_and(|error| error.to_string().contains("another core"))
-        })
     }
 }
 
@@ -116,10 +92,11 @@ pub(crate) struct World {
     /// Any replica may lead, whatever it lacks: a mistake that the checks must find.
     elects_uncleanly: bool,
     crashes: usize,
+    operator: Operator,
 }
 
 impl World {
-    /// Three brokers that start.
+    /// Brokers that start.
     pub(crate) fn new(plan: Plan) -> Self {
         // The broker takes the order of a fetch's shards from this thread's generator.
         fastrand::seed(plan.seed);
@@ -129,7 +106,7 @@ impl World {
         let mut world = Self {
             rng: SimRng::new(seed),
             now: 0,
-            machines: (0..NODES).map(Machine::new).collect(),
+            machines: cluster.nodes().map(Machine::new).collect(),
             client_tasks: Process::new(&wire.host),
             clients: Clients::new(&wire),
             groups: Groups::new(&wire),
@@ -140,8 +117,9 @@ impl World {
             cluster,
             elects_uncleanly: false,
             crashes: 0,
+            operator: Operator::default(),
         };
-        (0..NODES).for_each(|node| world.start(node));
+        world.cluster.nodes().for_each(|node| world.start(node));
         world
     }
 
@@ -153,7 +131,7 @@ impl World {
         if self.cluster.plan.has_store {
             self.step_store();
         }
-        (0..NODES).for_each(|node| self.supervise(node));
+        self.attend();
         if self.runs_plain_clients && self.rng.below(self.cluster.plan.plain_interval_ms) == 0 {
             self.clients.act();
             self.groups.act();
@@ -198,18 +176,10 @@ impl World {
         while !is_reached(self) {
             self.step()?;
             if self.now > until {
-                self.note_timeout();
                 return Err(format!("it does not come about that {what}: {}", self.state()));
             }
         }
         Ok(())
-    }
-
-    /// Counts a wait that has failed because the cluster [needs an operator](Self::needs_operator).
-    pub(crate) fn note_timeout(&self) {
-        if self.needs_operator() {
-            self.cluster.count(STALLS);
-        }
     }
 
     /// The disk and the clock of a machine. A crash replaces them by copies.
@@ -225,13 +195,13 @@ impl World {
         }
         self.cluster.set_life(node, Life::NoProcess);
         machine.is_restarting = false;
-        machine.failed_logs.clear();
         machine.host.reseed(&mut self.rng);
         machine.process = Some(Process::new(&machine.host));
         let (cluster, folder) = (Rc::clone(&self.cluster), Rc::clone(&machine.folder));
+        let plan = self.operator.settings(&cluster.plan);
         machine
             .host
-            .spawn(startup::run(cluster, node, machine.host.clone(), folder));
+            .spawn(startup::run(cluster, node, machine.host.clone(), folder, plan));
     }
 
     /// Ends a node's process, and leaves the machine as `after` makes it.
@@ -245,61 +215,13 @@ impl World {
         machine.host = host;
     }
 
-    /// Restarts a broker that has exited or whose disk has failed, as a service manager or an operator does.
-    fn supervise(&mut self, node: usize) {
-        if let Life::Exited(failure) = self.cluster.life(node) {
-            self.end_process(node, Life::NoProcess, |host, _| host.after_kill());
-            self.machines[node].is_restarting |= failure.is_some();
-            self.crashes += usize::from(failure.is_some());
-            if let Some(ServeError::Storage(error)) = failure.as_deref() {
-                self.handle_refusal(node, error);
-            }
-        }
-        // The request of an earlier, emptied folder can be committed late. The handshake between nodes then
-        // refuses this folder, and says to empty it.
-        let folder = self.machines[node].folder.get();
-        if self.now % RESTART_MS == 0
-            && self
-                .cluster
-                .image()
-                .member(NodeId(node as i32))
-                .is_some_and(|member| folder.is_superseded(member))
-        {
-            self.kill(node);
-            self.replace_folder(node);
-            self.start(node);
-        }
-        let machine = &mut self.machines[node];
-        let has_failed =
-            |shard: &Member| machine.needs_restart(shard) || shard.context.engine.offline_cause().is_some();
-        let mut shards = self.cluster.shards(node);
-        if shards.is_empty() {
-            shards.extend(self.cluster.member(node));
-        }
-        let is_broken = shards.iter().any(has_failed);
-        if self.now % RESTART_MS == 0 && (is_broken || machine.is_restarting && machine.process.is_none()) {
-            self.crash(node);
-            self.start(node);
-        }
-    }
-
-    /// The operator empties a data folder that the broker refuses, which only damage may cause.
-    fn handle_refusal(&mut self, node: usize, error: &StorageError) {
-        use StorageError::{Corrupt, Incompatible, Missing};
-        let is_refusal = matches!(error, Corrupt { .. } | Incompatible { .. } | Missing { .. });
-        match self.machines[node].is_damaged {
-            false if is_refusal => (self.cluster).violate(format!("node {node} refuses a sound folder: {error}")),
-            true if is_refusal || self.rng.below(4) == 0 => self.replace_folder(node),
-            _ => {}
-        }
-    }
-
     /// Whether every partition has all its replicas, in sync. Asks for those that are missing.
     pub(crate) fn is_restored(&self) -> bool {
         let image = self.cluster.image();
         let short: Vec<PartitionKey> = (image.partitions())
             .filter(|(topic, _, p)| {
-                [TOPIC_NAME, TABLE_NAME, PLAIN_NAME].contains(&&*topic.name) && reassign::target(p).len() < NODES
+                [TOPIC_NAME, TABLE_NAME, PLAIN_NAME].contains(&&*topic.name)
+                    && reassign::target(p).len() < self.cluster.plan.replicas(0).len()
             })
             .map(|(topic, index, _)| topic.key(index))
             .collect();
@@ -324,7 +246,7 @@ impl World {
     pub(crate) fn state(&self) -> String {
         let image = self.cluster.image();
         let partitions = image.partitions().map(|(topic, index, p)| {
-            let ends = (0..NODES).map(|node| {
+            let ends = self.cluster.nodes().map(|node| {
                 self.log_ends(node, topic.key(index))
                     .map(|(end, committed)| (end.0, committed.0))
             });
@@ -343,7 +265,7 @@ impl World {
                 ends.collect::<Vec<_>>()
             )
         });
-        let brokers = (0..NODES).map(|node| {
+        let brokers = self.cluster.nodes().map(|node| {
             let describe = |shard: &Member| {
                 let engine = &shard.context.engine;
                 let damaged: Vec<_> = engine
