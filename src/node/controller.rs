@@ -300,7 +300,8 @@ async fn last_copy<P: NodePlatform>(
             "the metadata lacks the topic {name:?}, and has no record of its deletion"
         ));
     }
-    let is_leaving = |key: &PartitionKey| !next.placement.contains_key(key) && next.image.facts(key).unproven.is_some();
+    let is_leaving =
+        |key: &PartitionKey| !next.placement.contains_key(key) && next.image.facts(key).doubted().is_some();
     let leaving: Vec<PartitionKey> = match changed.since(before.image.version) {
         Some(keys) => keys.iter().copied().filter(is_leaving).collect(),
         None => before.placement.keys().copied().filter(is_leaving).collect(),

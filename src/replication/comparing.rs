@@ -110,13 +110,13 @@ impl Verdicts {
             // The controller may not respond.
             replication.watch(slot);
         }
-        if !is_comparing || report == Some(Report::LacksProof) {
+        if !is_comparing || report.is_some_and(Report::needs_mark) {
             return false;
         }
         match slot.update(replication, |replica, _| {
             replica.compare(image, is_active, wait, now_ms)
         }) {
-            Verdict::Lead => return true,
+            Verdict::Lead | Verdict::Presume => return true,
             Verdict::LeadWithout(nodes) => {
                 tracing::warn!(
                     partition = %key, absent = ?nodes,

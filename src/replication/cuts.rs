@@ -64,7 +64,11 @@ pub(super) async fn before_order<P: Platform>(
             (slot.partition).with_state(|log| (log.known_committed_end(), log.epochs.epoch_of(dropped.start)));
         let is_committed = dropped.start < committed_end.max(checkpoint);
         let view = replication.context.view();
-        let is_unproven = view.image.last_unproven_election(&slot.key) > epoch;
+        let is_unproven = view
+            .image
+            .last_unproven_election(&slot.key)
+            .max(view.image.facts(&slot.key).presumed)
+            > epoch;
         let found = view.image.find(&slot.key.topic, slot.key.partition);
         let is_counted_on =
             found.is_some_and(|(topic, p)| p.isr.contains(&view.me) && !may_lose(&replication.context, topic));
@@ -93,7 +97,7 @@ pub(super) async fn before_order<P: Platform>(
 /// Whether a log may have records that a leader of an unproven election lacks, and that are not set aside.
 pub(super) fn is_unchecked<P: Platform>(replication: &Replication<P>, slot: &Slot) -> bool {
     let checked_in = slot.checked_in.get().max(slot.partition.status().latest_epoch);
-    replication.context.view().image.facts(&slot.key).unproven > Some(checked_in)
+    replication.context.view().image.facts(&slot.key).doubted() > Some(checked_in)
 }
 
 /// Whether the object store has the log's last record, and so all earlier ones.
@@ -104,14 +108,14 @@ fn is_uploaded(slot: &Slot) -> bool {
 
 /// Whether a replica that `next` removes from this shard may have the only copy of acknowledged records.
 pub(crate) fn may_be_last_copy<P: Platform>(replication: &Replication<P>, key: PartitionKey, next: &Image) -> bool {
-    let (view, mark) = (replication.context.view(), next.facts(&key).unproven);
+    let (view, mark) = (replication.context.view(), next.facts(&key).doubted());
     let (Some(slot), Some((topic, partition))) = (replication.slot(&key), view.image.find(&key.topic, key.partition))
     else {
         return false;
     };
     // A reassignment removes an in-sync replica only after its leader has compared it.
     let is_checked = mark <= Some(slot.checked_in.get())
-        || partition.isr.contains(&view.me) && view.image.facts(&key).unproven == mark;
+        || partition.isr.contains(&view.me) && view.image.facts(&key).doubted() == mark;
     !is_checked
         && !may_lose(&replication.context, topic)
         && slot.partition.with_state(|log| recovered::may_be_last_copy(next, log))

@@ -341,7 +341,7 @@ fn replicas_needed<H: Host>(context: &Context<H>, slot: &Slot, image: &Partition
         return (usize::MAX, CommitRule::default());
     };
     let at_majority = (context.shared.static_settings).commits_at_majority(&view.image, Some(&topic.name));
-    let rule = CommitRule::new(view.image.slack(&slot.key), at_majority);
+    let rule = CommitRule::new(view.image.slack(&slot.key), at_majority).at_level(view.image.feature_level);
     (leadership::min_insync(&view.image, topic, image), rule)
 }
 

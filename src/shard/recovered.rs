@@ -30,7 +30,7 @@ pub(crate) fn may_be_last_copy(image: &Image, log: &LogState) -> bool {
     log.log_start() < log.log_end()
         && match image.find(&log.key.topic, log.key.partition) {
             Some((topic, _)) => {
-                image.facts(&log.key).unproven > log.epochs.latest() && !leadership::unclean_allowed(image, topic)
+                image.facts(&log.key).doubted() > log.epochs.latest() && !leadership::unclean_allowed(image, topic)
             }
             None => image.feature_level >= PROOF_LEVEL && !image.is_deleted(&log.key.topic),
         }

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! - From [`PROOF_LEVEL`] on, such a leader serves only in an epoch that is marked as unproven.
+//! - From [`PROOF_LEVEL`] on, such a leader serves only in an epoch that is marked as unproven or presumed.
 //! - A mark comes with a new epoch, so a follower that obeys the leader has the mark too.
 //! - A partition whose leader waits for proof counts as offline.
 
@@ -24,11 +24,12 @@ pub enum Report {
     Serves,
     /// It asks for an epoch in which it may lead without proof.
     LacksProof,
+    /// It asks for an epoch in which it may lead on the votes of recovered logs.
+    Presumes,
 }
 
 impl Report {
-    /// What the leader of `epoch` has to report after a verdict. [`LacksProof`](Self::LacksProof) means that it
-    /// must not act on the verdict.
+    /// What the leader of `epoch` has to report after a verdict.
     #[must_use]
     pub fn due(image: &Image, key: &PartitionKey, epoch: LeaderEpoch, verdict: &Verdict) -> Option<Self> {
         let facts = image.facts(key);
@@ -36,9 +37,16 @@ impl Report {
         match verdict {
             _ if image.feature_level < PROOF_LEVEL => None,
             Verdict::LeadWithout(_) if facts.unproven != Some(epoch) => Some(Self::LacksProof),
+            Verdict::Presume if facts.doubted() != Some(epoch) => Some(Self::Presumes),
             Verdict::WaitFor(_) if !is_offline => Some(Self::Waits),
             _ => (verdict.leads() && is_offline).then_some(Self::Serves),
         }
+    }
+
+    /// Whether the leader must wait for a new epoch, instead of acting on its verdict.
+    #[must_use]
+    pub fn needs_mark(self) -> bool {
+        matches!(self, Self::LacksProof | Self::Presumes)
     }
 }
 
@@ -54,6 +62,19 @@ pub fn store(image: &Image, leader: NodeId, reports: &[(PartitionKey, LeaderEpoc
         };
         if report == Report::LacksProof {
             records.extend(end_wait(image, key, partition));
+            continue;
+        }
+        if report == Report::Presumes {
+            let (presumed, waiting) = (Some(epoch.next()), None);
+            records.push(
+                Facts {
+                    presumed,
+                    waiting,
+                    ..image.facts(&key)
+                }
+                .record(key),
+            );
+            records.extend(lead_anew(image, leader, key.topic, key.partition));
             continue;
         }
         let (facts, waiting) = (image.facts(&key), (report == Report::Waits).then_some(epoch));

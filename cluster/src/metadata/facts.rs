@@ -8,6 +8,7 @@
 //! | `facts/TOPIC_ID` | a partition's index | its [`Facts`], such as `log-start=50 unproven=7` |
 //! | `facts/deleted` | a deleted topic's id | empty; only snapshots have these, oldest first |
 //! | `facts/distant` | a node id | `true` while that broker takes long leases (`distance.rs`), or `false` |
+//! | `facts/skips` | the term after a [`Skip`] | the term and the index before it; only snapshots have these |
 //!
 //! # Invariants
 //!
@@ -20,14 +21,17 @@ use imbl::{OrdSet, Vector};
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
 use uuid::Uuid;
 
-use super::{ConfigResource, MetadataRecord, NodeId, SharedMap, record::DecodeError};
+use super::{ConfigResource, MetadataRecord, NodeId, SharedMap, record::DecodeError, skip::Skip};
 
 /// The number of deleted topics whose ids the metadata remembers.
 const DELETED_TOPICS_MAX: usize = 10_000;
+/// The number of skips that the metadata remembers.
+const SKIPS_MAX: usize = 1_000;
 
 const PREFIX: &str = "facts/";
 const DELETED: &str = "deleted";
 const DISTANT: &str = "distant";
+const SKIPS: &str = "skips";
 
 /// What the quorum has decided about one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -38,11 +42,20 @@ pub struct Facts {
     /// The last leader epoch whose leader had no proof that its log has all committed records, or was elected
     /// uncleanly.
     pub unproven: Option<LeaderEpoch>,
+    /// The last leader epoch whose leader has all committed records unless a second disk, or the quorum, has lost
+    /// writes. Unlike [`unproven`](Self::unproven), that ends no transaction.
+    pub presumed: Option<LeaderEpoch>,
     /// The leader of this epoch does not serve, because it waits for other replicas.
     pub waiting: Option<LeaderEpoch>,
 }
 
 impl Facts {
+    /// The last leader epoch without proof of any kind. An earlier record that the leader lacks must be set aside.
+    #[must_use]
+    pub fn doubted(self) -> Option<LeaderEpoch> {
+        self.unproven.max(self.presumed)
+    }
+
     /// The record that makes these the facts of a partition.
     pub(crate) fn record(self, key: PartitionKey) -> MetadataRecord {
         entry(key.topic, key.partition, self.to_string())
@@ -54,6 +67,7 @@ impl Facts {
             match field.split_once('=')? {
                 ("log-start", offset) => facts.log_start = Offset(offset.parse().ok().filter(|n| *n >= 0)?),
                 ("unproven", epoch) => facts.unproven = Some(LeaderEpoch(epoch.parse().ok()?)),
+                ("presumed", epoch) => facts.presumed = Some(LeaderEpoch(epoch.parse().ok()?)),
                 ("waiting", epoch) => facts.waiting = Some(LeaderEpoch(epoch.parse().ok()?)),
                 _ => return None,
             }
@@ -65,7 +79,11 @@ impl Facts {
 impl fmt::Display for Facts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "log-start={}", self.log_start.0)?;
-        for (name, epoch) in [("unproven", self.unproven), ("waiting", self.waiting)] {
+        for (name, epoch) in [
+            ("unproven", self.unproven),
+            ("presumed", self.presumed),
+            ("waiting", self.waiting),
+        ] {
             epoch.map_or(Ok(()), |epoch| write!(f, " {name}={}", epoch.0))?;
         }
         Ok(())
@@ -90,6 +108,7 @@ pub(super) enum Row {
     Partition(PartitionKey, Facts),
     DeletedTopic(Uuid),
     Distant(NodeId, bool),
+    Skip(Skip),
 }
 
 impl Row {
@@ -110,6 +129,11 @@ impl Row {
                 NodeId(name.parse().ok()?),
                 value.as_deref()?.parse().ok()?,
             )),
+            SKIPS => {
+                let (term, index) = value.as_deref()?.split_once(' ')?;
+                let (term, before) = (name.parse().ok()?, (term.parse().ok()?, index.parse().ok()?));
+                Some(Self::Skip(Skip { term, before }))
+            }
             topic => {
                 let (topic, partition) = (topic.parse().ok()?, name.parse().ok()?);
                 let facts = Facts::parse(value.as_deref()?)?;
@@ -125,6 +149,14 @@ pub(crate) fn check(records: &[MetadataRecord]) -> Result<(), DecodeError> {
     records.iter().filter_map(Row::of).try_for_each(|row| row.map(drop))
 }
 
+/// The skips in a snapshot's records, oldest first.
+pub(crate) fn skips_in(records: &[MetadataRecord]) -> impl Iterator<Item = Skip> {
+    records.iter().filter_map(|record| match Row::of(record) {
+        Some(Ok(Row::Skip(skip))) => Some(skip),
+        _ => None,
+    })
+}
+
 /// All rows of an image. Clones share what has not changed.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Table {
@@ -133,6 +165,8 @@ pub(super) struct Table {
     /// The ids in `deleted`, oldest first.
     deleted_in_order: Vector<Uuid>,
     pub(super) distant: OrdSet<NodeId>,
+    /// Oldest first.
+    skips: Vector<Skip>,
 }
 
 impl Table {
@@ -162,22 +196,31 @@ impl Table {
         }
     }
 
+    pub(super) fn note_skip(&mut self, skip: Skip) {
+        self.skips.push_back(skip);
+        if self.skips.len() > SKIPS_MAX {
+            self.skips.pop_front();
+        }
+    }
+
     /// The records that lead from an empty table to this one, in an order that all nodes share.
     pub(super) fn snapshot(&self) -> impl Iterator<Item = MetadataRecord> {
         let mut partitions = Vec::from_iter(&self.partitions);
         partitions.sort_unstable_by_key(|(key, _)| **key);
         let deleted = self.deleted_in_order.iter().map(|id| entry(DELETED, id, String::new()));
         let brokers = self.distant.iter().map(|node| distant(*node, true));
+        let skip = |Skip { term, before }: &Skip| entry(SKIPS, term, format!("{} {}", before.0, before.1));
         (partitions.into_iter().map(|(key, facts)| facts.record(*key)))
             .chain(deleted)
             .chain(brokers)
+            .chain(self.skips.iter().map(skip))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Image, PROOF_LEVEL, PartitionImage};
+    use crate::metadata::{Delta, Image, PRESUMPTION_LEVEL, PROOF_LEVEL, PartitionImage};
 
     const KEY: PartitionKey = PartitionKey {
         topic: Uuid::from_u128(9),
@@ -186,6 +229,7 @@ mod tests {
     const FACTS: Facts = Facts {
         log_start: Offset(50),
         unproven: Some(LeaderEpoch(7)),
+        presumed: Some(LeaderEpoch(8)),
         waiting: Some(LeaderEpoch(9)),
     };
 
@@ -238,6 +282,25 @@ mod tests {
         let restored = Image::default().apply(&Image::default().apply(&[stored]).snapshot());
         assert!(restored.is_distant(NodeId(3)) && !restored.is_distant(NodeId(2)));
         assert!(!restored.apply(&[distant(NodeId(3), false)]).is_distant(NodeId(3)));
+    }
+
+    #[test]
+    fn a_skip_marks_all_partitions_and_keeps_its_stored_form() {
+        let (term, before) = (2_007, (7, 40));
+        let skipped = |level| {
+            let mut image = with_topic(level);
+            image.skip(Skip { term, before }, &mut Delta::everything());
+            image
+        };
+        assert_eq!(skipped(PRESUMPTION_LEVEL - 1), with_topic(PRESUMPTION_LEVEL - 1));
+        let image = skipped(PRESUMPTION_LEVEL);
+        let epoch = image.partition(&KEY.topic, 0).map(|p| p.leader_epoch);
+        assert_eq!((image.version, image.next_producer_id), (41, 1_000_000));
+        assert_eq!((epoch, image.facts(&KEY).doubted()), (Some(LeaderEpoch(100)), epoch));
+        let records = Image::default().apply(&image.snapshot()).snapshot();
+        assert!(records.contains(&entry("skips", "2007", "7 40".into())));
+        assert!(records.contains(&entry(KEY.topic, "0", "log-start=0 presumed=100".into())));
+        assert!(skips_in(&records).eq([Skip { term, before }]));
     }
 
     #[test]

@@ -3,15 +3,16 @@
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use imbl::{GenericHashMap, OrdMap, shared_ptr::DefaultSharedPtr};
-use millrace_engine::{PartitionKey, collections::cow_vec::CowVec};
+use millrace_engine::{LeaderEpoch, PartitionKey, collections::cow_vec::CowVec};
 use rustc_hash::FxBuildHasher;
 use uuid::Uuid;
 
 use super::{
-    Delta, NodeId, PROOF_LEVEL, RECOVERY_LEVEL,
+    Delta, NodeId, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL,
     facts::{self, Facts, Row},
     mirror::{self, Mirrored},
     record::{ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Registration},
+    skip::{self, Skip},
     slack,
     tier::{self, Catalogs},
     unclean,
@@ -369,7 +370,28 @@ impl Image {
             Row::DeletedTopic(id) => self.facts.note_deleted(id),
             Row::Distant(node, true) => _ = self.facts.distant.insert(node),
             Row::Distant(node, false) => _ = self.facts.distant.remove(&node),
+            Row::Skip(skip) => self.facts.note_skip(skip),
         }
+    }
+
+    /// Applies the entry after a skip, as a change of its own.
+    pub(crate) fn skip(&mut self, skip: Skip, delta: &mut Delta) {
+        if self.feature_level < PRESUMPTION_LEVEL {
+            return;
+        }
+        for key in Vec::from_iter(self.partitions().map(|(topic, index, _)| topic.key(index))) {
+            let presumed = self.raise_epochs(key, skip::EPOCHS, delta);
+            self.facts.set(
+                key,
+                Facts {
+                    presumed,
+                    ..self.facts.get(&key)
+                },
+            );
+        }
+        self.facts.note_skip(skip);
+        self.next_producer_id += skip::PRODUCER_IDS;
+        self.version = skip.before.1 + 1;
     }
 
     fn apply_one(&mut self, record: &MetadataRecord, delta: &mut Delta) {
@@ -581,13 +603,18 @@ impl Image {
         let led = self.partitions().filter(|(_, _, p)| p.leader == Some(node));
         let led = led.map(|(topic, index, _)| topic.key(index));
         for key in led.collect::<Vec<_>>() {
-            delta.note(key);
-            let topic = self.by_id.get_mut(&key.topic).map(Arc::make_mut);
-            if let Some(partition) = topic.and_then(|t| t.partitions.get_mut(key.partition as usize)) {
-                partition.leader_epoch = partition.leader_epoch.next();
-                partition.partition_epoch += 1;
-            }
+            self.raise_epochs(key, 1, delta);
         }
+    }
+
+    /// Adds to both epochs of a partition, and returns its leader epoch.
+    fn raise_epochs(&mut self, key: PartitionKey, by: i32, delta: &mut Delta) -> Option<LeaderEpoch> {
+        delta.note(key);
+        let topic = Arc::make_mut(self.by_id.get_mut(&key.topic)?);
+        let partition = topic.partitions.get_mut(key.partition as usize)?;
+        partition.leader_epoch = LeaderEpoch(partition.leader_epoch.0 + by);
+        partition.partition_epoch += by;
+        Some(partition.leader_epoch)
     }
 
     /// Records that lead from an empty image to this one.

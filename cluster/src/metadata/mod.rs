@@ -10,6 +10,7 @@ pub mod image;
 pub mod mirror;
 mod node_id;
 pub mod record;
+pub(crate) mod skip;
 pub(crate) mod slack;
 pub mod tier;
 pub(crate) mod unclean;
@@ -25,7 +26,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 13);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 14);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -50,3 +51,6 @@ pub const MIRROR_LEVEL: u16 = 11;
 pub const TIERING_LEVEL: u16 = 12;
 /// Since this level the metadata has [`Facts`], and remembers which topics were deleted.
 pub const PROOF_LEVEL: u16 = 13;
+/// Since this level an election that rests on recovered logs is [marked](Facts::presumed), and so are all partitions
+/// when the quorum goes on without a voter.
+pub const PRESUMPTION_LEVEL: u16 = 14;

@@ -10,8 +10,9 @@ use raft::{
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::metadata::{
-    Image, MetadataRecord, Proposal,
+    Delta, Image, MetadataRecord, Proposal,
     record::{self, DecodeError},
+    skip::Skip,
 };
 
 /// An entry of the quorum's log. Of the `raft` crate's types of entries two are used: proposals and
@@ -161,8 +162,14 @@ pub fn images_in(stored: &[impl AsRef<[u8]>]) -> Result<Vec<Image>, DecodeError>
     let mut image = Image::default().apply(&snapshot.records);
     image.version = snapshot.version;
     let mut before = None;
-    let is_proposal = |e: &&Entry| e.get_entry_type() == EntryType::EntryNormal && !e.data.is_empty();
-    for entry in log.entries.iter().filter(is_proposal) {
+    let mut term = log.snapshot.get_metadata().term;
+    for entry in &log.entries {
+        if let Some(skip) = Skip::between((std::mem::replace(&mut term, entry.term), entry.index - 1), entry.term) {
+            image.skip(skip, &mut Delta::everything());
+        }
+        if entry.get_entry_type() != EntryType::EntryNormal || entry.data.is_empty() {
+            continue;
+        }
         let proposal: Proposal = record::decode(&entry.data)?;
         if proposal.base == image.version {
             // Changes are decided on committed images: all but the last one are committed.

@@ -7,15 +7,15 @@
 //! the other logs end. If one of them is ahead, that replica leads instead.
 //!
 //! The replicas in the ISR or ELR are the *holders*. At most `slack` of them lack a committed record
-//! (`majority.rs`), or one more if a disk is bad. A holder *votes* for a log that is not behind its own,
+//! (`majority.rs`), or more if disks are bad. A holder *votes* for a log that is not behind its own,
 //! and the leader votes for itself. The election is *proven*, so that the log has all committed records, if
 //!
 //! - more than `slack` votes are of holders that have not crashed since they were filled, or
-//! - there are more than `slack + 1` votes, or
 //! - no replica at all has a log that is ahead.
 //!
-//! Any other election is *unproven*. It may go ahead after a [`Wait`], but the metadata then marks its epoch,
-//! and replicas set aside the records that its leader lacks (`controller/unproven.rs`). Until that leader appends, it
+//! With more than `slack + 1` votes of any holders it is *presumed*: it is right unless two disks are bad, and goes
+//! ahead at once. Any other election is *unproven*, and may go ahead after a [`Wait`]. The metadata marks both kinds,
+//! and replicas set aside the records that the leader lacks (`controller/unproven.rs`). Until that leader appends, it
 //! still yields to a late replica whose log extends its own.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +43,8 @@ pub enum Verdict {
     YieldTo(NodeId),
     /// The election is proven, and the leadership begins.
     Lead,
+    /// The leadership begins on the votes of recovered logs.
+    Presume,
     /// The leadership begins without proof, because these replicas have not confirmed the log.
     LeadWithout(Vec<NodeId>),
 }
@@ -51,7 +53,7 @@ impl Verdict {
     /// Whether the leadership begins.
     #[must_use]
     pub fn leads(&self) -> bool {
-        matches!(self, Self::Lead | Self::LeadWithout(_))
+        matches!(self, Self::Lead | Self::Presume | Self::LeadWithout(_))
     }
 }
 
@@ -183,10 +185,13 @@ impl Comparison {
         };
         let (all_votes, is_doubted) = (votes(Doubt::DroppedWrite), self.own_doubt != Doubt::None);
         let unconfirmed = Vec::from_iter(others().filter(|n| self.tip_of(*n).is_none_or(|tip| tip > self.own)));
-        let is_proven = votes(Doubt::None) > self.slack || all_votes > self.slack + 1 || unconfirmed.is_empty();
+        let at_once = match votes(Doubt::None) > self.slack || unconfirmed.is_empty() {
+            true => Some(Verdict::Lead),
+            false => (all_votes > self.slack + 1).then_some(Verdict::Presume),
+        };
         // After a crash all running holders are heard, because several may have lost unflushed records.
-        if is_proven && !is_doubted {
-            return Verdict::Lead;
+        if let Some(verdict) = at_once.clone().filter(|_| !is_doubted) {
+            return verdict;
         }
 
         let can_lead = |n: &NodeId| self.is_ahead(*n) && is_active(*n);
@@ -197,7 +202,7 @@ impl Comparison {
         // A replica outside the ISR may have a hanging disk, so an in-sync successor does not wait for it.
         let is_awaited = |n: &NodeId| match is_holder(n) {
             true => image.isr.contains(n) || !sufficient.is_some_and(|n| image.isr.contains(n)),
-            false => !is_proven && ahead.is_empty(),
+            false => at_once.is_none() && ahead.is_empty(),
         };
         let is_silent = |n: &NodeId| !self.responses.contains_key(n);
         if may_still_wait && others().any(|n| is_silent(&n) && is_active(n) && is_awaited(&n)) {
@@ -206,8 +211,8 @@ impl Comparison {
         if let Some(successor) = sufficient.filter(|_| !is_doubted).or(ahead.last()) {
             return Verdict::YieldTo(*successor);
         }
-        if is_proven {
-            return Verdict::Lead;
+        if let Some(verdict) = at_once {
+            return verdict;
         }
 
         // With too few votes the log may lack committed records although no disk is bad, and any replica counts.

@@ -20,6 +20,8 @@
 
 use millrace_engine::Offset;
 
+use crate::metadata::PRESUMPTION_LEVEL;
+
 /// Which replicas a partition's records wait for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
@@ -28,13 +30,28 @@ pub struct CommitRule {
     pub slack: usize,
     /// The topic asks for commits at a majority.
     pub at_majority: bool,
+    /// The metadata can mark an election as [presumed](crate::metadata::Facts::presumed).
+    pub(super) marks_presumptions: bool,
 }
 
 impl CommitRule {
     /// The rule of a partition with this slack.
     #[must_use]
     pub fn new(slack: usize, at_majority: bool) -> Self {
-        Self { slack, at_majority }
+        Self {
+            slack,
+            at_majority,
+            marks_presumptions: false,
+        }
+    }
+
+    /// The same rule in a cluster with this feature level.
+    #[must_use]
+    pub fn at_level(self, level: u16) -> Self {
+        Self {
+            marks_presumptions: level >= PRESUMPTION_LEVEL,
+            ..self
+        }
     }
 }
 
@@ -49,8 +66,8 @@ pub(super) enum Doubt {
 }
 
 impl Doubt {
-    /// The durable end with which a follower responds to a probe while its partition has slack. A negative
-    /// one states the doubt, and the true one follows in another response.
+    /// The durable end with which a follower responds to a probe, if its leader can use the doubt. A
+    /// negative one states the doubt, and the true one follows in another response.
     pub(super) fn stated_end(self, durable_end: Offset) -> Offset {
         match self {
             Self::None => durable_end,

@@ -190,7 +190,10 @@ impl Replica {
         let Some(leader) = self.leader().filter(|leader| leader.epoch() == image.leader_epoch) else {
             return Verdict::Pending;
         };
-        (leader.comparison.as_ref()).map_or(Verdict::Lead, |c| c.verdict(self.node, image, is_active, wait, now_ms))
+        match (leader.comparison.as_ref()).map(|c| c.verdict(self.node, image, is_active, wait, now_ms)) {
+            Some(Verdict::Presume) if !self.rule.marks_presumptions => Verdict::Lead,
+            verdict => verdict.unwrap_or(Verdict::Lead),
+        }
     }
 
     /// Returns the [`verdict`](Self::verdict), and begins the leadership if it [leads](Verdict::leads).
@@ -534,7 +537,7 @@ impl Replica {
         let follows = (self.following(), self.epoch);
         let mut decision = follower::decide(request, from, first, follows, self.last_status, log);
         if let Decision::Answer(FollowerStatus::Log(ends)) = &mut decision
-            && self.rule.slack > 0
+            && (self.rule.slack > 0 || self.rule.marks_presumptions)
         {
             ends.durable_end = self.doubt().stated_end(ends.durable_end);
         }

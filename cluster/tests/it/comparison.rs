@@ -7,7 +7,8 @@ use millrace_cluster::{
         yielding::{self, Yield},
     },
     metadata::{
-        ConfigResource, Image, MetadataRecord, NodeId, PROOF_LEVEL, PartitionImage, RECOVERY_LEVEL, Registration,
+        ConfigResource, Image, MetadataRecord, NodeId, PRESUMPTION_LEVEL, PROOF_LEVEL, PartitionImage, RECOVERY_LEVEL,
+        Registration,
     },
     replica::{
         Next, Replica, Request, Timing, Verdict, Wait,
@@ -343,6 +344,18 @@ fn a_leader_without_proof_serves_only_in_a_new_epoch_that_is_marked() {
     assert_eq!(unproven::store(&image, NodeId(0), &reports), [], "that epoch is over");
     let older = cluster(PROOF_LEVEL - 1, partition(&[0], &[2]));
     assert_eq!(Report::due(&older, &KEY, EPOCH, &verdict), None);
+}
+
+#[test]
+fn a_presumed_leader_serves_in_a_marked_epoch_that_ends_no_transaction() {
+    let image = cluster(PRESUMPTION_LEVEL, partition(&[0, 1, 2], &[]));
+    let report = Report::due(&image, &KEY, EPOCH, &Verdict::Presume).expect("a report");
+    assert!(report.needs_mark());
+    let image = image.apply(&unproven::store(&image, NodeId(0), &[(KEY, EPOCH, report)]));
+    let epoch = image.partition(&KEY.topic, 0).expect("it exists").leader_epoch;
+    assert_eq!((epoch, image.facts(&KEY).doubted()), (EPOCH.next(), Some(epoch)));
+    assert_eq!(Report::due(&image, &KEY, epoch, &Verdict::Presume), None);
+    assert_eq!(image.last_unproven_election(&KEY), None);
 }
 
 #[test]

@@ -1,11 +1,12 @@
-//! Every comparison of logs among three or five replicas, with at most one bad disk.
+//! Every comparison of logs among three or five replicas, with any number of bad disks.
 //!
-//! 1. A proven election drops no committed record.
+//! 1. A proven election drops no committed record of which a copy is left. Neither does a presumed one, unless two
+//!    disks are bad.
 //! 2. Without a bad disk, neither does an election that a timer has ended.
 //! 3. If a majority runs and has one holder more than may lack a record, the partition goes on.
 
 use millrace_cluster::{
-    metadata::{NodeId, PartitionImage},
+    metadata::{NodeId, PRESUMPTION_LEVEL, PartitionImage},
     replica::{
         CommitRule, Next, Replica, Timing, Verdict, Wait,
         follower::Log,
@@ -60,7 +61,12 @@ fn verdict(copies: &[Disk], slack: usize, wait: Wait) -> Verdict {
     if copies[0].state == State::Restarted {
         replica.distrust_log();
     }
-    replica.assign_with(&image, 2, CommitRule::new(slack, slack > 0), 0);
+    replica.assign_with(
+        &image,
+        2,
+        CommitRule::new(slack, slack > 0).at_level(PRESUMPTION_LEVEL),
+        0,
+    );
     let (mut epochs, log_start, log_end) = (EpochCache::default(), Offset(0), Offset(copies[0].end));
     epochs.note(LeaderEpoch(3), log_start);
     let log = Log {
@@ -75,7 +81,7 @@ fn verdict(copies: &[Disk], slack: usize, wait: Wait) -> Verdict {
         let Some(Next::Order { round, .. }) = leader.next(node) else {
             panic!("node {node} is not probed");
         };
-        let is_doubted = copy.state == State::Restarted && slack > 0;
+        let is_doubted = copy.state == State::Restarted;
         let ends = LogEnds {
             log_end: Offset(copy.end),
             durable_end: Offset(if is_doubted { -1 } else { copy.end }),
@@ -100,16 +106,17 @@ fn verdict(copies: &[Disk], slack: usize, wait: Wait) -> Verdict {
 fn check(copies: &[Disk], slack: usize) -> bool {
     let lacking = || copies.iter().filter(|copy| copy.is_holder && copy.end < COMMITTED);
     // A disk loses records only while its broker is not running.
-    let has_bad_disk = lacking().count() == slack + 1 && lacking().any(|copy| copy.state != State::Running);
+    let bad_disks = lacking().count().saturating_sub(slack);
     let has_sound_copy = copies.iter().any(|copy| copy.end >= COMMITTED);
-    if lacking().count() > slack && !has_bad_disk || !has_sound_copy {
+    if lacking().filter(|copy| copy.state == State::Running).count() > slack || !has_sound_copy {
         return false;
     }
     for wait in [Wait::Briefly, Wait::Always] {
         let (verdict, lacks) = (verdict(copies, slack, wait), copies[0].end < COMMITTED);
         let is_right = match &verdict {
             Verdict::Lead => !lacks,
-            Verdict::LeadWithout(_) => !lacks || has_bad_disk,
+            Verdict::Presume => !lacks || bad_disks > 1,
+            Verdict::LeadWithout(_) => !lacks || bad_disks > 0,
             Verdict::YieldTo(node) => copies[node.0 as usize].runs() && copies[node.0 as usize].end > copies[0].end,
             Verdict::WaitFor(_) => {
                 let running = || copies.iter().filter(|copy| copy.runs());
