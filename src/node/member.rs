@@ -59,6 +59,7 @@ pub fn start<P: NodePlatform>(
     quorum.compare_clocks(context.shared.static_settings.clock_skew_max_ms(), move || {
         host.now_ms()
     });
+    quorum.hold_dropped_changes();
     if node.replication.has_unchecked_logs() {
         quorum.distrust_log(
             context.shared.static_settings.allows_unproven_elections(),
@@ -73,6 +74,11 @@ pub fn start<P: NodePlatform>(
     });
     link_members(node);
     spawn(node, |n| async move { follow_members(&n).await });
+    let q = Rc::clone(&quorum);
+    spawn(node, |n| async move {
+        q.save_dropped_changes(&n.context.host, &n.context.shared.data_dir)
+            .await
+    });
     let q = Rc::clone(&quorum);
     spawn(node, |n| async move {
         q.run(&n.context.host, &n.context.engine).await;

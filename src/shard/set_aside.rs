@@ -6,6 +6,7 @@
 //! ```text
 //! set-aside/TOPIC/FIRST.LAST.PARTITION.EPOCH.BYTES.TOPIC_ID.log        Kafka batches
 //! set-aside/TOPIC/FIRST.LAST.PARTITION.EPOCH.BYTES.TOPIC_ID.replica/   the folder `logs` of one replica
+//! set-aside/__cluster_metadata/FIRST.LAST.0.TERM.BYTES.TOPIC_ID.txt    changes of the metadata
 //! ```
 
 use std::{
@@ -14,7 +15,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
+use millrace_engine::{
+    LeaderEpoch, Offset, PartitionKey,
+    format::layout::BLOCK,
+    host::{Host, HostFile, OpenMode},
+    late_writes,
+};
 
 const FOLDER: &str = "set-aside";
 
@@ -25,6 +31,8 @@ pub(crate) enum Form {
     Batches,
     /// A data folder with only the segments of one partition.
     Replica,
+    /// A text file with a line for each record of the metadata.
+    Text,
 }
 
 /// Records of one partition that were set aside together.
@@ -48,6 +56,7 @@ impl Entry {
         let extension = match self.form {
             Form::Batches => "log",
             Form::Replica => "replica",
+            Form::Text => "txt",
         };
         let (partition, id) = (key.partition, key.topic.simple());
         folder_of(&self.topic).join(format!(
@@ -71,6 +80,7 @@ impl Entry {
             form: match extension {
                 "log" => Form::Batches,
                 "replica" => Form::Replica,
+                "txt" => Form::Text,
                 _ => return None,
             },
         })
@@ -100,6 +110,22 @@ pub(crate) fn bytes(entries: &[Entry]) -> u64 {
     entries.iter().fold(0, |sum, entry| sum.saturating_add(entry.bytes))
 }
 
+/// Writes an entry that is a small file. It has its name only once it is complete and durable.
+pub(crate) async fn write(host: &impl Host, data_dir: &Path, entry: &Entry, content: &[u8]) -> io::Result<()> {
+    let (folder, path) = (data_dir.join(folder_of(&entry.topic)), data_dir.join(entry.path()));
+    let temporary = folder.join("entry.new");
+    host.create_dir(&folder).await?;
+    let file = late_writes::open(host, &temporary, OpenMode::Create).await?;
+    let mut buffer = host.buffer(content.len().next_multiple_of(BLOCK as usize));
+    buffer.fill(0);
+    buffer[..content.len()].copy_from_slice(content);
+    file.write_at(buffer, 0).await?;
+    file.truncate(content.len() as u64).await?;
+    file.flush().await?;
+    host.replace(&temporary, &path).await?;
+    sync_path(host, data_dir, &path).await
+}
+
 /// Makes the name of a file or folder durable, with the names of all folders between it and the data folder.
 pub(crate) async fn sync_path(host: &impl Host, data_dir: &Path, path: &Path) -> io::Result<()> {
     for folder in path.ancestors().skip(1).take_while(|above| above.starts_with(data_dir)) {
@@ -117,7 +143,7 @@ mod tests {
     #[test]
     fn the_names_of_entries_never_change() {
         const STEM: &str = "00000000000000000020.59.3.7.4100.000000000000000000000000000003e8";
-        for (form, extension) in [(Form::Batches, "log"), (Form::Replica, "replica")] {
+        for (form, extension) in [(Form::Batches, "log"), (Form::Replica, "replica"), (Form::Text, "txt")] {
             let entry = Entry {
                 topic: "a.b".into(),
                 key: PartitionKey {

@@ -8,5 +8,5 @@ pub mod members;
 pub mod quorum;
 pub mod storage;
 
-pub use quorum::{Applied, Begun, Finished, Outgoing, Quorum, QuorumConfig, QuorumError, found};
+pub use quorum::{Applied, Begun, DroppedChanges, Finished, Outgoing, Quorum, QuorumConfig, QuorumError, found};
 pub use storage::{images_in, records_in};

@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io::Read,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use bytes::Bytes;
@@ -35,12 +35,13 @@ pub(super) async fn read(
     let damage = match entry.form {
         Form::Batches => {
             let damage = count_batches(&path, entry, &mut found)?;
-            if let Some(to) = to {
-                fs::create_dir_all(&to).map_err(failed(&to))?;
-                let copy = to.join(format!("{:020}.log", entry.offsets.start));
-                (fs::copy(&path, &copy).and_then(|_| File::open(&copy)?.sync_all())).map_err(failed(&copy))?;
-            }
+            export_file(&path, to, &format!("{:020}.log", entry.offsets.start))?;
             Vec::from_iter(damage)
+        }
+        Form::Text => {
+            export_file(&path, to, "changes.txt")?;
+            (found.from, found.until, found.bytes) = (Some(entry.offsets.start.0), entry.offsets.end.0, entry.bytes);
+            Vec::new()
         }
         Form::Replica => {
             let (salvage, mut files) = (
@@ -62,6 +63,14 @@ pub(super) async fn read(
         }
     };
     Ok((found, damage))
+}
+
+/// Copies a file into the folder `to`, if there is one.
+fn export_file(path: &Path, to: Option<PathBuf>, name: &str) -> Result<(), OfflineError> {
+    let Some(to) = to else { return Ok(()) };
+    fs::create_dir_all(&to).map_err(failed(&to))?;
+    let copy = to.join(name);
+    (fs::copy(path, &copy).and_then(|_| File::open(&copy)?.sync_all())).map_err(failed(&copy))
 }
 
 /// Checks and counts the batches of a file, up to the first damage.

@@ -2,6 +2,7 @@
 //! its clock, and announces new images. The state machine is `cluster::raft`.
 
 mod clocks;
+mod dropped_changes;
 mod link;
 mod log;
 mod read_index;
@@ -77,6 +78,8 @@ pub struct QuorumDriver {
     has_work: Cell<bool>,
     /// Wakes at a new image, a new leader, and the end of a proposal.
     changed: WaitList,
+    /// The version of the image for which `changed` has woken last.
+    announced: Cell<u64>,
     queries: RefCell<read_index::Queries>,
     /// Results of this node's proposals: whether each took effect.
     outcomes: RefCell<HashMap<u64, bool>>,
@@ -164,6 +167,7 @@ impl QuorumDriver {
             work: WaitList::default(),
             has_work: Cell::new(true),
             changed: WaitList::default(),
+            announced: Cell::new(0),
             queries: RefCell::default(),
             outcomes: RefCell::default(),
             // Larger than any id of an earlier start.
@@ -413,14 +417,8 @@ impl QuorumDriver {
         if let Err(error @ QuorumError::OldCopy { .. }) = &received {
             self.fail(error.to_string());
         }
-        let changes = self.quorum.borrow_mut().take_dropped_changes();
-        if changes > 0 {
-            tracing::error!(
-                target: LOG_TARGET,
-                changes,
-                "the other voters have gone on without the last changes of the metadata that this node has, which may or \
-                 may not have been acknowledged. Check the topics, settings and ACLs that were changed just before the crash"
-            );
+        if self.with(|q| q.dropped_changes().is_some()) {
+            self.changed.wake_all();
         }
         if let Some(index) = self.with(Quorum::fork).filter(|_| self.failed.borrow().is_none()) {
             self.fail(format!(

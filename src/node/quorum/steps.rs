@@ -121,7 +121,9 @@ impl QuorumDriver {
 
     fn announce(&self, finished: Finished) {
         self.send(finished.send);
-        let mut news = finished.restored;
+        // A skip changes the image without a proposal.
+        let version = self.with(|q| q.image().version);
+        let mut news = finished.restored || self.announced.replace(version) != version;
         for applied in finished.applied {
             news = true;
             if applied.by == self.node_id {

@@ -5,32 +5,25 @@
 //! end, from their vote requests, and supports only a log that is behind none of them.
 //!
 //! The wait is limited, because a quorum must also start without a voter that is gone. If that voter had the only
-//! copy of committed entries, it finds the *fork* when it returns, and keeps its log.
+//! copy of committed entries, it finds that out when it returns (`forks.rs`).
 
 use std::collections::BTreeMap;
 
-use raft::{
-    GetEntriesContext,
-    eraftpb::{Entry, Message, MessageType},
-};
+use raft::eraftpb::{Message, MessageType};
 
 use super::Quorum;
+use crate::metadata::skip::{self, Tip};
 
 /// Longest wait for the other voters, in election timeouts from the first message of any member. A voter
 /// whose log is ahead gets as long again to win.
 const WAIT_ELECTIONS: usize = 3;
 
-/// The least number of terms that a voter skips after it has given up the wait. Its disk may have forgotten terms,
-/// and Raft tells entries apart only by their terms.
-const SKIPPED_TERMS: u64 = 1_000;
-/// The voter skips at least to the number of seconds since this time, s since 1970. A restored disk then neither
-/// repeats an earlier skip nor falls below it.
+/// A voter that has given up the wait skips terms: its disk may have forgotten some, and Raft tells entries apart only
+/// by their terms. It skips at least to the number of seconds since this time, s since 1970. A restored disk then
+/// neither repeats an earlier skip nor falls below it.
 const TERMS_BEGIN_S: i64 = 1_600_000_000;
 /// DescribeQuorum has 31 bits for a term.
 const CLOCK_TERM_MAX: i64 = 1 << 30;
-
-/// The last term of a log, and its last index. A greater tip is further ahead.
-type Tip = (u64, u64);
 
 #[derive(Default)]
 pub(super) struct Comparison {
@@ -76,7 +69,7 @@ impl Quorum {
             _ => false,
         };
         if self.owes_skip && begins_election {
-            let (term, raft) = ((self.term() + SKIPPED_TERMS).max(self.clock_term), &mut self.raft.raft);
+            let (term, raft) = ((self.term() + skip::TERMS).max(self.clock_term), &mut self.raft.raft);
             raft.become_follower(term, raft::INVALID_ID);
             // The member campaigns at its next tick.
             raft.election_elapsed = 2 * self.election_ticks;
@@ -91,61 +84,7 @@ impl Quorum {
         }
     }
 
-    /// The index of a committed entry of this member that the quorum's leader has replaced. The member takes no
-    /// more messages then, and must stop.
-    #[must_use]
-    pub fn fork(&self) -> Option<u64> {
-        self.fork
-    }
-
-    /// The number of changes that this member has dropped for a leader without proof, since the last call. It did not
-    /// know them to be committed, but they may have been.
-    pub fn take_dropped_changes(&mut self) -> usize {
-        std::mem::take(&mut self.dropped_changes)
-    }
-
-    /// Counts the changes that a leader's message is about to replace, if that leader has skipped terms since.
-    pub(super) fn count_dropped_changes(&mut self, message: &Message) {
-        let log = &self.raft.raft.raft_log;
-        let is_taken = message.term >= self.term() && log.match_term(message.index, message.log_term);
-        if message.get_msg_type() != MessageType::MsgAppend || !is_taken || message.index < log.committed {
-            return;
-        }
-        let differs = |entry: &&Entry| entry.index <= log.last_index() && !log.match_term(entry.index, entry.term);
-        let Some(first) = message.entries.iter().find(differs) else {
-            return;
-        };
-        let own = log
-            .entries(first.index, None, GetEntriesContext::empty(false))
-            .unwrap_or_default();
-        let is_dropped = |entry: &&Entry| !entry.data.is_empty() && entry.term + SKIPPED_TERMS <= message.term;
-        self.dropped_changes += own.iter().filter(is_dropped).count();
-    }
-
-    /// The first index at which a leader's message contradicts a committed entry. The `raft` crate would panic,
-    /// or take the entries for equal.
-    pub(super) fn contradiction(&self, message: &Message) -> Option<u64> {
-        let first = match message.get_msg_type() {
-            _ if message.term < self.term() => return None,
-            MessageType::MsgAppend => (message.index, message.log_term),
-            MessageType::MsgSnapshot => {
-                let metadata = message.get_snapshot().get_metadata();
-                (metadata.index, metadata.term)
-            }
-            _ => return None,
-        };
-        let log = &self.raft.raft.raft_log;
-        let differs = |(index, term): &(u64, u64)| match log.term(*index) {
-            Ok(own @ 1..) => own != *term,
-            // A snapshot has replaced the entry, whose term was no later than the snapshot's.
-            _ => log.term(log.first_index() - 1).is_ok_and(|latest| *term > latest),
-        };
-        let named = std::iter::once(first).chain(message.entries.iter().map(|entry| (entry.index, entry.term)));
-        let mut committed = named.take_while(|(index, _)| *index <= log.committed);
-        committed.find(differs).map(|(index, _)| index)
-    }
-
-    fn tip(&self) -> Tip {
+    pub(super) fn tip(&self) -> Tip {
         let log = &self.raft.raft.raft_log;
         (log.last_term(), log.last_index())
     }

@@ -11,11 +11,14 @@
 //! and the leader checks nothing.
 
 mod comparison;
+mod forks;
 mod step;
 
 use std::collections::BTreeMap;
 
 use comparison::Comparison;
+pub use forks::DroppedChanges;
+use forks::Forks;
 use prost::Message as _;
 use raft::{
     Config, RawNode, SnapshotStatus, StateRole,
@@ -124,6 +127,8 @@ pub struct Quorum {
     /// Changes since [`Quorum::take_image`] was called last.
     delta: Delta,
     applied: u64,
+    /// The term of the entry at `applied`.
+    applied_term: u64,
     pending: Option<Pending>,
     /// When the last message of each other member came, ms.
     heard: BTreeMap<NodeId, i64>,
@@ -145,10 +150,7 @@ pub struct Quorum {
     owes_skip: bool,
     /// See [`note_start_time`](Self::note_start_time).
     clock_term: u64,
-    /// See [`take_dropped_changes`](Self::take_dropped_changes).
-    dropped_changes: usize,
-    /// See [`fork`](Self::fork).
-    fork: Option<u64>,
+    forks: Forks,
 }
 
 /// Entries by which a learner may lag behind and still become a voter.
@@ -205,6 +207,7 @@ impl Quorum {
             image,
             delta: Delta::everything(),
             applied,
+            applied_term: 0,
             pending: None,
             heard: BTreeMap::new(),
             snapshots_sent: BTreeMap::new(),
@@ -218,9 +221,9 @@ impl Quorum {
             comparison: None,
             owes_skip: false,
             clock_term: 0,
-            dropped_changes: 0,
-            fork: None,
+            forks: Forks::default(),
         };
+        quorum.applied_term = quorum.raft.raft.raft_log.term(applied)?;
         quorum.draw_election_timeout();
         // Alone there is nobody to wait for.
         if quorum.is_alone() {
@@ -425,8 +428,7 @@ impl Quorum {
         if raft::raw_node::is_local_msg(message.get_msg_type()) {
             return Err(wrong(format!("node {from} sends one that never travels")));
         }
-        self.fork = self.fork.or_else(|| self.contradiction(&message));
-        if self.fork.is_some() {
+        if self.guards_entries_from(&message) {
             return Ok(());
         }
         let has = self.raft.raft.raft_log.last_index();
@@ -455,7 +457,6 @@ impl Quorum {
             return Ok(());
         }
         self.skip_terms_before(&message);
-        self.count_dropped_changes(&message);
         let (led, stepped) = (self.is_leader(), self.raft.step(message));
         if self.is_leader() && !led {
             self.count_voters_as_active(now_ms);

@@ -10,7 +10,9 @@ use super::{
     super::{members::node_of, storage},
     MESSAGE_BYTES_MAX, Quorum, QuorumError, SNAPSHOT_ELECTIONS, restore,
 };
-use crate::metadata::{Delta, Image, MetadataRecord, NodeId, PROOF_LEVEL, Proposal, Snapshot, facts, record};
+use crate::metadata::{
+    Delta, Image, MetadataRecord, NodeId, PROOF_LEVEL, Proposal, Snapshot, facts, record, skip::Skip,
+};
 
 /// Messages that may wait for the disk. Older ones are dropped, which Raft tolerates.
 const WAITING_MESSAGES_MAX: usize = 1_024;
@@ -198,7 +200,7 @@ impl Quorum {
             self.large_changes += 1;
             self.image = restore(&snapshot.data)?;
             self.delta = Delta::everything();
-            self.applied = snapshot.get_metadata().index;
+            (self.applied_term, self.applied) = (snapshot.get_metadata().term, snapshot.get_metadata().index);
         }
         let applied = self.applied;
         self.apply(step.committed.into_iter().filter(|e| e.index > applied), &mut finished)?;
@@ -248,6 +250,10 @@ impl Quorum {
         for entry in entries {
             let (index, kind) = (entry.index, entry.entry_type);
             assert!(index > self.applied, "entry {index} is applied after {}", self.applied);
+            if let Some(skip) = Skip::between((self.applied_term, self.applied), entry.term) {
+                self.large_changes += 1;
+                self.image.skip(skip, &mut self.delta);
+            }
             match entry.get_entry_type() {
                 EntryType::EntryNormal if entry.data.is_empty() => {}
                 EntryType::EntryNormal => {
@@ -279,7 +285,7 @@ impl Quorum {
                     self.needs_snapshot = true;
                 }
             }
-            self.applied = index;
+            (self.applied_term, self.applied) = (entry.term, index);
         }
         Ok(())
     }

@@ -2,14 +2,17 @@
 
 use std::path::Path;
 
-use millrace_cluster::{controller::topics, raft::Quorum};
+use millrace_cluster::{controller::topics, metadata::ConfigResource, raft::Quorum};
 
 use super::{
     ALL, Scene, configure, has_logged, plan, poll, start, stop,
     topic::{COUNT, Topic, files_with},
     wait_for_log,
 };
-use crate::plan::{DATA, Plan};
+use crate::{
+    node,
+    plan::{DATA, Plan},
+};
 
 const OLD: Topic = Topic::new(0, "old", ALL);
 const LOST: Topic = Topic::new(1, "lost", &[0, 1]);
@@ -35,6 +38,79 @@ fn lose_a_topic(plan: Plan, has_later_change: bool) -> Scene {
 
 fn has_last_record(scene: &Scene, folder: &Path, extension: &str) -> bool {
     !files_with(scene.host(1), folder, extension, LOST.label(COUNT - 1).as_bytes()).is_empty()
+}
+
+#[track_caller]
+fn assert_creation_is_set_aside(scene: &Scene) {
+    assert!(has_logged(scene, 1, "without the last changes of the metadata"));
+    let folder = Path::new(DATA).join("set-aside/__cluster_metadata");
+    assert_eq!(
+        files_with(scene.host(1), &folder, "txt", b"create topic \"lost\"").len(),
+        1
+    );
+}
+
+/// Makes the running voters replace their logs by snapshots.
+fn compact_metadata(scene: &mut Scene) {
+    let name = "x".repeat(30_000);
+    for round in 0..3 {
+        let setting = |n| {
+            node::setting(
+                ConfigResource::Topic("filling".into()),
+                "x",
+                format!("{name}{round}{n}"),
+            )
+        };
+        scene.stage.apply(0, (0..100).map(setting).collect()).expect("a change");
+    }
+    scene.wait(2_000);
+}
+
+#[test]
+fn a_snapshot_hides_no_lost_change() {
+    for has_later_change in [false, true] {
+        let mut plan = plan(1, &[OLD]);
+        (plan.storage.journal_slot_bytes, plan.storage.queue_bytes) = (512 << 10, 16 << 20);
+        let scene = &mut lose_a_topic(plan, has_later_change);
+        start(scene, &[0, 2]);
+        compact_metadata(scene);
+        scene.start(1);
+        if has_later_change {
+            wait_for_log(scene, 1, "have gone on without committed metadata");
+        } else {
+            start(scene, &[1]);
+            assert_creation_is_set_aside(scene);
+        }
+    }
+}
+
+#[test]
+fn a_forgotten_election_does_not_give_its_epoch_to_other_records() {
+    const ORDERS: Topic = Topic::new(0, "orders", &[2, 1, 0]);
+    let scene = &mut Scene::new(plan(1, &[ORDERS]));
+    ORDERS.lead(scene, 2);
+    ORDERS.write(scene, 0..10);
+    scene.wait(500);
+    scene.take_snapshot(0);
+    // The fencing is the last change of the metadata, so node 1 does not log that it is committed.
+    scene.kill(2);
+    ORDERS.wait_for_isr(scene, &[0, 1]);
+    ORDERS.write(scene, 10..13);
+    assert!(scene.restore_snapshot(0));
+    scene.kill(1);
+    start(scene, &[0, 2]);
+    ORDERS.wait_for_isr(scene, &[0, 2]);
+    ORDERS.write(scene, 100..110);
+    start(scene, &[1]);
+    ORDERS.wait_for_isr(scene, ALL);
+    assert!(
+        ORDERS
+            .set_aside(scene, 1)
+            .into_iter()
+            .eq((10..13).map(|n| (n, ORDERS.value(n))))
+    );
+    ORDERS.lead(scene, 1);
+    ORDERS.assert_values(scene, (0..).zip((0..10).chain(100..110).map(|n| ORDERS.value(n))));
 }
 
 #[test]
@@ -81,7 +157,7 @@ fn a_voter_sets_aside_the_replicas_of_a_topic_that_is_missing_without_a_deletion
     start(scene, &[0, 2]);
     start(scene, &[1]);
     assert!(scene.cluster.image().topic(LOST.name).is_none());
-    assert!(has_logged(scene, 1, "without the last changes of the metadata"));
+    assert_creation_is_set_aside(scene);
     assert!(has_logged(
         scene,
         1,

@@ -14,6 +14,7 @@ use super::{
     wait_for_log,
 };
 use crate::{
+    cluster::NODES,
     plan::{DATA, Plan},
     requests,
     scenarios::{
@@ -287,15 +288,52 @@ fn records_that_a_proven_election_drops_are_not_set_aside() {
     let scene = &mut Scene::new(plan(1, &[TRIPLE]));
     TRIPLE.lead(scene, 0);
     TRIPLE.write(scene, 0..COPIED);
-    scene.kill(1);
-    scene.kill(2);
+    (1..NODES).for_each(|other| scene.cluster.network.cut_for(0, other, 5_000));
     assert!(scene.produce(0, TRIPLE.key, TRIPLE.value(COPIED)).is_err());
     scene.kill(0);
-    start(scene, &[1, 2]);
+    scene.cluster.network.heal();
     TRIPLE.wait_for_isr(scene, &[1, 2]);
     TRIPLE.write(scene, LATER);
     start(scene, &[0]);
     poll(scene, "node 0 truncates", |scene| has_logged(scene, 0, "is truncated"));
     assert_later_records(scene, TRIPLE);
     assert!(TRIPLE.set_aside(scene, 0).is_empty());
+}
+
+#[test]
+fn a_late_node_sets_aside_what_two_restored_disks_have_lost() {
+    // With five voters the quorum needs no skip, so only the partition's own election is marked.
+    for nodes in [3, 5] {
+        let scene = &mut Scene::new(Plan {
+            nodes,
+            ..plan(1, &[TRIPLE])
+        });
+        TRIPLE.lead(scene, 0);
+        TRIPLE.write(scene, 0..COPIED);
+        scene.wait(500);
+        [0, 2].into_iter().for_each(|node| scene.take_snapshot(node));
+        TRIPLE.write(scene, COPIED..COPIED + 3);
+        assert!(scene.restore_snapshot(0) && scene.restore_snapshot(2));
+        scene.kill(1);
+        start(scene, &[0, 2]);
+        TRIPLE.wait_for_isr(scene, &[0, 2]);
+        TRIPLE.write(scene, LATER);
+        start(scene, &[1]);
+        assert_later_records(scene, TRIPLE);
+        assert_set_aside(scene, TRIPLE, 1, COPIED..COPIED + 3);
+        assert!(has_logged(scene, 1, "may or may not have been acknowledged"));
+    }
+}
+
+#[test]
+fn an_open_transaction_outlasts_a_power_cut_after_which_one_node_stays_down() {
+    let scene = &mut Scene::new(writer::plan(1).with(TRIPLE.founding()));
+    let mut writer = Writer::start(scene, "prepared", Protocol::V2, 120_000);
+    assert_eq!(writer.write(scene, TRIPLE.key, "kept"), Ok(()));
+    ALL.iter().for_each(|node| scene.cut_power(*node));
+    start(scene, &[0, 2]);
+    TRIPLE.wait_for_isr(scene, &[0, 2]);
+    assert!(scene.cluster.image().facts(&TRIPLE.key).presumed.is_some());
+    assert_eq!(writer.end(scene, true), Ok(()));
+    assert_eq!(writer::settled(scene, TRIPLE.key), ["kept"]);
 }

@@ -2,7 +2,7 @@
 //! and the third after a while.
 //!
 //! 1. Every acknowledged record is served in the end, unless only the third node has it.
-//! 2. Then the third node sets it aside, and says so.
+//! 2. Then the third node sets it aside, or stops and keeps its folder, and says so.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -41,13 +41,16 @@ pub(super) fn run(seed: u64) -> Result<Tally, String> {
     topic.lead(scene, one_of(rng, ALL));
     let (copied, end) = (1 + rng.below(20) as i64, 21 + rng.below(20) as i64);
     topic.write(scene, 0..copied);
+    scene.take_snapshot(bad);
     if !is_early_in_sync {
         scene.kill(early);
         topic.wait_for_isr(scene, &[bad.min(late), bad.max(late)]);
-        // Only two voters have the metadata from here on, so the snapshot must have all of it.
-        scene.wait(500);
+        // Otherwise the disk also forgets that the ISR has shrunk.
+        if rng.below(2) == 0 {
+            scene.wait(500);
+            scene.take_snapshot(bad);
+        }
     }
-    scene.take_snapshot(bad);
     topic.write(scene, copied..end);
     // After 5 s every replica has a checkpoint of the high watermark.
     let age_ms = one_of(rng, &[200, 200, 6_000]);
@@ -73,7 +76,21 @@ pub(super) fn run(seed: u64) -> Result<Tally, String> {
         );
     }
     scene.heal();
-    poll(scene, "the last replica is in sync", |scene| scene.cluster.is_healthy());
+    let is_refused = |scene: &Scene| has_logged(scene, late, "have gone on without committed metadata");
+    poll(scene, "the last replica is in sync", |scene| {
+        scene.cluster.is_healthy() || is_refused(scene)
+    });
+    if is_refused(scene) {
+        let is_kept = |n: &i64| {
+            let has =
+                |kind| !files_with(scene.host(late), Path::new(DATA), kind, topic.label(*n).as_bytes()).is_empty();
+            has("journal") || has("segment")
+        };
+        assert!(!is_early_in_sync && (0..end).all(|n| is_kept(&n)));
+        let mut tally = Tally::default();
+        tally.add("folders kept", 1);
+        return Ok(tally);
+    }
 
     topic.end_offset(scene);
     let found = BTreeMap::from_iter(
