@@ -3,10 +3,10 @@
 //! Invariant: it drops a record only with proof that the record was never committed or that the leader has it,
 //! or after it has set the record aside. A topic whose settings accept a loss of records is exempt.
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
 use millrace_cluster::{
-    metadata::{Image, NodeId, tier::Catalog},
+    metadata::{Image, NodeId, TopicImage, tier::Catalog},
     replica::{
         Request,
         follower::{self, Decision},
@@ -22,7 +22,7 @@ use super::{
     setting_aside::{self, SetAsideError},
     slot::Slot,
 };
-use crate::shard::recovered;
+use crate::shard::{recovered, topics::is_internal};
 
 /// Why records must stay in the log for now.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +55,7 @@ pub(super) async fn before_order<P: Platform>(
         status.log_start..status.log_end,
         matches!(decision, Decision::Restart { .. }),
     );
-    if is_restart && is_unchecked(replication, slot) && !is_uploaded(slot) {
+    if is_restart && is_unchecked(replication, slot) && !is_uploaded(slot) && !has_expired(replication, slot, request) {
         // The leader's log starts too late to show which of these records it has ever had.
         set_aside(replication, slot, leader, whole, false).await?;
     } else if let Some(dropped) = follower::dropped_of(decision, whole) {
@@ -98,6 +98,18 @@ pub(super) async fn before_order<P: Platform>(
 pub(super) fn is_unchecked<P: Platform>(replication: &Replication<P>, slot: &Slot) -> bool {
     let checked_in = slot.checked_in.get().max(slot.partition.status().latest_epoch);
     replication.context.view().image.facts(&slot.key).doubted() > Some(checked_in)
+}
+
+/// Whether retention has moved the leader's log start past this log. Records that the leader never had are older than
+/// those that it has deleted at their offsets.
+fn has_expired<P: Platform>(replication: &Replication<P>, slot: &Slot, request: &Request) -> bool {
+    let (view, log_end) = (replication.context.view(), slot.partition.status().log_end);
+    let has_only_retention =
+        |topic: &Arc<TopicImage>| !is_internal(&topic.name) && !replication.context.is_compact(topic);
+    request.log_start >= log_end
+        && request.log_start > view.image.facts(&slot.key).log_start
+        && slot.catalog().is_none()
+        && view.image.topic_by_id(&slot.key.topic).is_some_and(has_only_retention)
 }
 
 /// Whether the object store has the log's last record, and so all earlier ones.

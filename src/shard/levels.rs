@@ -2,7 +2,8 @@
 
 use millrace_cluster::metadata::{
     ACCESS_LEVEL, CLUSTER_WIDE_LEVEL, COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, DURABILITY_LEVEL, MAJORITY_LEVEL,
-    MIRROR_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL, SHARE_GROUPS_LEVEL, TIERING_LEVEL, TRANSACTIONS_LEVEL,
+    MIRROR_LEVEL, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL, SHARE_GROUPS_LEVEL, TIERING_LEVEL,
+    TRANSACTIONS_LEVEL,
 };
 
 /// Each level above the first, with what it enables.
@@ -19,6 +20,7 @@ const CAPABILITIES: &[(u16, &str)] = &[
     (MIRROR_LEVEL, "mirrors"),
     (TIERING_LEVEL, "tiered storage"),
     (PROOF_LEVEL, "proofs before deletions"),
+    (PRESUMPTION_LEVEL, "checks for two bad disks and lost metadata"),
 ];
 
 /// Maximum number of topics that a message names.

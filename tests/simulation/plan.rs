@@ -192,7 +192,9 @@ impl Plan {
         self.nodes = nodes;
         let replicas = Vec::from_iter((0..PARTITIONS).map(|partition| self.replicas(partition)));
         for record in &mut self.founding {
-            if let MetadataRecord::Partition { partition, state, .. } = record {
+            if let MetadataRecord::Partition { partition, state, .. } = record
+                && state.replicas.len() == NODES
+            {
                 *state = PartitionImage::new(replicas[*partition as usize].clone());
             }
         }

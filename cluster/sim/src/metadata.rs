@@ -7,7 +7,7 @@ use millrace_cluster::{
         reassign::{self, Reassignment},
         yielding::{self, Yield},
     },
-    metadata::{Image, MAJORITY_LEVEL, MetadataRecord, NodeId, Registration},
+    metadata::{Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PRESUMPTION_LEVEL, Registration},
     replica::{Assignment, CommitRule, Verdict, Wait},
 };
 use millrace_engine::Offset;
@@ -32,7 +32,7 @@ impl World {
         self.image = image;
         self.version += 1;
         let partition = self.partition();
-        let rule = CommitRule::new(self.image.slack(&KEY), self.at_majority == Some(true));
+        let rule = CommitRule::new(self.image.slack(&KEY), self.at_majority == Some(true)).at_level(PRESUMPTION_LEVEL);
         self.log(|w| {
             format!(
                 "committed {:?}, {rule:?}, active {:?}",

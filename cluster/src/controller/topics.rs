@@ -9,7 +9,7 @@ use super::{
     placement::{Place, spread},
     size,
 };
-use crate::metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage};
+use crate::metadata::{ConfigResource, Facts, Image, MetadataRecord, NodeId, PartitionImage};
 
 /// A topic to be created.
 #[derive(Clone, Debug)]
@@ -82,8 +82,7 @@ fn partition_records(
     brokers: &[Place],
 ) -> impl Iterator<Item = MetadataRecord> {
     let is_active = |n: NodeId| brokers.iter().any(|p| p.node == n && p.active);
-    // Half of the range is left for elections.
-    let leader_epoch = LeaderEpoch((image.version % (1 << 30)) as i32);
+    let leader_epoch = first_epoch(image);
     (first as u32..)
         .zip(replicas)
         .map(move |(partition, replicas)| MetadataRecord::Partition {
@@ -328,7 +327,22 @@ pub fn grow(
             spread(&defaults.brokers, have, want - have, factor)
         }
     };
-    Ok(partition_records(topic.id, have, new, image, &defaults.brokers).collect())
+    // The quorum may have lost an earlier partition with the same index, of which a late node has records.
+    let facts = Facts {
+        presumed: Some(first_epoch(image)),
+        ..Facts::default()
+    };
+    let marks = (have..want)
+        .filter(|_| image.skipped_epochs() > 0)
+        .map(|index| facts.record(topic.key(index as u32)));
+    Ok(partition_records(topic.id, have, new, image, &defaults.brokers)
+        .chain(marks)
+        .collect())
+}
+
+fn first_epoch(image: &Image) -> LeaderEpoch {
+    // Half of the range is left for elections.
+    LeaderEpoch(((image.version + image.skipped_epochs()) % (1 << 30)) as i32)
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ pub struct Facts {
     /// The last leader epoch whose leader has all committed records unless a second disk, or the quorum, has lost
     /// writes. Unlike [`unproven`](Self::unproven), that ends no transaction.
     pub presumed: Option<LeaderEpoch>,
-    /// The leader of this epoch does not serve, because it waits for other replicas.
+    /// The leader of this epoch does not serve, because it waits for other replicas or for the object store.
     pub waiting: Option<LeaderEpoch>,
 }
 
@@ -166,7 +166,7 @@ pub(super) struct Table {
     deleted_in_order: Vector<Uuid>,
     pub(super) distant: OrdSet<NodeId>,
     /// Oldest first.
-    skips: Vector<Skip>,
+    pub(super) skips: Vector<Skip>,
 }
 
 impl Table {
@@ -287,20 +287,24 @@ mod tests {
     #[test]
     fn a_skip_marks_all_partitions_and_keeps_its_stored_form() {
         let (term, before) = (2_007, (7, 40));
+        let before_skip = |level| with_topic(level).apply(&[MetadataRecord::ProducerIds { next: 7 }]);
         let skipped = |level| {
-            let mut image = with_topic(level);
+            let mut image = before_skip(level);
             image.skip(Skip { term, before }, &mut Delta::everything());
             image
         };
-        assert_eq!(skipped(PRESUMPTION_LEVEL - 1), with_topic(PRESUMPTION_LEVEL - 1));
+        assert_eq!(skipped(PRESUMPTION_LEVEL - 1), before_skip(PRESUMPTION_LEVEL - 1));
         let image = skipped(PRESUMPTION_LEVEL);
         let epoch = image.partition(&KEY.topic, 0).map(|p| p.leader_epoch);
-        assert_eq!((image.version, image.next_producer_id), (41, 1_000_000));
+        assert_eq!((image.version, image.next_producer_id), (41, 1_000_007));
         assert_eq!((epoch, image.facts(&KEY).doubted()), (Some(LeaderEpoch(100)), epoch));
         let records = Image::default().apply(&image.snapshot()).snapshot();
         assert!(records.contains(&entry("skips", "2007", "7 40".into())));
         assert!(records.contains(&entry(KEY.topic, "0", "log-start=0 presumed=100".into())));
         assert!(skips_in(&records).eq([Skip { term, before }]));
+        let mut without_producers = with_topic(PRESUMPTION_LEVEL);
+        without_producers.skip(Skip { term, before }, &mut Delta::everything());
+        assert_eq!(without_producers.next_producer_id, 0);
     }
 
     #[test]

@@ -374,6 +374,11 @@ impl Image {
         }
     }
 
+    /// The leader epochs that every partition has skipped, at most.
+    pub(crate) fn skipped_epochs(&self) -> u64 {
+        self.facts.skips.len() as u64 * u64::from(skip::EPOCHS.unsigned_abs())
+    }
+
     /// Applies the entry after a skip, as a change of its own.
     pub(crate) fn skip(&mut self, skip: Skip, delta: &mut Delta) {
         if self.feature_level < PRESUMPTION_LEVEL {
@@ -390,7 +395,10 @@ impl Image {
             );
         }
         self.facts.note_skip(skip);
-        self.next_producer_id += skip::PRODUCER_IDS;
+        // The first block begins at random.
+        if self.next_producer_id > 0 {
+            self.next_producer_id += skip::PRODUCER_IDS;
+        }
         self.version = skip.before.1 + 1;
     }
 

@@ -9,6 +9,7 @@ use raft::{
     GetEntriesContext,
     eraftpb::{Entry, EntryType, Message, MessageType},
 };
+use uuid::Uuid;
 
 use super::Quorum;
 use crate::metadata::{
@@ -106,7 +107,7 @@ impl Quorum {
         Skip::between((log.term(first - 1).ok()?, first - 1), message.term).map(|_| first)
     }
 
-    /// The changes in the entries from `first` on, if there are any.
+    /// The changes in the entries from `first` on, if an operator may miss any.
     fn changes_from(&self, first: u64) -> Option<DroppedChanges> {
         let (log, (term, last)) = (&self.raft.raft.raft_log, self.tip());
         let entries = log.entries(first, None, GetEntriesContext::empty(false)).ok()?;
@@ -114,7 +115,21 @@ impl Quorum {
             .filter(|entry| entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty())
             .filter_map(|entry| record::decode::<Proposal>(&entry.data).ok());
         let (indexes, records) = (first..last + 1, Vec::from_iter(proposals.flat_map(|one| one.records)));
-        (!records.is_empty()).then_some(DroppedChanges { indexes, term, records })
+        (!records.iter().all(|record| self.is_routine(record))).then_some(DroppedChanges { indexes, term, records })
+    }
+
+    /// Whether the cluster makes a change by itself, and again if it is still needed. A skip makes up for its loss.
+    fn is_routine(&self, record: &MetadataRecord) -> bool {
+        match record {
+            MetadataRecord::Partition {
+                topic,
+                partition,
+                state,
+            } => (self.image.partition(&Uuid::from_bytes(*topic), *partition))
+                .is_some_and(|known| known.replicas == state.replicas),
+            MetadataRecord::Broker(_) | MetadataRecord::Listeners { .. } | MetadataRecord::Fence { .. } => true,
+            other => matches!(other, MetadataRecord::ProducerIds { .. }),
+        }
     }
 
     /// The first index at which a leader's message contradicts a committed entry. The `raft` crate would panic,

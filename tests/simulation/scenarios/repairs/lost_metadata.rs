@@ -2,7 +2,13 @@
 
 use std::path::Path;
 
-use millrace_cluster::{controller::topics, metadata::ConfigResource, raft::Quorum};
+use millrace::node::controller;
+use millrace_cluster::{
+    controller::topics,
+    metadata::{ConfigResource, NodeId},
+    raft::Quorum,
+};
+use millrace_engine::PartitionKey;
 
 use super::{
     ALL, Scene, configure, has_logged, plan, poll, start, stop,
@@ -10,8 +16,10 @@ use super::{
     wait_for_log,
 };
 use crate::{
+    cluster::NODES,
     node,
     plan::{DATA, Plan},
+    scenarios::slow_nodes::quorum_leader,
 };
 
 const OLD: Topic = Topic::new(0, "old", ALL);
@@ -85,32 +93,72 @@ fn a_snapshot_hides_no_lost_change() {
 }
 
 #[test]
-fn a_forgotten_election_does_not_give_its_epoch_to_other_records() {
-    const ORDERS: Topic = Topic::new(0, "orders", &[2, 1, 0]);
+fn the_records_of_a_forgotten_election_are_set_aside() {
+    const ORDERS: Topic = Topic::new(0, "orders", ALL);
     let scene = &mut Scene::new(plan(1, &[ORDERS]));
-    ORDERS.lead(scene, 2);
+    let [bad, deposed, late] = [0, 1, 2].map(|n| (quorum_leader(scene) + n) % NODES);
+    let pair = |a: usize, b: usize| [a.min(b), a.max(b)];
+    ORDERS.lead(scene, deposed);
     ORDERS.write(scene, 0..10);
     scene.wait(500);
-    scene.take_snapshot(0);
-    // The fencing is the last change of the metadata, so node 1 does not log that it is committed.
-    scene.kill(2);
-    ORDERS.wait_for_isr(scene, &[0, 1]);
+    scene.take_snapshot(bad);
+    // The fencing is the last change of the metadata, so the late node does not log that it is committed. The deposed
+    // leader does not crash, so it compares no logs.
+    scene.pause(deposed, 3_600_000);
+    [bad, late]
+        .into_iter()
+        .for_each(|other| scene.cluster.network.cut_for(deposed, other, 3_600_000));
+    poll(scene, "another node leads", |scene| {
+        ORDERS.leader(scene) != Some(deposed)
+    });
     ORDERS.write(scene, 10..13);
+    assert!(scene.restore_snapshot(bad));
+    scene.kill(late);
+    scene.cluster.network.heal();
+    scene.pause(deposed, 0);
+    start(scene, &[bad]);
+    ORDERS.wait_for_isr(scene, &pair(bad, deposed));
+    ORDERS.write(scene, 100..110);
+    start(scene, &[late]);
+    ORDERS.wait_for_isr(scene, ALL);
+    assert!((ORDERS.set_aside(scene, late).into_iter()).eq((10..13).map(|n| (n, ORDERS.value(n)))));
+    ORDERS.lead(scene, late);
+    ORDERS.assert_values(scene, (0..).zip((0..10).chain(100..110).map(|n| ORDERS.value(n))));
+}
+
+#[test]
+fn a_partition_that_is_added_again_does_not_replace_the_records_of_a_forgotten_one() {
+    const NARROW: Topic = Topic::new(0, "narrow", &[1, 0]);
+    let key = PartitionKey {
+        partition: 1,
+        ..NARROW.key
+    };
+    let grow = |scene: &mut Scene| {
+        let (image, member) = (scene.cluster.image(), scene.cluster.serving(0).expect("it runs"));
+        let replicas = [vec![NodeId(0), NodeId(1)]];
+        let records = topics::grow(
+            &image,
+            &controller::defaults(&member, &image),
+            NARROW.name,
+            2,
+            Some(&replicas),
+        );
+        scene.stage.apply(0, records.expect("it may grow")).expect("a change");
+        scene.wait(100);
+    };
+    let scene = &mut Scene::new(plan(1, &[NARROW]));
+    scene.kill(2);
+    scene.wait(1_000);
+    scene.take_snapshot(0);
+    grow(scene);
+    assert!(scene.produce(0, key, "forgotten").is_ok());
     assert!(scene.restore_snapshot(0));
     scene.kill(1);
     start(scene, &[0, 2]);
-    ORDERS.wait_for_isr(scene, &[0, 2]);
-    ORDERS.write(scene, 100..110);
+    scene.wait(1_000);
+    grow(scene);
     start(scene, &[1]);
-    ORDERS.wait_for_isr(scene, ALL);
-    assert!(
-        ORDERS
-            .set_aside(scene, 1)
-            .into_iter()
-            .eq((10..13).map(|n| (n, ORDERS.value(n))))
-    );
-    ORDERS.lead(scene, 1);
-    ORDERS.assert_values(scene, (0..).zip((0..10).chain(100..110).map(|n| ORDERS.value(n))));
+    wait_for_log(scene, 1, "offsets 0 to 0 are set aside");
 }
 
 #[test]

@@ -140,6 +140,18 @@ fn a_late_node_sets_its_log_aside_if_the_leaders_starts_after_it() {
 }
 
 #[test]
+fn a_late_node_sets_nothing_aside_that_has_expired() {
+    let scene = &mut go_on_without_node_1();
+    configure(scene, Some(TRIPLE), "retention.ms", "1");
+    poll(scene, "the records expire", |scene| {
+        scene.cluster.log_start(TRIPLE.key) > Some(Offset(COUNT))
+    });
+    start(scene, &[1]);
+    TRIPLE.wait_for_isr(scene, ALL);
+    assert!(TRIPLE.set_aside(scene, 1).is_empty());
+}
+
+#[test]
 fn a_late_node_sets_aside_the_sound_records_around_damage_that_nobody_has_found() {
     const DAMAGED: i64 = 30;
     let scene = &mut go_on_without_node_1();
@@ -330,10 +342,16 @@ fn an_open_transaction_outlasts_a_power_cut_after_which_one_node_stays_down() {
     let scene = &mut Scene::new(writer::plan(1).with(TRIPLE.founding()));
     let mut writer = Writer::start(scene, "prepared", Protocol::V2, 120_000);
     assert_eq!(writer.write(scene, TRIPLE.key, "kept"), Ok(()));
-    ALL.iter().for_each(|node| scene.cut_power(*node));
+    // The late node has a record that nobody else has.
+    TRIPLE.lead(scene, 1);
+    [0, 2].into_iter().for_each(|node| scene.cut_power(node));
+    assert!(scene.produce(1, TRIPLE.key, TRIPLE.value(0)).is_err());
+    scene.cut_power(1);
     start(scene, &[0, 2]);
     TRIPLE.wait_for_isr(scene, &[0, 2]);
     assert!(scene.cluster.image().facts(&TRIPLE.key).presumed.is_some());
+    start(scene, &[1]);
+    TRIPLE.wait_for_isr(scene, ALL);
     assert_eq!(writer.end(scene, true), Ok(()));
     assert_eq!(writer::settled(scene, TRIPLE.key), ["kept"]);
 }
