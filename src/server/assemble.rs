@@ -236,6 +236,7 @@ impl<P: NodePlatform> FirstShard<P> {
         if !setup.shared.folder_is_new {
             recovery::check_served(&host, &setup.storage(0, 0))?;
         }
+        recovery::check_journals(&host, &setup.storage(0, 0)).await?;
         let recovered = recovery::recover(&host, &setup.storage(0, 0), setup.shared.shards as u32).await?;
         for (path, position) in &recovered.torn {
             tracing::warn!(

@@ -186,6 +186,13 @@ def test_a_single_node_says_that_it_drops_a_write_that_may_be_acknowledged(make_
     write(broker, "t", records(1, 2))
     broker.kill()
     journal = damage_journal(pathlib.Path(broker.data_dir), b"<record 1>", damage)
+    if damage == "zeros":
+        (tally,) = journal.parent.glob("*.tally")
+        with pytest.raises(RuntimeError, match=f"(?s){journal.name}.*{tally.name}"):
+            broker.start()
+        printed, errors = millrace("log", "verify", "--data-dir", broker.data_dir, code=3)
+        assert tally.name in printed.decode() + errors
+        tally.unlink()
     broker.start()
     warnings = [line for line in broker.log_text().splitlines() if "acknowledged records are lost unless" in line]
     assert len(warnings) == 1 and journal.name in warnings[0], broker.log_text()

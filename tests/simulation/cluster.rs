@@ -250,6 +250,10 @@ impl Cluster {
         self.violation.borrow().clone()
     }
 
+    pub(crate) fn forget_violation(&self) {
+        self.violation.take();
+    }
+
     pub(crate) fn violate(&self, text: String) {
         self.violation.borrow_mut().get_or_insert(text);
     }

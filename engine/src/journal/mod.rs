@@ -15,6 +15,7 @@ pub mod format;
 pub mod pending_extents;
 pub mod replay;
 pub mod ring;
+pub(crate) mod tally;
 mod writes;
 
 use std::{
@@ -279,6 +280,14 @@ impl<H: Host, C> Journal<H, C> {
         }
         file.flush().await.map_err(fail("flush"))?;
         (self.host.sync_dir(&self.config.dir).await).map_err(fail("sync folder of"))?;
+        match tally::store(&self.host, &self.config, slot + 1)
+            .await
+            .map_err(fail("count"))
+        {
+            // A broker without a journal cannot delete topics either.
+            Err(error) if error.is_disk_full() => {}
+            counted => counted?,
+        }
         let file = JournalFile { file, id: header.id };
         self.files.borrow_mut().insert(slot, Rc::new(file));
         self.ring.borrow_mut().add_slot(slot);

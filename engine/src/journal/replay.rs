@@ -254,7 +254,7 @@ pub(crate) fn check_file_count<H: Host>(host: &H, dir: &Path, shard: ShardId, fi
 }
 
 /// Empties the journal files that a replay from `from` does not need, to free disk space. Keeps the
-/// first file, which the next start writes to, and all names. Returns how many were emptied.
+/// first file, which the next start writes to, and all names and headers. Returns how many were emptied.
 ///
 /// # Errors
 /// Any failure of the disk.
@@ -271,12 +271,12 @@ pub async fn empty_unneeded<H: Host>(
         let is_needed = slot
             .headers()
             .any(|h| h.incarnation == incarnation && h.shard == shard && h.position >= from);
-        if is_needed || slot.path == first {
+        if is_needed || slot.path == first || slot.bytes.len() as u64 == BLOCK {
             continue;
         }
         let path = &slot.path;
         let file = (late_writes::open(host, path, OpenMode::Existing).await).map_err(StorageError::io("open", path))?;
-        file.truncate(0).await.map_err(StorageError::io("truncate", path))?;
+        file.truncate(BLOCK).await.map_err(StorageError::io("truncate", path))?;
         file.flush().await.map_err(StorageError::io("flush", path))?;
         emptied += 1;
     }

@@ -416,8 +416,16 @@ impl Found {
 /// # Errors
 /// Any failure of the disk.
 pub fn is_there<H: Host>(host: &H, dir: &Path) -> Result<bool, StorageError> {
+    Ok(latest_incarnation(host, dir)?.is_some())
+}
+
+/// The latest incarnation that has a base checkpoint.
+pub(super) fn latest_incarnation<H: Host>(host: &H, dir: &Path) -> Result<Option<u64>, StorageError> {
     let names = host.list(dir).map_err(StorageError::io("list", dir))?;
-    Ok(names.iter().any(|n| matches!(Name::parse(n), Some(Name::Base { .. }))))
+    let bases = names
+        .iter()
+        .filter_map(|name| Name::parse(name).filter(|name| matches!(name, Name::Base { .. })));
+    Ok(bases.map(Name::incarnation).max())
 }
 
 /// Reads the checkpoints of a folder.

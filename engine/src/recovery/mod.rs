@@ -55,7 +55,7 @@ use crate::{
     journal::{
         Position,
         pending_extents::{self, Resolved},
-        replay,
+        replay, tally,
     },
     log::{LogState, Truncation},
     memory_journal,
@@ -112,6 +112,18 @@ pub fn check_served<H: Host>(host: &H, config: &ShardConfig) -> Result<(), Stora
         return Err(without_checkpoint(config));
     }
     replay::check_files(host, &config.journal_dir(), ShardId::FIRST, true)
+}
+
+/// Fails if a journal file of the last start has been emptied or deleted. Call it before [`recover`]:
+/// replay would take such a file for one that was being made, and go on without its records.
+///
+/// # Errors
+/// [`StorageError::Missing`], which names the file whose removal accepts the loss; any failure of the disk.
+pub async fn check_journals<H: Host>(host: &H, config: &ShardConfig) -> Result<(), StorageError> {
+    match checkpoint::latest_incarnation(host, &config.checkpoint_dir())? {
+        Some(incarnation) => tally::check(host, &config.journal_dir(), incarnation).await,
+        None => Ok(()),
+    }
 }
 
 fn without_checkpoint(config: &ShardConfig) -> StorageError {

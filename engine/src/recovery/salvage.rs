@@ -33,6 +33,7 @@ use crate::{
     journal::{
         Position, pending_extents,
         replay::{self, Salvaged},
+        tally,
     },
     late_writes,
     log::{LogState, Truncation},
@@ -212,7 +213,7 @@ impl<H: Host> Salvage<H> {
         let incarnation = Some(checkpoints.incarnation).filter(|i| *i > 0);
         let Salvaged { mut groups, damage } = replay::salvage(&self.host, dir, incarnation).await?;
         self.damage.extend(damage);
-        let mut covered = Vec::new();
+        let (mut covered, mut is_replayable) = (Vec::new(), true);
         for (shard, from) in recovery::replay_from(checkpoints) {
             // The first shard has a journal before there is any partition.
             let files_min = u32::from(has_logs && shard == ShardId::FIRST);
@@ -221,6 +222,7 @@ impl<H: Host> Salvage<H> {
                 Ok(()) => replay::replay(&self.host, dir, shard, checkpoints.incarnation, from).await,
                 Err(error) => Err(error),
             };
+            is_replayable &= replayed.is_ok();
             match replayed {
                 // What stands behind an unfinished write was never acknowledged.
                 Ok(replay) => groups.retain(|(of, position), _| *of != shard || *position < replay.end),
@@ -233,6 +235,9 @@ impl<H: Host> Salvage<H> {
                     header.kind = RecordKind::Extent;
                 }
             }
+        }
+        if is_replayable && let Err(error) = tally::check(&self.host, dir, checkpoints.incarnation).await {
+            self.note(error)?;
         }
         let mut later = groups.into_values().flatten().collect();
         replay::leave_out_copies(&mut later);

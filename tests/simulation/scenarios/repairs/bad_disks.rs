@@ -75,7 +75,7 @@ fn records_that_a_leader_lost_with_its_journal_return_from_a_follower() {
         scene.kill(0);
         let (host, folder) = (scene.host(0), layout::journal_dir(Path::new(DATA)));
         let files = files_with(host, &folder, "journal", topic.label(COUNT - 1).as_bytes());
-        host.zero_bytes(&files[0], 0..usize::MAX);
+        host.zero_bytes(&files[0], layout::BLOCK as usize..usize::MAX);
     });
 }
 

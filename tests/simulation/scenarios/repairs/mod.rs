@@ -4,6 +4,7 @@
 mod bad_disks;
 mod deletions;
 mod failed_followers;
+mod lost_journals;
 mod lost_metadata;
 mod lost_tails;
 mod random;
