@@ -171,7 +171,7 @@ impl SimFile {
         }
         let end = position + buf.len() as u64;
         let grown = end.saturating_sub(s.inodes[&self.inode].current.len() as u64);
-        if s.used() + grown > s.capacity {
+        if grown > s.capacity.saturating_sub(s.used()) {
             return Err(enospc());
         }
         Ok(number)

@@ -41,6 +41,12 @@ impl<H: Host> Shard<H> {
         let partition = self.partition(&key).ok_or(AppendError::UnknownPartition(key))?;
         let batches = vec![Batch::of_marker(key, epoch, &marker, self.0.host.now_ms())];
         self.check_appendable(&partition, &batches)?;
+        // Producers that abort empty transactions leave half of the reserve to the others.
+        let is_empty = partition.with_state(|s| s.transactions.open_of(marker.producer_id).is_none());
+        if is_empty && self.0.disk_space.for_cleaner() == 0 {
+            let reason = "the rest of the disk's reserve is for transactions that have records".into();
+            return Err(AppendError::DiskFull { reason });
+        }
         partition.with_state(|s| s.transactions.check_marker(&marker, &s.producers))?;
         Ok(self.append_to_log(&partition, batches, permit, Source::Producer(None)))
     }

@@ -216,6 +216,30 @@ fn a_marker_is_flushed_and_may_use_the_disk_reserve() {
 }
 
 #[test]
+fn markers_of_empty_transactions_leave_room_for_the_marker_of_an_open_one() {
+    run(async |host| {
+        let config = ShardConfig {
+            free_bytes_min: 400 << 10,
+            ..config(0, 0)
+        };
+        let log = Log::open(host, config, LOG, false).await.expect("opens");
+        log.write((1, 0, 0)).await.expect("there is room");
+        let shard = log.shard.clone();
+        host.spawn(async move { shard.run_housekeeping().await });
+        host.sleep(Duration::from_secs(2)).await;
+        host.inject(Fault::Full(host.used() + (220 << 10)));
+        host.sleep(Duration::from_secs(2)).await;
+        let mut aborts = 0;
+        while log.end(marker(2, 0, Abort)).await.is_ok() {
+            aborts += 1;
+        }
+        assert!(aborts > 0);
+        assert_refused!(log.end(marker(2, 0, Abort)), DiskFull { .. });
+        log.end(marker(1, 0, Commit)).await.expect("the rest of the reserve");
+    });
+}
+
+#[test]
 fn an_acknowledged_batch_of_an_open_transaction_survives_a_power_cut_at_any_durability() {
     let relaxed = LogConfig {
         flush_messages: i64::MAX,
