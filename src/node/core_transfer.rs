@@ -174,6 +174,7 @@ async fn carry(node: &Rc<Node<impl NodePlatform>>, key: PartitionKey, to: usize)
                 replication::resume(&n.replication, &key)
             })
             .await?;
+            settle(node, source, key).await?;
             return Err(failure);
         }
     };
@@ -224,7 +225,7 @@ async fn hand_over(
     })
     .await?;
     if let Err(error) = adopted {
-        fail(node, from, key, &error).await?;
+        fail(node, (from, to), key, &error).await?;
         return Ok(Err(error));
     }
     let gone = on(node, from, move |n| async move {
@@ -233,15 +234,16 @@ async fn hand_over(
     })
     .await?;
     if let Err(error) = gone {
-        fail(node, to, key, &error).await?;
+        fail(node, (to, from), key, &error).await?;
     }
     Ok(Ok(()))
 }
 
-/// Takes a partition offline on a shard after a failed transfer.
+/// Takes a partition offline on a shard after a failed transfer. It can be rebuilt once the `other` shard has a
+/// checkpoint without it.
 async fn fail(
     node: &Rc<Node<impl NodePlatform>>,
-    shard: usize,
+    (shard, other): (usize, usize),
     key: PartitionKey,
     error: &StorageError,
 ) -> Result<(), BrokerError> {
@@ -251,6 +253,36 @@ async fn fail(
             n.context.engine.fail_transfer(&partition, &reason);
         }
         replication::resume(&n.replication, &key);
+    })
+    .await?;
+    let node = Rc::clone(node);
+    node.context.host.clone().spawn(async move {
+        let repeat = || {
+            on(
+                &node,
+                other,
+                |n| async move { n.context.engine.repeat_checkpoint().await },
+            )
+        };
+        while let Ok(stored) = repeat().await {
+            if stored.is_ok() {
+                // It fails only when the broker stops.
+                _ = settle(&node, shard, key).await;
+                return;
+            }
+            node.context.sleep(RETRY).await;
+        }
+    });
+    Ok(())
+}
+
+/// Lets a log that has failed during its transfer be rebuilt. Only the checkpoint of `shard` may name it.
+async fn settle(node: &Rc<Node<impl NodePlatform>>, shard: usize, key: PartitionKey) -> Result<(), BrokerError> {
+    on(node, shard, move |n| async move {
+        let engine = &n.context.engine;
+        engine
+            .partition(&key)
+            .inspect(|partition| engine.settle_transfer(partition));
     })
     .await
 }

@@ -1,6 +1,6 @@
 //! Replicas that move between the cores of their node.
 
-use millrace_engine::PartitionKey;
+use millrace_engine::{PartitionKey, disk::sim::Fault};
 use millrace_net::kafka::{errors::ResponseError, messages::alter_replica_log_dirs::*};
 use uuid::Uuid;
 
@@ -65,6 +65,32 @@ fn leaders_and_followers_move_under_load_and_kills() {
         }
         load.finish(&mut scene);
     }
+}
+
+#[test]
+fn a_replica_that_fails_in_a_move_is_rebuilt_without_a_restart() {
+    let mut failed_moves = 0;
+    for writes in 0..8 {
+        let scene = &mut Scene::new(Plan::new(1));
+        assert!(scene.produce(0, key(0), "kept").is_ok());
+        scene.wait(1_500);
+        let other = 1 - core_of(scene, 1, key(0));
+        scene.host(1).inject(Fault::WriteError(writes));
+        assert_eq!(begin_move(scene, 1, key(0), other), Ok(()));
+        scene.wait(300);
+        if scene.logged(1, "failed half-way").is_empty() {
+            continue;
+        }
+        failed_moves += 1;
+        assert!(scene.produce(0, key(0), "later").is_ok());
+        scene.until("the replica is copied again", |world| {
+            world.cluster.is_healthy() && world.log_ends(1, key(0)).is_some_and(|(end, _)| end.0 == 2)
+        });
+        assert!(scene.logged(1, "crashed").is_empty() && !scene.logged(1, "it is emptied").is_empty());
+        scene.cut_power(1);
+        recover(scene);
+    }
+    assert!(failed_moves >= 2, "{failed_moves} moves have failed");
 }
 
 #[test]

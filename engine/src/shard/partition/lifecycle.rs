@@ -58,6 +58,13 @@ impl Lifecycle {
         }
     }
 
+    /// Notes that only this shard's checkpoint names a log that has failed during a transfer.
+    pub(super) fn settle(&mut self) {
+        if let Self::Offline { was_held, .. } = self {
+            *was_held = false;
+        }
+    }
+
     /// The first cause stays.
     pub(super) fn take_offline(&mut self, cause: &str) {
         if matches!(self, Self::Serving | Self::Held) {

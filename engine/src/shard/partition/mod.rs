@@ -328,6 +328,10 @@ impl Partition {
         self.waits.wake_all();
     }
 
+    pub(super) fn settle_transfer(&self) {
+        self.lifecycle.borrow_mut().settle();
+    }
+
     pub(super) fn take_offline(&self, cause: &str) {
         self.lifecycle.borrow_mut().take_offline(cause);
         self.waits.wake_all();

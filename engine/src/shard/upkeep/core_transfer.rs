@@ -14,8 +14,9 @@
 //! journal of the shard that has it holds records of it that replay would read.
 //!
 //! Up to `persist` a transfer can be given up ([`resume`](Shard::resume) on the source). After a
-//! failure further on it is unknown which checkpoints are on the disk: the log must not change
-//! before the next start, and goes offline ([`fail_transfer`](Shard::fail_transfer)).
+//! failure further on it is unknown which checkpoints are on the disk: the log must not change,
+//! and goes offline ([`fail_transfer`](Shard::fail_transfer)). Once the other shard has stored a checkpoint without it
+//! ([`repeat_checkpoint`](Shard::repeat_checkpoint)), the transfer is [settled](Shard::settle_transfer), and the replica can be rebuilt.
 //!
 //! Invariant: at most one journal holds live records of a partition.
 
@@ -131,10 +132,23 @@ impl<H: Host> Shard<H> {
             target: LOG_TARGET,
             partition = %partition.key,
             error = reason,
-            "the partition is offline: its transfer to another core failed half-way; nothing is lost, restart the \
-             broker after the disk is repaired"
+            "the partition is offline: its transfer to another core failed half-way; nothing is lost. It is copied \
+             again if it has other replicas; otherwise restart the broker after the disk is repaired"
         );
         partition.take_offline(&format!("its transfer to another core: {reason}"));
+    }
+
+    /// Notes that no other shard's checkpoint names a log that went offline while it was held.
+    pub fn settle_transfer(&self, partition: &Partition) {
+        partition.settle_transfer();
+    }
+
+    /// Stores a checkpoint again, after [`adopt`](Self::adopt) or [`release`](Self::release) has failed to.
+    ///
+    /// # Errors
+    /// Any failure of the disk.
+    pub async fn repeat_checkpoint(&self) -> Result<(), StorageError> {
+        self.checkpoint_again().await
     }
 
     /// Closes the files of a partition, and drops what was cached of them.
