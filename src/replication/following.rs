@@ -5,6 +5,7 @@ use std::{cell::RefCell, collections::VecDeque, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use millrace_cluster::{
+    controller::leadership,
     metadata::{NodeId, record},
     peer::LOG_START_VERSION,
     replica::{
@@ -315,6 +316,44 @@ fn rebuild<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leade
     });
 }
 
+/// Begins the rebuild of a failed follower, whose leader may have nothing to send it.
+pub(crate) fn rebuild_if_failed<P: Platform>(replication: &Rc<Replication<P>>, key: PartitionKey) {
+    let Some(slot) = replication.slot(&key) else { return };
+    let leader = slot.replica().following();
+    if let Some(leader) = leader.filter(|_| slot.partition.check_healthy().is_err()) {
+        rebuild(replication, &slot, leader);
+    }
+}
+
+/// Asks `leader` whether its log is damaged below the end of this one.
+async fn ask_for_damage<P: Platform>(
+    replication: &Rc<Replication<P>>,
+    slot: &Slot,
+    leader: NodeId,
+) -> Result<Bytes, NodeCallError> {
+    let request = record::encode(&RepairRequest::Damage {
+        key: slot.key.into(),
+        until: slot.partition.status().log_end,
+    });
+    call_node(replication, CallKind::Scrub, leader, request.into()).await
+}
+
+/// Whether this replica follows a leader that has verified its own log, and that takes appends without it.
+pub(crate) async fn may_be_copied_again<P: Platform>(replication: &Rc<Replication<P>>, key: PartitionKey) -> bool {
+    let Some(slot) = replication.slot(&key) else {
+        return false;
+    };
+    let Some(leader) = slot.replica().following() else {
+        return false;
+    };
+    let response = ask_for_damage(replication, &slot, leader).await;
+    let view = replication.context.view();
+    let is_needed = view.image.find(&key.topic, key.partition).is_none_or(|(topic, p)| {
+        p.isr.contains(&view.me) && p.isr.len() <= leadership::min_insync(&view.image, topic, p)
+    });
+    matches!(response.as_deref(), Ok(repair_call::SOUND)) && !is_needed && slot.replica().following() == Some(leader)
+}
+
 /// Whether `leader` and the controller confirm that this replica is not needed. If not, logs the
 /// reason once.
 async fn may_be_emptied<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, leader: NodeId) -> bool {
@@ -325,11 +364,7 @@ async fn may_be_emptied<P: Platform>(replication: &Rc<Replication<P>>, slot: &Sl
         return false;
     }
     let asked = replication.context.host.uptime();
-    let request = record::encode(&RepairRequest::Damage {
-        key: slot.key.into(),
-        until: slot.partition.status().log_end,
-    });
-    let response = call_node(replication, CallKind::Scrub, leader, request.into()).await;
+    let response = ask_for_damage(replication, slot, leader).await;
     let reason = match response.as_deref() {
         Ok(repair_call::DAMAGED) => {
             slot.waits_since.set(None);

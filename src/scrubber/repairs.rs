@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     node::{Node, services::NodePlatform},
-    replication::leading,
+    replication::{following, leading},
     shard::topics::{METADATA_KEY, is_internal},
 };
 
@@ -33,6 +33,8 @@ const HANDOVER_PAUSE: Duration = Duration::from_secs(600);
 const FIRST_REREAD: Duration = Duration::from_secs(1);
 /// Factor by which the time since the damage was found must grow before the next reread.
 const REREAD_FACTOR: u32 = 4;
+/// Time for which the other replicas' batches may not fit a segment before the whole replica is copied again.
+const MISFIT_PATIENCE: Duration = Duration::from_secs(60);
 /// Time until the same failure is logged again.
 const REMINDER: Duration = Duration::from_secs(3_600);
 
@@ -42,6 +44,8 @@ struct Attempts {
     next: Duration,
     pause: Duration,
     next_reread: Duration,
+    /// Since then other replicas have had the batches, in a form that does not fit.
+    misfit_since: Option<Duration>,
     /// The damage was logged.
     is_announced: bool,
     /// The last failure that was logged, and when.
@@ -55,6 +59,7 @@ impl Attempts {
             next: now,
             pause: RETRY.0,
             next_reread: now + FIRST_REREAD,
+            misfit_since: None,
             is_announced: false,
             logged: None,
         }
@@ -207,6 +212,13 @@ async fn attempt(
         }
     }
     let has_written = matches!(error, Some(ScrubError::Storage(_))) && partition.check_healthy().is_ok();
+    match error {
+        Some(ScrubError::NoFittingCopy { .. } | ScrubError::UnknownStart { .. }) => {
+            _ = attempts.misfit_since.get_or_insert(now)
+        }
+        Some(ScrubError::Interrupted) => {}
+        _ => attempts.misfit_since = None,
+    }
     attempts.back_off(now);
     if has_written {
         attempts.next = now + RETRY_WRITE;
@@ -215,12 +227,24 @@ async fn attempt(
     if matches!(error, Some(ScrubError::Interrupted)) || matches!(error, Some(ScrubError::Uncommitted)) && !is_lasting {
         return false;
     }
+    following::rebuild_if_failed(&node.replication, key);
     let failure = describe(error.as_ref());
     if attempts.is_news(&failure, now) {
         tracing::error!(
             partition = %key, node = %context.shared.node_id, offsets,
             "a damaged segment is not repaired yet, and nothing of it is deleted: {failure}"
         );
+    }
+    let is_misfit = attempts
+        .misfit_since
+        .is_some_and(|since| now - since >= MISFIT_PATIENCE);
+    if is_misfit && following::may_be_copied_again(&node.replication, key).await {
+        tracing::warn!(partition = %key, offsets, "a segment cannot be repaired, so the replica is copied again");
+        context
+            .engine
+            .give_up_repair(partition, "a damaged segment cannot be repaired");
+        following::rebuild_if_failed(&node.replication, key);
+        return false;
     }
     let others_can_serve = match error {
         None => false,
@@ -237,7 +261,7 @@ async fn attempt(
         && partition
             .read_failed_at()
             .is_some_and(|at| now.saturating_sub(at) < FAILING);
-    let is_due = others_can_serve && is_in_the_way && is_lasting && !handovers.contains_key(&key);
+    let is_due = others_can_serve && (is_in_the_way || is_misfit) && is_lasting && !handovers.contains_key(&key);
     if is_due && leading::step_down(&node.replication, key).await {
         handovers.insert(key, now);
     }
@@ -256,10 +280,9 @@ fn describe(error: Option<&ScrubError>) -> String {
              export`), and delete all up to the damage's end (`millrace topic trim`). If tiered storage has them, \
              lower local.retention.ms instead"
         }
-        ScrubError::NoFittingCopy { .. } => {
-            "If that lasts, move the replica to another node with `millrace cluster reassign`"
+        ScrubError::NoFittingCopy { .. } | ScrubError::UnknownStart { .. } => {
+            "If that lasts for a minute, the replica is copied again from a leader without damage"
         }
-        ScrubError::UnknownStart { .. } => "See what the log says about the earlier segment",
         ScrubError::Uncommitted | ScrubError::Interrupted => "Start the replicas that are down",
         ScrubError::DiskFull => "Free some space",
         ScrubError::Storage(_) => "Check the disk, and restart the broker",

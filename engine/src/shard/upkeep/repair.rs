@@ -78,6 +78,11 @@ impl<H: Host> Shard<H> {
         };
         Ok(job.commit(Some(swap), progress).await?)
     }
+
+    /// Takes a damaged log offline, so that it is copied whole from another replica. It can still be read.
+    pub fn give_up_repair(&self, partition: &Partition, cause: &str) {
+        partition.take_offline(cause);
+    }
 }
 
 struct Repair<'a, H: Host, R> {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use memchr::memmem;
 use millrace::shard::topics::METADATA_KEY;
+use millrace_cluster::metadata::{ConfigResource, NodeId};
 use millrace_engine::{Offset, disk::sim::Fault, format::layout::BLOCK, host::Host, kafka_batch};
 use millrace_net::kafka::messages::ProduceRequest;
 
@@ -19,9 +20,10 @@ use super::{
     total, wait_for_log, wait_for_repairs, wait_for_reported_damage, write_bookmark,
 };
 use crate::{
-    node::FREE_BYTES_MIN,
+    node::{FREE_BYTES_MIN, setting},
     plan::Plan,
     requests::{self, PRODUCE},
+    scenarios::writer::{self, Protocol, Writer},
 };
 
 const DAMAGED: &str = "stored records are damaged";
@@ -285,6 +287,42 @@ fn the_scrubber_repairs_compacted_segments() {
     start(scene, ALL);
     scrub(scene, 2);
     assert_each_replica_has(scene, topic, &Vec::from_iter((20..COUNT).map(|n| (n, topic.value(n)))));
+}
+
+#[test]
+fn a_replica_that_no_other_batch_fits_is_copied_again() {
+    let topic = Topic::new(0, "compacted", ALL).with(&[
+        SMALL_SEGMENTS,
+        ("cleanup.policy", "compact"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("max.compaction.lag.ms", "200"),
+    ]);
+    // Only node 2 has a cleaner.
+    let is_off = |node| setting(ConfigResource::Broker(Some(NodeId(node))), "log.cleaner.enable", false);
+    let plan = writer::plan(1).with(topic.founding()).with(vec![is_off(0), is_off(1)]);
+    let scene = &mut Scene::new(
+        plan.set(SCRUBBER_RATE, 100_000_000)
+            .set("log.scrubber.interval.ms", 1_000),
+    );
+    let keyed = |scene: &Scene, n: i64| vec![record(scene, Some(&n.to_string()), Some(topic.value(n)))];
+    let first = keyed(scene, 0);
+    topic.append(scene, &[first]);
+    let mut writer = Writer::start(scene, "aborting", Protocol::V2, 120_000);
+    assert_eq!(writer.write(scene, topic.key, &topic.label(1)), Ok(()));
+    assert_eq!(writer.end(scene, false), Ok(()));
+    let batches = Vec::from_iter((3..COUNT).map(|n| keyed(scene, n)));
+    topic.append(scene, &batches);
+    poll(scene, "the aborted batch is gone", |scene| {
+        topic.segments_with(scene, 2, 1).is_empty() && !topic.segments_with(scene, 2, COUNT - 1).is_empty()
+    });
+    let segment = topic.segment_with(scene, 2, 0);
+    scene.host(2).zero_bytes(&segment, 4_096..8_192);
+    wait_for_log(scene, 2, "compacted differently");
+    scene.wait(50_000);
+    assert!(!has_logged(scene, 2, EMPTIED));
+    wait_for_log(scene, 2, EMPTIED);
+    topic.wait_for_isr(scene, ALL);
+    wait_for_reported_damage(scene, &[]);
 }
 
 /// Starts a node that remembers the damage of its only replica, and logs `report`. The damage then
