@@ -103,7 +103,10 @@ impl Verdicts {
             return false;
         }
         let wait = wait_of(context, &view.image, topic, &key, epoch);
-        let verdict = slot.replica().verdict(image, is_active, wait, now_ms);
+        let verdict = match slot.replica().is_sole() {
+            true => Verdict::Lead,
+            false => slot.replica().verdict(image, is_active, wait, now_ms),
+        };
         let report = Report::due(&view.image, &key, epoch, &verdict);
         if let Some(report) = report {
             self.reports.push((key, epoch, report));
@@ -130,6 +133,16 @@ impl Verdicts {
             _ => {}
         }
         false
+    }
+
+    /// Adds an elected replica whose log must change before it can lead. Its partition is offline meanwhile.
+    pub(super) fn add_unfit<P: Platform>(&mut self, replication: &Replication<P>, slot: &Rc<Slot>) {
+        let (image, epoch) = (&replication.context.view().image, slot.replica().epoch());
+        if let Some(report) = Report::due(image, &slot.key, epoch, &Verdict::WaitFor(Vec::new())) {
+            self.reports.push((slot.key, epoch, report));
+            // The controller may not respond.
+            replication.watch(slot);
+        }
     }
 
     /// Logs the partitions that wait, and tells the controller all that it has to change.

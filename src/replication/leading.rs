@@ -45,6 +45,9 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
         // Others may be able to, now or later.
         return replication.watch(&slot);
     }
+    if waits_for_store(replication, &slot) {
+        replication.watch(&slot);
+    }
     remote_log::meet_catalog(replication, &slot, epoch, is_due).await;
     let has_failed = (slot.partition.wait_durable(slot.partition.status().log_end).await).is_err();
     deletions::meet(replication, &slot).await;
@@ -92,15 +95,22 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
         true => replication.look_at_isrs(),
         false => slot.checked_in.set(epoch),
     }
+    if context.view().image.facts(&slot.key).waiting == Some(epoch) {
+        replication.watch(&slot);
+    }
     if !is_sole {
         notify_links(replication, &slot);
         follow_log(replication, &slot, epoch).await;
     }
 }
 
+fn waits_for_store<P: Platform>(replication: &Replication<P>, slot: &Slot) -> bool {
+    remote_log::unmet_catalog(replication, slot).is_some()
+}
+
 /// Whether a log must change before its replica can lead.
 pub(super) fn is_unfit<P: Platform>(replication: &Replication<P>, slot: &Slot) -> bool {
-    remote_log::unmet_catalog(replication, slot).is_some() || deletions::unmet(replication, slot).is_some()
+    waits_for_store(replication, slot) || deletions::unmet(replication, slot).is_some()
 }
 
 /// Whether a replica leads followers in `epoch`, even if it is still comparing logs.
@@ -318,6 +328,9 @@ fn look_at_leaderships<P: Platform>(
             let replica = slot.replica();
             replica.is_elected(replica.epoch())
         };
+        if is_elected && (waits_for_store(replication, &slot) || has_failed && is_unfit(replication, &slot)) {
+            verdicts.add_unfit(replication, &slot);
+        }
         if is_elected && has_failed {
             if others_can {
                 failed.push(Rc::clone(&slot));
