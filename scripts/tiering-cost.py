@@ -61,7 +61,9 @@ SMALL_BATCH = batch(["x" * 1_000])
 MEMORY_MIB, OBJECT_MIB, UPLOADS_AT_ONCE, RANGES_AT_ONCE = 1024, 16, 4, 6
 UNTIERED = {"retention.ms": "-1"}
 # So that the wait for the leader's next look is not measured.
-PROMPT = {"remote.log.manager.task.interval.ms": 10, "remote.storage.upload.interval.ms": 10}
+# Records leave the disks only after a backup of the metadata.
+BACKUPS = {"remote.storage.backup.interval.ms": 500}
+PROMPT = {"remote.log.manager.task.interval.ms": 10, "remote.storage.upload.interval.ms": 10} | BACKUPS
 # The tests' settings, with which a busy node keeps its partitions. Failover is measured without them.
 PATIENCE, cluster.PATIENCE = cluster.PATIENCE, {}
 
@@ -199,7 +201,7 @@ def latency(server: Any, options: Options) -> Iterator[str]:
             writes = p99_beside(probed, fill, bulk, mib, seconds)
             reads = p99_beside(probed, read, bulk, bulk.offset(LATEST), seconds)
         os.sync()
-        with one_node(server.settings(f"latency-{number}")) as broker:
+        with one_node(server.settings(f"latency-{number}") | BACKUPS) as broker:
             probed, bulk = Topic.create(broker, TIERED), Topic.create(broker, TIERED)
             bulk.configure({"local.retention.bytes": OBJECT_MIB * MIB})
             # The cluster has claimed the store by then.

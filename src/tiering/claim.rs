@@ -42,7 +42,7 @@ impl<P: NodePlatform> Tiering<P> {
         self.checked.replace(Some((result.clone(), host.uptime() + time)));
         match &result {
             // The steward is about to claim it, or the metadata is not known to be the latest.
-            Err(TierError::Unclaimed | TierError::Superseded) => {}
+            Err(TierError::Unclaimed | TierError::Superseded | TierError::Starting) => {}
             // On the steward's shard, the store works once a backup has succeeded.
             Ok(()) if self.last_backup_ms.get().is_some() => {}
             _ => self.note_store(result.clone()),

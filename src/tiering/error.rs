@@ -16,6 +16,11 @@ pub(crate) enum TierError {
     /// Another change of the metadata came first. That is no fault.
     #[error("the partition's leader or settings have changed")]
     Superseded,
+    #[error(
+        "this broker has just started, and writes nothing to the object store until its cluster's next backup, or for \
+         two remote.storage.backup.interval.ms"
+    )]
+    Starting,
     #[error("the cluster has not claimed its object store yet; if that lasts, see `millrace doctor`")]
     Unclaimed,
     #[error(

@@ -4,9 +4,14 @@
 //! each backup: it commits the backup's name before it writes the backup. A cluster that knows the name of the
 //! store's newest backup has the history that led to it. Any other writes nothing, and deletes nothing.
 //!
+//! Until either of the two has written another backup, nothing tells the copy from the original. So a node that has
+//! just started leaves a running original the time for that, and records leave the disks only once a backup names their
+//! objects (`retention.rs`).
+//!
 //! Invariant: the latest metadata has the name of the newest backup that this history has announced and written.
 
 use millrace_cluster::metadata::{Image, MetadataRecord, PROOF_LEVEL};
+use millrace_engine::host::Host;
 
 use super::{
     backup::{self, Backup, Listed, Stamp},
@@ -22,6 +27,8 @@ use crate::{
 const PENDING_MAX: usize = 64;
 /// Listings that one check makes while backups replace each other.
 const LOOKS_MAX: usize = 4;
+/// Intervals between two backups after which a cluster that has written none is taken to be stopped.
+const SILENT_INTERVALS: u32 = 2;
 
 fn stamps(entry: &str) -> impl Iterator<Item = Stamp> {
     entry.split(' ').filter_map(backup::stamp_of)
@@ -33,6 +40,15 @@ fn is_announced(image: &Image, stamp: Stamp) -> bool {
         .into_iter()
         .flat_map(stamps)
         .any(|known| known == stamp)
+}
+
+/// A backup that another history has written side by side with one of this history, and so is not the newest.
+fn rival<'a>(image: &Image, all: &'a [Listed]) -> Option<&'a Listed> {
+    // The newest backup at the last announcement is the second of three names, and the first of fewer.
+    let names = Vec::from_iter(stamps(names::entry(image, &names::announced(image))?));
+    let since = *names.get(usize::from(names.len() > backup::KEPT))?;
+    all.iter()
+        .find(|backup| backup.stamp > since && !is_announced(image, backup.stamp))
 }
 
 /// The record that announces `next`. It keeps the names that the store has, which `listed` gives newest first,
@@ -76,20 +92,48 @@ impl<P: NodePlatform> Tiering<P> {
         for _ in 0..LOOKS_MAX {
             let all = backup::list(self, &folder).await?;
             let Some(newest) = all.first() else { return Ok(all) };
-            // It was the newest before and after a look at the latest metadata, so it was not just forgotten.
-            if doubted == Some(newest.stamp) {
-                let name = newest.name.clone();
+            let suspect = rival(&self.context.view().image, &all).unwrap_or(newest);
+            // It was there before and after a look at the latest metadata, so it was not just forgotten.
+            if doubted == Some(suspect.stamp) {
+                let name = suspect.name.clone();
                 return Err(TierError::Forked { name, cluster });
             }
-            match self.is_own(&folder, newest.stamp).await {
-                Ok(true) => return Ok(all),
-                Ok(false) => doubted = Some(newest.stamp),
+            let is_own = match suspect.stamp == newest.stamp {
+                true => self.is_own(&folder, newest.stamp).await,
+                false => self.knows_name(suspect.stamp).await,
+            };
+            match is_own {
+                Ok(true) if suspect.stamp != newest.stamp => {}
+                Ok(true) if self.may_have_original(newest.stamp) => return Err(TierError::Starting),
+                Ok(true) => {
+                    self.backed_up_version.set(newest.stamp.0);
+                    return Ok(all);
+                }
+                Ok(false) => doubted = Some(suspect.stamp),
                 // A backup was replaced while it was read.
                 Err(TierError::Remote(error)) if error.is_damage() => {}
                 Err(error) => return Err(error),
             }
         }
         Err(TierError::Superseded)
+    }
+
+    /// Whether these data folders may be a copy whose original is about to write its next backup. Of two that
+    /// start after the same backup, the first one's wait ends first.
+    fn may_have_original(&self, (version, _): Stamp) -> bool {
+        let (start_version, started) = self.started.get();
+        let silence = self.settings.backup_interval.saturating_mul(SILENT_INTERVALS);
+        let waits = version < start_version && self.context.host.uptime() - started < silence;
+        if waits && self.context.shard == 0 && !self.has_logged_wait.replace(true) {
+            tracing::info!("{}", TierError::Starting);
+        }
+        waits
+    }
+
+    /// Whether the latest metadata has announced a backup.
+    async fn knows_name(&self, stamp: Stamp) -> Result<bool, TierError> {
+        (self.node.share_store.catch_up().await).map_err(|_| TierError::Superseded)?;
+        Ok(is_announced(&self.context.view().image, stamp))
     }
 
     async fn is_own(&self, folder: &str, stamp: Stamp) -> Result<bool, TierError> {

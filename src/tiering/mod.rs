@@ -39,6 +39,7 @@ use crate::{node::services::NodePlatform, remote::names};
 
 /// Starts a shard's tasks once this node or its cluster has a store. Call it once, after the first view.
 pub(crate) fn start<P: NodePlatform>(tiering: &Rc<Tiering<P>>) {
+    (tiering.started).set((tiering.context.view().image.version, tiering.context.host.uptime()));
     let (weak, has_started) = (Rc::downgrade(tiering), Cell::new(false));
     let start_if_due = move |image: &Image| {
         // A node without a store still applies retention, and reports that it cannot upload.

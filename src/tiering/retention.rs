@@ -154,11 +154,17 @@ impl<P: NodePlatform> Led<P> {
             takes_pages: false,
         };
         let from = (catalog.released, &self.progress.next_to_expire[1]);
-        let objects = self.beyond(&catalog, from, limits, RELEASED_AT_ONCE).await?;
+        let latest = (tiering.context.view().image.version, catalog.end);
+        let mut objects = self.beyond(&catalog, from, limits, RELEASED_AT_ONCE).await?;
+        if !objects.is_empty() {
+            tiering.check_store().await?;
+        }
+        // A restore, or a copy of the data folders, knows only the objects that a backup names.
+        let backed_up_end = self.progress.backed_up_end(tiering.backed_up_version.get(), latest);
+        objects.retain(|object| object.end <= backed_up_end);
         if objects.is_empty() {
             return Ok(());
         }
-        tiering.check_store().await?;
         let view = tiering.context.view();
         let mut in_sync = view
             .image
@@ -189,8 +195,14 @@ impl<P: NodePlatform> Led<P> {
         if self.local_start() > lost.base.max(catalog.start) {
             return Err(TierError::Unrepairable { cause, end: lost.end });
         }
-        tracing::error!(partition = %key, "{cause}; its records are uploaded again");
-        self.repair(lost).await?;
+        // The next attempt waits for a backup, so this one takes all that it has found.
+        self.progress.forget_backups();
+        for (lost, result) in objects.iter().zip(&results) {
+            if let Some(cause) = result.as_ref().err().filter(|cause| cause.is_damage()) {
+                tracing::error!(partition = %key, "{cause}; its records are uploaded again");
+                self.repair(lost).await?;
+            }
+        }
         // As after any failure there is a pause, because a store may lose every object.
         Err(cause.into())
     }

@@ -48,6 +48,12 @@ pub(crate) struct Tiering<P: NodePlatform> {
     pub(super) checked: RefCell<Option<(Result<(), TierError>, Duration)>>,
     /// The last backup that this shard has written or compared with its metadata, and whether it is this cluster's.
     pub(super) compared: Cell<Option<(Stamp, bool)>>,
+    /// The version of the metadata in this cluster's newest backup, as last checked.
+    pub(super) backed_up_version: Cell<u64>,
+    /// The version of the metadata when the shard has started, and its uptime then.
+    pub(super) started: Cell<(u64, Duration)>,
+    /// The wait after that start was logged.
+    pub(super) has_logged_wait: Cell<bool>,
     /// Whether this is the first shard of the quorum's leader.
     pub(super) is_steward: Cell<bool>,
     /// The last failure of the store as a whole, until it works again.
@@ -73,10 +79,40 @@ pub(super) struct Progress {
     pub(super) due_since: Cell<Option<Duration>>,
     /// The next objects to expire in the store and on the disks. They save a download of their pages.
     pub(super) next_to_expire: [Cell<Option<Part>>; 2],
+    /// A backup of the metadata names the objects below this offset.
+    backed_up_end: Cell<Offset>,
+    /// A version of the metadata that no checked backup has yet, and the end of the objects in that version.
+    awaited_backup: Cell<Option<(u64, Offset)>>,
     pub(super) problem: RefCell<Option<TierError>>,
 }
 
 impl Progress {
+    pub(super) fn new(epoch: LeaderEpoch) -> Self {
+        Self {
+            epoch,
+            ..Self::default()
+        }
+    }
+
+    /// The offset below which the objects are in a backup of `backed_up` or an earlier version. The objects in the
+    /// metadata of `version` have this `end`.
+    pub(super) fn backed_up_end(&self, backed_up: u64, (version, end): (u64, Offset)) -> Offset {
+        if let Some((_, end)) = self.awaited_backup.get().filter(|(awaited, _)| *awaited <= backed_up) {
+            self.backed_up_end.set(end);
+            self.awaited_backup.set(None);
+        }
+        if self.awaited_backup.get().is_none() && end > self.backed_up_end.get() {
+            self.awaited_backup.set(Some((version, end)));
+        }
+        self.backed_up_end.get()
+    }
+
+    /// Notes that objects are replaced by others, which no backup names yet.
+    pub(super) fn forget_backups(&self) {
+        self.backed_up_end.take();
+        self.awaited_backup.take();
+    }
+
     /// When the record at `offset` began to wait for its upload, about, ms since 1970.
     pub(super) fn waiting_since(&self, log: &LogState, offset: Offset) -> i64 {
         let segment = log.segment_index(offset).map(|index| log.segments()[index].created_ms);
@@ -148,6 +184,9 @@ impl<P: NodePlatform> Tiering<P> {
             checking: Budget::new(1),
             checked: RefCell::default(),
             compared: Cell::default(),
+            backed_up_version: Cell::default(),
+            started: Cell::default(),
+            has_logged_wait: Cell::default(),
             is_steward: Cell::default(),
             store_problem: RefCell::default(),
             last_backup_ms: Cell::default(),

@@ -31,12 +31,12 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
         } else if context.host.uptime() >= due {
             due = context.host.uptime() + settings.backup_interval;
             match round(&tiering, &mut previous, &mut sweeper).await {
-                Err(TierError::Superseded) => {}
-                result => {
-                    if result.is_err() {
-                        due = due.min(context.host.uptime() + settings.task_interval * RETRY_INTERVALS);
+                Ok(()) => tiering.note_store(Ok(())),
+                Err(error) => {
+                    due = due.min(context.host.uptime() + settings.task_interval * RETRY_INTERVALS);
+                    if !matches!(error, TierError::Superseded | TierError::Starting) {
+                        tiering.note_store(Err(error));
                     }
-                    tiering.note_store(result);
                 }
             }
         }

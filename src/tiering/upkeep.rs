@@ -69,12 +69,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
                     continue;
                 }
                 let known = (tiering.led.borrow().get(&slot.key).cloned()).filter(|known| known.epoch == epoch);
-                let progress = known.unwrap_or_else(|| {
-                    Rc::new(Progress {
-                        epoch,
-                        ..Progress::default()
-                    })
-                });
+                let progress = known.unwrap_or_else(|| Rc::new(Progress::new(epoch)));
                 led.insert(slot.key, Rc::clone(&progress));
                 if context.host.uptime() >= progress.retry_at.get() && !progress.is_running.replace(true) {
                     let (tiering, slot) = (Rc::clone(&tiering), Rc::clone(slot));
@@ -136,7 +131,7 @@ impl<P: NodePlatform> Led<P> {
                 progress.problem.take();
                 return;
             }
-            Err(TierError::Superseded) => return,
+            Err(TierError::Superseded | TierError::Starting) => return,
             Err(error) => error,
         };
         let pause = tiering.settings.task_interval * (RETRY_INTERVALS << progress.wasted.get().min(DOUBLINGS_MAX));
@@ -193,6 +188,7 @@ impl<P: NodePlatform> Led<P> {
         }
         if catalog.role != wanted.role {
             self.progress.next_to_expire.iter().for_each(|next| next.set(None));
+            self.progress.forget_backups();
             return self.commit(catalog.emptied(wanted.role)).await;
         }
         match wanted.role {

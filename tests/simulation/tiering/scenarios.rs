@@ -45,7 +45,11 @@ struct Script {
 
 impl Script {
     fn new(key: PartitionKey) -> Result<Self, String> {
-        let mut stage = Stage::new(Plan::new(1).tiered().with(fragile()));
+        Self::with_plan(key, Plan::new(1).tiered())
+    }
+
+    fn with_plan(key: PartitionKey, plan: Plan) -> Result<Self, String> {
+        let mut stage = Stage::new(plan.with(fragile()));
         stage.heal()?;
         Ok(Self {
             cluster: Rc::clone(&stage.wire.cluster),
@@ -171,6 +175,77 @@ fn records_stay_on_the_disks_while_the_store_is_down() {
     });
 }
 
+/// Time between two backups in the scripts of copied data folders, ms.
+const BACKUP_MS: i64 = 3_000;
+
+impl Script {
+    /// The cluster has just written its first backup.
+    fn with_rare_backups() -> Result<Self, String> {
+        let plan = Plan::new(1)
+            .tiered()
+            .set("remote.storage.backup.interval.ms", BACKUP_MS);
+        let mut script = Self::with_plan(KEPT, plan)?;
+        script.wait_for_backup()?;
+        Ok(script)
+    }
+
+    fn newest_backup(&self) -> Option<String> {
+        self.cluster.bucket.names("simulated/metadata/").pop()
+    }
+
+    fn wait_for_backup(&mut self) -> Outcome {
+        let before = self.newest_backup();
+        self.until("a backup is written", |script| script.newest_backup() != before)
+    }
+
+    fn assert_no_backup_for(&mut self, ms: i64) -> Outcome {
+        let before = self.newest_backup();
+        self.stage.step_for(ms)?;
+        assert_eq!(self.newest_backup(), before);
+        Ok(())
+    }
+}
+
+#[test]
+fn records_stay_on_the_disks_until_a_backup_names_their_objects() {
+    expect(|| {
+        let mut script = Script::with_rare_backups()?;
+        script.write(5)?;
+        script.wait_for_upload()?;
+        script.assert_no_backup_for(BACKUP_MS / 2)?;
+        assert_eq!(script.catalog().released, Offset(0));
+        script.wait_for_backup()?;
+        script.until("records are released", |script| script.catalog().released > Offset(0))
+    });
+}
+
+#[test]
+fn a_cluster_that_may_be_a_copy_leaves_the_original_time_for_its_next_backup() {
+    expect(|| {
+        let mut script = Script::with_rare_backups()?;
+        (0..NODES).for_each(|node| script.stage.world.kill(node));
+        script.stage.world.heal();
+        script.assert_no_backup_for(2 * BACKUP_MS)?;
+        script.wait_for_backup()
+    });
+}
+
+#[test]
+fn a_cluster_stops_at_a_backup_that_another_has_written_beside_its_own() {
+    expect(|| {
+        let mut script = Script::with_rare_backups()?;
+        script.wait_for_backup()?;
+        script.wait_for_backup()?;
+        let own = script.newest_backup().expect("it was written");
+        let (version, time_ms) = own.split_once('-').expect("a stamp");
+        let rival = format!("{version}-{:013}", time_ms.parse::<u64>().expect("a time") - 1);
+        (script.cluster.bucket.contents.borrow_mut()).insert(rival.clone(), Bytes::from_static(b"rival"));
+        script.assert_no_backup_for(2 * BACKUP_MS)?;
+        script.cluster.bucket.remove(rival);
+        script.wait_for_backup()
+    });
+}
+
 #[test]
 fn an_unclean_leader_goes_on_after_the_uploaded_records() {
     expect(|| {
@@ -231,6 +306,13 @@ impl Script {
                 }
             }
         })
+    }
+
+    /// Whether clients and operators are told of a leader.
+    fn is_online(&self) -> bool {
+        let image = self.cluster.image();
+        let (topic, partition) = image.find(&STATE.topic, 0).expect("it exists");
+        image.serving_leader((topic, 0, partition)).is_some()
     }
 
     fn backed_up(&self) -> BTreeMap<u64, u64> {
@@ -312,8 +394,10 @@ fn a_compacted_log_with_uncommitted_records_gives_way_only_to_a_backup_that_can_
             script.stage.world.log_ends(0, STATE).map(|(end, _)| end),
             Some(Offset(45))
         );
+        assert!(!script.is_online());
         script.cluster.bucket.heal();
         script.set(20..25)?;
+        script.until("the partition is online", Script::is_online)?;
         script.check_keys(0..25)
     });
 }
