@@ -76,13 +76,8 @@ pub fn alter(image: &Image, reassignment: &Reassignment) -> Result<Option<Metada
     next.replicas.extend(&next.removing);
     let replicas = &next.replicas;
     next.elr.retain(|n| replicas.contains(n));
-    // A replica that an earlier request removes may have lost the leadership without knowing it yet.
-    let may_serve = |n: &NodeId| partition.leader == Some(*n) || partition.removing.contains(n);
-    if change.next.removing.iter().any(may_serve) {
-        change.complete_reassignment();
-    } else {
-        change.end_reassignment();
-    }
+    // Any in-sync replica may have lost the leadership a moment ago, without knowing it yet.
+    change.complete_reassignment();
     Ok(record(topic, reassignment.partition, partition, change.next))
 }
 

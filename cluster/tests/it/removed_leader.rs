@@ -111,9 +111,14 @@ fn no_other_change_removes_the_old_leader_until_it_is_fenced() {
 }
 
 #[test]
-fn a_follower_is_removed_at_once_and_so_is_a_leader_beside_older_builds() {
-    let all = [OLD, NEW, THIRD];
-    for (level, target) in [(RECOVERY_LEVEL, [OLD, NEW]), (RECOVERY_LEVEL - 1, [NEW, THIRD])] {
-        assert_eq!(partition(&reassigned(&cluster(level, &all), &target)).replicas, target);
+fn a_replica_is_removed_at_once_only_if_it_is_out_of_sync_or_beside_older_builds() {
+    let all = &[OLD, NEW, THIRD][..];
+    for (level, isr, target, replicas) in [
+        (RECOVERY_LEVEL, &all[..2], [OLD, NEW], &all[..2]),
+        // It may have led until an election that it has missed.
+        (RECOVERY_LEVEL, all, [OLD, NEW], all),
+        (RECOVERY_LEVEL - 1, all, [NEW, THIRD], &all[1..]),
+    ] {
+        assert_eq!(partition(&reassigned(&cluster(level, isr), &target)).replicas, replicas);
     }
 }

@@ -30,9 +30,13 @@ pub(super) fn run(seed: u64) -> Result<Tally, String> {
         (0..NODES).for_each(|other| scene.cluster.network.cut_for(isolated, other, OUTAGE_MS));
         let until = scene.now + OUTAGE_MS;
         let operator = scene.cluster.serving((isolated + 1) % NODES).expect("it runs");
-        match rng.below(2) {
-            0 => (scene.admin).remove_replica(&operator, TOPIC.key, leader, Duration::from_millis(OUTAGE_MS as u64)),
-            _ => scene.admin.prefer_leader(&operator, TOPIC.key, (leader + 1) % NODES),
+        let [is_deposed_first, is_removed] = one_of(rng, &[[true, false], [false, true], [true, true]]);
+        if is_deposed_first {
+            scene.admin.prefer_leader(&operator, TOPIC.key, (leader + 1) % NODES);
+            scene.wait(50);
+        }
+        if is_removed {
+            (scene.admin).remove_replica(&operator, TOPIC.key, leader, Duration::from_millis(OUTAGE_MS as u64));
         }
         while scene.now < until {
             scene.wait(50);
