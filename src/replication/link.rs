@@ -55,6 +55,8 @@ pub(super) enum Lane {
     Live,
     /// For followers out of sync.
     CatchUp,
+    /// For those of them that get too little time in the background, because the core is saturated.
+    Starved,
 }
 
 /// Why a stream has ended.
@@ -98,9 +100,12 @@ pub(super) struct Link<P: Platform> {
 
 fn destination(slot: &Slot, follower: NodeId) -> Destination {
     let shard = slot.shards.borrow().get(&follower).copied().unwrap_or(ShardId::FIRST);
-    let replica = slot.replica();
-    let is_in_sync = replica.leader().is_some_and(|l| l.isr().contains(&follower));
-    (follower, shard, if is_in_sync { Lane::Live } else { Lane::CatchUp })
+    let lane = match slot.replica().leader() {
+        Some(leader) if leader.isr().contains(&follower) => Lane::Live,
+        Some(leader) if leader.is_starved(follower) => Lane::Starved,
+        _ => Lane::CatchUp,
+    };
+    (follower, shard, lane)
 }
 
 /// The streams to in-sync followers that cannot be opened, although the quorum hears those brokers and this one.
@@ -143,7 +148,7 @@ pub(super) fn to<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, fol
     let (n, running) = (Rc::clone(replication), Rc::clone(&link));
     let run = async move { running.run(&n).await };
     match to.2 {
-        Lane::Live => replication.context.host.spawn(run),
+        Lane::Live | Lane::Starved => replication.context.host.spawn(run),
         Lane::CatchUp => replication.context.host.spawn_background(run),
     }
     link
@@ -363,7 +368,7 @@ impl<P: Platform> Link<P> {
         };
         let rate = match lane {
             Lane::Live => None,
-            Lane::CatchUp => throttle::rate(context).filter(|_| {
+            Lane::CatchUp | Lane::Starved => throttle::rate(context).filter(|_| {
                 let view = context.view();
                 let mut throttled = replication.throttled_replicas.borrow_mut();
                 throttled.includes(&view.image, key, view.me, follower)

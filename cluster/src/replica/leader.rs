@@ -23,6 +23,7 @@
 //! - What the leader knows of a follower's log lasts until the leader epoch or the follower's
 //!   process ends. So the controller starts a new epoch before a replica discards its log.
 
+mod catch_up;
 mod proposals;
 mod watermarks;
 
@@ -33,6 +34,7 @@ use std::{
 
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 
+use self::catch_up::CatchUp;
 use super::{
     comparison::{Comparison, Tip, Verdict},
     majority::{CommitRule, Doubt},
@@ -141,6 +143,7 @@ struct Follower {
     is_checked: bool,
     /// Its last order was a restart, which tells it about the producers of earlier records.
     has_restarted: bool,
+    catch_up: CatchUp,
 }
 
 /// Where compaction may have removed tombstones and markers from the leader's log. A follower whose
@@ -277,6 +280,7 @@ impl Leader {
                 refused_ms: None,
                 is_checked: false,
                 has_restarted: false,
+                catch_up: CatchUp::default(),
             });
         }
         self.update();
@@ -298,11 +302,21 @@ impl Leader {
         let Some(comparison) = self.comparison.take() else {
             return;
         };
-        self.unproven_tip = comparison.first_tip().filter(|_| *verdict != Verdict::Lead);
+        self.unproven_tip = comparison
+            .first_tip()
+            .filter(|_| matches!(verdict, Verdict::LeadWithout(_)));
         for (_, follower) in (self.followers.iter_mut()).filter(|(node, _)| comparison.holds_back(**node)) {
             follower.probe_again();
             follower.caught_up_ms = now_ms;
         }
+    }
+
+    /// Whether a follower outside the ISR takes records, but no faster than they are appended.
+    #[must_use]
+    pub fn is_starved(&self, node: NodeId) -> bool {
+        self.followers
+            .get(&node)
+            .is_some_and(|follower| follower.catch_up.is_starved)
     }
 
     /// The committed ISR.
@@ -633,6 +647,10 @@ impl Leader {
                     unacked.pop_front();
                 }
                 follower.moved_to(end, log_end, now_ms);
+                match self.isr.contains(&node) {
+                    true => follower.catch_up = CatchUp::default(),
+                    false => follower.catch_up.note(log_end - end, now_ms, self.lag_ms),
+                }
             }
             FollowerStatus::LogStart(at) => follower.log_start = follower.log_start.max(at),
             FollowerStatus::NotYet | FollowerStatus::Stale | FollowerStatus::Elsewhere { .. } => {
@@ -675,6 +693,7 @@ impl Follower {
         self.progress = Progress::Due(Order::Probe);
         // Late answers to earlier requests are ignored.
         self.round += 1;
+        self.catch_up.interrupt();
     }
 
     /// If the follower held everything until records came that it has yet to answer, its lag begins
