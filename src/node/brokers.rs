@@ -264,6 +264,13 @@ pub async fn register<P: NodePlatform>(
                         MetadataError::NoQuorum
                     );
                 }
+                if is_first && quorum.with(|q| q.waits_for_proof()) {
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        "after an unclean stop, a majority is not enough with unproven.leader.election.enable=false. \
+                         If a voter or its disk is gone for good, restart the others with that setting on"
+                    );
+                }
                 ask_why(node, is_first).await.map_err(RegisterError::Removed)?;
             }
             Err(error) => return Err(error.into()),

@@ -25,7 +25,11 @@ use millrace_engine::{
 };
 use uuid::Uuid;
 
-use super::{quorum::QuorumDriver, services::NodePlatform, state::Node};
+use super::{
+    quorum::{Origin, QuorumDriver},
+    services::NodePlatform,
+    state::Node,
+};
 use crate::{
     config::Alterable,
     error::{BrokerError, MetadataError},
@@ -71,6 +75,8 @@ pub struct ControllerDriver {
     pub quorum: Rc<QuorumDriver>,
     /// One change at a time: of two changes decided on the same image only one could take effect.
     turn: Rc<Budget>,
+    /// Clients queue here first, so that at most one of their changes is ahead of one of the cluster's own.
+    clients_turn: Rc<Budget>,
     /// One question for the commit index at a time; callers that come meanwhile share the next one.
     looking: Rc<Budget>,
     /// Number of queries for the commit index that have begun.
@@ -95,6 +101,7 @@ impl ControllerDriver {
         Self {
             quorum,
             turn: Budget::new(1),
+            clients_turn: Budget::new(1),
             looking: Budget::new(1),
             looks: Cell::new(0),
             looked: Cell::new(None),
@@ -155,14 +162,28 @@ impl ControllerDriver {
         node: &Rc<Node<P>>,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<T, MetadataError> {
+        self.change_as(node, Origin::Cluster, decide).await
+    }
+
+    async fn change_as<P: NodePlatform, T>(
+        &self,
+        node: &Rc<Node<P>>,
+        origin: Origin,
+        decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
+    ) -> Result<T, MetadataError> {
         if self.quorum.is_lost() {
             return Err(MetadataError::NoQuorum);
+        }
+        let mut _clients_turn = None;
+        if origin == Origin::Client {
+            _clients_turn = Some(self.clients_turn.acquire(1).await);
+            self.quorum.give_way(&node.context.host).await;
         }
         let _turn = self.turn.acquire(1).await;
         if self.quorum.is_lost() {
             return Err(MetadataError::NoQuorum);
         }
-        let (answer, version) = self.quorum.change(&node.context.host, decide).await?;
+        let (answer, version) = self.quorum.change_as(&node.context.host, origin, decide).await?;
         self.wait_installed(&node.context, version).await?;
         Ok(answer)
     }
@@ -177,7 +198,7 @@ impl ControllerDriver {
         node: &Rc<Node<P>>,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<T, BrokerError> {
-        let changed = self.change(node, |image| {
+        let changed = self.change_as(node, Origin::Client, |image| {
             let (records, answer) = decide(image);
             match size::check(&records) {
                 Ok(()) => (records, Ok(answer)),
@@ -425,7 +446,7 @@ where
                 }
                 (records, part)
             };
-            match n.coordinator().controller.change(&n, part).await {
+            match n.coordinator().controller.change_as(&n, Origin::Client, part).await {
                 Ok(part) => results.extend(part),
                 Err(error) => {
                     let error = E::from(error.into());

@@ -5,6 +5,7 @@ mod clocks;
 mod dropped_changes;
 mod link;
 mod log;
+mod precedence;
 mod read_index;
 mod steps;
 
@@ -25,6 +26,7 @@ use millrace_engine::{StorageError, host::Host, sync::WaitList};
 
 #[doc(hidden)]
 pub use self::log::{clear_log, read_log};
+pub(crate) use self::precedence::Origin;
 pub use self::{
     link::QuorumLink,
     log::{begin_log, open_log},
@@ -80,10 +82,14 @@ pub struct QuorumDriver {
     changed: WaitList,
     /// The version of the image for which `changed` has woken last.
     announced: Cell<u64>,
+    /// No snapshot is made before then.
+    snapshot_retry: Cell<Duration>,
     queries: RefCell<read_index::Queries>,
     /// Results of this node's proposals: whether each took effect.
     outcomes: RefCell<HashMap<u64, bool>>,
     next_id: Cell<u64>,
+    /// Nodes whose last change for the cluster itself has not taken effect, and since when.
+    repeating: RefCell<BTreeMap<NodeId, Duration>>,
     links: RefCell<BTreeMap<NodeId, Rc<QuorumLink>>>,
     /// [`Self::strangers`]
     strangers: RefCell<BTreeSet<NodeId>>,
@@ -168,10 +174,12 @@ impl QuorumDriver {
             has_work: Cell::new(true),
             changed: WaitList::default(),
             announced: Cell::new(0),
+            snapshot_retry: Cell::default(),
             queries: RefCell::default(),
             outcomes: RefCell::default(),
             // Larger than any id of an earlier start.
             next_id: Cell::new(start << 32),
+            repeating: RefCell::default(),
             links: RefCell::default(),
             strangers: RefCell::default(),
             failed: RefCell::default(),
@@ -472,6 +480,15 @@ impl QuorumDriver {
         host: &H,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<(T, u64), MetadataError> {
+        self.change_as(host, Origin::Cluster, decide).await
+    }
+
+    pub(crate) async fn change_as<H: Host, T>(
+        &self,
+        host: &H,
+        origin: Origin,
+        decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
+    ) -> Result<(T, u64), MetadataError> {
         let begun = self.now();
         // Proposals without a known result, with their answers: each may still take effect.
         let mut proposed = Vec::new();
@@ -490,8 +507,7 @@ impl QuorumDriver {
             if records.is_empty() {
                 return Ok((answer, image.version));
             }
-            let id = self.next_id.get();
-            self.next_id.set(id + 1);
+            let id = self.next_id.replace(self.next_id.get() + 2) + origin as u64;
             let is_proposed = self.quorum.borrow_mut().propose(id, image.version, records);
             match is_proposed {
                 Ok(()) => self.wake(),

@@ -14,6 +14,10 @@ use crate::{error::MetadataError, shard::topics::METADATA_KEY};
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::coordinator::quorum::steps";
+/// Time after which a snapshot that has found no room on the disk is tried again.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(10);
+/// Free space that a snapshot needs beside twice its size, for its segment's header and the checkpoint after it.
+const SNAPSHOT_MARGIN_BYTES: u64 = 64 << 10;
 
 impl QuorumDriver {
     /// Advances the Raft clock, unless this node is the only member and leads. Ends when the member
@@ -77,10 +81,22 @@ impl QuorumDriver {
 
     /// Replaces the log by a snapshot, if one is due.
     async fn compact<H: Host>(&self, host: &H, engine: &Shard<H>) -> Result<(), MetadataError> {
+        if self.now() < self.snapshot_retry.get() {
+            return Ok(());
+        }
         let Some(due) = self.quorum.borrow_mut().snapshot_due(!engine.is_disk_full()) else {
             return Ok(());
         };
         let snapshot = host.spawn_blocking(move || due.write()).await;
+        // A write that fails would stop the broker, and the log still has all that the snapshot has.
+        if engine.free_bytes() < 2 * snapshot.bytes() + SNAPSHOT_MARGIN_BYTES {
+            tracing::error!(target: LOG_TARGET, bytes = snapshot.bytes(), "the disk has no room for a snapshot of the metadata: free some space");
+            self.snapshot_retry.set(self.now() + SNAPSHOT_RETRY);
+            self.rewrite_log();
+            // A new member needs a snapshot that names it.
+            self.hand_over();
+            return Ok(());
+        }
         let bytes = self.quorum.borrow_mut().compact(snapshot);
         if let Some(log) = engine.partition(&METADATA_KEY) {
             engine.close_damaged_segment(&log);
@@ -126,6 +142,7 @@ impl QuorumDriver {
         let mut news = finished.restored || self.announced.replace(version) != version;
         for applied in finished.applied {
             news = true;
+            self.note_precedence(&applied);
             if applied.by == self.node_id {
                 self.outcomes.borrow_mut().insert(applied.id, applied.counts);
             }
@@ -137,7 +154,7 @@ impl QuorumDriver {
             self.changed.wake_all();
             // Results that nobody waits for any more.
             let next = self.next_id.get();
-            self.outcomes.borrow_mut().retain(|id, _| id + 1_000 > next);
+            self.outcomes.borrow_mut().retain(|id, _| id + 2_000 > next);
         }
     }
 

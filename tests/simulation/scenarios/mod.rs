@@ -9,6 +9,7 @@ mod elections;
 mod leases;
 mod load;
 mod majority;
+mod metadata_changes;
 mod repairs;
 mod slow_links;
 mod slow_nodes;

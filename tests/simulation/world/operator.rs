@@ -133,12 +133,9 @@ impl World {
             .overrides
             .iter()
             .any(|(name, _)| *name == UNPROVEN_ELECTIONS);
-        let was_replaced = self
-            .cluster
-            .nodes()
-            .any(|node| self.machines[node].folder.get().is_new());
-        if waits_for_proof && was_replaced && self.any_member().is_none() && !self.operator.ends_waits_for_proof {
-            // The voters wait for one whose disk is gone.
+        let lacks_voter = self.cluster.nodes().any(|node| self.cluster.member(node).is_none());
+        if waits_for_proof && lacks_voter && self.any_member().is_none() && !self.operator.ends_waits_for_proof {
+            // The voters wait for one whose metadata log is gone.
             self.operator.ends_waits_for_proof = true;
             self.cluster.nodes().for_each(|node| self.restart(node));
             self.cluster.count("waits for proof ended");

@@ -84,6 +84,14 @@ impl Quorum {
         }
     }
 
+    /// Whether this member supports no election until it has heard from more voters, however long that takes.
+    #[must_use]
+    pub fn waits_for_proof(&self) -> bool {
+        self.comparison
+            .as_ref()
+            .is_some_and(|comparison| comparison.needs_proof)
+    }
+
     pub(super) fn tip(&self) -> Tip {
         let log = &self.raft.raft.raft_log;
         (log.last_term(), log.last_index())

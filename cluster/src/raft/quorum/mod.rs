@@ -151,6 +151,8 @@ pub struct Quorum {
     /// See [`note_start_time`](Self::note_start_time).
     clock_term: u64,
     forks: Forks,
+    /// The last term in which this member has given up its campaign for another's.
+    yielded_term: u64,
 }
 
 /// Entries by which a learner may lag behind and still become a voter.
@@ -222,6 +224,7 @@ impl Quorum {
             owes_skip: false,
             clock_term: 0,
             forks: Forks::default(),
+            yielded_term: 0,
         };
         quorum.applied_term = quorum.raft.raft.raft_log.term(applied)?;
         quorum.draw_election_timeout();
@@ -457,6 +460,7 @@ impl Quorum {
             return Ok(());
         }
         self.skip_terms_before(&message);
+        self.break_tie(&message);
         let (led, stepped) = (self.is_leader(), self.raft.step(message));
         if self.is_leader() && !led {
             self.count_voters_as_active(now_ms);
@@ -467,6 +471,18 @@ impl Quorum {
             // Of a member that was removed, or of a term gone by: dropped, as Raft wants it.
             Ok(()) | Err(raft::Error::StepPeerNotFound | raft::Error::ProposalDropped) => Ok(()),
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Ends this member's campaign if one with a lower id has begun its own at the same time. Each would otherwise vote
+    /// for itself, and the election would take another timeout. The other may be unable to win, so once is enough.
+    fn break_tie(&mut self, message: &Message) {
+        let (term, raft) = (self.term(), &self.raft.raft);
+        let is_rival = message.get_msg_type() == MessageType::MsgRequestPreVote && message.term == term + 1;
+        let is_better = message.from < raft.id && (message.log_term, message.index) >= self.tip();
+        if raft.state == StateRole::PreCandidate && is_rival && is_better && self.yielded_term < term {
+            self.yielded_term = term;
+            self.raft.raft.become_follower(term, raft::INVALID_ID);
         }
     }
 

@@ -75,6 +75,14 @@ pub struct WrittenSnapshot {
     data: Vec<u8>,
 }
 
+impl WrittenSnapshot {
+    /// Its size.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.data.len() as u64
+    }
+}
+
 impl DueSnapshot {
     /// Encodes the image. With many topics this takes long, so another thread may do it.
     #[must_use]

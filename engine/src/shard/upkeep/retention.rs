@@ -170,6 +170,12 @@ impl<H: Host> Shard<H> {
         self.0.disk_space.is_full()
     }
 
+    /// Bytes that are free on the disk, its reserve included.
+    #[must_use]
+    pub fn free_bytes(&self) -> u64 {
+        self.0.disk_space.free()
+    }
+
     /// Whether appends to a partition are refused because too little of the disk is free.
     #[must_use]
     pub fn lacks_room(&self, partition: &Partition) -> bool {
