@@ -1,23 +1,25 @@
 #!/usr/bin/env bash
-# Checks cluster/model/majority.pml with Spin. `--help` says how far.
+# Checks the models in cluster/model with Spin. `--help` says how far.
 set -euo pipefail
 usage() {
   cat <<'HELP'
 usage: scripts/check-model.sh [large]
        scripts/check-model.sh REPLICAS MIN_ISR EPOCHS RECORDS PROPOSALS FAULTS TAILS [BUG]
+       scripts/check-model.sh disks EPOCHS RECORDS CRASHES BAD_DISKS [BUG]
 
-Searches all states of the model of commit.quorum=majority within small bounds, and checks that each
-planted bug is found. `large` adds larger bounds, which take minutes and up to 4 GB of memory. The
-second form runs one search; cluster/model/majority.pml explains its parameters.
+Searches all states of the models of commit.quorum=majority and of bad disks within small bounds, and
+checks that each planted bug is found. `large` adds larger bounds, which take minutes and up to 4 GB
+of memory. The other forms run one search; the files in cluster/model explain the parameters.
 
 A search that ends at a limit of depth or memory is a failure. Spin and gcc must be installed.
 HELP
 }
-# The columns are those of the second form.
+# The columns are those of the forms that run one search.
 SMALL=(
   "3 2 3 1 1 1 1"
   "3 2 4 2 0 0 1"
   "5 2 2 1 1 0 0"
+  "disks 3 2 3 2"
 )
 LARGE=(
   "3 2 2 2 1 1 1"
@@ -33,6 +35,8 @@ LARGE=(
   "5 2 3 1 0 1 0"
   "5 2 4 2 0 0 0"
   "5 2 1 1 2 1 0"
+  "disks 4 2 3 2"
+  "disks 3 2 4 3"
 )
 # Some search above includes the bounds of each, which shows that the bug is what fails.
 BUGS=(
@@ -46,6 +50,10 @@ BUGS=(
   "5 2 1 1 2 0 0 IGNORE_JOINER"
   "3 2 1 1 1 0 0 IGNORE_PROPOSED_SLACK"
   "3 2 2 1 0 1 0 EMPTIED_IN_SAME_EPOCH"
+  "disks 2 2 2 2 UNMARKED_PRESUMPTION"
+  "disks 2 2 2 1 UNMARKED_TIMER"
+  "disks 2 1 2 1 VOTE_OF_OUTSIDER"
+  "disks 3 1 2 1 TRUST_AT_HIGH_WATERMARK"
 )
 MEMORY_MB=3500
 DEPTH=10000
@@ -57,7 +65,7 @@ elif [ $# = 0 ]; then
   searches=("${SMALL[@]}" "${BUGS[@]}")
 elif [ "$*" = large ]; then
   searches=("${SMALL[@]}" "${BUGS[@]}" "${LARGE[@]}")
-elif [[ $* =~ ^[3-5]\ [1-5]\ [1-4]\ [0-3]\ [0-9]\ [0-9]\ [01](\ [A-Z_]+)?$ ]]; then
+elif [[ $* =~ ^([3-5]\ [1-5]\ [1-4]\ [0-3]\ [0-9]\ [0-9]\ [01]|disks\ [1-5]\ [0-3]\ [0-9]\ [0-3])(\ [A-Z_]+)?$ ]]; then
   searches=("$*")
 else
   usage >&2
@@ -65,18 +73,24 @@ else
 fi
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
-cp "$(dirname "$0")/../cluster/model/majority.pml" "$folder"
+cp "$(dirname "$0")/../cluster/model/"*.pml "$folder"
 cd "$folder"
 
 # Succeeds if the search is complete and finds nothing, or, with a bug, if an assertion fails.
-search() { # REPLICAS MIN_ISR EPOCHS RECORDS PROPOSALS FAULTS TAILS [BUG]
-  local bug=${8:-} flags=(-O1) states
-  local what="$1 replicas, min.insync $2, epochs $3, records $4, proposals $5, faults $6, tails $7"
+search() { # The arguments of a form that runs one search.
+  local bug flags=(-O1) states what model
+  if [ "$1" = disks ]; then
+    bug=${6:-} what="epochs $2, records $3, crashes $4, bad disks $5"
+    model=(-DEPOCHS="$2" -DRECORDS="$3" -DCRASHES="$4" -DBAD_DISKS="$5" -a bad_disks.pml)
+  else
+    bug=${8:-} what="$1 replicas, min.insync $2, epochs $3, records $4, proposals $5, faults $6, tails $7"
+    model=(-DN="$1" -DMIN_ISR="$2" -DEPOCHS="$3" -DRECORDS="$4" -DPROPOSALS="$5" -DFAULTS="$6" -DTAILS="$7"
+      -a majority.pml)
+  fi
   # A bug is found in less time than optimising takes.
   [ -z "$bug" ] || flags=(-O0 -DNOBOUNDCHECK)
   if {
-    spin -DN="$1" -DMIN_ISR="$2" -DEPOCHS="$3" -DRECORDS="$4" -DPROPOSALS="$5" -DFAULTS="$6" \
-      -DTAILS="$7" -DBUG="${bug:-0}" -a majority.pml &&
+    spin -DBUG="${bug:-0}" "${model[@]}" &&
       gcc "${flags[@]}" -w -DSAFETY -DNOREDUCE -DNOCOMP -DMEMLIM="$MEMORY_MB" -o pan pan.c &&
       ./pan -n -m"$DEPTH" -w22
   } >log 2>&1; then

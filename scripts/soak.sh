@@ -12,7 +12,7 @@ The first form runs all parts, and one round of `programs`. Each part also runs 
 
   api        scripts/check-api.sh
   client     builds the client's packages, and tests its POSIX backend
-  model      checks the model of majority commits with large bounds
+  model      checks the models of replication with large bounds
   stutters   simulates a disk that stutters for an hour
   seeds      looks for seeds that fail in the engine's crash tests and in the simulations, for 60
              minutes unless stated. A failure names its seed

@@ -213,7 +213,7 @@ lint() {
     remarks+=("SKIPPED ESLint and tsc: they need npm")
   fi
   if command -v spin >/dev/null; then
-    check "the model of majority commits" scripts/check-model.sh
+    check "the models of replication" scripts/check-model.sh
   else
     skipped=$((skipped + 1))
     remarks+=("SKIPPED the model of majority commits: it needs spin")
