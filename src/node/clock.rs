@@ -63,7 +63,7 @@ impl Failures {
     pub(super) fn admit<P: NodePlatform>(&mut self, node: &Node<P>) -> Result<bool, ClockError> {
         let context = &node.context;
         // Transactions and sessions keep the time of the start for as long as the process runs.
-        let set_by_ms = context.monotonic_ms().abs_diff(context.wall_ms());
+        let set_by_ms = context.monotonic_ms().abs_diff(context.host.now_ms());
         if node.peers.members().is_cluster()
             && set_by_ms > context.shared.static_settings.clock_skew_max_ms().unsigned_abs()
         {

@@ -173,10 +173,11 @@ impl<H: Host> Context<H> {
         self.view_listeners.borrow_mut().push(Box::new(listener));
     }
 
-    /// Wall clock, ms since the epoch.
+    /// Wall clock, ms since the epoch. It ignores a step back for up to an hour, because whatever got the
+    /// earlier time would expire early.
     #[must_use]
     pub fn wall_ms(&self) -> i64 {
-        self.host.now_ms()
+        self.engine.timestamp_ms()
     }
 
     /// Monotonic clock, ms since the epoch as of the start: for sessions and timeouts, which must

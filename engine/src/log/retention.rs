@@ -13,14 +13,14 @@ const FUTURE_MS: i64 = 3_600_000;
 /// Segments that go at once. The shard stops for some 50 µs for each.
 pub(crate) const SEGMENTS_AT_ONCE: usize = 16;
 
-/// A step of the wall clock forward, ms, from which on it may be an error.
+/// A step of the wall clock, ms, from which on it may be an error.
 const STEP_MS: i64 = 60_000;
 /// Time after which such a step counts.
 const STEP_PATIENCE: Duration = Duration::from_hours(1);
 
-/// The time that records are expired by: the wall clock's, but after a step forward the old time for
-/// another hour. A clock that is wrong for a while would otherwise delete records on all replicas. One
-/// that is wrong at the start is believed.
+/// The wall clock, without the steps of the last hour that would make records expire early: records expire by
+/// the earlier of the old and the new time, and get the later one as their timestamp. A clock that is wrong for a
+/// while would otherwise delete records on all replicas. One that is wrong at the start is believed.
 #[derive(Clone, Copy, Debug)]
 pub struct ExpiryClock {
     /// Wall clock less uptime, ms, when the wall clock was last believed.
@@ -39,14 +39,27 @@ impl ExpiryClock {
         }
     }
 
-    /// The time that counts now, ms since 1970. To be asked at least once a minute.
+    /// The time that records expire by, ms since 1970. To be asked at least once a minute.
     pub fn now_ms(&mut self, wall_ms: i64, uptime: Duration) -> i64 {
-        let expected_ms = self.offset_ms + uptime.as_millis() as i64;
-        if wall_ms - expected_ms < STEP_MS || uptime - self.at > STEP_PATIENCE {
+        let expected_ms = self.expected_ms(uptime);
+        if (wall_ms - expected_ms).abs() < STEP_MS || uptime - self.at > STEP_PATIENCE {
             *self = Self::new(wall_ms, uptime);
             return wall_ms;
         }
-        expected_ms
+        expected_ms.min(wall_ms)
+    }
+
+    /// The time for timestamps, ms since 1970. Appends call this, so `uptime` is read only after a step back, and
+    /// only until the wall clock is within a minute of where it has been.
+    pub(crate) fn timestamp_ms(&self, wall_ms: i64, uptime: impl FnOnce() -> Duration) -> i64 {
+        match self.expected_ms(self.at) - wall_ms < STEP_MS {
+            true => wall_ms,
+            false => self.expected_ms(uptime()),
+        }
+    }
+
+    fn expected_ms(&self, uptime: Duration) -> i64 {
+        self.offset_ms + uptime.as_millis() as i64
     }
 }
 
@@ -226,5 +239,19 @@ mod tests {
         );
         // Set back, it deletes nothing that it should not.
         assert_eq!(clock.now_ms(right(minutes(63)), minutes(63)), right(minutes(63)));
+    }
+
+    #[test]
+    fn timestamps_follow_a_step_back_after_an_hour() {
+        let (start_ms, day_ms) = (1_700_000_000_000, 86_400_000);
+        let mut clock = ExpiryClock::new(start_ms, Duration::ZERO);
+        for minute in 1..=61 {
+            let uptime = Duration::from_mins(minute);
+            let right_ms = start_ms + uptime.as_millis() as i64;
+            let wall_ms = right_ms - day_ms;
+            assert_eq!(clock.now_ms(wall_ms, uptime), wall_ms);
+            let expected_ms = if minute <= 60 { right_ms } else { wall_ms };
+            assert_eq!(clock.timestamp_ms(wall_ms, || uptime), expected_ms, "minute {minute}");
+        }
     }
 }

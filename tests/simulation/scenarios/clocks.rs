@@ -38,3 +38,20 @@ fn a_broker_with_a_wrong_date_stops_and_does_not_start_until_its_clock_is_right(
         assert_eq!(scene.read(key).records.len(), 1);
     }
 }
+
+#[test]
+fn records_that_a_leader_stamps_before_it_stops_for_its_clock_do_not_expire_early() {
+    let key = first_partition(uuid::Uuid::from_u128(1_000));
+    let settings = [
+        ("retention.ms", "604800000"),
+        ("message.timestamp.type", "LogAppendTime"),
+    ];
+    let scene = &mut Scene::new(Plan::new(1).with(topic_on(key, "week", &[0, 1, 2], &settings)));
+    scene.host(0).set_wall_clock_error(-MONTH_MS);
+    assert_eq!(scene.produce(0, key, "kept"), Ok(Offset(0)));
+    scene.until("another broker leads", |world| {
+        world.cluster.leader_of(key).is_some_and(|leader| leader != 0)
+    });
+    scene.wait(scene.cluster.plan.storage.retention_check.as_millis() as i64 + 1_000);
+    assert_eq!(scene.read(key).records.len(), 1);
+}

@@ -170,7 +170,7 @@ impl<H: Host> Shard<H> {
     pub fn close_damaged_segment(&self, partition: &Partition) {
         let active = partition.with_state(|state| state.segments().last().map(|segment| segment.base));
         if active.is_some_and(|base| partition.damaged_segment(base).is_some()) {
-            partition.state.borrow_mut().roll(self.0.host.now_ms());
+            partition.state.borrow_mut().roll(self.timestamp_ms());
         }
     }
 

@@ -117,7 +117,7 @@ impl<H: Host, R: Replicas> Repair<'_, H, R> {
         let (partition, base) = (self.job.partition, self.name.base);
         self.job.check()?;
         if partition.segment_after(base).is_none() {
-            partition.state.borrow_mut().roll(self.job.host().now_ms());
+            partition.state.borrow_mut().roll(self.job.shard.timestamp_ms());
         }
         match partition.segment(base).zip(partition.segment_after(base)) {
             Some((meta, next)) if next.base <= committed => Ok(ClosedSegment { meta, until: next.base }),

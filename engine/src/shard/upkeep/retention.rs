@@ -41,7 +41,7 @@ impl<H: Host> Shard<H> {
             }
             if to == log_end {
                 // The active segment has to be closed to be removed.
-                partition.state.borrow_mut().roll(self.0.host.now_ms());
+                partition.state.borrow_mut().roll(self.timestamp_ms());
             }
             let step = partition.with_state(|s| s.segments().get(SEGMENTS_AT_ONCE).map_or(to, |s| s.base.min(to)));
             let log_start = self.move_log_start(partition, step).await?;
@@ -66,6 +66,14 @@ impl<H: Host> Shard<H> {
         .await
     }
 
+    /// The wall clock for timestamps, ms since 1970. It ignores a step back for up to an hour
+    /// ([`ExpiryClock`](retention::ExpiryClock)).
+    #[must_use]
+    pub fn timestamp_ms(&self) -> i64 {
+        let host = &self.0.host;
+        self.0.expiry_clock.get().timestamp_ms(host.now_ms(), || host.uptime())
+    }
+
     /// The time that records and producers expire by ([`ExpiryClock`](retention::ExpiryClock)).
     pub(in crate::shard) fn expiry_now(&self) -> i64 {
         let (wall_ms, mut clock) = (self.0.host.now_ms(), self.0.expiry_clock.get());
@@ -86,7 +94,7 @@ impl<H: Host> Shard<H> {
     /// Removes old segments of every partition by its retention settings, unless it
     /// [follows](Partition::set_following), and forgets idle producers.
     pub async fn apply_retention(&self) {
-        let (now, wall_ms) = (self.expiry_now(), self.0.host.now_ms());
+        let (now, wall_ms) = (self.expiry_now(), self.timestamp_ms());
         for (n, partition) in self.partitions().into_iter().enumerate() {
             if n % TURN == TURN - 1 {
                 self.0.host.yield_now().await;

@@ -96,7 +96,7 @@ impl<H: Host> Shard<H> {
     ) -> Result<Appended, AppendError> {
         let mut permit = self.0.queue.nothing();
         permit.resize(payload.len() as u64);
-        let now = self.0.host.now_ms();
+        let now = self.timestamp_ms();
         let header = BatchHeader {
             kind: RecordKind::Batch,
             format: PayloadFormat::Metadata,
@@ -182,7 +182,7 @@ impl<H: Host> Shard<H> {
         source: Source<'_>,
     ) -> Appended {
         let inner = &self.0;
-        let now = inner.host.now_ms();
+        let now = self.timestamp_ms();
         let config = partition.config();
         let permit = Rc::new(permit);
         let base_offset = partition.state.borrow().log_end();

@@ -60,7 +60,7 @@ impl<H: Host> Shard<H> {
         }
         partition.check_writable()?;
         {
-            let (mut state, now_ms) = (partition.state.borrow_mut(), self.0.host.now_ms());
+            let (mut state, now_ms) = (partition.state.borrow_mut(), self.timestamp_ms());
             let start = state.log_start();
             for Batch { header, .. } in batches {
                 let span = header.last_offset.0.checked_sub(header.base_offset.0);

@@ -365,7 +365,7 @@ impl<H: Host> Shard<H> {
     /// Truncates the log in memory, once the journal holds the truncation. Returns the segments
     /// that hold nothing any more.
     pub(super) fn apply_truncation(&self, partition: &Rc<Partition>, truncation: &Truncation) -> Vec<SegmentMeta> {
-        let removed = partition.state.borrow_mut().truncate(truncation, self.0.host.now_ms());
+        let removed = partition.state.borrow_mut().truncate(truncation, self.timestamp_ms());
         (self.0.producers.borrow_mut()).count(partition, &partition.state.borrow().producers);
         let freed = partition.recent.borrow_mut().truncate(truncation);
         self.0.recent.freed(freed);

@@ -39,7 +39,7 @@ impl<H: Host> Shard<H> {
             return Err(BatchError::Invalid { reason }.into());
         }
         let partition = self.partition(&key).ok_or(AppendError::UnknownPartition(key))?;
-        let batches = vec![Batch::of_marker(key, epoch, &marker, self.0.host.now_ms())];
+        let batches = vec![Batch::of_marker(key, epoch, &marker, self.timestamp_ms())];
         self.check_appendable(&partition, &batches)?;
         // Producers that abort empty transactions leave half of the reserve to the others.
         let is_empty = partition.with_state(|s| s.transactions.open_of(marker.producer_id).is_none());

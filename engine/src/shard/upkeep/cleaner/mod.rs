@@ -72,7 +72,7 @@ impl<H: Host> Shard<H> {
     pub fn cleaning_need(&self, partition: &Rc<Partition>, config: &CompactionConfig, removable_below: Offset) -> Need {
         let (now_ms, may_change) = (self.expiry_now(), partition.may_be_cleaned() && !partition.is_damaged());
         if may_change && partition.with_state(|state| plan::must_roll(state, config, now_ms)) {
-            partition.state.borrow_mut().roll(self.0.host.now_ms());
+            partition.state.borrow_mut().roll(self.timestamp_ms());
         }
         let need = partition.with_state(|state| plan::need(state, config, removable_below, now_ms));
         Need {
@@ -176,7 +176,7 @@ impl<H: Host> RewriteJob<'_, H> {
                 },
                 removable_below: pass.removable_below,
                 now_ms,
-                wall_ms: self.host().now_ms(),
+                wall_ms: self.shard.timestamp_ms(),
                 delete_retention_ms: pass.config.delete_retention_ms,
             };
             (rules, state.producers.snapshot())
