@@ -46,6 +46,8 @@ struct Attempts {
     next_reread: Duration,
     /// Since then other replicas have had the batches, in a form that does not fit.
     misfit_since: Option<Duration>,
+    /// The log is offline for this segment, until it is copied again.
+    has_given_up: bool,
     /// The damage was logged.
     is_announced: bool,
     /// The last failure that was logged, and when.
@@ -60,6 +62,7 @@ impl Attempts {
             pause: RETRY.0,
             next_reread: now + FIRST_REREAD,
             misfit_since: None,
+            has_given_up: false,
             is_announced: false,
             logged: None,
         }
@@ -227,7 +230,9 @@ async fn attempt(
     if matches!(error, Some(ScrubError::Interrupted)) || matches!(error, Some(ScrubError::Uncommitted)) && !is_lasting {
         return false;
     }
-    following::rebuild_if_failed(&node.replication, key);
+    if attempts.has_given_up {
+        following::rebuild_if_failed(&node.replication, key);
+    }
     let failure = describe(error.as_ref());
     if attempts.is_news(&failure, now) {
         tracing::error!(
@@ -243,6 +248,7 @@ async fn attempt(
         context
             .engine
             .give_up_repair(partition, "a damaged segment cannot be repaired");
+        attempts.has_given_up = true;
         following::rebuild_if_failed(&node.replication, key);
         return false;
     }
