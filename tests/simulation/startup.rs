@@ -139,7 +139,8 @@ fn is_on_time(host: &SimHost) -> bool {
 
 /// Runs a broker until it stops by itself or is told to. Its [`Life`] then says how it has ended.
 pub(crate) async fn run(cluster: Rc<Cluster>, node: usize, host: SimHost, folder: Rc<Cell<Folder>>, plan: Plan) {
-    let (plan, had_right_clock) = (&plan, is_on_time(&host));
+    let clock_faults = || cluster.plan.tally.borrow().get("wrong clocks");
+    let (plan, had_right_clock, faults_before) = (&plan, is_on_time(&host), clock_faults());
     let storage = ShardConfig {
         unwritten: plan::storage(plan.shards).unwritten,
         ..plan.storage.clone()
@@ -170,7 +171,7 @@ pub(crate) async fn run(cluster: Rc<Cluster>, node: usize, host: SimHost, folder
             }
         }
     }
-    let has_right_clock = had_right_clock && is_on_time(&host);
+    let has_right_clock = had_right_clock && is_on_time(&host) && clock_faults() == faults_before;
     match &failure {
         Some(error @ ServeError::Join(JoinError::Refused(_))) if has_right_clock => {
             cluster.violate(format!("node {node}: {error}"));

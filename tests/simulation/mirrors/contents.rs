@@ -95,6 +95,7 @@ async fn try_read(wire: &Wire, node: usize, key: PartitionKey) -> Option<Content
 impl Sites {
     /// Reads a partition's replicas in one of the clusters, once it has settled.
     pub(super) fn read(&mut self, site: fn(&Self) -> &Stage, named: Named) -> Result<Vec<Contents>, String> {
+        self.await_repairs()?;
         let what = format!("all of {named:?} is committed, and no transaction is open");
         self.step_until(&what, |sites| settled_end(&site(sites).world, named).is_some())?;
         let wire = site(self).wire.clone();

@@ -13,7 +13,7 @@ use crate::{
     real_clients::sockets::{self, Surroundings},
     stage::Stage,
     wire::{To, Wire},
-    world::{RECOVERY_MS, World},
+    world::{RECOVERY_MS, REPAIR_PAUSE_MS, World},
 };
 
 const MIRROR: &str = "move";
@@ -217,7 +217,21 @@ impl Sites {
     }
 
     pub(super) fn step_until(&mut self, what: &str, is_reached: impl Fn(&Self) -> bool) -> Result<(), String> {
-        let until = self.now() + RECOVERY_MS;
+        self.step_within(what, RECOVERY_MS, is_reached)
+    }
+
+    /// Waits for the repair of the damage that the brokers know of.
+    pub(super) fn await_repairs(&mut self) -> Result<(), String> {
+        self.step_within("all damage is repaired", RECOVERY_MS + REPAIR_PAUSE_MS, |sites| {
+            sites.worlds().iter().all(|world| {
+                let mut shards = world.cluster.nodes().flat_map(|node| world.cluster.shards(node));
+                shards.all(|shard| shard.context.engine.damaged_partitions().is_empty())
+            })
+        })
+    }
+
+    fn step_within(&mut self, what: &str, ms: i64, is_reached: impl Fn(&Self) -> bool) -> Result<(), String> {
+        let until = self.now() + ms;
         while !is_reached(self) {
             self.step()?;
             if self.now() > until {

@@ -2,6 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
+use millrace_cluster::{controller::slow_disks, metadata::NodeId};
 use millrace_engine::{Offset, PartitionKey, ReadError, host::Host};
 
 use super::{RECOVERY_MS, World};
@@ -18,7 +19,7 @@ use crate::{
 /// It is below `replica.lag.time.max.ms`, so that no follower has to leave the ISR for it.
 pub(super) const RECONNECTION_MS: i64 = 2_000;
 /// The scrubber's pause after a repair could not write its file, ms.
-const REPAIR_PAUSE_MS: i64 = 60_000;
+pub(crate) const REPAIR_PAUSE_MS: i64 = 60_000;
 /// A pause of all machines, ms. Nodes notice pauses of more than a second.
 const COMMON_PAUSE_MS: i64 = 1_200;
 
@@ -123,7 +124,10 @@ impl World {
         })?;
         self.step_for(SESSION_MS)?;
         self.step_until("all replicas are in sync", RECOVERY_MS, |world| {
-            world.cluster.is_healthy()
+            // A broker that counts as slow still hands its partitions over.
+            let image = world.cluster.image();
+            let is_relieved = |node: usize| slow_disks::hand_over(&image, NodeId(node as i32)).is_empty();
+            world.cluster.is_healthy() && world.cluster.nodes().all(is_relieved)
         })?;
         let (elections, offline) = (self.cluster.elections(), self.crashes);
         for _ in 0..2 {

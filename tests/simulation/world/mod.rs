@@ -19,7 +19,7 @@ use millrace_engine::{
 };
 
 use self::operator::Operator;
-pub(crate) use self::operator::STALLS;
+pub(crate) use self::{checks::REPAIR_PAUSE_MS, operator::STALLS};
 use super::{
     admin::Admin,
     clients::{Clients, PLAIN_NAME},

@@ -24,8 +24,8 @@ pub(super) struct Operator {
     pub(super) waits_since: i64,
     /// Brokers start with unproven elections enabled, whatever the plan says.
     ends_waits_for_proof: bool,
-    /// The partition that needs an unclean election, and the node that is stopped for that.
-    election: Option<(PartitionKey, usize)>,
+    /// The partitions that need an unclean election, and the node that is stopped for that.
+    election: Option<(Vec<PartitionKey>, usize)>,
 }
 
 impl Operator {
@@ -56,8 +56,8 @@ impl World {
             self.admin.raise_level(&member);
             self.cluster.count("attempts to raise the level");
         }
-        if let Some((key, stopped)) = self.operator.election {
-            self.elect_longest_log(key, stopped);
+        if let Some((keys, stopped)) = self.operator.election.clone() {
+            self.elect_longest_logs(&keys, stopped);
         } else if self.cluster.is_healthy() && self.cluster.nodes().all(|node| !self.has_failed_log(node)) {
             self.operator.waits_since = self.now;
         } else if self.now - self.operator.waits_since > PATIENCE_MS {
@@ -127,21 +127,18 @@ impl World {
     fn end_stall(&mut self) {
         tracing::info!(at = self.now, "the cluster stands still: {}", self.state());
         let failed = Vec::from_iter(self.cluster.nodes().filter(|node| self.has_failed_log(*node)));
-        let waits_for_proof = self
-            .cluster
-            .plan
-            .overrides
-            .iter()
-            .any(|(name, _)| *name == UNPROVEN_ELECTIONS);
-        let lacks_voter = self.cluster.nodes().any(|node| self.cluster.member(node).is_none());
-        if waits_for_proof && lacks_voter && self.any_member().is_none() && !self.operator.ends_waits_for_proof {
+        let waits_for_proof = |member: Member| member.coordinator().controller.quorum.with(|q| q.waits_for_proof());
+        let waiting = (self.cluster.nodes()).filter(|node| self.cluster.member(*node).is_some_and(waits_for_proof));
+        let waiting = Vec::from_iter(waiting);
+        if !waiting.is_empty() {
             // The voters wait for one whose metadata log is gone.
             self.operator.ends_waits_for_proof = true;
-            self.cluster.nodes().for_each(|node| self.restart(node));
+            waiting.into_iter().for_each(|node| self.restart(node));
             self.cluster.count("waits for proof ended");
-        } else if let Some((key, holder)) = self.partition_with_bad_holder() {
+        } else if let Some(holder) = self.bad_holders().first().map(|(_, holder)| *holder) {
+            let held = self.bad_holders().into_iter().filter(|(_, node)| *node == holder);
+            self.operator.election = Some((held.map(|(key, _)| key).collect(), holder));
             self.kill(holder);
-            self.operator.election = Some((key, holder));
             self.cluster.count(STALLS);
         } else if !failed.is_empty() {
             // A broker rebuilds a replica once in ten minutes, and a sole replica never.
@@ -150,11 +147,12 @@ impl World {
         }
     }
 
-    /// A partition whose only in-sync or eligible replica is emptied, or has damage in uncommitted records or from
+    /// The partitions whose only in-sync or eligible replica is emptied, or has damage in uncommitted records or from
     /// the time when it was the only replica; and that replica's node. Other faults have disqualified its followers,
     /// so no broker can know that they have all that was acknowledged (docs/limits.md).
-    fn partition_with_bad_holder(&self) -> Option<(PartitionKey, usize)> {
-        self.cluster.image().partitions().find_map(|(topic, index, p)| {
+    fn bad_holders(&self) -> Vec<(PartitionKey, usize)> {
+        let image = self.cluster.image();
+        let held = image.partitions().filter_map(|(topic, index, p)| {
             let (&[holder], [], [_, _, ..]) = (&p.isr[..], &p.elr[..], &p.replicas[..]) else {
                 return None;
             };
@@ -166,15 +164,21 @@ impl World {
                     holes(&log).any(|hole| hole.end > log.status().high_watermark || log.check_healthy().is_err())
                 });
             is_bad.then_some((key, node))
-        })
+        });
+        held.collect()
     }
 
-    /// Elects the running replica with the most records, and starts the stopped node afterwards.
-    fn elect_longest_log(&mut self, key: PartitionKey, stopped: usize) {
-        if self.cluster.leader_of(key).is_some_and(|leader| leader != stopped) {
+    /// Elects the running replicas with the most records, and starts the stopped node afterwards.
+    fn elect_longest_logs(&mut self, keys: &[PartitionKey], stopped: usize) {
+        let image = self.cluster.image();
+        let is_waiting = |key: &&PartitionKey| {
+            image.partition(&key.topic, key.partition).is_some()
+                && self.cluster.leader_of(**key).is_none_or(|leader| leader == stopped)
+        };
+        let Some(&key) = keys.iter().find(is_waiting) else {
             (self.operator.election, self.operator.waits_since) = (None, self.now);
             return self.start(stopped);
-        }
+        };
         let tip = |node: &usize| {
             let status = (self.cluster.replica(*node, key)?.context.engine.partition(&key)?).status();
             Some((status.latest_epoch, status.log_end))

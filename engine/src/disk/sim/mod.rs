@@ -287,6 +287,9 @@ impl SimHost {
                     (old.submitted.values().chain(old.late.iter().map(|(_, w)| w))).filter(|w| w.inode == id);
                 new.inodes.insert(id, old.inodes[&id].after_power_cut(submitted, rng));
             }
+            // A file whose deletion is undone comes back with its folders.
+            let folders = names.keys().flat_map(|path| path.ancestors().skip(1));
+            new.dirs.extend(folders.map(Path::to_owned));
             new.durable_names = names.clone();
             new.names = names;
         }
