@@ -2,8 +2,8 @@
 //! assigned replica has cleaned its log. Otherwise a replica that was away would keep a deleted
 //! value, and bring it back as leader.
 //!
-//! Followers send a [`Report`] to the leader, which responds with the [`Horizon`]. Nothing is
-//! stored: the horizon is 0 until every replica has reported. This file does no I/O.
+//! Followers send a [`Report`] to the leader, which responds with the [`Horizon`]. The horizon is
+//! 0 until every replica has reported. This file does no I/O.
 
 use millrace_cluster::metadata::{NodeId, PartitionImage};
 use millrace_engine::{LeaderEpoch, Offset};

@@ -2,7 +2,10 @@
 
 use std::{cell::RefCell, rc::Rc};
 
-use millrace_cluster::metadata::{COMPACTION_LEVEL, Image, NodeId, PartitionImage};
+use millrace_cluster::{
+    controller::deletions,
+    metadata::{COMPACTION_LEVEL, Image, NodeId, PartitionImage},
+};
 use millrace_engine::{Offset, PartitionKey, PartitionMap, host::Host};
 
 use super::horizon::{Exchange, Horizon, Report, Standing};
@@ -102,14 +105,17 @@ impl<P: Platform> Replicas<P> {
         }
     }
 
-    /// The horizon of this shard's replica.
+    /// The horizon of this shard's replica, as far as the quorum has stored it.
     pub(super) fn horizon(&self, slot: &Slot) -> Horizon {
         let view = self.replication.context.view();
-        match view.image.partition(&slot.key.topic, slot.key.partition) {
+        let mut horizon = match view.image.partition(&slot.key.topic, slot.key.partition) {
             Some(image) if image.leader == Some(view.me) => self.horizon_as_leader(slot, image, view.me),
             Some(image) => self.with_exchange(slot.key, image, |e| e.of_follower(slot.partition.cleaned_to())),
             None => Horizon::default(),
-        }
+        };
+        horizon.removable_below =
+            (horizon.removable_below).min(deletions::keep_tombstones_from(&view.image, &slot.key));
+        horizon
     }
 
     /// The horizon of the replica on `node`, for a partition that this shard leads.

@@ -1,10 +1,10 @@
-//! Carries followers' reports to their leaders, and horizons back.
+//! Carries followers' reports to their leaders, and horizons back and to the quorum.
 
 use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use millrace_cluster::metadata::record;
-use millrace_engine::{PartitionKey, host::Host, sync::concurrently};
+use millrace_cluster::{controller::deletions, metadata::record};
+use millrace_engine::{Offset, PartitionKey, host::Host, sync::concurrently};
 
 use super::{
     horizon::{Horizon, Report},
@@ -44,12 +44,31 @@ fn respond<P: Platform>(replicas: &Replicas<P>, key: PartitionKey, request: &[u8
     Some(horizon)
 }
 
-/// Reports once for each follower on this shard.
+/// Reports once for each follower on this shard, and has the quorum store the horizons that have risen on its
+/// leaders.
 pub(super) async fn send_all<P: Platform>(replicas: &Replicas<P>) {
+    let mut risen = Vec::new();
     for some in replicas.all().await.chunks(REPORTS_AT_ONCE) {
         concurrently(some.len(), some.iter().map(|key| send(replicas, *key))).await;
+        risen.extend(
+            some.iter()
+                .filter_map(|key| Some((*key, unstored_horizon(replicas, key)?))),
+        );
         replicas.replication.context.host.yield_now().await;
     }
+    if !risen.is_empty()
+        && let Err(error) = replicas.replication.controller().note_cleaned(risen).await
+    {
+        tracing::debug!(%error, "tombstones stay until the quorum has stored how far the logs are cleaned");
+    }
+}
+
+/// The horizon of a partition that this shard leads, if it is above the one that the quorum has.
+fn unstored_horizon<P: Platform>(replicas: &Replicas<P>, key: &PartitionKey) -> Option<Offset> {
+    let (view, slot) = (replicas.replication.context.view(), replicas.replication.slot(key)?);
+    let image = (view.image.partition(&key.topic, key.partition)).filter(|image| image.leader == Some(view.me))?;
+    let horizon = replicas.horizon_as_leader(&slot, image, view.me).removable_below;
+    (horizon > deletions::keep_tombstones_from(&view.image, key)).then_some(horizon)
 }
 
 /// `None` if there is nothing to report, or no response. The next interval brings another attempt.

@@ -582,7 +582,8 @@ pub(super) async fn report<P: NodePlatform>(
     change(node, move |image| unproven::store(image, me, &reports)).await
 }
 
-async fn change<P: NodePlatform>(
+/// Makes a change for the cluster itself. May be called on any shard.
+pub(super) async fn change<P: NodePlatform>(
     node: &Rc<Node<P>>,
     make: impl Fn(&Image) -> Vec<MetadataRecord> + Send + 'static,
 ) -> Result<(), BrokerError> {

@@ -18,10 +18,10 @@ use std::rc::{Rc, Weak};
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
-    controller::{brokers::IsrChange, topics::NewTopic, unproven::Report, yielding::Yield},
+    controller::{brokers::IsrChange, deletions, topics::NewTopic, unproven::Report, yielding::Yield},
     metadata::NodeId,
 };
-use millrace_engine::{LeaderEpoch, PartitionKey, ProducerId, ShardId, kafka_batch::Marker};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, ProducerId, ShardId, kafka_batch::Marker};
 use uuid::Uuid;
 
 use super::{
@@ -87,6 +87,11 @@ impl<P: NodePlatform> Controller for Rc<Node<P>> {
         let node = Rc::clone(self);
         Box::pin(async move { brokers::report(&node, reports).await })
     }
+
+    fn note_cleaned(&self, cleaned: Vec<(PartitionKey, Offset)>) -> BoxedLocal<Result<(), BrokerError>> {
+        let node = Rc::clone(self);
+        Box::pin(async move { brokers::change(&node, move |image| deletions::note_cleaned(image, &cleaned)).await })
+    }
 }
 
 /// A lower layer's reference to its node. It is weak, because the node owns the layers.
@@ -121,6 +126,10 @@ impl<P: NodePlatform> Controller for Handle<P> {
 
     fn report(&self, reports: Vec<(PartitionKey, LeaderEpoch, Report)>) -> BoxedLocal<Result<(), BrokerError>> {
         self.node().report(reports)
+    }
+
+    fn note_cleaned(&self, cleaned: Vec<(PartitionKey, Offset)>) -> BoxedLocal<Result<(), BrokerError>> {
+        self.node().note_cleaned(cleaned)
     }
 }
 

@@ -219,7 +219,11 @@ pub(super) fn handle_response<P: Platform>(
     let now = replication.context.monotonic_ms();
     if let FollowerStatus::Log(_) = status {
         let compacted_below = slot.partition.with_state(|log| log.cleaning.replaced_below());
-        slot.update(replication, |replica, _| replica.note_compacted(compacted_below));
+        let cleaned = replication.context.view().image.facts(&slot.key).cleaned;
+        slot.update(replication, |replica, _| {
+            replica.note_cleaned_by_all(cleaned);
+            replica.note_compacted(compacted_below);
+        });
         let can_read = |_: &_| names::shares_store(&replication.context.view().image, from);
         let uploaded = slot.catalog().filter(can_read).map(|catalog| catalog.end);
         slot.update_leader(replication, |leader| leader.note_uploaded(uploaded.unwrap_or_default()));

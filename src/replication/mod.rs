@@ -166,7 +166,7 @@ impl<P: Platform> Replication<P> {
             .as_ref()
     }
 
-    fn controller(&self) -> &dyn Controller {
+    pub(crate) fn controller(&self) -> &dyn Controller {
         (self.controller.get())
             .expect("set before partitions take their roles")
             .as_ref()

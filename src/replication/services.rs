@@ -7,7 +7,7 @@ use millrace_cluster::{
     controller::{brokers::IsrChange, unproven::Report, yielding::Yield},
     metadata::NodeId,
 };
-use millrace_engine::{LeaderEpoch, PartitionKey, ShardId, disk::linux::LinuxHost, host::Host};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, ShardId, disk::linux::LinuxHost, host::Host};
 use millrace_net::quic::{Connection, FrameReceiver, FrameSender, LinkError, PathStats};
 use uuid::Uuid;
 
@@ -132,6 +132,11 @@ pub trait Controller {
 
     /// Stores what leaders on this node report of their comparisons of logs. The default refuses too.
     fn report(&self, _reports: Vec<(PartitionKey, LeaderEpoch, Report)>) -> BoxedLocal<Result<(), BrokerError>> {
+        Box::pin(async { Err(BrokerError::NotLeader) })
+    }
+
+    /// Stores how far all replicas of these partitions have cleaned their logs. The default refuses too.
+    fn note_cleaned(&self, _cleaned: Vec<(PartitionKey, Offset)>) -> BoxedLocal<Result<(), BrokerError>> {
         Box::pin(async { Err(BrokerError::NotLeader) })
     }
 }

@@ -39,6 +39,9 @@ const SKIPS: &str = "skips";
 pub struct Facts {
     /// DeleteRecords has deleted all records below this offset.
     pub log_start: Offset,
+    /// Every replica has once cleaned its log up to this offset. Compaction removes no tombstone or marker from
+    /// here on, so a leader can tell which logs may have missed one.
+    pub cleaned: Offset,
     /// The last leader epoch whose leader had no proof that its log has all committed records, or was elected
     /// uncleanly.
     pub unproven: Option<LeaderEpoch>,
@@ -66,6 +69,7 @@ impl Facts {
         for field in text.split_whitespace() {
             match field.split_once('=')? {
                 ("log-start", offset) => facts.log_start = Offset(offset.parse().ok().filter(|n| *n >= 0)?),
+                ("cleaned", offset) => facts.cleaned = Offset(offset.parse().ok().filter(|n| *n >= 0)?),
                 ("unproven", epoch) => facts.unproven = Some(LeaderEpoch(epoch.parse().ok()?)),
                 ("presumed", epoch) => facts.presumed = Some(LeaderEpoch(epoch.parse().ok()?)),
                 ("waiting", epoch) => facts.waiting = Some(LeaderEpoch(epoch.parse().ok()?)),
@@ -79,6 +83,9 @@ impl Facts {
 impl fmt::Display for Facts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "log-start={}", self.log_start.0)?;
+        if self.cleaned > Offset(0) {
+            write!(f, " cleaned={}", self.cleaned.0)?;
+        }
         for (name, epoch) in [
             ("unproven", self.unproven),
             ("presumed", self.presumed),
@@ -228,6 +235,7 @@ mod tests {
     };
     const FACTS: Facts = Facts {
         log_start: Offset(50),
+        cleaned: Offset(60),
         unproven: Some(LeaderEpoch(7)),
         presumed: Some(LeaderEpoch(8)),
         waiting: Some(LeaderEpoch(9)),
@@ -309,6 +317,8 @@ mod tests {
 
     #[test]
     fn a_row_that_does_not_parse_is_an_error() {
+        let stored = "log-start=50 cleaned=60 unproven=7 presumed=8 waiting=9";
+        assert_eq!(FACTS.record(KEY), entry(KEY.topic, 0, stored.into()));
         assert!(check(&[FACTS.record(KEY)]).is_ok());
         for value in ["log-start=x", "log-start=-1", "unproven", "colour=1"] {
             let error = check(&[entry(KEY.topic, 0, value.into())]).expect_err(value);

@@ -1,10 +1,10 @@
-//! Records that DeleteRecords has deleted stay deleted, whichever replica leads later.
+//! Records that DeleteRecords or a tombstone has deleted stay deleted, whichever replica leads later.
 
 use millrace_engine::Offset;
 
 use super::{
-    ALL, Scene, kill_all, plan, start,
-    topic::{COUNT, Topic},
+    ALL, Scene, kill_all, plan, poll, start, stop,
+    topic::{COUNT, SMALL_SEGMENTS, Topic, record},
 };
 use crate::{requests, wire::To};
 
@@ -58,4 +58,33 @@ fn a_leader_whose_disk_has_lost_the_deletion_does_not_bring_them_back() {
     TOPIC.lead(scene, 0);
     assert_eq!(scene.cluster.log_start(TOPIC.key), Some(Offset(DELETED_BELOW)));
     TOPIC.assert_records(scene, DELETED_BELOW..COUNT);
+}
+
+#[test]
+fn a_disk_from_before_a_removed_tombstone_does_not_bring_its_key_back() {
+    let topic = TOPIC.with(&[
+        SMALL_SEGMENTS,
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "0"),
+        ("max.compaction.lag.ms", "200"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ]);
+    let scene = &mut Scene::new(plan(1, &[topic]));
+    let write = |scene: &mut Scene, key, value| topic.append(scene, &[vec![record(scene, Some(key), value)]]);
+    let keys = |scene: &mut Scene| Vec::from_iter(scene.read(topic.key).records.into_iter().filter_map(|r| r.1.key));
+    topic.lead(scene, 0);
+    write(scene, "deleted", Some(topic.value(0)));
+    scene.take_snapshot(2);
+    write(scene, "deleted", None);
+    write(scene, "kept", Some(topic.value(2)));
+    poll(scene, "the tombstone is removed", |scene| keys(scene) == ["kept"]);
+    // The followers remove theirs.
+    scene.wait(5_000);
+    assert!(scene.restore_snapshot(2));
+    scene.kill(2);
+    // The next leader has heard no report of node 2.
+    stop(scene, &[0, 1]);
+    start(scene, ALL);
+    topic.lead(scene, 2);
+    assert_eq!(keys(scene), ["kept"]);
 }
