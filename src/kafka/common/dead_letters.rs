@@ -1,6 +1,9 @@
 //! Validates dead letters as [`check`] does a client's batches.
 
-use std::rc::{Rc, Weak};
+use std::{
+    rc::{Rc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
@@ -26,6 +29,12 @@ impl<P: NodePlatform> Validator for Weak<Service<P>> {
         let service = self.upgrade();
         Box::pin(async move {
             let service = service.ok_or_else(|| BrokerError::Stopping.to_string())?;
+            // A broker has set the timestamps. If its clock or this one is wrong, a refusal would lose the letters.
+            let topic = TopicSettings {
+                message_timestamp_before_max: Duration::MAX,
+                message_timestamp_after_max: Duration::MAX,
+                ..TopicSettings::clone(&topic)
+            };
             let checked = check::batch(&service, info, batch, &topic, service.context.wall_ms()).await;
             checked.map_err(|refused| refused.failure.message.to_string())
         })

@@ -167,3 +167,11 @@ fn a_leader_without_its_lease_gives_up_no_letters() {
         JOBS.map(Bytes::from).into()
     );
 }
+
+#[test]
+fn a_sender_with_a_wrong_clock_loses_no_letter() {
+    let scene = &mut with_jobs(with_letters(&[GROUP], &[(ACCEPTS, "true")]), key(0));
+    scene.host(SENDER).set_wall_clock_error(86_400_000);
+    reject_and_finish(scene, key(0));
+    assert_eq!(values(scene, LETTERS), JOBS);
+}
