@@ -23,7 +23,7 @@ const REMEDY: &str =
 
 /// Why a broker may not serve.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ClockError {
+pub(crate) enum ClockError {
     #[error(
         "the clock of this host is {} s {} those of most voters. {REMEDY}",
         .skew_ms.unsigned_abs() / 1_000,
@@ -49,6 +49,16 @@ fn check<P: NodePlatform>(node: &Node<P>) -> Result<i64, ClockError> {
     }
 }
 
+/// Fails unless the time at which this shard started fits `expected_ms`, the present time. Transactions, sessions and
+/// retention count from that start.
+pub(crate) fn check_not_set<P: NodePlatform>(node: &Node<P>, expected_ms: i64) -> Result<(), ClockError> {
+    let skew_max_ms = node.context.shared.static_settings.clock_skew_max_ms().unsigned_abs();
+    match node.peers.members().is_cluster() && node.context.monotonic_ms().abs_diff(expected_ms) > skew_max_ms {
+        true => Err(ClockError::SetMeanwhile),
+        false => Ok(()),
+    }
+}
+
 /// For how long the checks of a clock have failed.
 #[derive(Default)]
 pub(super) struct Failures {
@@ -61,15 +71,8 @@ impl Failures {
     /// # Errors
     /// The clock has been wrong or unconfirmed for too long, or was set after the start.
     pub(super) fn admit<P: NodePlatform>(&mut self, node: &Node<P>) -> Result<bool, ClockError> {
-        let context = &node.context;
-        // Transactions and sessions keep the time of the start for as long as the process runs.
-        let set_by_ms = context.monotonic_ms().abs_diff(context.host.now_ms());
-        if node.peers.members().is_cluster()
-            && set_by_ms > context.shared.static_settings.clock_skew_max_ms().unsigned_abs()
-        {
-            return Err(ClockError::SetMeanwhile);
-        }
-        self.note(check(node).map(drop), context.host.uptime())
+        check_not_set(node, node.context.host.now_ms())?;
+        self.note(check(node).map(drop), node.context.host.uptime())
     }
 
     fn note(&mut self, checked: Result<(), ClockError>, now: Duration) -> Result<bool, ClockError> {

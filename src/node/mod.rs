@@ -14,7 +14,7 @@
 pub mod admission;
 pub mod balance;
 pub mod brokers;
-mod clock;
+pub(crate) mod clock;
 pub mod controller;
 pub mod core_transfer;
 pub mod join;

@@ -11,7 +11,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use millrace_cluster::metadata::{Delta, Image, Registration};
@@ -34,7 +34,9 @@ use crate::{
     logging,
     mirror::{self, Mirrors},
     node::{
-        Node, brokers, member,
+        Node, brokers, clock,
+        join::JoinError,
+        member,
         services::{NodePlatform, Surroundings},
         slow_disk,
     },
@@ -152,6 +154,8 @@ struct Handover {
     logs: HashMap<PartitionKey, LogState>,
     high_watermarks: PartitionMap<HighWatermarkCheckpoint>,
     view: Arc<View>,
+    /// A moment, and its time in ms since 1970 by the clock that the quorum has confirmed.
+    time: (Instant, i64),
 }
 
 /// Prepares the shards of a node. `was_unclean` says that the last process did not stop in order.
@@ -278,6 +282,7 @@ impl<P: NodePlatform> FirstShard<P> {
                 logs,
                 high_watermarks: high_watermarks.clone(),
                 view: Arc::clone(&view),
+                time: (context.now(), context.monotonic_ms()),
             };
             sender.send_async(handover).await.map_err(|_| ServeError::Other)?;
         }
@@ -314,6 +319,8 @@ impl<P: NodePlatform> OtherShard<P> {
             .shard
             .open(host, transport, handover.start, handover.has_dropped_write);
         let service = opening.await?;
+        let expected_ms = handover.time.1 + (service.context.now() - handover.time.0).as_millis() as i64;
+        clock::check_not_set(&service.node, expected_ms).map_err(|error| JoinError::Refused(error.to_string()))?;
         high_watermark_checkpoints::remember(&service.replication, handover.high_watermarks);
         transport.listen(&service.node.peers)?;
         install(&service, handover.view, handover.logs).await;
