@@ -4,7 +4,7 @@
 use std::cell::Cell;
 
 use millrace_cluster::metadata::tier::{Catalog, Part};
-use millrace_engine::{Offset, host::Host, log::retention, sync::concurrently};
+use millrace_engine::{Offset, log::retention, sync::concurrently};
 
 use super::{
     error::TierError,
@@ -13,6 +13,8 @@ use super::{
 };
 use crate::{error::BrokerError, node::services::NodePlatform, remote::names};
 
+/// Clocks that are right differ by less than this, ms.
+const FUTURE_MS: i64 = 3_600_000;
 /// Objects that one change of a catalog deletes.
 const DELETED_AT_ONCE: usize = 4096;
 /// Objects that one change of a catalog releases: more than an upload adds, so that releases catch up.
@@ -22,8 +24,8 @@ const RELEASED_AT_ONCE: usize = 16;
 struct Limits {
     ms: Option<i64>,
     bytes: Option<u64>,
-    /// The time from which an object's age counts.
-    time_of: fn(&Part) -> i64,
+    /// The time from which an object's age counts, given the present time.
+    time_of: fn(&Part, i64) -> i64,
     /// A page may stand for all its objects.
     takes_pages: bool,
 }
@@ -37,15 +39,15 @@ fn newest_ms(object: &Part) -> i64 {
     }
 }
 
-impl<P: NodePlatform> Led<P> {
-    /// The time that records expire by.
-    fn now_ms(&self) -> i64 {
-        let (context, mut clock) = (&self.tiering.context, self.tiering.clock.get());
-        let now_ms = clock.now_ms(context.wall_ms(), context.host.uptime());
-        self.tiering.clock.set(clock);
-        now_ms
+/// A time in the future, from a producer or from a broker's wrong clock, must not keep uploaded records on the disks.
+fn local_ms(object: &Part, wall_ms: i64) -> i64 {
+    match newest_ms(object).min(object.uploaded_ms) {
+        ms if ms.saturating_sub(wall_ms) > FUTURE_MS => i64::MIN,
+        ms => ms,
     }
+}
 
+impl<P: NodePlatform> Led<P> {
     /// The first objects from `offset` on that are beyond the limits. `next` remembers the one after them.
     async fn beyond(
         &self,
@@ -54,11 +56,12 @@ impl<P: NodePlatform> Led<P> {
         limits: Limits,
         most: usize,
     ) -> Result<Vec<Part>, TierError> {
-        let (now_ms, mut found) = (self.now_ms(), Vec::new());
+        let (now_ms, mut found) = (self.tiering.context.engine.expiry_ms(), Vec::new());
+        let wall_ms = self.tiering.context.wall_ms();
         let pending = self.slot.partition.with_state(|log| bytes_from(log, catalog.end));
         let is_beyond = |object: &Part| {
             let later = catalog.bytes_from(object).saturating_sub(object.bytes) + pending;
-            (limits.ms).is_some_and(|ms| now_ms.saturating_sub((limits.time_of)(object)) > ms)
+            (limits.ms).is_some_and(|ms| now_ms.saturating_sub((limits.time_of)(object, wall_ms)) > ms)
                 || limits.bytes.is_some_and(|bytes| later >= bytes)
         };
         let stays = |object: Part| (object.base..object.end).contains(&offset) && !is_beyond(&object);
@@ -96,13 +99,13 @@ impl<P: NodePlatform> Led<P> {
             let limits = Limits {
                 ms: Some(total.retention_ms).filter(|ms| *ms >= 0),
                 bytes: total.retention_bytes.try_into().ok(),
-                time_of: newest_ms,
+                time_of: |object, _| newest_ms(object),
                 takes_pages: true,
             };
             let from = (catalog.start, &self.progress.next_to_expire[0]);
             (self.beyond(&catalog, from, limits, DELETED_AT_ONCE).await?.last()).map(|last| last.end)
         } else {
-            let now_ms = self.now_ms();
+            let now_ms = self.tiering.context.engine.expiry_ms();
             (self.slot.partition).with_state(|log| retention::new_log_start(log, total, now_ms))
         };
         if let Some(log_start) = start.filter(|start| *start > catalog.start) {
@@ -149,8 +152,7 @@ impl<P: NodePlatform> Led<P> {
         let limits = Limits {
             ms: (settings.local_retention).map(|time| time.as_millis().try_into().unwrap_or(i64::MAX)),
             bytes: settings.local_retention_bytes,
-            // A timestamp in the future must not keep uploaded records on the disks.
-            time_of: |object| newest_ms(object).min(object.uploaded_ms),
+            time_of: local_ms,
             takes_pages: false,
         };
         let from = (catalog.released, &self.progress.next_to_expire[1]);

@@ -11,7 +11,7 @@ use millrace_cluster::metadata::tier::{Part, Role};
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
     host::Host,
-    log::{LogState, retention::ExpiryClock},
+    log::LogState,
     pacer::Pacer,
     sync::{Budget, Usage},
 };
@@ -38,7 +38,6 @@ pub(crate) struct Tiering<P: NodePlatform> {
     /// Memory of objects that are being uploaded or read back.
     pub(super) memory: Rc<Budget>,
     pub(super) pacer: Pacer,
-    pub(super) clock: Cell<ExpiryClock>,
     pub(super) commits: Queue,
     /// The partitions that this shard leads, and that have objects or are to have some.
     pub(super) led: RefCell<BTreeMap<PartitionKey, Rc<Progress>>>,
@@ -178,7 +177,6 @@ impl<P: NodePlatform> Tiering<P> {
             object_bytes: most.min(bytes / 2),
             memory: Budget::new(bytes),
             pacer: Pacer::new(&context.pools.upload_rate, &context.host, Duration::from_secs(1)),
-            clock: Cell::new(ExpiryClock::new(context.wall_ms(), context.host.uptime())),
             commits: Queue::default(),
             led: RefCell::default(),
             checking: Budget::new(1),

@@ -323,7 +323,7 @@ impl<H: Host> Shard<H> {
             inner.arena.give_back();
             inner.write_back.want_for_large();
             // Notices when the clock steps, however seldom retention runs.
-            self.expiry_now();
+            self.expiry_ms();
             // The next start gives each partition to the shard whose checkpoint names it: there has
             // to be one soon.
             if round == 0

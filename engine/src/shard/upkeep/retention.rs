@@ -75,7 +75,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// The time that records and producers expire by ([`ExpiryClock`](retention::ExpiryClock)).
-    pub(in crate::shard) fn expiry_now(&self) -> i64 {
+    pub fn expiry_ms(&self) -> i64 {
         let (wall_ms, mut clock) = (self.0.host.now_ms(), self.0.expiry_clock.get());
         let now = clock.now_ms(wall_ms, self.0.host.uptime());
         self.0.expiry_clock.set(clock);
@@ -94,7 +94,7 @@ impl<H: Host> Shard<H> {
     /// Removes old segments of every partition by its retention settings, unless it
     /// [follows](Partition::set_following), and forgets idle producers.
     pub async fn apply_retention(&self) {
-        let (now, wall_ms) = (self.expiry_now(), self.timestamp_ms());
+        let (now, wall_ms) = (self.expiry_ms(), self.timestamp_ms());
         for (n, partition) in self.partitions().into_iter().enumerate() {
             if n % TURN == TURN - 1 {
                 self.0.host.yield_now().await;
