@@ -242,8 +242,8 @@ impl Access {
         let (now, latency_ms) = (bucket.now.get(), bucket.latency_ms.get());
         let fails = now < bucket.down_until[self.node].get() || bucket.below(100) < bucket.failure_percent.get();
         let delay_ms = match bucket.below(4) {
-            0 if fails => Some(bucket.below(LATE_MS)),
-            1 | 2 if fails => None,
+            0 | 1 if fails => Some(bucket.below(LATE_MS)),
+            2 if fails => None,
             _ => Some(bucket.below(latency_ms)),
         };
         let writes = (operation == "write").then(|| name.clone());

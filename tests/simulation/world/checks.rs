@@ -78,10 +78,12 @@ impl World {
     /// Waits until the scrubbers of damaged nodes have made a whole pass, and no damage is left.
     pub(crate) fn wait_for_repairs(&mut self) -> Result<(), String> {
         let (since_ms, first_ends) = (self.wire.now(), RefCell::new(BTreeMap::new()));
-        // The first pass that ends may have begun before the damage.
+        // The first pass that ends may have begun before the damage. An earlier one may have ended by a wrong clock.
         let is_sound = |shard: &Member| {
             let (context, stats) = (&shard.context, shard.context.scrubber_stats.get());
-            let ended = stats.pass_ended_ms.filter(|ms| *ms > since_ms && stats.passes > 0);
+            let ended = stats
+                .pass_ended_ms
+                .filter(|ms| (since_ms + 1..=context.wall_ms()).contains(ms) && stats.passes > 0);
             let first = |ms| {
                 *first_ends
                     .borrow_mut()
