@@ -131,7 +131,10 @@ def test_interrupted_and_short_operations_on_the_journal_are_completed(make_brok
     broker = make_broker(settings=SETTINGS, data_dir=str(folder))
     create_topics(broker, "t")
     assert broker.stop() == 0
-    journal = MockFile(folder / "journal" / "0000-0000.journal")
+    path = folder / "journal" / "0000-0000.journal"
+    content = path.read_bytes()
+    journal = MockFile(path, len(content))
+    journal.bytes[: len(content)] = content
     try:
         broker.start()
         journal.is_moody = True

@@ -88,7 +88,7 @@ const BAD_DISK_SEEDS: u64 = 6;
 /// The same for histories of consumer groups, and of share groups.
 const GROUP_SEEDS: u64 = 16;
 /// The same for histories that mix everything.
-const MIXED_SEEDS: u64 = 20;
+const MIXED_SEEDS: u64 = 30;
 /// The same for histories of one node, of five, and of an upgrade.
 const SHAPE_SEEDS: u64 = 4;
 /// The same for histories of two clusters and a mirror: one for each ending.
