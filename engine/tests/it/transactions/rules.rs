@@ -20,6 +20,15 @@ fn run(test: impl AsyncFnOnce(&SimHost)) -> SimHost {
     host
 }
 
+/// Leaves so many bytes of the disk free, and waits until the shard has noticed that.
+async fn fill_disk(host: &SimHost, log: &Log, free_bytes: u64) {
+    let shard = log.shard.clone();
+    host.spawn(async move { shard.run_housekeeping().await });
+    host.sleep(Duration::from_secs(2)).await;
+    host.inject(Fault::Full(host.used() + free_bytes));
+    host.sleep(Duration::from_secs(2)).await;
+}
+
 macro_rules! assert_refused {
     ($result:expr, $($error:tt)+) => {
         let result = $result.await;
@@ -200,11 +209,7 @@ fn a_marker_is_flushed_and_may_use_the_disk_reserve() {
         };
         let log = Log::open(host, config, relaxed, false).await.expect("opens");
         log.write((1, 0, 0)).await.expect("there is room");
-        let shard = log.shard.clone();
-        host.spawn(async move { shard.run_housekeeping().await });
-        host.sleep(Duration::from_secs(2)).await;
-        host.inject(Fault::Full(host.used() + (200 << 10)));
-        host.sleep(Duration::from_secs(2)).await;
+        fill_disk(host, &log, 200 << 10).await;
         assert_refused!(log.write((1, 0, 1)), DiskFull { .. });
         log.end(marker(1, 0, Commit)).await.expect("the reserve");
         assert_eq!(log.stable().await, 2);
@@ -224,11 +229,7 @@ fn markers_of_empty_transactions_leave_room_for_the_marker_of_an_open_one() {
         };
         let log = Log::open(host, config, LOG, false).await.expect("opens");
         log.write((1, 0, 0)).await.expect("there is room");
-        let shard = log.shard.clone();
-        host.spawn(async move { shard.run_housekeeping().await });
-        host.sleep(Duration::from_secs(2)).await;
-        host.inject(Fault::Full(host.used() + (220 << 10)));
-        host.sleep(Duration::from_secs(2)).await;
+        fill_disk(host, &log, 220 << 10).await;
         let mut aborts = 0;
         while log.end(marker(2, 0, Abort)).await.is_ok() {
             aborts += 1;
