@@ -172,7 +172,7 @@ pub(super) struct Table {
     /// The ids in `deleted`, oldest first.
     deleted_in_order: Vector<Uuid>,
     pub(super) distant: OrdSet<NodeId>,
-    /// Oldest first.
+    /// The last [`SKIPS_MAX`] skips, oldest first.
     pub(super) skips: Vector<Skip>,
 }
 

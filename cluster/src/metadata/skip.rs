@@ -15,7 +15,7 @@ pub(super) const PRODUCER_IDS: i64 = 1_000_000;
 /// The term and the index of an entry. Of two logs, the one with the greater last entry is further ahead.
 pub(crate) type Tip = (u64, u64);
 
-/// One skip.
+/// A jump of at least [`TERMS`] terms between two consecutive entries of the quorum's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Skip {
     /// The term of the first entry after it.

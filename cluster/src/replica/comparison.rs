@@ -15,8 +15,8 @@
 //!
 //! With more than `slack + 1` votes of any holders it is *presumed*: it is right unless two disks are bad, and goes
 //! ahead at once. Any other election is *unproven*, and may go ahead after a [`Wait`]. The metadata marks both kinds,
-//! and replicas set aside the records that the leader lacks (`controller/unproven.rs`). Until an unproven leader appends, it
-//! still yields to a late replica whose log extends its own.
+//! and replicas set aside the records that the leader lacks (`controller/unproven.rs`). Until an unproven leader
+//! appends, it still yields to a late replica whose log extends its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 

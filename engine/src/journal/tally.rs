@@ -82,9 +82,9 @@ pub(crate) async fn check(host: &impl Host, dir: &Path, incarnation: u64) -> Res
                 .map_err(StorageError::io("read", &path))?
             {
                 let reason = format!(
-                    "the journal file is gone, cut short or zeroed, and acknowledged records may have been in it alone: \
-                     restore the folder from a backup, or, if other nodes of the cluster have replicas, empty the \
-                     folder; to start without those records, delete {}",
+                    "the journal file is gone, cut short or zeroed, and acknowledged records may have been in it \
+                     alone: restore the folder from a backup, or, if other nodes of the cluster have replicas, \
+                     empty the folder; to start without those records, delete {}",
                     dir.join(tally.name()).display()
                 );
                 return Err(StorageError::Missing { path, reason });

@@ -90,7 +90,10 @@ impl QuorumDriver {
         let snapshot = host.spawn_blocking(move || due.write()).await;
         // A write that fails would stop the broker, and the log still has all that the snapshot has.
         if engine.free_bytes() < 2 * snapshot.bytes() + SNAPSHOT_MARGIN_BYTES {
-            tracing::error!(target: LOG_TARGET, bytes = snapshot.bytes(), "the disk has no room for a snapshot of the metadata: free some space");
+            tracing::error!(
+                target: LOG_TARGET, bytes = snapshot.bytes(),
+                "the disk has no room for a snapshot of the metadata: free some space"
+            );
             self.snapshot_retry.set(self.now() + SNAPSHOT_RETRY);
             self.rewrite_log();
             // A new member needs a snapshot that names it.

@@ -1,7 +1,7 @@
 //! The brokers' machines, their network and the clients' machine, in virtual time.
 //!
-//! `faults.rs` and `damage.rs` harm them, `operator.rs` attends to them, `checks.rs` has the checks at the end of a history, and
-//! `histories.rs` the histories of the plain clients alone.
+//! `faults.rs` and `damage.rs` harm them, `operator.rs` attends to them, `checks.rs` has the checks at the end of a
+//! history, and `histories.rs` the histories of the plain clients alone.
 
 mod checks;
 mod damage;

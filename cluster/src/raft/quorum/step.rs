@@ -76,7 +76,7 @@ pub struct WrittenSnapshot {
 }
 
 impl WrittenSnapshot {
-    /// Its size.
+    /// The size of the encoded snapshot, bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.data.len() as u64

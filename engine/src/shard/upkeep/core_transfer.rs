@@ -16,7 +16,8 @@
 //! Up to `persist` a transfer can be given up ([`resume`](Shard::resume) on the source). After a
 //! failure further on it is unknown which checkpoints are on the disk: the log must not change,
 //! and goes offline ([`fail_transfer`](Shard::fail_transfer)). Once the other shard has stored a checkpoint without it
-//! ([`repeat_checkpoint`](Shard::repeat_checkpoint)), the transfer is [settled](Shard::settle_transfer), and the replica can be rebuilt.
+//! ([`repeat_checkpoint`](Shard::repeat_checkpoint)), the transfer is [settled](Shard::settle_transfer), and the
+//! replica can be rebuilt.
 //!
 //! Invariant: at most one journal holds live records of a partition.
 
