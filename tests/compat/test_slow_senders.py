@@ -65,12 +65,15 @@ def test_lengths_that_are_only_stated(narrow):
             connection.close()
 
 
-@pytest.mark.parametrize("stated, sent, longest", [(LARGE, 2_500_000, 1), (1_900_000, 900_000, 10)], ids=["larger", "as large"])
+# Requests of up to 2 MiB have 3 MiB. Two slow senders exceed that, and one leaves room for the producer.
+@pytest.mark.parametrize(
+    "senders, stated, sent, longest", [(6, LARGE, 2_500_000, 1), (2, 1_900_000, 1_800_000, 10)], ids=["larger", "as large"]
+)
 @pytest.mark.alone
-def test_requests_that_are_half_there(narrow, stated, sent, longest):
+def test_requests_that_are_half_there(narrow, senders, stated, sent, longest):
     """Slow senders take all memory of their size class. Smaller requests are not delayed; for one
     of the same size, slow senders are disconnected."""
-    halves = [connect(narrow) for _ in range(6)]
+    halves = [connect(narrow) for _ in range(senders)]
     for connection in halves:
         connection.sendall(struct.pack(">i", stated) + b"\0" * sent)
     time.sleep(0.5)
@@ -89,6 +92,7 @@ def test_requests_that_are_half_there(narrow, stated, sent, longest):
     try:
         assert slowest(narrow) < limit(longest)
         assert slowest(narrow) < limit(1)
+        assert "the client sent its request, or read the response, too slowly" in narrow.log_text()
     finally:
         stop.set()
         thread.join()
