@@ -1,5 +1,6 @@
 //! One host has a wrong date. Its broker must not delete records by it.
 
+use millrace_cluster::metadata::NodeId;
 use millrace_engine::Offset;
 
 use super::{
@@ -54,4 +55,20 @@ fn records_that_a_leader_stamps_before_it_stops_for_its_clock_do_not_expire_earl
     });
     scene.wait(scene.cluster.plan.storage.retention_check.as_millis() as i64 + 1_000);
     assert_eq!(scene.read(key).records.len(), 1);
+}
+
+#[test]
+fn a_broker_does_not_start_if_its_clock_is_set_between_the_starts_of_its_shards() {
+    let scene = &mut Scene::new(Plan::new(1));
+    scene.kill(0);
+    scene.until("it is fenced", |world| !world.cluster.image().is_active(NodeId(0)));
+    scene.start(0);
+    // The first shard has had its clock confirmed by now, and starts the others next.
+    scene.until("it registers", |world| world.cluster.image().is_active(NodeId(0)));
+    scene.host(0).set_wall_clock_error(MONTH_MS);
+    scene.until("the start ends", |world| {
+        !matches!(world.cluster.life(0), Life::Joining(_))
+    });
+    assert_eq!(scene.logged(0, "was set while the broker started").len(), 1);
+    assert!(scene.cluster.serving(0).is_none());
 }

@@ -628,6 +628,24 @@ fn bugs_of_a_leader_are_found() {
 }
 
 #[test]
+fn records_that_were_uploaded_with_a_time_in_the_future_leave_the_disks() {
+    expect(|| {
+        let mut script = Script::new(KEPT)?;
+        let set_clocks = |script: &Script, error_ms| {
+            let brokers = (0..NODES).map(|node| script.stage.world.host(node));
+            (brokers.chain([&script.stage.wire.host])).for_each(|host| host.set_wall_clock_error(error_ms));
+        };
+        set_clocks(&script, 86_400_000);
+        script.write(5)?;
+        script.wait_for_upload()?;
+        set_clocks(&script, 0);
+        let now_ms = script.stage.wire.now();
+        assert!(script.catalog().parts.iter().all(|part| part.uploaded_ms > now_ms));
+        script.check()
+    });
+}
+
+#[test]
 fn a_local_deletion_before_the_upload_is_found() {
     let found = find(|script| {
         script.configure("remote.log.copy.disable", "true")?;
