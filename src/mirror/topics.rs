@@ -25,6 +25,7 @@ use super::{
 };
 use crate::{
     config::{Alterable, check_mirrored},
+    node::controller::awaited_founders,
     shard::topics::is_internal,
 };
 
@@ -226,7 +227,8 @@ impl Original {
         mirror: &str,
         (id, now_ms): (Uuid, i64),
     ) -> Result<Vec<MetadataRecord>, MirrorError> {
-        let replicas = i16::try_from(self.replicas.min(defaults.brokers.len())).unwrap_or(1);
+        let brokers = defaults.brokers.len() + awaited_founders(image).count();
+        let replicas = i16::try_from(self.replicas.min(brokers)).unwrap_or(1);
         let topic = NewTopic {
             name: self.name.clone(),
             partitions: i32::try_from(self.partitions).unwrap_or(i32::MAX),
@@ -294,5 +296,48 @@ impl Original {
             records.extend(topics::grow(image, defaults, name, count, None).map_err(|e| about(e.into()))?);
         }
         Ok(records)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_cluster::{
+        controller::placement::Place,
+        metadata::{Member, NodeId},
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_copy_gets_fewer_replicas_in_a_small_cluster_but_waits_for_the_founders_of_a_new_one() {
+        let original = Original {
+            name: "orders".into(),
+            id: Uuid::from_u128(7),
+            partitions: 1,
+            replicas: 3,
+            settings: BTreeMap::new(),
+        };
+        let broker = Place {
+            node: NodeId(1),
+            rack: None,
+            active: true,
+        };
+        let defaults = Defaults {
+            brokers: vec![broker],
+            draining: Vec::new(),
+            partitions: 1,
+            replication_factor: 1,
+        };
+        let create = |image: &Image| original.create((&defaults, image), "standby", (Uuid::from_u128(8), 0));
+        assert!(create(&Image::default()).is_ok());
+        let founder = MetadataRecord::Member(Member {
+            node: NodeId(2),
+            directory: [2; 16],
+            generation: 0,
+            address: "two:9094".into(),
+            voter: true,
+        });
+        let refusal = create(&Image::default().apply(&[founder])).expect_err("node 2 is missing");
+        assert!(refusal.to_string().contains("only 1 broker(s) are registered"));
     }
 }

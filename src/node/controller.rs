@@ -391,8 +391,15 @@ pub(crate) async fn propose_on<P: NodePlatform, E: From<BrokerError> + Send + 's
     decided.map_err(E::from)?
 }
 
+/// The founders of a new cluster that have yet to register as brokers. Without them, the number of brokers is no cap
+/// for a replication factor.
+pub(crate) fn awaited_founders(image: &Image) -> impl Iterator<Item = NodeId> {
+    let voters = image.members().filter(|member| member.voter).map(|member| member.node);
+    voters.filter(|node| image.broker(*node).is_none())
+}
+
 /// Creates an internal topic unless it exists, from any shard. The replication factor is capped at
-/// the number of brokers.
+/// the number of brokers, once a majority of the founders has registered.
 ///
 /// # Errors
 /// The controller refuses the topic, or the metadata cannot be changed.
@@ -403,7 +410,10 @@ pub async fn create_internal<P: NodePlatform>(node: &Rc<Node<P>>, topic: NewTopi
                 return (Vec::new(), Ok(()));
             }
             let defaults = defaults(&n, image);
-            let brokers = i16::try_from(defaults.brokers.len()).unwrap_or(i16::MAX);
+            // Only a majority is sure to run. The other founders get their replicas when they register.
+            let may_be_absent = image.members().filter(|member| member.voter).count().saturating_sub(1) / 2;
+            let awaited = awaited_founders(image).skip(may_be_absent).count();
+            let brokers = i16::try_from(defaults.brokers.len() + awaited).unwrap_or(i16::MAX);
             let topic = NewTopic {
                 replication_factor: topic.replication_factor.min(brokers),
                 ..topic.clone()

@@ -106,6 +106,7 @@ async fn metadata<P: NodePlatform>(
         }
         None => {
             plan::check_empty(&here)?;
+            plan::check_founded(&here)?;
             sources::choose(tiering, wanted).await?
         }
     };

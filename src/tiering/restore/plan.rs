@@ -28,6 +28,7 @@ use super::{
 };
 use crate::{
     config::{Alterable, StaticSettings},
+    node::controller::awaited_founders,
     remote::names,
     shard::topics::is_internal,
     tiering::backup::{Access, DELETION_SETTINGS},
@@ -47,6 +48,15 @@ pub(super) fn topics(image: &Image) -> impl Iterator<Item = &Arc<TopicImage>> {
 
 pub(super) fn check_empty(here: &Image) -> Result<(), RestoreError> {
     abridged(topics(here).map(|topic| &topic.name)).map_or(Ok(()), |topics| Err(RestoreError::NotEmpty { topics }))
+}
+
+/// Topics would get fewer replicas for good if a founder registered after the restore.
+pub(super) fn check_founded(here: &Image) -> Result<(), RestoreError> {
+    awaited_founders(here).next().map_or(Ok(()), |node| {
+        Err(RestoreError::not_yet(format!(
+            "node {node} has not registered as a broker yet: start it"
+        )))
+    })
 }
 
 /// Throttles name the old brokers, or were meant for a move between them.
@@ -406,7 +416,7 @@ mod tests {
     use millrace_cluster::{
         access::acl::PatternType,
         controller::placement::Place,
-        metadata::{NodeId, TIERING_LEVEL},
+        metadata::{Member, NodeId, TIERING_LEVEL},
     };
     use millrace_engine::{Offset, PartitionKey};
     use uuid::Uuid;
@@ -480,6 +490,22 @@ mod tests {
         (steps.iter()).try_fold(here.clone(), |here, step| {
             Ok(here.apply(&step.records(&defaults, &here, old)?))
         })
+    }
+
+    #[test]
+    fn a_restore_waits_for_a_founder_that_has_not_registered() {
+        let with_member = |voter| {
+            cluster("new").apply(&[MetadataRecord::Member(Member {
+                node: NodeId(3),
+                directory: [3; 16],
+                generation: 0,
+                address: "three:9094".into(),
+                voter,
+            })])
+        };
+        let refusal = check_founded(&with_member(true)).expect_err("node 3 is missing");
+        assert!(refusal.is_passing() && refusal.to_string().contains("node 3"));
+        assert_eq!(check_founded(&with_member(false)), Ok(()));
     }
 
     #[test]
