@@ -71,6 +71,13 @@ impl ModernGroup {
             return Ok(self.leave(context, heartbeat)?);
         }
         let owned = heartbeat.owned_partitions();
+        let mut is_list_due = false;
+        (self.roster).touch(id, |member| is_list_due = std::mem::take(&mut member.is_list_due));
+        if is_list_due && owned.is_none() {
+            // The client has not noticed the load. After this error it sends all fields, whereas librdkafka repeats
+            // the same request after COORDINATOR_LOAD_IN_PROGRESS.
+            return Err(GroupError::NotCoordinator.into());
+        }
         let (before, profile) = match epoch {
             0 => (self.admit(heartbeat)?, Profile::default().updated(heartbeat)),
             _ => {

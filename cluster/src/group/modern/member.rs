@@ -158,6 +158,9 @@ pub struct ModernMember {
     /// have been about to take them, so its next list of owned partitions decides. A client with
     /// nothing to revoke may send no list.
     pub(super) disowned_ms: Option<i64>,
+    /// The member was loaded with partitions to revoke, and has sent no heartbeat since. The log lacks
+    /// `disowned_ms`, so only a list of owned partitions can end the revocation.
+    pub(super) is_list_due: bool,
     /// When the member was last assigned partitions, until it lists them all as owned.
     pub(super) given_ms: Option<i64>,
     pub(super) session_deadline: i64,
@@ -182,6 +185,7 @@ impl ModernMember {
             was_sent_assignment: false,
             given_ms: None,
             disowned_ms: None,
+            is_list_due: false,
             session_deadline: i64::MAX,
             rebalance_deadline: i64::MAX,
             armed: i64::MAX,

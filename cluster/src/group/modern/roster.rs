@@ -246,8 +246,8 @@ impl Roster {
         self.touch(id, |_| ());
     }
 
-    /// As [`update`](Self::update), for a change of its deadlines or of `was_sent_assignment`
-    /// alone.
+    /// As [`update`](Self::update), for a change of only its deadlines or of other fields that are not
+    /// stored.
     pub(super) fn touch(&mut self, id: &str, change: impl FnOnce(&mut ModernMember)) {
         let Some(member) = self.by_id.get_mut(id) else { return };
         change(member);

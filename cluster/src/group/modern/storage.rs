@@ -187,6 +187,7 @@ impl ModernGroup {
             self.roster.touch(id, |member| {
                 if member.phase == Phase::Unrevoked && member.epoch != AWAY {
                     member.begin_rebalance(now);
+                    member.is_list_due = true;
                 }
             });
         }

@@ -76,6 +76,25 @@ fn a_member_that_is_about_to_take_a_partition_has_to_revoke_it() {
 }
 
 #[test]
+fn a_member_with_nothing_to_revoke_is_asked_for_its_partitions_after_a_load() {
+    let (mut story, mut a, mut b) = (Story::new(2), Client::new("a"), Client::new("b"));
+    let first = story.send(a.heartbeat()).expect("joined");
+    story.beat(&mut b);
+    story.pass(5000);
+    // The client never takes up the partition that the second response withdraws.
+    let second = story.send(a.at(first.member_epoch)).expect("it lists no partition yet");
+    a.follow(&second);
+    a.has_news = false;
+    story.fail_over();
+    assert_eq!(story.send(a.heartbeat()), refused(GroupError::NotCoordinator));
+    story.send(a.heartbeat()).expect("it is asked only once");
+    assert_eq!(story.state(), "Reconciling");
+    a.is_full = true;
+    story.settle(&mut [&mut a, &mut b]);
+    assert_eq!((count(&a.owned()), count(&b.owned())), (1, 1));
+}
+
+#[test]
 fn a_heartbeat_that_changes_nothing_needs_no_log() {
     let (mut story, mut a, mut b) = pair();
     let written = story.log.len();

@@ -230,9 +230,14 @@ impl Story {
         }
     }
 
-    /// The client sends its next heartbeat, and does at once what the response says.
+    /// The client sends its next heartbeat, with all fields after NOT_COORDINATOR, and does at once what the response
+    /// says.
     pub(crate) fn beat(&mut self, client: &mut Client) -> HeartbeatResponse {
-        let response = self.send(client.heartbeat()).expect("it is accepted");
+        let mut result = self.send(client.heartbeat());
+        if result == refused(GroupError::NotCoordinator) {
+            result = self.send(client.at(client.epoch()));
+        }
+        let response = result.expect("it is accepted");
         client.follow(&response);
         response
     }
