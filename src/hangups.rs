@@ -40,10 +40,14 @@ impl Hangup {
         self.waiting.wake();
     }
 
+    pub(crate) fn has_happened(&self) -> bool {
+        self.happened.load(Ordering::Acquire)
+    }
+
     /// Ready once the client has hung up.
     pub fn poll(&self, cx: &Context<'_>) -> Poll<()> {
         self.waiting.register(cx.waker());
-        if self.happened.load(Ordering::Acquire) {
+        if self.has_happened() {
             Poll::Ready(())
         } else {
             Poll::Pending

@@ -13,10 +13,10 @@ mod offsets;
 mod share_offsets;
 mod transactions;
 
-use std::{cell::OnceCell, collections::HashSet, rc::Rc, sync::Arc};
+use std::{cell::OnceCell, collections::HashSet, pin::pin, rc::Rc, sync::Arc};
 
 use bytes::Bytes;
-use futures_lite::future::BoxedLocal;
+use futures_lite::future::{self, BoxedLocal};
 use millrace_cluster::{
     controller::topics::NewTopic,
     group::{
@@ -219,6 +219,24 @@ impl<P: Platform> GroupsDriver<P> {
         self.find(replication, group).await?.ok_or(GroupError::NotCoordinator)
     }
 
+    /// Waits for the load of a group's coordinator, and refuses a join whose client hangs up meanwhile. Held requests
+    /// go on in any order, so that join could take the place of a later one with its member id or instance id.
+    pub(crate) async fn hold_join(
+        &self,
+        replication: &Replication<P>,
+        group: &str,
+        hangup: &Hangup,
+    ) -> Result<(), GroupError> {
+        let mut finding = pin!(self.find(replication, group));
+        if future::poll_once(&mut finding).await.is_none() {
+            finding.await?;
+            if hangup.has_happened() {
+                return Err(GroupError::Loading);
+            }
+        }
+        Ok(())
+    }
+
     /// Handles JoinGroup.
     ///
     /// # Errors
@@ -245,11 +263,14 @@ impl<P: Platform> GroupsDriver<P> {
         hangup: &Hangup,
     ) -> Result<Joined, (GroupError, String)> {
         let (group, member_id) = (join.group.clone(), join.member_id.clone());
-        let found = match group.is_empty() {
-            true => Err(GroupError::InvalidGroupId),
-            false => self.find_or_create(replication, &group).await,
+        let found = async {
+            if group.is_empty() {
+                return Err(GroupError::InvalidGroupId);
+            }
+            self.hold_join(replication, &group, hangup).await?;
+            self.find_or_create(replication, &group).await
         };
-        let groups = found.map_err(|error| (error, member_id.clone()))?;
+        let groups = found.await.map_err(|error| (error, member_id.clone()))?;
         let response = groups.request(
             hangup,
             |state, reply, now| state.join_as(user, reply, join, now),

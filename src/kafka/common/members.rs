@@ -1,7 +1,7 @@
 //! Common code of the APIs of consumer groups and share groups: routing heartbeats to the
 //! coordinator, and describing groups.
 
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
 use bytestring::ByteString;
 use millrace_cluster::{
@@ -44,9 +44,14 @@ pub(in crate::kafka) async fn heartbeat(
     let user = peer.access.principal();
     let may_describe = peer.access.may_describe_topics(&service.clients.authorizer);
     let interval_min_ms = interval_min_ms(service, peer, &heartbeat);
+    let hangup = Arc::clone(&peer.hangup);
     let result = service.router.call(service, 0, move |service| async move {
-        (service.node.coordinator().groups)
-            .member_heartbeat(&service.replication, &user, &may_describe, heartbeat)
+        let (groups, replication) = (&service.node.coordinator().groups, &service.replication);
+        if heartbeat.member_epoch == 0 {
+            groups.hold_join(replication, &heartbeat.group, &hangup).await?;
+        }
+        groups
+            .member_heartbeat(replication, &user, &may_describe, heartbeat)
             .await
     });
     let result = result.await.map_err(Failure::coordinator_stopping)?;

@@ -11,12 +11,7 @@ use super::{GROUPS, INTERESTS, Interest, MIGRATING, REBALANCE_MS, Shared, coordi
 use crate::{
     heartbeats::{self, assignment_of, keys_of},
     node::GROUP_SESSION_MS,
-    wire::PATIENCE_MS,
 };
-
-/// Above the 1 s for which a loading coordinator holds a request, ms. As in Kafka, an abandoned join that
-/// arrives after the next one takes the member's partitions without its knowledge.
-const JOIN_PATIENCE_MS: u64 = 1_100;
 
 struct Consumer {
     shared: Rc<Shared>,
@@ -97,12 +92,7 @@ impl Consumer {
             request.owned = Some(assignment_of(&owned));
         }
         let sent = shared.wire.now();
-        let patience_ms = if request.member_epoch == 0 {
-            JOIN_PATIENCE_MS
-        } else {
-            PATIENCE_MS
-        };
-        match heartbeats::send(&shared.wire, coordinator(group).within(patience_ms), request).await {
+        match heartbeats::send(&shared.wire, coordinator(group), request).await {
             Some(Ok(response)) => {
                 self.reported = Some((self.interest, owned));
                 self.follow(&response, sent);

@@ -7,6 +7,7 @@ mod deleted_groups;
 mod deleted_topics;
 mod elections;
 mod founding;
+mod held_joins;
 mod leases;
 mod load;
 mod majority;
