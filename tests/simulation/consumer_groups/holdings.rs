@@ -153,8 +153,9 @@ impl Holdings {
     pub(super) async fn stall(&self) {
         let wire = &self.shared.wire;
         if wire.strikes(150) {
-            wire.sleep(GROUP_SESSION_MS as u64 / 2 + wire.below(GROUP_SESSION_MS as u64))
-                .await;
+            let ms = GROUP_SESSION_MS as u64 / 2 + wire.below(GROUP_SESSION_MS as u64);
+            (self.shared.stalls_end).update(|end| end.max(wire.now() + ms as i64));
+            wire.sleep(ms).await;
         }
     }
 

@@ -88,6 +88,8 @@ struct Shared {
     wants_classic: Cell<bool>,
     /// Members stop committing.
     is_idle: Cell<bool>,
+    /// When the last member that stands still goes on. Its group looks stable until its session ends.
+    stalls_end: Cell<i64>,
 }
 
 impl Shared {
@@ -183,6 +185,7 @@ pub(crate) fn run(plan: Plan) -> Result<Tally, String> {
         assignor: Assignor::ALL[(seed / 2 % 2) as usize],
         wants_classic: Cell::new(seed.is_multiple_of(2)),
         is_idle: Cell::new(false),
+        stalls_end: Cell::new(0),
     });
     for group in 0..GROUPS.len() {
         (0..SEATS).for_each(|seat| stage.wire.spawn(occupy(Rc::clone(&shared), group, seat)));
@@ -228,6 +231,7 @@ fn wait_until_stable(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), Strin
     // A leader with damage takes seconds to hand over.
     stage.world.wait_for_repairs()?;
     let began = stage.world.now;
+    stage.step_for(shared.stalls_end.get() - shared.wire.now())?;
     for group in 0..GROUPS.len() {
         while let Some(why) = stage.finish("a group is read", unrest(Rc::clone(shared), group))? {
             if stage.world.now > began + STABLE_MS {

@@ -146,7 +146,7 @@ impl History {
         self.has_faults = true;
         self.stage.wire.cluster.call_faults.is_on.set(true);
         while self.stage.world.now < FAULTS_MS {
-            if self.stage.wire.one_in(2_000) {
+            if self.stage.wire.one_in(1_500) {
                 self.lose_tail()?;
             }
             self.step()?;
@@ -250,6 +250,8 @@ impl History {
         let Some(leader) = cluster.leader_of(FRAGILE) else {
             return Ok(());
         };
+        // Uploads and elections need the other two nodes.
+        self.stage.world.heal();
         for (node, ms) in [(1 - leader, 5 * SESSION_MS / 2), (leader, 3 * SESSION_MS)] {
             (0..NODES).for_each(|other| cluster.network.cut_for(node, other, ms));
             for _ in 0..ms {

@@ -62,6 +62,10 @@ pub(super) fn run(seed: u64) -> Result<Tally, String> {
     };
     for step in 0..STEPS {
         match (rng.below(10), history.absent) {
+            (0, Some(_)) => {
+                append_batch(&mut history.scene, JOBS, 1 + rng.below(4) as usize);
+                history.consume();
+            }
             (0 | 1, _) => append_batch(&mut history.scene, JOBS, 1 + rng.below(4) as usize),
             (2 | 3, _) => history.consume(),
             (4 | 5, _) => history.write(format!("credit {step}")),
