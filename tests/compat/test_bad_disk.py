@@ -177,6 +177,33 @@ def test_records_that_a_leader_has_lost_are_set_aside_reported_exported_and_dism
     assert status(cluster)["set_aside"] == []
 
 
+@pytest.mark.alone
+def test_a_topic_that_the_quorum_has_lost_is_set_aside_and_exported(make_cluster, tmp_path):
+    cluster = make_cluster()
+    create(cluster, "t", [1, 2, 3])
+    first, second, third = cluster.nodes
+    third.kill()
+    cluster.wait("node 3 is fenced", lambda: state(cluster)[1] == [1, 2])
+    restore = snapshot(first)
+    # No change follows, not even one of producer ids. Node 2 would log the commit with it, and stop later.
+    create(cluster, "lost", [1, 2])
+    written = write(cluster, "lost", records(0, 10), **{"enable.idempotence": False, "acks": "all"})
+    kill_at_once([first, second])
+    restore()
+    start(first, third)
+    start(second)
+    (of_node,) = status(cluster)["set_aside"]
+    assert sorted(pathlib.Path(entry["path"]).suffix for entry in of_node["entries"]) == [".replica", ".txt"]
+
+    second.signal(signal.SIGTERM)
+    assert second.process.wait(30) == 0
+    millrace("log", "export", "--data-dir", second.folder, "--to", tmp_path / "saved")
+    (changes,) = (tmp_path / "saved/set-aside/__cluster_metadata").glob("*/changes.txt")
+    assert 'create topic "lost"' in changes.read_text()
+    (saved,) = (tmp_path / "saved/set-aside").glob("*/*/*.log")
+    assert len(written) == 10 and all(value in saved.read_bytes() for _, value in records(0, 10))
+
+
 @pytest.mark.parametrize("damage", ["body", "header", "zeros"])
 def test_a_single_node_says_that_it_drops_a_write_that_may_be_acknowledged(make_broker, damage):
     broker = make_broker(args=["--cores", "1"])
