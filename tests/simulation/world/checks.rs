@@ -220,9 +220,9 @@ impl World {
 
     /// All records of a replica.
     fn read_log(&mut self, node: usize, key: PartitionKey) -> Result<BTreeMap<Offset, u64>, String> {
-        let shard = self.cluster.replica(node, key).ok_or("the node has the replica")?;
+        let core = self.cluster.replica(node, key).ok_or("the node has the replica")?;
         let read = Rc::new(RefCell::new(None));
-        let result = Rc::clone(&read);
+        let (shard, result) = (Rc::clone(&core), Rc::clone(&read));
         shard.context.host.clone().spawn(async move {
             let (mut all, mut next) = (BTreeMap::new(), Offset(0));
             let outcome = loop {
@@ -239,7 +239,17 @@ impl World {
             };
             result.replace(Some(outcome));
         });
-        self.step_until("a replica is read", RECOVERY_MS, |_| read.borrow().is_some())?;
-        read.take().expect("the read has ended")
+        self.step_until("a replica is read", RECOVERY_MS, |world| {
+            read.borrow().is_some() && world.cluster.replica(node, key).is_some()
+        })?;
+        // A move to another core may outlast the faults.
+        match self
+            .cluster
+            .replica(node, key)
+            .is_some_and(|now| Rc::ptr_eq(&now, &core))
+        {
+            true => read.take().expect("the read has ended"),
+            false => self.read_log(node, key),
+        }
     }
 }
