@@ -386,9 +386,10 @@ impl<P: NodePlatform> Lane<P> {
         let named = |asked: &Asked| (asked.topic.to_string(), asked.key.partition as i32);
         let led = || (unplaced.iter()).map(|asked| (named(asked), (self.broker, asked.source_epoch)));
         let (starts, mut recent) = (source.offsets(led(), Wanted::LogStart).await?, BTreeMap::new());
+        let ends = source.offsets(led(), Wanted::HighWatermark).await?;
         if let Some(ms) = link.spec.since_ms {
-            // In this order, so that no record of that time lies below the end.
-            recent = source.offsets(led(), Wanted::HighWatermark).await?;
+            // The search comes last, so that no record of that time lies below the end.
+            recent.clone_from(&ends);
             let found = source.offsets(led(), Wanted::Time(ms)).await?;
             recent.extend(found.into_iter().filter(|(_, offset)| *offset >= 0));
         }
@@ -407,7 +408,8 @@ impl<P: NodePlatform> Lane<P> {
             }
             let since = recent.get(&named(asked)).filter(|_| end == 0);
             asked.is_placed = true;
-            asked.position = (asked.position).starting_at(Offset(since.map_or(start, |since| start.max(*since))));
+            let from = Offset(since.map_or(start, |since| start.max(*since)));
+            asked.position = asked.position.starting_at(from, Offset(ends[&named(asked)]));
         }
         Ok(())
     }

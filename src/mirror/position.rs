@@ -111,6 +111,9 @@ pub(super) struct Position {
     pub end: Offset,
     /// The source has nothing to copy between `end` and this offset.
     from: Offset,
+    /// ListOffsets has told that the source's log ends at `from`. A fetch proves no such thing: after a restart the high
+    /// watermark may be the log start, which may lie inside a batch.
+    is_source_end: bool,
     /// The copy's last batch, until it has been compared with the source's.
     unchecked: Option<Fingerprint>,
     /// The source's leader epoch of that batch, or -1.
@@ -123,6 +126,7 @@ impl Position {
         Self {
             end,
             from: end,
+            is_source_end: false,
             unchecked: last,
             last_epoch: -1,
         }
@@ -151,11 +155,13 @@ impl Position {
         if self.is_checked() { self.from } else { self.end - 1 }
     }
 
-    /// The position if nothing below `start` is to be copied, or can be compared.
-    pub(super) fn starting_at(self, start: Offset) -> Self {
+    /// The position if nothing below `start` is to be copied, or can be compared, and the source's log ends at
+    /// `source_end`.
+    pub(super) fn starting_at(self, start: Offset, source_end: Offset) -> Self {
         match start > self.fetch_offset() {
             true => Self {
                 from: start,
+                is_source_end: start == source_end,
                 ..Self::new(self.end, None)
             },
             false => self,
@@ -204,7 +210,7 @@ impl Position {
             };
         }
         // A log that retention has emptied has no batch to show where it ends.
-        if next.from > next.end && next.from.0 == response.high_watermark {
+        if next.is_source_end && next.from > next.end {
             next = Self::new(next.from, None);
         }
         Ok(Some(Step {
@@ -292,13 +298,21 @@ mod tests {
     #[test]
     fn a_log_start_inside_a_batch_or_at_the_end_is_reached() {
         let empty = Position::new(Offset(0), None);
-        let taken = step(empty.starting_at(Offset(51)), &[batch(50, "new")]);
+        let from = |start| empty.starting_at(Offset(start), Offset(100));
+        let taken = step(from(51), &[batch(50, "new")]);
         assert_eq!((taken.offsets, taken.is_compacted), (Offset(0)..Offset(52), false));
-        assert!(step(empty.starting_at(Offset(51)), &[]).offsets.is_empty());
-        assert_eq!(
-            step(empty.starting_at(Offset(100)), &[]).offsets,
-            Offset(0)..Offset(100)
+        assert!(step(from(51), &[]).offsets.is_empty());
+        assert_eq!(step(from(100), &[]).offsets, Offset(0)..Offset(100));
+    }
+
+    #[test]
+    fn a_high_watermark_that_has_fallen_back_to_the_log_start_is_not_the_end() {
+        let waiting = step(
+            Position::new(Offset(0), None).starting_at(Offset(100), Offset(101)),
+            &[],
         );
+        assert!(waiting.offsets.is_empty());
+        assert_eq!(step(waiting.next, &[batch(99, "new")]).offsets, Offset(0)..Offset(101));
     }
 
     #[test]
