@@ -177,9 +177,11 @@ impl Clients {
         let (epoch, from) = {
             let mut known = self.known(key);
             known.epoch = known.epoch.max(logs::leader_epoch(&member, key));
+            // Only earlier offsets are read from the store.
+            let odds = if self.wire.cluster.plan.has_store { 3 } else { 8 };
             let earlier = self
                 .wire
-                .one_in(8)
+                .one_in(odds)
                 .then(|| self.wire.below(known.position.0 as u64) as i64);
             (known.epoch, earlier.map_or(known.position, Offset))
         };
