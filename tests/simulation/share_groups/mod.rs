@@ -157,13 +157,21 @@ pub(crate) fn run(plan: Plan) -> Result<Tally, String> {
 async fn drain(shared: Rc<Shared>) {
     let wire = &shared.wire;
     for key in consumed() {
-        let end = logs::read(wire, key).await.end;
+        let mut end = logs::read(wire, key).await.end;
         for group in GROUPS {
             let summary = move |member: Member| async move { member.share_store.summaries(group, &[key]).await };
-            while !matches!(
-                wire.inside(To::Leader(key), PATIENCE_MS, summary).await.as_deref(),
-                Some([Ok(Some(summary))]) if summary.start_offset == Some(end.0)
-            ) {
+            loop {
+                let start = match wire.inside(To::Leader(key), PATIENCE_MS, summary).await.as_deref() {
+                    Some([Ok(Some(summary))]) => summary.start_offset,
+                    _ => None,
+                };
+                // A marker may still have been on its way when the log was read.
+                if start > Some(end.0) {
+                    end = logs::read(wire, key).await.end;
+                }
+                if start == Some(end.0) {
+                    break;
+                }
                 wire.sleep(20).await;
             }
         }
