@@ -81,6 +81,8 @@ impl World {
     pub(crate) fn inject_store_fault(&mut self) {
         let cluster = Rc::clone(&self.cluster);
         let bucket = &cluster.bucket;
+        // Mixed histories upload so rarely that most ambushes are given up.
+        let last_ambush = if cluster.plan.plain_interval_ms > 0 { 59 } else { 35 };
         match bucket.below(12_000) {
             0..=1 => bucket.latency_ms.set(1 + bucket.below(400)),
             2..=4 => bucket.failure_percent.set(bucket.below(60)),
@@ -91,7 +93,9 @@ impl World {
                 cluster.count("outages of the store");
             }
             8..=19 => bucket.calm_down(),
-            20..=35 if self.store_watch.faults.ambush.is_none() => self.lay_ambush(STEPS[bucket.below(4) as usize]),
+            drawn @ 20..=59 if drawn <= last_ambush && self.store_watch.faults.ambush.is_none() => {
+                self.lay_ambush(STEPS[bucket.below(4) as usize])
+            }
             100..=199 => {
                 let image = cluster.image();
                 let keys = Vec::from_iter(image.catalogs().iter().map(|(key, _)| *key));
