@@ -15,8 +15,9 @@ use millrace_engine::{
     format::layout,
     kafka_batch::{self, NewRecord},
 };
-use millrace_net::kafka::messages::{
-    ProduceRequest, alter_partition_reassignments::*, elect_leaders::*, list_offsets::*,
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{ProduceRequest, alter_partition_reassignments::*, elect_leaders::*, list_offsets::*},
 };
 use serde_json::json;
 use uuid::Uuid;
@@ -117,6 +118,11 @@ impl Topic {
 
     /// Appends each list of records as a batch, with acks=all and pipelined requests.
     pub(super) fn append(self, scene: &mut Scene, batches: &[Vec<NewRecord>]) {
+        self.try_append(scene, batches).expect("the batches are acknowledged");
+    }
+
+    /// As [`append`](Self::append), but returns the first error.
+    pub(super) fn try_append(self, scene: &mut Scene, batches: &[Vec<NewRecord>]) -> Result<(), ResponseError> {
         self.end_offset(scene);
         let leader = self.leader(scene).expect("it has responded");
         let connection = Connection::open(&scene.cluster, leader, CLIENT_IP).expect("the leader runs");
@@ -129,9 +135,10 @@ impl Topic {
             for _ in 0..count {
                 let frame = connection.next_frame().await.expect("the leader responds");
                 let response = connection::decode::<ProduceRequest>(PRODUCE, &frame);
-                requests::produced(&response, self.key).expect("the batch is acknowledged");
+                requests::produced(&response, self.key)?;
             }
-        });
+            Ok(())
+        })
     }
 
     /// Appends each value as a batch.

@@ -4,10 +4,11 @@
 use std::path::Path;
 
 use millrace_engine::{LeaderEpoch, Offset, disk::sim::SimRng, host::Host};
+use millrace_net::kafka::errors::ResponseError;
 
 use super::super::{
     EMPTIED, block_path, plan, poll, repairs, start, stop,
-    topic::{ONE_IN_SYNC, Part, SMALL_SEGMENTS, Topic, folder_of},
+    topic::{ONE_IN_SYNC, Part, SMALL_SEGMENTS, Topic, folder_of, record},
 };
 use crate::{
     plan::one_of,
@@ -105,7 +106,12 @@ fn fail_follower(scene: &mut Scene, n: i64) {
     let follower = 1 - TOPIC.leader(scene).expect("it has responded");
     let segment = folder_of(TOPIC.key).join(format!("{n:020}.segment"));
     block_path(scene, follower, &segment);
-    TOPIC.append_values(scene, [TOPIC.padded_value(n, LARGE_BYTES)]);
+    let batch = vec![record(scene, None, Some(TOPIC.padded_value(n, LARGE_BYTES)))];
+    if let Err(error) = TOPIC.try_append(scene, &[batch]) {
+        // The leader begins a new epoch before the follower is emptied, which ends a request that still waits.
+        assert_eq!(error, ResponseError::NotLeaderOrFollower);
+        assert_eq!(TOPIC.leader(scene), Some(1 - follower));
+    }
     let elsewhere = Path::new("/").join(format!("elsewhere-{n}"));
     (scene.host(follower).rename(&segment, &elsewhere)).expect("the folder exists");
     TOPIC.wait_for_isr(scene, TOPIC.replicas);
