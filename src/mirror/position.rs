@@ -111,8 +111,8 @@ pub(super) struct Position {
     pub end: Offset,
     /// The source has nothing to copy between `end` and this offset.
     from: Offset,
-    /// ListOffsets has told that the source's log ends at `from`. A fetch proves no such thing: after a restart the high
-    /// watermark may be the log start, which may lie inside a batch.
+    /// ListOffsets has told that the source's log ends at `from`. A fetch proves no such thing: after a restart the
+    /// high watermark may be the log start, which may lie inside a batch.
     is_source_end: bool,
     /// The copy's last batch, until it has been compared with the source's.
     unchecked: Option<Fingerprint>,

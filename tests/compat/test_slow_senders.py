@@ -67,7 +67,9 @@ def test_lengths_that_are_only_stated(narrow):
 
 # Requests of up to 2 MiB have 3 MiB. Two slow senders exceed that, and one leaves room for the producer.
 @pytest.mark.parametrize(
-    "senders, stated, sent, longest", [(6, LARGE, 2_500_000, 1), (2, 1_900_000, 1_800_000, 10)], ids=["larger", "as large"]
+    "senders, stated, sent, longest",
+    [(6, LARGE, 2_500_000, 1), (2, 1_900_000, 1_800_000, 10)],
+    ids=["larger", "as large"],
 )
 @pytest.mark.alone
 def test_requests_that_are_half_there(narrow, senders, stated, sent, longest):
