@@ -14,8 +14,8 @@ The first form runs all parts, and one round of `programs`. Each part also runs 
   client     builds the client's packages, and tests its POSIX backend
   model      checks the models of replication with large bounds
   stutters   simulates a disk that stutters for an hour
-  seeds      looks for seeds that fail in the engine's crash tests and in the simulations, for 60
-             minutes unless stated. A failure names its seed
+  seeds      looks for seeds that fail in the engine's crash tests and in the simulations. It
+             begins rounds for 60 minutes unless stated, and runs at least one. A failure names its seed
 
 `programs` runs the client tests that have the marker `soak`:
   - Streams, Connect, Flink and other programs on one node and three, while brokers and programs are
@@ -44,12 +44,13 @@ if [ "${1:-}" = programs ] && [[ ${2:-5} =~ ^[1-9][0-9]*$ ]]; then
 fi
 
 seeds() { # MINUTES
-  local until=$((SECONDS + $1 * 60)) from
+  local until from
   # More of the first seeds than CI runs.
   MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace --test simulation
   # Other seeds in each run.
   from=$(date +%s)
-  while [ "$SECONDS" -lt "$until" ]; do
+  until=$((SECONDS + $1 * 60))
+  while true; do
     echo "soak.sh: seeds from $from" >&2
     export MILLRACE_SEEDS_FROM=$from
     cargo run --quiet -p millrace-sim -- --seeds 5000 --from "$from"
@@ -58,6 +59,7 @@ seeds() { # MINUTES
     MILLRACE_TEST_GROUP_SEEDS=2000 cargo test --quiet -p millrace-cluster --test it histories
     cargo build --quiet
     MILLRACE_SEEDS=5000 cargo test --quiet -p millrace-client --test it -- seeded scripted
+    [ "$SECONDS" -lt "$until" ] || break
     from=$((from + 10000))
   done
 }
