@@ -1,45 +1,18 @@
 //! A process dies while a loading coordinator holds its join.
 
-use millrace::shard::topics::OFFSETS_TOPIC;
-use millrace_cluster::{controller::topics, group::modern::Heartbeat};
+use millrace_cluster::group::modern::Heartbeat;
 use millrace_net::kafka::messages::{DescribeGroupsRequest, JoinGroupRequest, join_group::JoinGroupRequestProtocol};
-use uuid::Uuid;
 
-use super::{
-    Scene,
-    steps::{first_partition, to_leader, topic_on},
-    writer::GROUP_LOG,
-};
-use crate::{
-    heartbeats,
-    plan::Plan,
-    requests::{self, OFFSET_COMMIT},
-    wire::To,
-};
+use super::{Scene, deleted_topics::loading_without_quorum, steps::to_leader, writer::GROUP_LOG};
+use crate::{heartbeats, wire::To};
 
 /// Time for which the load waits, ms. A request is held for longer.
 const LOAD_MS: i64 = 500;
 /// Time after which the process dies, ms.
 const LIFE_MS: u64 = 100;
 
-/// The coordinator on node 0 has offsets of a deleted topic, so its load waits for the paused quorum.
 fn loading() -> Scene {
-    let deleted = first_partition(Uuid::from_u128(30));
-    let founding = [
-        topic_on(GROUP_LOG, OFFSETS_TOPIC, &[0], &[]),
-        topic_on(deleted, "deleted", &[1], &[]),
-    ];
-    let plan = Plan::new(1).with(founding.concat());
-    let mut scene = Scene::new(plan.set("broker.session.timeout.ms", 5_000));
-    let commit = (OFFSET_COMMIT, requests::commit("other", &[(deleted, 7, String::new())]));
-    to_leader(&mut scene, GROUP_LOG, commit, |r| r.topics[0].partitions[0].error_code).expect("a commit");
-    scene.kill(0);
-    scene.stage.apply(1, topics::delete(deleted.topic)).expect("a change");
-    scene.start(0);
-    scene.until("the coordinator loads", |world| world.cluster.serving(0).is_some());
-    scene.pause(1, LOAD_MS);
-    scene.pause(2, LOAD_MS);
-    scene
+    loading_without_quorum(Vec::new(), LOAD_MS)
 }
 
 #[test]

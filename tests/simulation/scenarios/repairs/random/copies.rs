@@ -104,6 +104,7 @@ fn expect_repair_after_restart(scene: &mut Scene, node: usize) {
 fn fail_follower(scene: &mut Scene, n: i64) {
     TOPIC.end_offset(scene);
     let follower = 1 - TOPIC.leader(scene).expect("it has responded");
+    let epoch = TOPIC.partition(scene).leader_epoch;
     let segment = folder_of(TOPIC.key).join(format!("{n:020}.segment"));
     block_path(scene, follower, &segment);
     let batch = vec![record(scene, None, Some(TOPIC.padded_value(n, LARGE_BYTES)))];
@@ -111,6 +112,7 @@ fn fail_follower(scene: &mut Scene, n: i64) {
         // The leader begins a new epoch before the follower is emptied, which ends a request that still waits.
         assert_eq!(error, ResponseError::NotLeaderOrFollower);
         assert_eq!(TOPIC.leader(scene), Some(1 - follower));
+        assert!(TOPIC.partition(scene).leader_epoch > epoch);
     }
     let elsewhere = Path::new("/").join(format!("elsewhere-{n}"));
     (scene.host(follower).rename(&segment, &elsewhere)).expect("the folder exists");
