@@ -1,14 +1,17 @@
 #!/usr/bin/env bash
 # Checks that Rust programs written for the last release still compile.
 set -euo pipefail
-if [[ ${1:-} =~ ^(help|-) ]]; then
+if [[ ${1:-} =~ ^(help|-) && $* != --freeze ]]; then
   cat <<'HELP'
 usage: scripts/check-api.sh [CRATE…]
+       scripts/check-api.sh --freeze
 
 Compares the public items of library crates, with all their features, against the commit in
 tests/compat/upgrade-from. Without arguments it checks every library crate of that commit. The exit
 code is 1 if an item was removed or changed. cargo-semver-checks is compiled into target/test-tools
 if it is missing, which takes some minutes.
+
+--freeze writes tests/released_paths.rs instead, which imports every public path of that commit.
 HELP
   [[ $1 =~ ^(help|-h|--help)$ ]] || exit 2
   exit
@@ -21,7 +24,6 @@ if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
   echo "check-api.sh: commit $release is not in this clone; run git fetch --unshallow" >&2
   exit 1
 fi
-scripts/test-tools.sh "$TOOLS" api
 
 # Both versions are built in one folder, so that they share their compiled dependencies. Files get
 # the current time, or else cargo would take one version for the other.
@@ -44,7 +46,7 @@ describe() { # FOLDER FOR THE JSON FILES
 
 git archive "$release" | unpack
 crates=("$@")
-if [ $# = 0 ]; then
+if [[ $* =~ ^(--freeze)?$ ]]; then
   libraries=$(cargo metadata --no-deps --format-version 1 --manifest-path "$WORK/sources/Cargo.toml" | python3 -c '
 import json, sys
 packages = json.load(sys.stdin)["packages"]
@@ -52,6 +54,13 @@ print(*(p["name"] for p in packages if any("lib" in target["kind"] for target in
   read -r -a crates <<<"$libraries"
 fi
 describe "$WORK/released"
+if [ "$*" = --freeze ]; then
+  # These crates are parts of tests.
+  rm -f "$WORK"/released/millrace_{fuzz,sim}.json
+  scripts/public-api.py test "$WORK"/released/*.json >tests/released_paths.rs
+  exit
+fi
+scripts/test-tools.sh "$TOOLS" api
 git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | unpack
 describe "$WORK/current"
 
