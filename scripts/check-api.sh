@@ -35,12 +35,13 @@ unpack() { # < ARCHIVE
 
 # cargo-semver-checks can run rustdoc itself, but then ignores Cargo.lock and the [patch] that builds
 # the raft crate without protoc. Stable rustdoc writes JSON only with RUSTC_BOOTSTRAP.
-describe() { # FOLDER FOR THE JSON FILES
+describe() { # FOLDER FOR THE JSON FILES, FURTHER CRATES…
+  local described=("${crates[@]}" "${@:2}")
   rm -rf "$1" "$WORK/target/doc"
   RUSTC_BOOTSTRAP=1 CARGO_PROFILE_DEV_OPT_LEVEL=0 \
     RUSTDOCFLAGS="-Z unstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow" \
     cargo doc --quiet --locked --lib --no-deps --all-features --manifest-path "$WORK/sources/Cargo.toml" \
-    --target-dir "$WORK/target" "${crates[@]/#/--package=}"
+    --target-dir "$WORK/target" "${described[@]/#/--package=}"
   mv "$WORK/target/doc" "$1"
 }
 
@@ -62,7 +63,15 @@ if [ "$*" = --freeze ]; then
 fi
 scripts/test-tools.sh "$TOOLS" api
 git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | unpack
-describe "$WORK/current"
+parts=()
+[[ " ${crates[*]} " != *" millrace "* ]] || parts=(millrace-broker)
+describe "$WORK/current" "${parts[@]}"
+# The crate `millrace` re-exports its parts, and cargo-semver-checks does not look into other crates.
+if [ ${#parts[@]} != 0 ]; then
+  files=("${parts[@]/%/.json}")
+  (cd "$WORK/current" && "$OLDPWD/scripts/public-api.py" inline millrace.json "${files[@]//-/_}" >whole.json &&
+    mv whole.json millrace.json)
+fi
 
 # Whether a report's only findings are type parameters on methods that had none. No caller can have named
 # those, and `arguments.rs` of the client says why they are inferred.

@@ -12,7 +12,7 @@ usage: scripts/test.sh [all | quick | lint | rust [TARGET [FILTER…]] | clients
             the client for macOS, and its packages; the model of majority commits
   rust      clippy, docs; unit, property, crash and simulation tests. With a TARGET it builds and
             runs only that: a test program such as `simulation`, `it` or `documents`, or `lib`, `bins`
-            or `doc`. `engine:it` runs only that of millrace-engine, and `millrace:lib` the broker's
+            or `doc`. `engine:it` runs only that of millrace-engine, and `broker:lib` the broker's
             unit tests. Further arguments go to the program, such as a filter or --nocapture
   clients   real clients and tools against brokers of this checkout. It builds the broker, and
             the other programs that the selected tests run

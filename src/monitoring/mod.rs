@@ -47,9 +47,9 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
+pub use millrace_broker::server::MonitoringError;
 use millrace_engine::sync::{Budget, concurrently};
 use rustix::thread::sched_setaffinity;
-use thiserror::Error;
 
 pub use self::console::browse;
 #[doc(hidden)]
@@ -68,7 +68,6 @@ use crate::{
     config::{BrokerSettings, StaticSettings},
     host::priority,
     kafka::{
-        auth::security::SecurityError,
         limits::connection_counts::{ConnectionCounts, LimitsByAddress, RefusalReason},
         listen::ListenError,
         service::Service,
@@ -95,17 +94,6 @@ const CONNECTIONS_MAX_PER_ADDRESS: usize = 16;
 pub struct Bound {
     listener: TcpListener,
     protection: Protection,
-}
-
-/// Why metrics cannot be served.
-#[derive(Debug, Error)]
-pub enum MonitoringError {
-    /// The address is invalid, or was chosen and cannot be bound.
-    #[error(transparent)]
-    Listen(#[from] ListenError),
-    /// They cannot be protected as configured.
-    #[error(transparent)]
-    Security(#[from] SecurityError),
 }
 
 /// Binds the address of `admin.listen`. Several brokers of one host have the same default: those

@@ -5,6 +5,7 @@ import re
 import subprocess
 import time
 
+import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
@@ -70,3 +71,18 @@ def test_slow_requests_say_where_their_time_went(make_broker):
     assert re.search(r"api=\w+ peer=127.0.0.1:\d+ all_ms=\d+ receive_ms=\d+ wait_ms=\d+ (check_ms=\d+ )?handle_ms=\d+ "
                      r"longest_journal_write_ms=\d+ longest_pause_ms=\d+", line), line
     assert millrace(broker, "config", "set", "broker", "0", "slow.request.log.ms=0").returncode == 0
+
+
+@pytest.mark.parametrize("form", ["text", "json"])
+def test_modules_are_named_and_filtered_by_their_public_paths(make_broker, form):
+    def targets():
+        lines = broker.log_text().splitlines()
+        if form == "json":
+            return {json.loads(line)["target"] for line in lines}
+        return {line.split()[2].removesuffix(":") for line in lines}
+
+    levels = "off,millrace::server=info,millrace::server::shards=off,millrace::monitoring=info"
+    settings = {"logging.format": form, "logging.level": levels, "admin.listen": "127.0.0.1:0"}
+    broker = make_broker(settings=settings)
+    assert broker.stop() == 0
+    assert targets() == {"millrace::server", "millrace::monitoring"}

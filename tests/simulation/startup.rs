@@ -1,4 +1,4 @@
-//! A broker's process on a simulated machine. `src/server/assemble.rs` starts and stops its shards, and
+//! A broker's process on a simulated machine. `src/broker/server/assemble.rs` starts and stops its shards, and
 //! this file stands in for the sockets and for the data folder's own files.
 
 use std::{

@@ -100,7 +100,7 @@ fn paths_in(text: &str) -> Vec<PathBuf> {
 #[test]
 fn paths_in_documents_exist() {
     // What a broker makes in its data folder, and the placeholder for a file that is to be written.
-    let others = ["removed/", "proptest-regressions/", "src/kafka/handlers/NAME.rs"].map(PathBuf::from);
+    let others = ["removed/", "proptest-regressions/", "src/broker/kafka/handlers/NAME.rs"].map(PathBuf::from);
     for document in documents() {
         for path in paths_in(&read(&document)) {
             let exists = root().join(&path).exists() || others.contains(&path);

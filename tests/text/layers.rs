@@ -1,11 +1,13 @@
-//! The layers of the broker: each module of `src/` may use only the layers before its own. And in
-//! every crate, no cycle of imports crosses a folder.
+//! The layers of the broker: each module of `src/broker/` may use only the layers before its own.
+//! And in every crate, no cycle of imports crosses a folder.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fs,
     path::{Path, PathBuf},
 };
+
+const BROKER: &str = "src/broker";
 
 /// Modules that every layer may use; they use only each other.
 const BASE: &[&str] = &[
@@ -16,6 +18,7 @@ const BASE: &[&str] = &[
     "hangups",
     "host",
     "log_rate_limiter",
+    "log_targets",
     "logging",
     "random",
     "router",
@@ -96,7 +99,7 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The module of a file, whose path is relative to `src/`.
+/// The module of a file, whose path is relative to the folder of its crate's root.
 fn module_of(file: &str) -> Names<'_> {
     let names = file.trim_end_matches(".rs").split('/');
     names.filter(|name| !["mod", "lib"].contains(name)).collect()
@@ -198,14 +201,21 @@ fn upward(file: &str, code: &str) -> Vec<String> {
     };
     used.into_iter()
         .filter(|module| *module != own && !may_use(module))
-        .map(|module| format!("src/{file} uses {module}"))
+        .map(|module| format!("{BROKER}/{file} uses {module}"))
         .collect()
 }
 
-/// Each file below a folder `src`: its path from there, and its code.
+/// Each file of the crate whose root is in this folder: its path from there, and its code.
 fn read_crate(root: &Path) -> Vec<(String, String)> {
     let mut files = Vec::new();
     sources(root, &mut files);
+    let is_other_crate = |folder: &Path| folder.join("Cargo.toml").exists();
+    files.retain(|file| {
+        !file
+            .ancestors()
+            .take_while(|folder| *folder != root)
+            .any(is_other_crate)
+    });
     let read = |path: &PathBuf| {
         let file = path.strip_prefix(root).expect("it is in there");
         let code = fs::read_to_string(path).expect("a readable source");
@@ -276,7 +286,7 @@ fn no_cycle_of_imports_crosses_a_folder() {
     for folder in SOURCES {
         sources(&root.join(folder), &mut files);
     }
-    let is_root = |file: &&PathBuf| file.ends_with("src/lib.rs") || file.ends_with("src/main.rs");
+    let is_root = |file: &&PathBuf| file.ends_with("lib.rs") || file.ends_with("src/main.rs");
     let crates: BTreeSet<&Path> = files.iter().filter(is_root).filter_map(|file| file.parent()).collect();
     assert!(crates.len() >= SOURCES.len(), "the crates are in {}", root.display());
     let mut wrong = Vec::new();
@@ -326,7 +336,7 @@ fn cycles_are_found_however_they_are_written() {
 
 #[test]
 fn no_layer_uses_one_above_it() {
-    let root = repository().join("src");
+    let root = repository().join(BROKER);
     let files = read_crate(&root);
     assert!(files.len() > 50, "the sources are in {}", root.display());
     // Released paths lead to modules that have moved to higher layers.
@@ -341,7 +351,7 @@ fn no_layer_uses_one_above_it() {
 
 #[test]
 fn the_layers_take_time_tasks_and_files_from_their_host() {
-    let files = read_crate(&repository().join("src"));
+    let files = read_crate(&repository().join(BROKER));
     let is_simulated = |file: &str| {
         let is_in_layer = module_of(file).first().is_some_and(|module| LAYERS.contains(module));
         is_in_layer && !LINUX_ONLY.iter().any(|path| file.starts_with(path))
@@ -352,7 +362,7 @@ fn the_layers_take_time_tasks_and_files_from_their_host() {
             .lines()
             .filter(|line| !line.contains("// Linux only: "));
         let ambient = lines.filter(|line| AMBIENT.iter().any(|call| line.contains(call)));
-        wrong.extend(ambient.map(|line| format!("src/{file}: {}", line.trim())));
+        wrong.extend(ambient.map(|line| format!("{BROKER}/{file}: {}", line.trim())));
     }
     assert!(wrong.is_empty(), "ask the `Host` instead:\n{}", wrong.join("\n"));
 }

@@ -152,7 +152,7 @@ impl World {
         if let Verdict::YieldTo(successor) = verdict {
             let records = yielding::elect(image, n.id, &[Yield::new(KEY, n.epoch(), successor)]);
             // Only in-sync and eligible replicas are sure to know of a deletion. A broker takes the others'
-            // log start from the metadata (`src/replication/deletions.rs`), which this model lacks.
+            // log start from the metadata (`src/broker/replication/deletions.rs`), which this model lacks.
             if !n.image.isr.contains(&successor) && !n.image.elr.contains(&successor) {
                 self.deleted = Offset(0);
             }

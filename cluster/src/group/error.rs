@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-/// Why the group coordinator refuses a request. `src/kafka/errors.rs` maps these to Kafka's codes.
+/// Why the group coordinator refuses a request. `src/broker/kafka/errors.rs` maps these to Kafka's codes.
 #[derive(Debug, Error, Clone, Copy, PartialEq, Eq)]
 pub enum GroupError {
     /// Empty group id.

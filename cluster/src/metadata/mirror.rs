@@ -1,4 +1,4 @@
-//! Which topics belong to a mirror, and whether clients may write to them. `src/mirror/` has the rest.
+//! Which topics belong to a mirror, and whether clients may write to them. `src/broker/mirror/` has the rest.
 //!
 //! Like the slack of partitions, this is kept among the configuration entries, under names that no
 //! topic can have. A guard is one entry for all topics of a mirror, so they become writable at once.

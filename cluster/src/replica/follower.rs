@@ -1,6 +1,6 @@
 //! A follower's decisions: what it does with one request of a leader.
 //!
-//! Owns no log and no time. `src/replication/following.rs` runs it against a real log,
+//! Owns no log and no time. `src/broker/replication/following.rs` runs it against a real log,
 //! `cluster/sim` against a simulated one; both carry out the [`Decision`] and answer.
 
 use std::ops::Range;

@@ -1,7 +1,7 @@
 //! One replica of a partition: its role under the latest leader epoch, and what clients and other
 //! nodes get from it in that role.
 //!
-//! Owns no log and no time. `src/replication` runs it beside a partition's log, `cluster/sim`
+//! Owns no log and no time. `src/broker/replication` runs it beside a partition's log, `cluster/sim`
 //! beside a simulated one.
 //!
 //! # Invariants

@@ -1,0 +1,66 @@
+//! Settings of brokers, topics and groups.
+//!
+//! The tables in `entries.rs` and `topic_entries.rs` make the registry that text is checked against,
+//! the typed structs that the broker's code reads, and the reference for users. `choices.rs` has
+//! their enums. [`Sources`] collects what file, environment and command line say;
+//! [`StaticSettings`] is what counts of it. Names are Kafka's where Kafka has the setting; its other
+//! names are in `kafka_names.rs`. `group_entries.rs` is the table of group settings, and
+//! [`GroupSources`] combines them with the broker's.
+//!
+//! `sources.rs` reads `files.rs` (TOML, and Java's properties), `value.rs` parses and
+//! `suggestions.rs` finds the name that was meant. `listeners.rs` understands Kafka's `listeners`,
+//! `listener_settings.rs` what is set for one of them, and [`Alterable`] are the settings that can
+//! change while the broker runs. `dynamic.rs` applies those changes. `restrictions.rs` has the values
+//! that must not be ignored, and `tls.rs` makes stores of the `ssl.…` settings. [`units`] reads and
+//! prints times and sizes. What clients need too is in [`millrace_net::settings`].
+//!
+//! Tiered storage has `object_store.rs` for the store's place and credentials, `tiering.rs` for its other
+//! settings, and `tiering_rules.rs` for what a tiered topic's settings must keep together.
+
+mod alterable;
+mod choices;
+mod dynamic;
+mod entries;
+mod errors;
+mod files;
+mod group_entries;
+mod groups;
+mod kafka_names;
+mod listener_settings;
+mod listeners;
+#[doc(hidden)]
+pub mod object_store;
+mod reference;
+pub mod registry;
+pub(crate) mod restrictions;
+mod sources;
+mod static_settings;
+mod suggestions;
+mod tiering;
+mod tiering_rules;
+mod tls;
+mod topic_entries;
+pub mod units;
+mod value;
+
+pub use alterable::Alterable;
+pub(crate) use alterable::{AlterableWith, check_defaults};
+pub use choices::{
+    AdminProtocol, AuthorizerClass, CleanupPolicy, CompressionType, Durability, GroupAssignor, GroupMigration,
+    LocalSocketUsers, LogFormat, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement,
+    SslClientAuth, TimestampType, TlsVersion,
+};
+pub(crate) use dynamic::dynamic_value;
+pub use entries::{BrokerSettings, MEMORY_MIN};
+pub use errors::{ConfigError, Origin};
+pub use files::read_properties;
+pub use group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
+pub use groups::GroupSources;
+pub use millrace_net::settings::stores::StoreError;
+pub use reference::{as_json, as_toml, for_terminal};
+pub use sources::Sources;
+pub use static_settings::StaticSettings;
+pub(crate) use tiering::{TieringSettings, TopicTiering, is_tiered};
+pub(crate) use tiering_rules::{check_mirrored, check_topic};
+pub use topic_entries::TopicSettings;
+pub use value::{ByteSize, Decimal, Kind};

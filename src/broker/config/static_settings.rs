@@ -1,0 +1,337 @@
+//! Broker settings as they are after the start, and the typed settings that the broker's code
+//! reads.
+
+use std::{collections::BTreeMap, fmt, time::Duration};
+
+use super::{
+    choices::{AdminProtocol, SecurityProtocol},
+    entries::BrokerSettings,
+    registry::{Entry, Scope, find_broker_setting, find_topic_setting},
+    topic_entries::TopicSettings,
+    value,
+};
+
+/// The settings for slow and silent nodes. They are not in [`BrokerSettings`], which other crates construct.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct FaultTimeouts {
+    /// Silence after which a broker of a cluster that is not busy is fenced.
+    pub(crate) failover: Duration,
+    pub(crate) straggler_min: Duration,
+    pub(crate) slow_disk: Duration,
+}
+
+/// Broker settings from file, environment and command line, as checked text. DescribeConfigs
+/// reports it; everything else reads [`BrokerSettings`] and [`TopicSettings`]. Passwords and keys
+/// are exposed only as secrets in those two types, and to the schema registry's client.
+#[derive(Clone, Default)]
+pub struct StaticSettings {
+    set: BTreeMap<&'static str, String>,
+    /// Defaults that depend on this host.
+    host_defaults: BTreeMap<&'static str, String>,
+    ignored: Vec<String>,
+    invalid: Vec<String>,
+    /// The listeners for clients by name, each with the settings in which it differs.
+    listeners: Vec<(String, BTreeMap<&'static str, String>)>,
+}
+
+impl fmt::Debug for StaticSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.given()).finish()
+    }
+}
+
+impl StaticSettings {
+    pub(super) fn new(
+        set: BTreeMap<&'static str, String>,
+        ignored: Vec<String>,
+        listeners: Vec<(String, BTreeMap<&'static str, String>)>,
+    ) -> Self {
+        Self {
+            set,
+            host_defaults: BTreeMap::new(),
+            ignored,
+            invalid: Vec::new(),
+            listeners,
+        }
+    }
+
+    pub(super) fn with_invalid(self, invalid: Vec<String>) -> Self {
+        Self { invalid, ..self }
+    }
+
+    /// The listeners for clients by name, each with the settings that count for it.
+    #[must_use]
+    pub fn listeners(&self) -> Vec<(String, BrokerSettings)> {
+        let listeners = self.listeners.iter().map(|(name, own)| {
+            let value = |name| own.get(name).map_or_else(|| self.value(name), String::as_str);
+            (name.clone(), BrokerSettings::read(value))
+        });
+        listeners.collect()
+    }
+
+    /// The settings that protect the address of metrics and the console. Without
+    /// `admin.security.protocol` they are those of the listener that asks most of its clients,
+    /// since others may be for this host only; with it, those of the first listener.
+    #[must_use]
+    pub fn of_admin(&self) -> BrokerSettings {
+        let own = self.broker(|_| None);
+        let strictness = |settings: &BrokerSettings| match settings.security_protocol {
+            SecurityProtocol::Plaintext => 0,
+            SecurityProtocol::Ssl => 1,
+            SecurityProtocol::SaslPlaintext => 2,
+            SecurityProtocol::SaslSsl => 3,
+        };
+        let mut all = self.listeners().into_iter().map(|(_, settings)| settings);
+        let found = match own.admin_security_protocol {
+            AdminProtocol::AsClients => all.max_by_key(strictness),
+            _ => all.next(),
+        };
+        found.unwrap_or(own)
+    }
+
+    /// Kafka's settings that were given and have no effect.
+    #[must_use]
+    pub fn ignored(&self) -> &[String] {
+        &self.ignored
+    }
+
+    /// What is wrong with each value that was given, is invalid, and does not stop the start.
+    #[must_use]
+    pub fn invalid(&self) -> &[String] {
+        &self.invalid
+    }
+
+    /// Whether a `log.cleaner.*` value is invalid. The default might remove records that were meant
+    /// to stay.
+    #[must_use]
+    pub fn stops_cleaner(&self) -> bool {
+        self.invalid().iter().any(|reason| reason.contains("log.cleaner."))
+    }
+
+    /// The settings that were given, with their values, or `[hidden]` for passwords and keys.
+    pub fn given(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.set.keys().map(|name| (*name, self.get(name)))
+    }
+
+    /// Replaces the default of a setting on this host.
+    ///
+    /// # Panics
+    /// If there is no such broker setting, or it does not take the value.
+    pub fn set_host_default(&mut self, name: &str, value: &str) {
+        let entry = entry(name);
+        let value = entry
+            .check(value)
+            .unwrap_or_else(|e| panic!("default on this host: {e}"));
+        self.host_defaults.insert(entry.name, value);
+    }
+
+    /// Value of a setting, or `[hidden]` for a password or key.
+    ///
+    /// # Panics
+    /// If there is no such broker setting.
+    #[must_use]
+    pub fn get(&self, name: &str) -> &str {
+        entry(name).kind.shown(self.value(name))
+    }
+
+    /// The URLs of the schema registry and its login, if there is a registry.
+    #[doc(hidden)]
+    pub fn schema_registry(&self) -> Option<(&str, Option<&str>)> {
+        let given = |name| Some(self.value(name)).filter(|value| !value.is_empty());
+        Some((
+            given("schema.registry.url")?,
+            given("schema.registry.basic.auth.user.info"),
+        ))
+    }
+
+    pub(crate) fn fault_timeouts(&self) -> FaultTimeouts {
+        const FAILOVER: &str = "broker.failover.timeout.ms";
+        const SESSION: &str = "broker.session.timeout.ms";
+        let read = |name| value::read::<Duration>(name, self.value(name));
+        FaultTimeouts {
+            failover: match self.is_set(SESSION) && !self.is_set(FAILOVER) {
+                true => read(SESSION),
+                false => read(FAILOVER).min(read(SESSION)),
+            },
+            straggler_min: read("replica.straggler.time.min.ms"),
+            slow_disk: read("broker.slow.disk.timeout.ms"),
+        }
+    }
+
+    pub(crate) fn allows_unproven_elections(&self) -> bool {
+        self.read("unproven.leader.election.enable")
+    }
+
+    pub(crate) fn clock_skew_max_ms(&self) -> i64 {
+        self.read("broker.clock.skew.max.ms")
+    }
+
+    pub(crate) fn set_aside_bytes_max(&self) -> u64 {
+        self.read::<value::ByteSize>("set.aside.max.bytes").0
+    }
+
+    /// A setting that [`BrokerSettings`] lacks.
+    fn read<T: value::Value>(&self, name: &str) -> T {
+        value::read(name, self.value(name))
+    }
+
+    fn value(&self, name: &str) -> &str {
+        self.set.get(name).map_or_else(|| self.default_of(name), String::as_str)
+    }
+
+    /// Default of a setting on this host.
+    ///
+    /// # Panics
+    /// If there is no such broker setting.
+    #[must_use]
+    pub fn default_of(&self, name: &str) -> &str {
+        (self.host_defaults.get(name)).map_or_else(|| entry(name).default, String::as_str)
+    }
+
+    /// Whether file, environment or command line give a value.
+    #[must_use]
+    pub fn is_set(&self, name: &str) -> bool {
+        self.set.contains_key(name)
+    }
+
+    /// Typed settings of this broker. `dynamic` gives the values that were set while it runs, if
+    /// there are any.
+    #[must_use]
+    pub fn broker<'a>(&'a self, dynamic: impl Fn(&str) -> Option<&'a str>) -> BrokerSettings {
+        BrokerSettings::read(|name| self.in_force(name, &dynamic))
+    }
+
+    /// Typed settings of a topic. `configured` gives the values that were set on the topic.
+    ///
+    /// A value that this version does not know, as another version on another node may have taken
+    /// it, counts as not set.
+    #[must_use]
+    pub fn topic<'a>(&'a self, configured: impl Fn(&str) -> Option<&'a str>) -> TopicSettings {
+        self.topic_with_defaults(configured, |_| None)
+    }
+
+    /// As [`topic`](Self::topic), where `dynamic` gives the broker settings that were set at run
+    /// time: some are defaults of topic settings.
+    #[must_use]
+    pub fn topic_with_defaults<'a>(
+        &'a self,
+        configured: impl Fn(&str) -> Option<&'a str>,
+        dynamic: impl Fn(&str) -> Option<&'a str>,
+    ) -> TopicSettings {
+        TopicSettings::read(|name| {
+            let entry = find_topic_setting(name).unwrap_or_else(|| panic!("no topic setting {name}"));
+            let of_topic = configured(name).filter(|value| entry.check(value).is_ok());
+            of_topic.unwrap_or_else(|| match entry.scope {
+                Scope::Topic { broker: Some(broker) } => self.in_force(broker, &dynamic),
+                _ => entry.default,
+            })
+        })
+    }
+
+    pub(super) fn in_force<'a>(&'a self, name: &str, dynamic: impl Fn(&str) -> Option<&'a str>) -> &'a str {
+        let of_run_time = dynamic(name).filter(|value| entry(name).is_dynamic() && entry(name).check(value).is_ok());
+        of_run_time.unwrap_or_else(|| self.value(name))
+    }
+}
+
+fn entry(name: &str) -> &'static Entry {
+    find_broker_setting(name).unwrap_or_else(|| panic!("no broker setting {name}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::config::{
+        choices::{CleanupPolicy, CompressionType},
+        registry::{broker_settings, topic_settings},
+        value::{ByteSize, Kind},
+    };
+
+    fn set(values: &[(&'static str, &str)]) -> StaticSettings {
+        let set = values.iter().map(|(name, value)| (*name, (*value).to_owned()));
+        StaticSettings::new(set.collect(), Vec::new(), Vec::new())
+    }
+
+    /// The smallest and the largest number, and every word, that a kind allows.
+    fn extremes(kind: Kind) -> Vec<String> {
+        match kind {
+            Kind::Int(min, max) | Kind::Long(min, max) => vec![min.to_string(), max.to_string()],
+            Kind::IntOr(other, min, max) => [other, min, max].map(|n| n.to_string()).into(),
+            Kind::OneOf(words) | Kind::ListOf(words) => words.iter().map(|w| (*w).to_owned()).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    #[test]
+    fn types_hold_every_value_that_the_registry_allows() {
+        for entry in broker_settings() {
+            for value in extremes(entry.kind) {
+                let _ = set(&[(entry.name, &value)]).broker(|_| None);
+            }
+        }
+        for entry in topic_settings() {
+            for value in extremes(entry.kind) {
+                let _ = StaticSettings::default().topic(|name| (name == entry.name).then_some(&value));
+            }
+        }
+    }
+
+    #[test]
+    fn a_topic_has_its_own_settings_before_the_defaults_of_the_broker() {
+        let broker = set(&[("log.retention.ms", "5"), ("log.segment.bytes", "65536")]);
+        let topic = broker.topic(|name| match name {
+            "retention.ms" => Some("-1"),
+            "cleanup.policy" => Some(""),
+            "compression.type" => Some("brotli"),
+            _ => None,
+        });
+        assert_eq!(topic.retention, None);
+        assert_eq!(topic.segment_bytes, ByteSize(65536));
+        assert_eq!(topic.cleanup_policy, []);
+        assert_eq!(topic.compression_type, CompressionType::Producer, "of a newer version");
+        let unset = broker.topic(|_| None);
+        assert_eq!(unset.retention, Some(Duration::from_millis(5)));
+        assert_eq!(unset.cleanup_policy, [CleanupPolicy::Delete]);
+    }
+
+    #[test]
+    fn defaults_of_topics_change_while_the_broker_runs() {
+        let broker = set(&[("log.cleaner.delete.retention.ms", "5")]);
+        let topic = broker.topic_with_defaults(
+            |name| (name == "min.compaction.lag.ms").then_some("1"),
+            |name| name.ends_with(".ms").then_some("7"),
+        );
+        assert_eq!(topic.delete_retention, Duration::from_millis(7));
+        assert_eq!(topic.min_compaction_lag, Duration::from_millis(1), "the topic's own");
+        assert_eq!(topic.segment, Duration::from_millis(7));
+    }
+
+    #[test]
+    fn only_dynamic_settings_change_while_the_broker_runs() {
+        let settings = set(&[("num.partitions", "3")]);
+        let changed = settings.broker(|name| match name {
+            "num.partitions" => Some("9"),
+            "leader.replication.throttled.rate" => Some("1000"),
+            _ => None,
+        });
+        assert_eq!(
+            (changed.num_partitions, changed.leader_replication_throttled_rate),
+            (3, 1000)
+        );
+    }
+
+    #[test]
+    fn a_default_of_the_host_gives_way_to_a_value() {
+        let mut settings = set(&[]);
+        settings.set_host_default("memory", "128MiB");
+        assert_eq!((settings.get("memory"), settings.is_set("memory")), ("128MiB", false));
+        let mut settings = set(&[("memory", "2GiB")]);
+        settings.set_host_default("memory", "128MiB");
+        assert_eq!(
+            (settings.get("memory"), settings.default_of("memory")),
+            ("2GiB", "128MiB")
+        );
+    }
+}

@@ -1,0 +1,19 @@
+//! The host that a broker runs on: its cores ([`cpus`], [`placement`]), its [`memory`], the limits
+//! of a [`container`], and what a killed process still holds ([`leftovers`]). [`sizing`] chooses
+//! the defaults of `cores` and `memory`, [`doctor`] checks whether the host has what a broker
+//! needs, and [`priority`] keeps side work from delaying requests. [`client`] is the thread of a
+//! mirror's connections.
+
+pub(crate) mod client;
+#[doc(hidden)]
+pub mod clock;
+pub mod container;
+pub mod cpus;
+pub mod doctor;
+pub(crate) mod leftovers;
+pub mod memory;
+pub mod placement;
+#[doc(hidden)]
+pub mod priority;
+#[doc(hidden)]
+pub mod sizing;

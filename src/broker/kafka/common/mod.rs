@@ -1,0 +1,24 @@
+//! What several handlers share, one file for each subject.
+
+pub mod acls;
+pub mod check;
+pub(super) mod commits;
+pub mod configs;
+pub mod core_dirs;
+pub mod create;
+pub mod dead_letters;
+pub mod features;
+pub(super) mod members;
+pub mod operations;
+pub mod quota_entities;
+pub mod raft_voters;
+pub mod repeats;
+#[doc(hidden)]
+pub mod set_aside;
+pub mod share_offsets;
+#[doc(hidden)]
+pub mod tier_status;
+pub mod topics;
+pub mod transactions;
+#[doc(hidden)]
+pub mod usage;

@@ -1,0 +1,280 @@
+//! The state of a shard that serves Kafka clients, and what connections and handlers exchange: the
+//! client ([`Peer`]) and the response ([`Reply`]).
+//!
+//! Its parts are [`endpoints`] (addresses that clients see), [`sessions`] (of fetches),
+//! [`share_sessions`], [`quotas`] (how fast clients may be), [`idle`] (closes connections without
+//! traffic) and [`api_stats`].
+
+pub mod api_stats;
+pub mod endpoints;
+pub mod idle;
+pub(crate) mod local;
+mod owner;
+mod peer;
+pub mod quotas;
+mod reply;
+pub mod sessions;
+pub mod share_sessions;
+#[doc(hidden)]
+pub mod subscriptions;
+mod unappended;
+
+use std::{
+    cell::{Cell, OnceCell, RefCell},
+    net::IpAddr,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+use millrace_engine::{delays::Delays, host::Host, pool::Allowance, sync::Budget};
+
+use self::{
+    api_stats::ApiStats,
+    endpoints::{Departures, Endpoints},
+    idle::Connections,
+    sessions::Sessions,
+    share_sessions::ShareSessions,
+    subscriptions::Subscriptions,
+};
+pub use self::{local::Local, owner::Owner, peer::Peer, reply::Reply, unappended::Unappended};
+use super::{
+    auth::{authorizer::Authorizer, security::Security},
+    limits::{
+        buckets::Buckets, connection_counts::ConnectionCounts, long_responses::LongResponses,
+        request_memory::RequestMemory, response_memory::UnreadResponses, unpacking_memory::UnpackingMemory,
+    },
+};
+use crate::{
+    hangups::Hangups,
+    log_rate_limiter::LogRateLimiter,
+    node::{Node, services::NodePlatform},
+    replication::{Replication, services::LinuxQuic},
+    router::Router,
+    shard::context::Context,
+};
+use crate::{
+    mirror::{AccessControl, Mirrors},
+    tiering::Tiering,
+};
+
+/// TLS handshakes and checks of passwords of one shard that compute at the same time, on helper
+/// threads that others need, too.
+const HANDSHAKES_MAX: u64 = 2;
+
+/// Time between two checks for fetch sessions whose slots or memory other shards could use.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The clients of all shards.
+#[derive(Debug)]
+pub struct Clients {
+    /// Open connections.
+    pub connections: ConnectionCounts,
+    /// Notices clients that hang up.
+    pub hangups: Arc<Hangups>,
+    /// What clients may do.
+    pub authorizer: Authorizer,
+    /// How clients of each listener show who they are.
+    pub listeners: Vec<Security>,
+    /// Addresses of the listeners whose clients need not say who they are.
+    pub open_at: Vec<IpAddr>,
+    /// Sessions of the members of share groups.
+    pub share_sessions: ShareSessions,
+}
+
+impl Clients {
+    /// Whether somebody who has reached this host at the address `local` can also reach a listener
+    /// whose clients need not say who they are.
+    #[must_use]
+    pub fn serve_strangers_at(&self, local: IpAddr) -> bool {
+        let is_there = |ip: &IpAddr| ip.is_unspecified() || *ip == local;
+        self.open_at.iter().any(|ip| local.is_loopback() || is_there(ip))
+    }
+}
+
+/// One shard's own part of the memory for clients, bytes. It may borrow the other shards' parts.
+#[derive(Clone, Copy, Debug)]
+pub struct Buffers {
+    /// Requests that are received or handled.
+    pub requests: u64,
+    /// Responses to fetches.
+    pub answers: u64,
+    /// Other responses that clients do not read.
+    pub unread: usize,
+    /// Settings of topics and brokers in one response; a count.
+    pub settings_told: usize,
+    /// Fetch sessions.
+    pub sessions: usize,
+}
+
+/// One shard, serving clients.
+pub struct Service<P: NodePlatform = LinuxQuic> {
+    /// Storage, clock, settings and view.
+    pub context: Rc<Context<P::Host>>,
+    /// The replicas of this shard.
+    pub replication: Rc<Replication<P>>,
+    /// This shard's layers below the Kafka protocol.
+    pub node: Rc<Node<P>>,
+    /// Runs work on other shards.
+    pub router: Router<Self>,
+    /// The clients of all shards.
+    pub clients: Arc<Clients>,
+    /// Addresses that clients of each listener are told.
+    pub endpoints: RefCell<Vec<Arc<Endpoints>>>,
+    /// Connections of this shard.
+    pub connections: Connections,
+    /// Sockets and rings for clients on this host.
+    pub local: Local,
+    /// TLS handshakes and checks of passwords that compute at the same time.
+    pub handshakes: Rc<Budget>,
+    /// Rates of clients that have quotas, on the first shard.
+    pub buckets: Buckets,
+    /// Fetch sessions of this shard's connections.
+    pub sessions: RefCell<Sessions>,
+    /// Subscriptions of this shard's connections.
+    #[doc(hidden)]
+    pub subscriptions: Rc<Subscriptions>,
+    /// Memory for requests.
+    pub requests: RequestMemory,
+    /// Memory for responses to fetches.
+    pub answers: Rc<Budget>,
+    /// Memory that waiting share fetches may add to the response memory when they get records. It
+    /// is half as large.
+    pub(crate) share_promises: Rc<Budget>,
+    /// Memory for other responses, until clients have read them.
+    pub unread: Rc<UnreadResponses>,
+    /// Number of settings of topics and brokers that one response may hold without borrowing from
+    /// other shards.
+    pub settings_told_max: usize,
+    /// Builds long responses one at a time.
+    pub long_responses: LongResponses,
+    /// Produce requests that are being handled.
+    pub in_flight: Cell<usize>,
+    /// Requests that were answered.
+    pub stats: ApiStats,
+    /// Decompressors, and memory for them.
+    pub unpacking: UnpackingMemory,
+    /// Held by whoever recompresses a large batch: another helper thread is left for others.
+    pub repacking: Rc<Budget>,
+    /// Held while transactional ids are listed, so that the shard has at most one copy of them.
+    pub listing: Rc<Budget>,
+    /// The last times that this shard's thread did not run its tasks.
+    pub pauses: Delays,
+    /// Recently fenced brokers that clients still see.
+    pub departures: Rc<RefCell<Departures>>,
+    /// Limits log lines about refused connections.
+    pub refusals: LogRateLimiter,
+    /// Limits log lines about connections that were closed because of what they sent.
+    pub bad_connections: LogRateLimiter,
+    /// Limits log lines about topics that could not be created automatically.
+    pub refused_creations: LogRateLimiter,
+    /// Limits log lines about slow requests.
+    pub slow_requests: LogRateLimiter,
+    mirrors: OnceCell<Rc<Mirrors<P>>>,
+    tiering: Rc<Tiering<P>>,
+}
+
+impl<P: NodePlatform> Service<P> {
+    /// A shard without connections.
+    #[must_use]
+    pub fn new(node: Rc<Node<P>>, router: Router<Self>, clients: Arc<Clients>, buffers: Buffers) -> Rc<Self> {
+        let context = Rc::clone(&node.context);
+        let (pools, shards) = (&context.pools, context.shared.shards as u64);
+        let slots = context.settings().max_incremental_fetch_session_cache_slots;
+        let sessions = Sessions::of(
+            pools.fetch_session_slots.allowance(slots as u64),
+            pools.fetch_session_bytes.allowance(buffers.sessions as u64 * shards),
+        );
+        let response_bytes = buffers.answers * shards;
+        let departures = Rc::new(RefCell::new(Departures::default()));
+        let noting = Rc::clone(&departures);
+        let unread = UnreadResponses::of(pools.other_responses.coarse_allowance(buffers.unread as u64 * shards));
+        let host = context.host.clone();
+        context.on_new_view(move |before, after| noting.borrow_mut().note(&before.image, &after.image, host.now()));
+        let service = Rc::new(Self {
+            tiering: Tiering::new(&node),
+            context: Rc::clone(&node.context),
+            replication: Rc::clone(&node.replication),
+            local: Local::new(&node.context),
+            node,
+            router,
+            clients,
+            endpoints: RefCell::default(),
+            connections: Connections::default(),
+            handshakes: Budget::new(HANDSHAKES_MAX),
+            buckets: Buckets::default(),
+            sessions: RefCell::new(sessions),
+            subscriptions: Subscriptions::new(&pools.subscriptions, response_bytes),
+            requests: RequestMemory::shared(&pools.requests, buffers.requests * shards),
+            answers: Budget::of(pools.fetch_responses.coarse_allowance(response_bytes)),
+            share_promises: Budget::of(pools.share_promises.coarse_allowance(response_bytes / 2)),
+            unread: Rc::clone(&unread),
+            settings_told_max: buffers.settings_told,
+            long_responses: LongResponses::new(unread),
+            in_flight: Cell::new(0),
+            stats: ApiStats::default(),
+            unpacking: UnpackingMemory::default(),
+            repacking: Budget::new(1),
+            listing: Budget::new(1),
+            pauses: Delays::default(),
+            departures,
+            refusals: LogRateLimiter::default(),
+            bad_connections: LogRateLimiter::default(),
+            refused_creations: LogRateLimiter::default(),
+            slow_requests: LogRateLimiter::default(),
+            mirrors: OnceCell::new(),
+        });
+        if shards > 1 {
+            context.host.spawn_background(Rc::clone(&service).release_sessions());
+        }
+        service
+    }
+
+    /// Gives the shard its mirrors, which reach those of other shards by `router`. Call it once.
+    pub(crate) fn connect_mirrors(&self, router: Router<Mirrors<P>>) -> Rc<Mirrors<P>> {
+        let access = AccessControl {
+            is_on: self.clients.authorizer.is_on,
+            allows_without_acl: self.clients.authorizer.allows_without_acl,
+        };
+        Rc::clone(self.mirrors.get_or_init(|| Mirrors::new(&self.node, router, access)))
+    }
+
+    #[doc(hidden)]
+    pub fn tiering(&self) -> &Rc<Tiering<P>> {
+        &self.tiering
+    }
+
+    #[doc(hidden)]
+    pub fn mirrors(&self) -> &Rc<Mirrors<P>> {
+        self.mirrors
+            .get()
+            .expect("a shard has its mirrors before its first request")
+    }
+
+    /// Returns unused fetch sessions to the node's pool while the broker runs.
+    async fn release_sessions(self: Rc<Self>) {
+        while !self.context.is_stopping() {
+            self.context.sleep(SESSION_CHECK_INTERVAL).await;
+            self.sessions.borrow_mut().release_unused(self.context.now());
+        }
+    }
+
+    /// The allowance for the settings of topics and brokers in one response. Keep it until the
+    /// response is built.
+    pub(crate) fn settings_room(&self) -> Allowance {
+        let pool = &self.context.pools.settings;
+        pool.allowance(self.settings_told_max as u64 * pool.shards())
+    }
+
+    /// Addresses that clients of the first listener are told.
+    #[must_use]
+    pub fn endpoints(&self) -> Arc<Endpoints> {
+        self.endpoints_of(0)
+    }
+
+    /// Addresses that clients of a listener are told.
+    #[must_use]
+    pub fn endpoints_of(&self, listener: usize) -> Arc<Endpoints> {
+        self.endpoints.borrow().get(listener).cloned().unwrap_or_default()
+    }
+}

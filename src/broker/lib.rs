@@ -1,0 +1,52 @@
+//! The Millrace broker: configuration, shards and the messages between them, one handler per Kafka
+//! API.
+//!
+//! Layers, each of which knows only those before it: [`shard`] is what all know of the shard they
+//! run on; [`replication`] appends to partitions, reads them and replicates them; [`compaction`]
+//! cleans their logs; [`peers`] connects nodes; [`share`] hands out records to share groups;
+//! [`coordinator`] runs groups, transactions and share state; [`node`] runs the metadata quorum and the
+//! controller; [`scrubber`] finds and repairs damaged segments; [`tiering`] writes to the object store;
+//! [`mirror`] copies other clusters; [`kafka`] serves the protocol; [`server`] starts and stops all of it.
+//!
+//! Below them, [`router`] carries work between shards, [`config`] is the one registry of settings,
+//! [`host`] looks at the machine and [`data_dir`] at the data folder.
+//!
+//! Other programs use the crate `millrace`, which re-exports what is stable here. Items that are
+//! `#[doc(hidden)]` are public only for the commands, the console and the simulation, and may change
+//! in any release. The commands and the console get the schemas of records through
+//! [`schema_registry`].
+
+pub mod compaction;
+pub mod config;
+pub mod coordinator;
+pub mod data_dir;
+pub mod error;
+pub mod hangups;
+pub mod host;
+pub mod kafka;
+pub mod log_rate_limiter;
+mod log_targets;
+pub mod logging;
+#[doc(hidden)]
+pub mod mirror;
+pub mod node;
+pub mod peers;
+pub mod random;
+#[doc(hidden)]
+pub mod remote;
+pub mod replication;
+pub mod router;
+#[doc(hidden)]
+pub mod schema_registry;
+pub mod scrubber;
+pub mod server;
+pub mod shard;
+pub mod share;
+pub mod store;
+#[doc(hidden)]
+pub mod tiering;
+
+pub use millrace_net::address;
+
+#[cfg(not(test))]
+mod compat;

@@ -1,0 +1,182 @@
+//! Runs the commands of mirrors on the first shard, and has the short ones.
+
+use std::rc::Rc;
+
+use millrace_cluster::{controller::topics, metadata::MIRROR_LEVEL};
+use millrace_engine::host::Host;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::{
+    acls::{self, Change},
+    api::{Action, Command, Refusal},
+    create,
+    error::MirrorError,
+    selection::Selection,
+    state::Mirrors,
+    status, steward,
+    stored::{Copied, Link, Phase, Spec},
+    switch,
+    topics::Survey,
+    verify,
+};
+use crate::node::{controller::CaughtUp, services::NodePlatform};
+
+impl<P: NodePlatform> Mirrors<P> {
+    /// Runs a command, whose sender's rights are checked. It goes on if the sender hangs up.
+    pub async fn run(self: &Rc<Self>, command: Command) -> Result<Value, Refusal> {
+        let work = |first: Rc<Self>| async move { Box::pin(run(&first, command)).await };
+        let outcome = self.router.call_elsewhere(0, work).await;
+        Ok(outcome.map_err(MirrorError::from)??)
+    }
+}
+
+fn json(response: impl Serialize) -> Value {
+    serde_json::to_value(response).expect("responses are JSON")
+}
+
+async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, command: Command) -> Result<Value, MirrorError> {
+    let caught_up = mirrors.node.coordinator().controller.catch_up(&mirrors.node).await;
+    let (name, level) = (&*command.name, mirrors.context.view().image.feature_level);
+    match command.action {
+        Action::Status => status::of(mirrors, name).await.map(json),
+        _ if caught_up != CaughtUp::Yes => Err(MirrorError::not_yet("the metadata quorum does not respond")),
+        _ if level < MIRROR_LEVEL => Err(MirrorError::Level { level }),
+        Action::Create { spec, is_dry_run } => create::create(mirrors, name, spec, is_dry_run).await.map(json),
+        Action::Pause => pause(mirrors, name).await.map(|_| Value::Null),
+        Action::Resume => resume(mirrors, name).await.map(json),
+        Action::Promote { quiet_ms } => switch::promote(mirrors, name, quiet_ms).await.map(json),
+        Action::Failover => switch::failover(mirrors, name).await.map(json),
+        Action::Verify { cursors } => verify::verify(mirrors, name, cursors).await.map(json),
+        Action::Resync { topic } => resync(mirrors, name, &topic).await.map(json),
+        Action::Delete { with_topics } => delete(mirrors, name, with_topics).await.map(json),
+        Action::Reverse { brokers, client_file } => {
+            switch::reverse(mirrors, name, brokers, client_file).await.map(json)
+        }
+        Action::Freeze { cluster_id, topics } => switch::freeze(mirrors, name, &cluster_id, topics).await.map(json),
+        Action::Thaw { cluster_id } => match mirrors.link(name) {
+            Ok(link) if link.phase == Phase::Frozen && link.cluster_id == cluster_id => {
+                remove(mirrors, name, &link).await.map(json)
+            }
+            _ => Ok(Value::Null),
+        },
+        Action::History => switch::history(mirrors, name).map(json),
+    }
+}
+
+async fn pause<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<Link, MirrorError> {
+    let link = mirrors.link(name)?;
+    match link.phase {
+        Phase::Copying | Phase::Paused | Phase::Sealed { .. } | Phase::FailingOver { has_offsets: false } => {
+            mirrors.enter(name, &link, Phase::Paused).await
+        }
+        _ => Err(link.refuse(name, "it copies no more")),
+    }
+}
+
+/// Lets the source's producers go on. The mirror is paused, so no promotion relies on the freeze.
+async fn thaw<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str) -> Result<(), MirrorError> {
+    let cluster_id = mirrors.context.view().image.cluster_id.clone();
+    let thawed = async { mirrors.source(name).await?.thaw(name, &cluster_id).await };
+    let next = format!("The source may still be frozen: repeat this, or run `millrace mirror delete {name}` there");
+    thawed.await.map_err(|error| error.unless_connected().with_note(&next))
+}
+
+async fn resume<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str) -> Result<(), MirrorError> {
+    let link = mirrors.link(name)?;
+    if link.phase == Phase::Copying && !link.may_have_frozen {
+        return Ok(());
+    }
+    let paused = pause(mirrors, name).await?;
+    let thawed = if paused.may_have_frozen {
+        thaw(mirrors, name).await
+    } else {
+        Ok(())
+    };
+    let copying = Link {
+        may_have_frozen: thawed.is_err(),
+        ..paused.in_phase(Phase::Copying)
+    };
+    mirrors.replace(name, Some(&paused), Some(&copying)).await?;
+    thawed
+}
+
+/// Replaces a copy by an empty one, if the source has a topic to fill it from.
+async fn resync<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, topic: &str) -> Result<(), MirrorError> {
+    let (link, context) = (mirrors.link(name)?, &mirrors.context);
+    if !matches!(link.phase, Phase::Copying | Phase::Paused) {
+        return Err(link.refuse(name, "only a mirror that copies or is paused can begin anew"));
+    }
+    let old = Copied::named(&context.view().image, name, topic)?.image.id;
+    let selection = Selection::of(&Spec {
+        topics: vec![topic.into()],
+        ..Spec::default()
+    })?;
+    let source = mirrors.source(name).await?;
+    let survey = Survey::take(&source, (name, Some(&link.cluster_id)), &selection, &[]).await?;
+    MirrorError::all(&survey.errors)?;
+    let (mirror, new) = (name.to_owned(), (context.host.random_id(), context.monotonic_ms()));
+    let replaced = mirrors.change_each(name, &link, survey.topics, move |defaults, image, original| {
+        if image.topic_by_id(&old).is_none() {
+            return Ok(Vec::new());
+        }
+        let deletion = topics::delete(old);
+        let creation = original
+            .with_own_settings(image)
+            .create((defaults, &image.apply(&deletion)), &mirror, new)?;
+        Ok([deletion, creation].concat())
+    });
+    MirrorError::all(&replaced.await)
+}
+
+async fn delete<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, with_topics: bool) -> Result<(), MirrorError> {
+    let link = mirrors.link(name)?;
+    let copies = || Copied::all(&mirrors.context.view().image, name);
+    match (link.phase.has_copies(), with_topics) {
+        (false, false) => return remove(mirrors, name, &link).await,
+        (false, true) => return Err(link.refuse(name, "its topics are no copies, so leave out --with-topics")),
+        (true, false) if !copies().is_empty() => {
+            let next = "keep its topics with `millrace mirror promote` or `failover` first, or add --with-topics";
+            return Err(link.refuse(name, next));
+        }
+        (true, _) => {}
+    }
+    let paused = match link.phase {
+        // Such copies have aborts of their own, and must never be resumed.
+        Phase::FailingOver { has_offsets: true } => {
+            return Err(link.refuse(name, "finish that first, after deleting any topic that holds it up"));
+        }
+        _ => pause(mirrors, name).await?,
+    };
+    // The steward may have created the first copy meanwhile.
+    if !with_topics && !copies().is_empty() {
+        return Err(MirrorError::Overtaken { name: name.into() });
+    }
+    let thawed = if paused.may_have_frozen {
+        thaw(mirrors, name).await
+    } else {
+        Ok(())
+    };
+    let ids = copies().iter().map(|copy| copy.image.id).collect();
+    let deleted = mirrors.change_each(name, &paused, ids, |_, image, id| {
+        Ok(image
+            .topic_by_id(id)
+            .map_or_else(Vec::new, |topic| topics::delete(topic.id)))
+    });
+    MirrorError::all(&deleted.await)?;
+    let parting = acls::parting(&mirrors.context.view().image, name, mirrors.access.allows_without_acl);
+    for changes in parting {
+        MirrorError::all(&steward::change_acls(mirrors, name, &paused, changes).await)?;
+    }
+    mirrors.replace(name, Some(&paused), None).await?;
+    thawed.map_err(|error| MirrorError::refused(format!("the mirror is deleted, but {error}")))
+}
+
+/// Removes a mirror that has no copies. Its topics and ACLs stay.
+async fn remove<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, link: &Link) -> Result<(), MirrorError> {
+    let view = mirrors.context.view();
+    switch::release(mirrors, (name, link), &Copied::all(&view.image, name)).await?;
+    let owned = acls::owned(&view.image, name).into_iter().map(Change::Disown).collect();
+    MirrorError::all(&steward::change_acls(mirrors, name, link, owned).await)?;
+    mirrors.replace(name, Some(link), None).await
+}

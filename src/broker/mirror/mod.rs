@@ -1,0 +1,42 @@
+//! Mirrors: read-only copies of another cluster's topics, with the same offsets.
+//!
+//! [`stored`] is what the metadata holds of a mirror, and [`state`] what a shard has of all. Each
+//! shard's [`fetcher`] fills the partitions that it leads: a [`track`] has what it knows of one, and
+//! its [`position`] decides what to append. On the quorum's leader the [`steward`] copies [`acls`],
+//! [`topics`] and the offsets of [`groups`]. All reach the [`source`] through the node's [`relay`].
+//!
+//! Any node runs the [`commands`] of the [`api`]: [`create`], [`status`], [`verify`] and the
+//! [`switch`] to the copies. They learn the state of partitions from [`reports`], which are [`calls`]
+//! to the leaders. [`service`] starts the tasks and serves those calls.
+//!
+//! Invariants:
+//! - A copy holds one history of its source. Nothing that happens at the source truncates it.
+//! - Every change of the metadata names the state of the mirror that it was decided in, and fails in
+//!   any other. So a command or a former steward that is late changes nothing.
+//! - A command keeps no state of its own, and can be repeated on any node after any of its steps.
+
+mod acls;
+pub mod api;
+mod calls;
+mod commands;
+mod create;
+mod error;
+mod fetcher;
+mod groups;
+mod position;
+mod relay;
+mod reports;
+mod selection;
+mod service;
+mod source;
+mod state;
+mod status;
+mod steward;
+mod stored;
+mod switch;
+mod topics;
+mod track;
+mod verify;
+
+pub(crate) use self::{service::start, state::AccessControl};
+pub use self::{state::Mirrors, status::Stats};

@@ -1,0 +1,290 @@
+//! One shard's access to the objects of partitions. It knows catalogs and the store, and nothing of
+//! local logs.
+//!
+//! [`names`] says where objects are, and [`format`] what is in them. This file downloads and checks their
+//! parts through a [`cache`]. [`reads`] serves consumers, and [`times`] looks up timestamps.
+//!
+//! Invariant: every byte from the store is checked before it is used.
+
+mod cache;
+pub(crate) mod format;
+pub mod names;
+mod reads;
+mod times;
+
+use std::{
+    cell::{Cell, OnceCell, RefCell},
+    collections::BTreeMap,
+    ops::Range,
+    rc::Rc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use millrace_cluster::metadata::tier::{Catalog, ObjectId, Part};
+use millrace_engine::{Offset, PartitionKey, ReadError, StorageError, host::Host, pacer::Pacer, sync::Usage};
+use thiserror::Error;
+
+use self::{cache::Cache, format::Chunk, reads::Download};
+use crate::{
+    error::BrokerError,
+    log_rate_limiter::LogRateLimiter,
+    shard::context::Context,
+    store::{Listing, ObjectStore, StoreError},
+};
+
+/// Uploads and the read cache each take a node's `memory` divided by this.
+pub(crate) const MEMORY_DIVISOR: u64 = 16;
+/// Least bytes of a shard's read cache.
+const CACHE_MIN: u64 = 4 << 20;
+/// Objects of one request for deletion, which is the limit of S3.
+const DELETED_AT_ONCE: usize = 1000;
+/// Time for which a downloaded chunk waits for its reader.
+const HOLD: Duration = Duration::from_secs(2);
+
+/// Why records cannot be read from the store.
+#[derive(Debug, Error, Clone, PartialEq, Eq)]
+pub enum RemoteError {
+    #[error("this broker has no object store: set remote.storage.url on all brokers")]
+    NoStore,
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("the object {name} is damaged: {reason}")]
+    Damaged { name: String, reason: String },
+    #[error("the object {name} has a newer format: upgrade this broker")]
+    Newer { name: String },
+    #[error("the object store has not responded in time")]
+    TimedOut,
+}
+
+impl RemoteError {
+    pub(crate) fn damaged(name: &str, reason: impl ToString) -> Self {
+        let (name, reason) = (name.to_owned(), reason.to_string());
+        Self::Damaged { name, reason }
+    }
+
+    /// Whether the store works, and an object is missing or altered.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            Self::Damaged { .. } | Self::Store(StoreError::Missing { .. } | StoreError::Short { .. })
+        )
+    }
+}
+
+/// Clients get KAFKA_STORAGE_ERROR, and try the same offset again.
+impl From<RemoteError> for BrokerError {
+    fn from(error: RemoteError) -> Self {
+        Self::Read(ReadError::Storage(StorageError::Io {
+            operation: "read from",
+            path: "remote.storage.url".into(),
+            source: std::io::Error::other(error),
+        }))
+    }
+}
+
+/// What a shard has done with the store since it started.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Counters {
+    pub uploaded_bytes: u64,
+    pub downloaded_bytes: u64,
+    pub failed_requests: u64,
+    /// Reads that found an object missing or altered.
+    pub damaged_objects: u64,
+    pub deleted_objects: u64,
+}
+
+/// A chunk with its bytes.
+type Loaded = Rc<(Chunk, Bytes)>;
+
+pub(crate) struct Remote<H: Host> {
+    context: Rc<Context<H>>,
+    store: OnceCell<Rc<dyn ObjectStore>>,
+    pages: Cache<(PartitionKey, ObjectId), Rc<[Part]>>,
+    indexes: Cache<(PartitionKey, ObjectId), Rc<[Chunk]>>,
+    /// By partition, the number of calls of [`forget`](Self::forget), and last offset.
+    chunks: Cache<(PartitionKey, u64, Offset), Loaded>,
+    histories: Cell<u64>,
+    /// The downloads that consumers wait for, by the offset that they asked for.
+    downloads: RefCell<BTreeMap<(PartitionKey, Offset), Download>>,
+    pacer: Pacer,
+    rate: u64,
+    counters: Cell<Counters>,
+    failures: LogRateLimiter,
+}
+
+impl<H: Host> Remote<H> {
+    pub(crate) fn new(context: &Rc<Context<H>>) -> Rc<Self> {
+        let bytes = (context.settings().memory.0 / MEMORY_DIVISOR / context.shared.shards as u64).max(CACHE_MIN);
+        Rc::new(Self {
+            context: Rc::clone(context),
+            store: OnceCell::new(),
+            pages: Cache::new(bytes / 8, Duration::ZERO),
+            indexes: Cache::new(bytes / 16, Duration::ZERO),
+            chunks: Cache::new(bytes - bytes / 8 - bytes / 16, HOLD),
+            histories: Cell::new(0),
+            downloads: RefCell::default(),
+            pacer: Pacer::new(&context.pools.download_rate, &context.host, Duration::from_secs(1)),
+            rate: context.shared.static_settings.tiering().download_rate,
+            counters: Cell::default(),
+            failures: LogRateLimiter::default(),
+        })
+    }
+
+    /// Sets the store. Call it once, before partitions take their roles.
+    pub(crate) fn connect(&self, store: Rc<dyn ObjectStore>) {
+        assert!(self.store.set(store).is_ok(), "there is one store");
+    }
+
+    pub(crate) fn store(&self) -> Result<Rc<dyn ObjectStore>, RemoteError> {
+        self.store.get().cloned().ok_or(RemoteError::NoStore)
+    }
+
+    /// Makes all cached chunks unreachable. When a catalog is emptied, its offsets may get other records.
+    pub(crate) fn forget(&self) {
+        self.histories.update(|count| count + 1);
+    }
+
+    pub(crate) fn counters(&self) -> Counters {
+        self.counters.get()
+    }
+
+    pub(crate) fn count(&self, change: impl FnOnce(&mut Counters)) {
+        let mut counters = self.counters.get();
+        change(&mut counters);
+        self.counters.set(counters);
+    }
+
+    /// Counts the failure in a result.
+    pub(crate) fn counted<T>(&self, result: Result<T, impl Into<RemoteError>>) -> Result<T, RemoteError> {
+        result.map_err(Into::into).inspect_err(|error| match error.is_damage() {
+            true => self.count(|counters| counters.damaged_objects += 1),
+            false => self.count(|counters| counters.failed_requests += 1),
+        })
+    }
+
+    pub(crate) async fn list(&self, folder: String) -> Result<Listing, RemoteError> {
+        self.counted(self.store()?.list(folder).await)
+    }
+
+    pub(crate) async fn put(&self, name: String, content: Vec<Bytes>) -> Result<(), RemoteError> {
+        let bytes: u64 = content.iter().map(|piece| piece.len() as u64).sum();
+        self.counted(self.store()?.put(name, content).await)?;
+        self.count(|counters| counters.uploaded_bytes += bytes);
+        Ok(())
+    }
+
+    pub(crate) async fn delete(&self, names: Vec<String>) -> Result<(), RemoteError> {
+        for names in names.chunks(DELETED_AT_ONCE) {
+            self.counted(self.store()?.delete(names.to_vec()).await)?;
+            self.count(|counters| counters.deleted_objects += names.len() as u64);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn cache_memory(&self) -> Usage {
+        let all = [self.pages.usage(), self.indexes.usage(), self.chunks.usage()];
+        Usage {
+            used: all.iter().map(|usage| usage.used).sum(),
+            limit: all.iter().map(|usage| usage.limit).sum(),
+        }
+    }
+
+    fn name(&self, key: &PartitionKey, part: &Part) -> String {
+        names::object(&self.context.view().image, key, part.id)
+    }
+
+    /// Downloads bytes of an object, and has `check` make a value of them.
+    async fn download<T>(
+        &self,
+        name: String,
+        range: Range<u64>,
+        check: impl FnOnce(&str, Bytes) -> Result<T, RemoteError>,
+    ) -> Result<T, RemoteError> {
+        let bytes = self.counted(self.store()?.get(name.clone(), range).await)?;
+        self.count(|counters| counters.downloaded_bytes += bytes.len() as u64);
+        self.counted(check(&name, bytes))
+    }
+
+    /// The objects that a part stands for, in order.
+    pub(crate) async fn objects_of(&self, key: PartitionKey, part: &Part) -> Result<Vec<Part>, RemoteError> {
+        if !part.is_page() {
+            return Ok(vec![*part]);
+        }
+        let page = self.page(key, part).await?;
+        Ok(page.iter().filter(|object| object.end > part.base).copied().collect())
+    }
+
+    async fn page(&self, key: PartitionKey, page: &Part) -> Result<Rc<[Part]>, RemoteError> {
+        let bytes = u64::from(page.index_bytes);
+        let decode = |name: &str, sealed| Ok(format::decode_page(key, page, name, &sealed)?.into());
+        let download = self.download(self.name(&key, page), 0..bytes, decode);
+        (self.pages.get(&self.context.host, ((key, page.id), bytes), download)).await
+    }
+
+    /// The first object that ends after `offset`.
+    pub(crate) async fn object_at(
+        &self,
+        key: PartitionKey,
+        catalog: &Catalog,
+        offset: Offset,
+    ) -> Result<Option<Part>, RemoteError> {
+        let first = |parts: &[Part]| parts.get(parts.partition_point(|part| part.end <= offset)).copied();
+        match first(&catalog.parts) {
+            Some(page) if page.is_page() => Ok(first(&self.page(key, &page).await?)),
+            object => Ok(object),
+        }
+    }
+
+    /// The chunks of an object.
+    pub(crate) async fn index(&self, key: PartitionKey, object: &Part) -> Result<Rc<[Chunk]>, RemoteError> {
+        let bytes = u64::from(object.index_bytes);
+        let decode = |name: &str, sealed| Ok(format::decode_index(key, object, name, &sealed)?.into());
+        let download = self.download(self.name(&key, object), object.bytes..object.bytes + bytes, decode);
+        (self
+            .indexes
+            .get(&self.context.host, ((key, object.id), bytes), download))
+        .await
+    }
+
+    /// The chunk that has `offset`, and its object.
+    pub(crate) async fn chunk_at(
+        &self,
+        key: PartitionKey,
+        catalog: &Catalog,
+        offset: Offset,
+    ) -> Result<Option<(Part, Chunk)>, RemoteError> {
+        let Some(object) = self.object_at(key, catalog, offset).await? else {
+            return Ok(None);
+        };
+        let index = self.index(key, &object).await?;
+        Ok((index.iter().find(|chunk| chunk.end > offset)).map(|chunk| (object, chunk.clone())))
+    }
+
+    /// Downloads the batches of a chunk, past the cache.
+    pub(crate) async fn batches(&self, key: PartitionKey, object: &Part, chunk: &Chunk) -> Result<Bytes, RemoteError> {
+        let host = &self.context.host;
+        self.pacer.charge(host.uptime(), chunk.bytes, self.rate);
+        if let Some(wait) = self.pacer.wait(host.uptime(), self.rate) {
+            host.sleep(wait).await;
+        }
+        let check = |name: &str, bytes: Bytes| chunk.check(name, &bytes).map(|()| bytes);
+        let range = chunk.position..chunk.position + chunk.bytes;
+        self.download(self.name(&key, object), range, check).await
+    }
+
+    /// Reads a whole object from the store, and checks it.
+    pub(crate) async fn verify(&self, key: PartitionKey, object: &Part) -> Result<(), RemoteError> {
+        let (name, all) = (self.name(&key, object), object.bytes + u64::from(object.index_bytes));
+        let split = |name: &str, bytes: Bytes| {
+            let chunks = format::decode_index(key, object, name, &bytes.slice(object.bytes as usize..))?;
+            Ok((chunks, bytes))
+        };
+        let (chunks, bytes) = self.download(name.clone(), 0..all, split).await?;
+        for chunk in chunks {
+            self.counted(chunk.check(&name, &bytes[chunk.position as usize..][..chunk.bytes as usize]))?;
+            self.context.host.yield_now().await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,24 @@
+//! What runs on the shard that owns a partition, for requests that arrived on any shard. Arguments
+//! and results move between shards.
+
+pub mod append;
+#[cfg(not(test))]
+mod compat;
+mod lookup;
+mod read;
+mod wait;
+
+#[cfg(not(test))]
+pub use self::compat::{append, append_if, append_marker, append_own};
+#[doc(hidden)]
+pub use self::read::read_waiting;
+pub(crate) use self::{
+    append::AppendRequest,
+    lookup::{Tier, lookup_tier},
+};
+pub use self::{
+    append::{Acked, Append, Appended, Wait},
+    lookup::{Looked, Lookup, lookup, lookup_isolated},
+    read::{Given, Isolation, More, Read, read, read_isolated},
+    wait::{Together, Waiting, wait_for_bytes, wait_for_news},
+};

@@ -1,0 +1,330 @@
+//! Start and stop of a broker.
+//!
+//! Start: lock the data folder → bind sockets → shard 0 recovers the logs → join the metadata
+//! quorum → register as a broker → assign partitions to shards → every shard opens its storage →
+//! accept clients → ready. Stop: hand over leaderships → finish requests in flight → write
+//! everything to segments, with a checkpoint → exit. `assemble.rs` has the shards' part of both.
+
+#[doc(hidden)]
+pub mod assemble;
+mod error;
+pub mod first_user;
+mod levels;
+mod linux;
+mod signals;
+mod sizes;
+
+use std::{
+    io,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Instant,
+};
+
+use millrace_cluster::metadata::{ClientListener, NodeId};
+use millrace_runtime::{Builder, Reactor};
+use rustix::fs::Mode;
+
+pub use self::error::{MonitoringError, ServeError};
+use self::{
+    assemble::{FirstShard, OtherShard},
+    linux::{LinuxStartup, Quic},
+    sizes::{Sizes, check_memory},
+};
+use crate::{
+    config::{BrokerSettings, Runtime, SecurityProtocol, StaticSettings},
+    data_dir::{identity, power_loss, registrations},
+    hangups::Hangups,
+    host::{container, cpus, doctor, placement::ShardThreads, sizing::Sizing},
+    kafka::{
+        auth::security::{self, Security},
+        core_ports,
+        limits::connection_counts::ConnectionCounts,
+        listen::{self, Bound, ListenError},
+        local_sockets::LocalSockets,
+        service::{Clients, Service, share_sessions::ShareSessions},
+    },
+    peers::{Members, credentials::NodeCredentials, ports},
+    replication::services::LinuxQuic,
+    router::Router,
+    shard::context::Shared,
+    store::Store,
+};
+
+/// Name of a shard's start and stop in the log and in `logging.level`.
+const LOG_TARGET: &str = "millrace::server::shards";
+
+/// What a shard's thread runs.
+enum Role {
+    First(FirstShard<LinuxQuic>, Box<LinuxStartup>),
+    Other(OtherShard<LinuxQuic>),
+}
+
+impl Role {
+    async fn run(self, data_dir: &Path, quic: &Quic) -> Result<(), ServeError> {
+        let host = linux::new_host(data_dir)?;
+        match self {
+            Self::First(shard, mut startup) => shard.run(host, quic, &mut *startup).await,
+            Self::Other(shard) => shard.run(host, quic).await,
+        }
+    }
+}
+
+/// Serves metrics, health checks and the console, which are a crate above the broker's.
+pub trait Monitoring {
+    /// Binds the address of `admin.listen`. It is called before the data folder is opened.
+    ///
+    /// # Errors
+    /// [`MonitoringError`].
+    fn bind(&mut self, given: &StaticSettings, settings: &BrokerSettings) -> Result<(), MonitoringError>;
+
+    /// Starts to serve, on one of `cores`. It is called before the shards run.
+    ///
+    /// # Errors
+    /// The system gives no thread.
+    fn start(
+        &mut self,
+        services: Router<Service>,
+        shared: Arc<Shared>,
+        clients: Arc<Clients>,
+        cores: &[usize],
+    ) -> io::Result<()>;
+}
+
+/// Runs a broker until it is told to stop. Once the broker is ready, it prints the line that
+/// `announcement` makes of the addresses for clients.
+///
+/// # Errors
+/// The broker cannot start, or does not stop in order.
+// With a type parameter for `monitoring`, the caller's crate would compile all generic layers.
+pub fn run(
+    mut static_settings: StaticSettings,
+    announcement: fn(&[String]) -> String,
+    monitoring: &mut dyn Monitoring,
+) -> Result<(), ServeError> {
+    let started = Instant::now();
+    let given: Vec<String> = (static_settings.given())
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    tracing::info!(
+        version = env!("CARGO_PKG_VERSION"),
+        settings = given.join(" "),
+        "starting; `millrace config get broker ID` shows all settings"
+    );
+    for reason in static_settings.invalid() {
+        tracing::warn!("{reason}. This value is ignored");
+    }
+    if static_settings.stops_cleaner() {
+        tracing::warn!("no log is compacted until the log.cleaner.* settings are valid");
+    }
+    if !static_settings.ignored().is_empty() {
+        tracing::info!(
+            settings = static_settings.ignored().join(", "),
+            "these settings of Kafka have no effect"
+        );
+    }
+    let memory_limit = container::memory(Path::new("/"));
+    let sizing = Sizing::of(&static_settings, memory_limit.as_ref());
+    if !static_settings.is_set("memory") {
+        static_settings.set_host_default("memory", &format!("{}MiB", sizing.memory >> 20));
+    }
+    core_ports::check(&static_settings, sizing.shards)?;
+    let settings = static_settings.broker(|_| None);
+    let listeners = static_settings.listeners();
+    let mut addresses = Vec::with_capacity(listeners.len());
+    let mut security = Vec::with_capacity(listeners.len());
+    let mut open_at = Vec::new();
+    for (name, settings) in &listeners {
+        let address = listen::resolve(settings)?;
+        if settings.security_protocol == SecurityProtocol::Plaintext {
+            open_at.push(address.ip().to_canonical());
+            if !address.ip().is_loopback() {
+                tracing::warn!(
+                    listener = name, %address,
+                    "whoever reaches this address can read, change and delete all topics: see docs/security.md"
+                );
+            }
+        }
+        addresses.push(address);
+        security.push(Security::load(settings)?);
+    }
+    let authorizer = security::authorizer(&settings)?;
+    let first_user = first_user::from_environment()?;
+    monitoring.bind(&static_settings, &settings)?;
+    let dir = settings.data_dir.clone();
+    // Users outside the broker's group cannot read the files of records, whatever umask the shell
+    // has.
+    let umask = rustix::process::umask(Mode::RWXO);
+    rustix::process::umask(umask | Mode::RWXO);
+    // The first access to a huge page clears 2 MiB at once, which stops the shard for milliseconds
+    // (kernel-notes.md#page-faults). An old kernel that cannot disable them is only slower.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    if let Some(fatal) = doctor::examine(&dir)
+        .into_iter()
+        .find(|f| f.level == doctor::Level::Fatal)
+    {
+        return Err(ServeError::Host(format!("{}: {}", fatal.what, fatal.text)));
+    }
+    let node_id = static_settings.is_set("node.id").then_some(NodeId(settings.node_id));
+    // `_undo` is declared last, so that it is dropped after everything that uses the folder.
+    let (identity, _undo) = identity::open(&dir, node_id)?;
+    identity
+        .watch()
+        .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the data folder: {e}")))?;
+    let allowed = cpus::allowed();
+    let usable = cpus::usable();
+    let shards = sizing.shards;
+    if let Some(warning) = sizing.warning() {
+        tracing::warn!("{warning}");
+    }
+    if usable < allowed.len() && shards > usable {
+        tracing::warn!(
+            shards,
+            cores = usable,
+            "a CPU quota gives this process less time than its shards need: the kernel will pause them. Raise the \
+             quota, or set `cores`"
+        );
+    }
+    let cpus = cpus::of_shards(&allowed, shards, identity.node_id);
+    if let Some(limit) = &memory_limit {
+        check_memory(settings.memory, limit)?;
+    }
+    let sizes = Sizes::new(&settings, cpus.len());
+    if sizes.connections == 0 && settings.max_connections > 0 {
+        let reason = "the limit of open files leaves none for clients: raise it with `ulimit -Hn 65536`, or \
+                      LimitNOFILE=65536 in the unit file; or run fewer shards, with --cores";
+        return Err(ServeError::Host(reason.into()));
+    }
+    let connections_by_ip = security::connections_by_ip(&settings)?;
+    let dir = dir.canonicalize().unwrap_or(dir);
+    let members = Members::parse(&settings, identity.node_id)?;
+    let credentials = if members.is_cluster() {
+        Some(Arc::new(NodeCredentials::new(&settings, &members, identity.node_id)?))
+    } else {
+        None
+    };
+    let ports = ports::bind(&settings, &members, identity.node_id, cpus.len())?;
+    let hangups = Hangups::start()
+        .map_err(|e| ServeError::Host(format!("cannot watch connections for clients that hang up: {e}")))?;
+    let bound: Result<Vec<Bound>, ListenError> = (listeners.iter().zip(addresses))
+        .map(|((name, settings), address)| listen::bind_all(name, settings, identity.node_id, cpus.len(), address))
+        .collect();
+    let bound = bound?;
+    let all = bound.iter().map(|b| ClientListener {
+        name: b.endpoints.listener().to_owned(),
+        addresses: b.endpoints.addresses(),
+    });
+    let client_listeners = all.collect();
+    let helper_cores = cpus::of_helpers(&allowed, &cpus);
+    // Before the shards, which share it: a bad key file is an error here, and its thread stays off their cores.
+    let _store = Store::open(&static_settings, &helper_cores)?;
+    let was_unclean = power_loss::was_unclean(&dir);
+    let storage = sizes.storage(&settings, &dir, cpus.len());
+    let shared = Shared {
+        client_listeners,
+        static_settings,
+        own_cluster_id: identity.cluster_id.clone(),
+        folder_is_new: identity.is_new,
+        node_id: identity.node_id,
+        directory_id: identity.directory_id,
+        registered_start: AtomicU64::new(registrations::last_start(&dir).unwrap_or(u64::MAX)),
+        undo_is_due: Arc::clone(&identity.undo_is_due),
+        data_dir: dir,
+        shards: cpus.len(),
+        is_ready: AtomicBool::new(false),
+        stop_wanted: AtomicBool::new(false),
+        stopping: AtomicBool::new(false),
+        is_offline: cpus.iter().map(|_| AtomicBool::new(false)).collect(),
+    };
+    let clients = Clients {
+        connections: ConnectionCounts::new(sizes.connections, connections_by_ip),
+        hangups,
+        authorizer,
+        listeners: security,
+        open_at,
+        share_sessions: ShareSessions::new(sizes.share_sessions),
+    };
+    let (setup, first, others) = assemble::shards(shared, clients, storage, sizes.buffers, was_unclean);
+    signals::watch(Arc::clone(&setup.shared), setup.nodes.clone()).map_err(|e| ServeError::Executor(e.to_string()))?;
+    let (shared, clients) = (Arc::clone(&setup.shared), Arc::clone(&setup.clients));
+    monitoring
+        .start(setup.services.clone(), shared, clients, &helper_cores)
+        .map_err(|e| ServeError::Executor(e.to_string()))?;
+
+    let quic = Quic {
+        members,
+        ports,
+        credentials,
+    };
+    let startup = LinuxStartup {
+        shared: Arc::clone(&setup.shared),
+        quic: quic.clone(),
+        identity,
+        bound,
+        local_sockets: LocalSockets::bind(&setup.shared)?,
+        groups_memory: sizes.groups,
+        first_user,
+        started,
+        announcement,
+    };
+    let roles = std::iter::once(Role::First(first, Box::new(startup))).chain(others.into_iter().map(Role::Other));
+    let shard_threads = ShardThreads::start(settings.shard_placement, allowed)
+        .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the shards' cores: {e}")))?;
+    let reactor = reactor(settings.runtime);
+    let mut threads = Vec::new();
+    for (shard, (cpu, role)) in cpus.into_iter().zip(roles).enumerate() {
+        let (setup, quic, shard_threads) = (Arc::clone(&setup), quic.clone(), Arc::clone(&shard_threads));
+        let executor = Builder {
+            name: format!("shard-{shard}"),
+            reactor,
+            core: Some(cpu),
+            helper_cores: cpus::of_own_helpers(&helper_cores, cpu),
+            spin: settings.spin,
+        };
+        let thread = executor
+            .spawn(move || async move {
+                shard_threads.add_shard(cpu);
+                let result = role.run(&setup.shared.data_dir, &quic).await;
+                if let Err(error) = &result {
+                    tracing::error!(shard, %error, "a shard failed; the broker stops");
+                    setup.shared.stopping.store(true, Ordering::Release);
+                    signals::wake_all(&setup.nodes);
+                }
+                result
+            })
+            .map_err(|e| ServeError::Executor(e.to_string()))?;
+        threads.push(thread);
+    }
+    let mut result = Ok(());
+    for thread in threads {
+        let one = thread
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            .unwrap_or_else(|e| Err(ServeError::Executor(doctor::why_no_executor(&e))));
+        if let (Ok(()) | Err(ServeError::Other), Err(error)) = (&result, one) {
+            result = Err(error);
+        }
+    }
+    if result.is_ok() && !setup.has_unchecked_logs() {
+        power_loss::end(&setup.shared.data_dir);
+    }
+    result
+}
+
+/// What the shards' threads sleep on.
+fn reactor(wanted: Runtime) -> Reactor {
+    match wanted {
+        Runtime::Ring => Reactor::Ring,
+        Runtime::Glommio => Reactor::Glommio,
+        Runtime::Auto => {
+            let best = Reactor::best();
+            if best == Reactor::Glommio {
+                tracing::info!("shards run on glommio, which takes more CPU: this kernel is older than Linux 6.1");
+            }
+            best
+        }
+    }
+}

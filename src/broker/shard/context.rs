@@ -1,0 +1,217 @@
+//! The state of one shard that all layers share.
+
+use millrace_cluster::metadata::mirror::WriteGuard;
+use std::{
+    cell::{Cell, RefCell},
+    collections::HashMap,
+    path::PathBuf,
+    rc::Rc,
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use millrace_cluster::{
+    lease::Lease,
+    metadata::{ClientListener, NodeId},
+};
+use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::WaitList};
+use uuid::Uuid;
+
+use super::{
+    cleaner_stats::CleanerStats, disk_health::DiskHealth, durability, pools::Pools, scrubber_stats::ScrubberStats,
+    settings::KnownGroups, view::View,
+};
+use crate::config::{BrokerSettings, StaticSettings, TopicSettings};
+
+/// What all shards of this node share. Only the flags change.
+#[derive(Debug)]
+pub struct Shared {
+    /// Broker settings as given at the start, which DescribeConfigs reports.
+    pub static_settings: StaticSettings,
+    /// Cluster id in the data folder; the id of a new cluster if this node founds it.
+    pub own_cluster_id: String,
+    /// The data folder was created by this start, or belongs to no cluster yet.
+    pub folder_is_new: bool,
+    /// Listeners for clients with their addresses.
+    pub client_listeners: Vec<ClientListener>,
+    /// Id of this node.
+    pub node_id: NodeId,
+    /// Identity of the data folder (KIP-858).
+    pub directory_id: Uuid,
+    /// Number of the last start of the data folder that may have registered: this one from its
+    /// registration on. Others tell an old copy by it.
+    pub registered_start: AtomicU64,
+    /// The data folder is removed at the end of this start. To be cleared before others learn its
+    /// id: they may found a cluster of which it is a member.
+    pub undo_is_due: Arc<AtomicBool>,
+    /// Data folder.
+    pub data_dir: PathBuf,
+    /// Number of shards.
+    pub shards: usize,
+    /// Clients are accepted.
+    pub is_ready: AtomicBool,
+    /// The broker was told to stop, and first hands over its leaderships.
+    pub stop_wanted: AtomicBool,
+    /// The broker is stopping.
+    pub stopping: AtomicBool,
+    /// For each shard whether its journal has failed: it gets no new partitions.
+    pub is_offline: Box<[AtomicBool]>,
+}
+
+/// What the shards of a node share beside [`Shared`], which other crates construct.
+type Common = (Pools, Arc<DiskHealth>);
+
+/// That of the node which `shared` belongs to.
+fn common_of(shared: &Arc<Shared>) -> Common {
+    static OF_NODES: Mutex<Vec<(Weak<Shared>, Common)>> = Mutex::new(Vec::new());
+    let mut of_nodes = OF_NODES.lock().unwrap_or_else(PoisonError::into_inner);
+    of_nodes.retain(|(node, _)| node.strong_count() > 0);
+    let node = Arc::downgrade(shared);
+    if let Some((_, common)) = of_nodes.iter().find(|(known, _)| known.ptr_eq(&node)) {
+        return common.clone();
+    }
+    let common = (Pools::new(shared.shards), Arc::default());
+    of_nodes.push((node, common.clone()));
+    common
+}
+
+/// Called with the view before and the new one.
+type ViewListener = Box<dyn Fn(&View, &View)>;
+
+/// One shard: its storage, its clock, its view of the metadata.
+pub struct Context<H: Host = LinuxHost> {
+    /// Number of the shard.
+    pub shard: usize,
+    /// What all shards share.
+    pub shared: Arc<Shared>,
+    /// The limits and rates that all shards share.
+    pub(crate) pools: Pools,
+    #[doc(hidden)]
+    pub disk_health: Arc<DiskHealth>,
+    /// Storage.
+    pub engine: Shard<H>,
+    /// Files, time and tasks.
+    pub host: H,
+    /// Number of this start of the data folder.
+    pub start: u64,
+    /// Woken when the broker is told to stop, and when it stops.
+    pub stop: WaitList,
+    /// Kept up to date by this shard's cleaner.
+    pub cleaner_stats: Cell<CleanerStats>,
+    /// Kept up to date by this shard's scrubber.
+    pub scrubber_stats: Cell<ScrubberStats>,
+    /// [`Host::uptime`] when this shard started.
+    started: Duration,
+    /// When this shard started, ms since the epoch.
+    started_ms: i64,
+    /// Latest metadata; replaced as a whole.
+    pub(super) view: RefCell<Arc<View>>,
+    pub(super) view_listeners: RefCell<Vec<ViewListener>>,
+    pub(super) lease: Cell<Lease>,
+    pub(super) lease_changed: WaitList,
+    /// Broker settings; replaced as a whole when a dynamic one changes.
+    pub(super) settings: RefCell<Rc<BrokerSettings>>,
+    /// Settings of the topics that were used since the metadata changed.
+    pub(super) topic_settings: RefCell<HashMap<Uuid, Rc<TopicSettings>>>,
+    /// Settings of topics without a configuration of their own.
+    pub(super) topic_defaults: RefCell<Rc<TopicSettings>>,
+    /// Settings of the groups that were used since they changed.
+    pub(super) group_settings: RefCell<KnownGroups>,
+}
+
+impl<H: Host> Context<H> {
+    /// A shard without partitions. `start` is the number of this start of the data folder.
+    #[must_use]
+    pub fn new(shard: usize, shared: Arc<Shared>, engine: Shard<H>, host: H, start: u64) -> Rc<Self> {
+        let (started, started_ms) = (host.uptime(), host.now_ms());
+        let settings = Rc::new(shared.static_settings.broker(|_| None));
+        let topic_defaults = Rc::new(shared.static_settings.topic(|_| None));
+        if let Some(config) = durability::memory_journal(&settings, shared.shards) {
+            engine.configure_memory_journal(config);
+        }
+        let (pools, disk_health) = common_of(&shared);
+        engine.share_producer_limits(&pools.producers, &pools.open_transactions);
+        Rc::new(Self {
+            shard,
+            shared,
+            pools,
+            disk_health,
+            engine,
+            host,
+            start,
+            stop: WaitList::default(),
+            cleaner_stats: Cell::default(),
+            scrubber_stats: Cell::default(),
+            started,
+            started_ms,
+            view: RefCell::default(),
+            view_listeners: RefCell::default(),
+            lease: Cell::default(),
+            lease_changed: WaitList::default(),
+            settings: RefCell::new(settings),
+            topic_settings: RefCell::default(),
+            topic_defaults: RefCell::new(topic_defaults),
+            group_settings: RefCell::default(),
+        })
+    }
+
+    /// The latest metadata.
+    #[must_use]
+    pub fn view(&self) -> Arc<View> {
+        Arc::clone(&self.view.borrow())
+    }
+
+    /// Why clients cannot write to a topic now; `None` if they can.
+    pub(crate) fn write_guard(&self, topic: &Uuid) -> Option<WriteGuard> {
+        self.view.borrow().image.mirrored().guard_of(topic)
+    }
+
+    /// Has `listener` called at every new view, with the one before and the new one.
+    pub fn on_new_view(&self, listener: impl Fn(&View, &View) + 'static) {
+        self.view_listeners.borrow_mut().push(Box::new(listener));
+    }
+
+    /// Wall clock, ms since the epoch. It ignores a step back for up to an hour, because whatever got the
+    /// earlier time would expire early.
+    #[must_use]
+    pub fn wall_ms(&self) -> i64 {
+        self.engine.timestamp_ms()
+    }
+
+    /// Monotonic clock, ms since the epoch as of the start: for sessions and timeouts, which must
+    /// not end because the wall clock was set.
+    #[must_use]
+    pub fn monotonic_ms(&self) -> i64 {
+        self.started_ms + (self.host.uptime() - self.started).as_millis() as i64
+    }
+
+    /// Monotonic clock, which all shards of the node share.
+    pub(crate) fn now(&self) -> Instant {
+        self.host.now()
+    }
+
+    /// Sleeps until a time of [`now`](Self::now).
+    pub(crate) async fn sleep_until(&self, until: Instant) {
+        self.sleep(until.saturating_duration_since(self.now())).await;
+    }
+
+    /// Sleeps.
+    pub async fn sleep(&self, time: Duration) {
+        self.host.sleep(time).await;
+    }
+
+    /// Whether the broker was told to stop; it may still be serving.
+    #[must_use]
+    pub fn is_stop_wanted(&self) -> bool {
+        self.shared.stop_wanted.load(Ordering::Acquire) || self.is_stopping()
+    }
+
+    /// Whether the broker is stopping.
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
+        self.shared.stopping.load(Ordering::Acquire)
+    }
+}

@@ -1,0 +1,24 @@
+//! What every layer of the broker knows of the shard it runs on: its [`context`] (storage, clock,
+//! settings, stop), its [`view`] of the metadata, how a new view is [`install`]ed, and the
+//! [`topics`] that the broker itself uses.
+//!
+//! The layers above are `replication`, `peers`, `coordinator`, `kafka` and the server, each of
+//! which knows only those before it. Each has a struct with its state on a shard that derefs to the
+//! one below, so that functions of a lower layer take it as it is. Where a lower layer needs a
+//! higher one, it defines a trait that the higher one implements.
+
+pub mod cleaner_stats;
+pub mod context;
+pub(crate) mod disk_health;
+pub mod durability;
+pub mod install;
+mod lease;
+pub mod levels;
+pub(crate) mod pools;
+pub(crate) mod recovered;
+pub mod scrubber_stats;
+#[doc(hidden)]
+pub mod set_aside;
+pub mod settings;
+pub mod topics;
+pub mod view;

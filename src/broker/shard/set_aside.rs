@@ -1,0 +1,164 @@
+//! The folder `set-aside`: records that this node gave up without proof that they were never committed.
+//!
+//! An entry's name says what it holds, so a listing opens no file. The broker never changes or deletes an
+//! entry; the operator dismisses one by deleting it.
+//!
+//! ```text
+//! set-aside/TOPIC/FIRST.LAST.PARTITION.EPOCH.BYTES.TOPIC_ID.log        Kafka batches
+//! set-aside/TOPIC/FIRST.LAST.PARTITION.EPOCH.BYTES.TOPIC_ID.replica/   the folder `logs` of one replica
+//! set-aside/__cluster_metadata/FIRST.LAST.0.TERM.BYTES.TOPIC_ID.txt    changes of the metadata
+//! ```
+
+use std::{
+    io,
+    ops::Range,
+    path::{Path, PathBuf},
+};
+
+use millrace_engine::{
+    LeaderEpoch, Offset, PartitionKey,
+    format::layout::BLOCK,
+    host::{Host, HostFile, OpenMode},
+    late_writes,
+};
+
+const FOLDER: &str = "set-aside";
+
+/// How an entry holds its records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Form {
+    /// A file of Kafka batches.
+    Batches,
+    /// A data folder with only the segments of one partition.
+    Replica,
+    /// A text file with a line for each record of the metadata.
+    Text,
+}
+
+/// Records of one partition that were set aside together.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Entry {
+    /// The topic's name, or its id if the metadata lacks the topic.
+    pub topic: String,
+    pub key: PartitionKey,
+    pub offsets: Range<Offset>,
+    /// The leader epoch of the last record, which tells entries with the same offsets apart.
+    pub(crate) epoch: LeaderEpoch,
+    pub bytes: u64,
+    pub form: Form,
+}
+
+impl Entry {
+    /// Its path below the data folder.
+    pub fn path(&self) -> PathBuf {
+        let Self { key, bytes, .. } = self;
+        let (first, last, epoch) = (self.offsets.start.0, self.offsets.end.0 - 1, self.epoch.0);
+        let extension = match self.form {
+            Form::Batches => "log",
+            Form::Replica => "replica",
+            Form::Text => "txt",
+        };
+        let (partition, id) = (key.partition, key.topic.simple());
+        folder_of(&self.topic).join(format!(
+            "{first:020}.{last}.{partition}.{epoch}.{bytes}.{id}.{extension}"
+        ))
+    }
+
+    fn parse(topic: &str, name: &str) -> Option<Self> {
+        let [first, last, partition, epoch, bytes, id, extension] = Vec::from_iter(name.split('.'))[..] else {
+            return None;
+        };
+        Some(Self {
+            topic: topic.to_owned(),
+            key: PartitionKey {
+                topic: id.parse().ok()?,
+                partition: partition.parse().ok()?,
+            },
+            offsets: Offset(first.parse().ok()?)..Offset(last.parse::<i64>().ok()?.checked_add(1)?),
+            epoch: LeaderEpoch(epoch.parse().ok()?),
+            bytes: bytes.parse().ok()?,
+            form: match extension {
+                "log" => Form::Batches,
+                "replica" => Form::Replica,
+                "txt" => Form::Text,
+                _ => return None,
+            },
+        })
+    }
+}
+
+/// The folder of a topic's entries, below the data folder.
+pub(crate) fn folder_of(topic: &str) -> PathBuf {
+    Path::new(FOLDER).join(topic)
+}
+
+/// All entries of a data folder. Other files in `set-aside`, such as an operator's notes, are left out.
+pub fn list(host: &impl Host, data_dir: &Path) -> io::Result<Vec<Entry>> {
+    let mut entries = Vec::new();
+    for topic in host.list(&data_dir.join(FOLDER))? {
+        let names = match host.list(&data_dir.join(folder_of(&topic))) {
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => continue,
+            names => names?,
+        };
+        entries.extend(names.iter().filter_map(|name| Entry::parse(&topic, name)));
+    }
+    Ok(entries)
+}
+
+/// The bytes of these entries together.
+pub(crate) fn bytes(entries: &[Entry]) -> u64 {
+    entries.iter().fold(0, |sum, entry| sum.saturating_add(entry.bytes))
+}
+
+/// Writes an entry that is a small file. It has its name only once it is complete and durable.
+pub(crate) async fn write(host: &impl Host, data_dir: &Path, entry: &Entry, content: &[u8]) -> io::Result<()> {
+    let (folder, path) = (data_dir.join(folder_of(&entry.topic)), data_dir.join(entry.path()));
+    let temporary = folder.join("entry.new");
+    host.create_dir(&folder).await?;
+    let file = late_writes::open(host, &temporary, OpenMode::Create).await?;
+    let mut buffer = host.buffer(content.len().next_multiple_of(BLOCK as usize));
+    buffer.fill(0);
+    buffer[..content.len()].copy_from_slice(content);
+    file.write_at(buffer, 0).await?;
+    file.truncate(content.len() as u64).await?;
+    file.flush().await?;
+    host.replace(&temporary, &path).await?;
+    sync_path(host, data_dir, &path).await
+}
+
+/// Makes the name of a file or folder durable, with the names of all folders between it and the data folder.
+pub(crate) async fn sync_path(host: &impl Host, data_dir: &Path, path: &Path) -> io::Result<()> {
+    for folder in path.ancestors().skip(1).take_while(|above| above.starts_with(data_dir)) {
+        host.sync_dir(folder).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn the_names_of_entries_never_change() {
+        const STEM: &str = "00000000000000000020.59.3.7.4100.000000000000000000000000000003e8";
+        for (form, extension) in [(Form::Batches, "log"), (Form::Replica, "replica"), (Form::Text, "txt")] {
+            let entry = Entry {
+                topic: "a.b".into(),
+                key: PartitionKey {
+                    topic: Uuid::from_u128(1_000),
+                    partition: 3,
+                },
+                offsets: Offset(20)..Offset(60),
+                epoch: LeaderEpoch(7),
+                bytes: 4_100,
+                form,
+            };
+            let name = format!("{STEM}.{extension}");
+            assert_eq!(entry.path(), Path::new("set-aside/a.b").join(&name));
+            assert_eq!(Entry::parse("a.b", &name), Some(entry));
+        }
+        assert_eq!(Entry::parse("a.b", &format!("{STEM}.log.gz")), None);
+    }
+}

@@ -1,0 +1,75 @@
+//! The object store that `remote.storage.url` names, as the broker's layers see it.
+//!
+//! `worker.rs` runs the requests of all shards on one thread, against `folder.rs` or `bucket.rs`. `keys.rs` reads
+//! the credentials file, and `failure.rs` words the errors. The simulation has a model in place of all these.
+
+mod bucket;
+mod failure;
+mod folder;
+mod keys;
+#[cfg(test)]
+mod tests;
+mod worker;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_lite::future::BoxedLocal;
+use thiserror::Error;
+
+#[doc(hidden)]
+pub use self::worker::Store;
+
+/// Why a request to the store has failed. After any error a write may still take effect, also later.
+#[derive(Debug, Error, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// There is no such object.
+    #[error("the object {name} is missing from the store")]
+    Missing {
+        /// The object.
+        name: String,
+    },
+    /// The object ends before the range that was asked for.
+    #[error("the object {name} is shorter than it was written")]
+    Short {
+        /// The object.
+        name: String,
+    },
+    /// Any other failure.
+    #[error("the object store cannot {operation} {name}: {reason}")]
+    Failed {
+        /// What was tried, as a verb.
+        operation: &'static str,
+        /// The object or folder.
+        name: String,
+        /// The cause, and what to do about it.
+        reason: String,
+    },
+}
+
+/// What a folder holds directly, by names without the folder's own, in no order.
+#[derive(Clone, Default, Debug)]
+#[non_exhaustive]
+pub struct Listing {
+    /// The folders that hold objects. In a file system there may be empty ones, too.
+    pub folders: Vec<String>,
+    /// The objects, with their sizes in bytes.
+    pub objects: Vec<(String, u64)>,
+}
+
+/// One shard's access to the store. Names are paths with `/`, below the URL. Every request ends in
+/// bounded time.
+pub trait ObjectStore {
+    /// Writes a whole object from its pieces, durably. Nobody ever sees a part of it.
+    fn put(&self, name: String, content: Vec<Bytes>) -> BoxedLocal<Result<(), StoreError>>;
+
+    /// Reads exactly these bytes of an object.
+    fn get(&self, name: String, range: Range<u64>) -> BoxedLocal<Result<Bytes, StoreError>>;
+
+    /// Lists a folder; the empty name is the URL itself. A folder that does not exist is empty.
+    fn list(&self, folder: String) -> BoxedLocal<Result<Listing, StoreError>>;
+
+    /// Deletes objects. One that does not exist is no error.
+    fn delete(&self, names: Vec<String>) -> BoxedLocal<Result<(), StoreError>>;
+}

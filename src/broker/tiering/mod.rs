@@ -1,0 +1,57 @@
+//! Tiered storage: what writes to the object store, and deletes from it. `src/broker/remote/` reads.
+//!
+//! Each shard's [`upkeep`] looks after the partitions that it leads: it runs their [`upload`] and
+//! [`retention`], which end in [`commits`] of their catalogs. On the quorum's leader the [`steward`] makes
+//! the [`claim`] to the store, writes a [`backup`] of the metadata, and runs the [`sweep`]. Coordinators
+//! back up their [`offsets`], and a [`restore`] reads both. [`state`] is what a shard has of all this.
+//!
+//! Invariants:
+//! - No append waits for the store.
+//! - An object is whole in the store before a catalog names it, and is read back before replicas delete
+//!   its records.
+//! - An object is deleted only if no backup names it, and no catalog ever can.
+//! - A cluster writes and deletes only while its [`history`] contains the store's newest backup.
+
+mod backup;
+mod claim;
+mod commits;
+mod error;
+mod history;
+mod offsets;
+pub mod restore;
+mod retention;
+mod state;
+mod steward;
+mod sweep;
+mod upkeep;
+mod upload;
+
+use std::{cell::Cell, rc::Rc};
+
+use millrace_cluster::metadata::Image;
+use millrace_engine::host::Host;
+
+pub(crate) use self::commits::delete_records;
+pub use self::state::{PartitionStats, Stats, Tiering};
+use crate::{node::services::NodePlatform, remote::names};
+
+/// Starts a shard's tasks once this node or its cluster has a store. Call it once, after the first view.
+pub(crate) fn start<P: NodePlatform>(tiering: &Rc<Tiering<P>>) {
+    (tiering.started).set((tiering.context.view().image.version, tiering.context.host.uptime()));
+    let (weak, has_started) = (Rc::downgrade(tiering), Cell::new(false));
+    let start_if_due = move |image: &Image| {
+        // A node without a store still applies retention, and reports that it cannot upload.
+        let is_due = |t: &Rc<Tiering<P>>| t.remote.store().is_ok() || names::entry(image, names::CLAIM).is_some();
+        let Some(tiering) = weak.upgrade().filter(is_due).filter(|_| !has_started.replace(true)) else {
+            return;
+        };
+        let host = &tiering.context.host;
+        host.spawn_background(upkeep::run(Rc::clone(&tiering)));
+        offsets::start(&tiering);
+        if tiering.context.shard == 0 {
+            host.spawn_background(steward::run(Rc::clone(&tiering)));
+        }
+    };
+    start_if_due(&tiering.context.view().image);
+    tiering.context.on_new_view(move |_, view| start_if_due(&view.image));
+}

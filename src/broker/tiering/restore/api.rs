@@ -1,0 +1,97 @@
+//! The steps of a restore and their responses, as JSON. `millrace cluster restore --output json` prints a
+//! [`Report`], and the metadata stores its parts, so their keys are frozen.
+
+use serde::{Deserialize, Serialize};
+
+/// A step of the restore from the store at `url`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Command {
+    pub url: String,
+    pub action: Action,
+}
+
+/// The steps in their order. Each names its response.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// To every broker: `null` if it has that store.
+    Check,
+    /// [`Report`].
+    Metadata {
+        cluster_id: Option<String>,
+        is_dry_run: bool,
+        /// The caller accepts that nothing here enforces the old cluster's restrictions.
+        #[serde(default)]
+        is_without_authorizer: bool,
+    },
+    /// To every broker: [`Coordinated`].
+    Groups,
+    /// [`Waiting`].
+    Finish,
+    /// [`Waiting`].
+    TakeOver,
+}
+
+/// What a step waits for; `None` once it is done.
+pub type Waiting = Option<String>;
+
+/// What a broker has done for groups.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Coordinated {
+    /// Number of partitions of `__consumer_offsets`.
+    pub partitions: usize,
+    /// Those whose groups have their offsets now.
+    pub done: Vec<u32>,
+    /// Groups that have other offsets here already, and keep them.
+    pub kept: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// A dry run.
+    Planned,
+    Restoring,
+    Restored,
+    TakenOver,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Report {
+    pub state: State,
+    #[serde(flatten)]
+    pub origin: Origin,
+    pub topics: Vec<Topic>,
+}
+
+/// The backup that a restore began with.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Origin {
+    pub cluster_id: String,
+    /// Ms since 1970.
+    pub backup_ms: i64,
+    pub users: usize,
+    pub acls: usize,
+    pub quotas: usize,
+    /// Groups with offsets.
+    pub groups: usize,
+    /// What is not restored, or differs here.
+    pub notes: Vec<String>,
+}
+
+#[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Topic {
+    pub name: String,
+    pub id: String,
+    pub replication_factor: usize,
+    /// By index.
+    pub partitions: Vec<Partition>,
+}
+
+#[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Partition {
+    /// The offset after the last restored record.
+    pub end_offset: i64,
+    /// Time of the newest restored record, ms since 1970; `None` if the store has none.
+    pub whole_until_ms: Option<i64>,
+}
