@@ -1,7 +1,6 @@
 //! Millrace as a library: the stable paths of the broker, its monitoring and its commands, which are
 //! crates of their own. [`server`] runs a broker.
 
-pub mod cli;
 pub mod client;
 pub mod monitoring;
 pub mod server;
@@ -17,8 +16,8 @@ pub use millrace_broker::{
     shard, share, store,
 };
 use millrace_broker::{mirror, remote, schema_registry, tiering};
-
-pub use self::cli::{admin, command_line, exposure, offline, tune};
+pub use millrace_cli as cli;
+pub use millrace_cli::{admin, command_line, exposure, offline, tune};
 
 /// The Kafka protocol: connections, access rules, and one handler for each API.
 pub mod kafka {

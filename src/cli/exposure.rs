@@ -5,7 +5,7 @@ use std::{
     path::Path,
 };
 
-use crate::{
+use millrace_broker::{
     config::{AdminProtocol, AuthorizerClass, BrokerSettings, SecurityProtocol, SslClientAuth, StaticSettings},
     host::{
         container,
@@ -110,7 +110,7 @@ fn of_metrics(settings: &BrokerSettings) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Sources;
+    use millrace_broker::config::Sources;
 
     fn examined(given: &[(&str, &str)]) -> Vec<(Level, String)> {
         let mut sources = Sources::default();

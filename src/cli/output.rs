@@ -1,9 +1,8 @@
 //! Tables for people, JSON for scripts.
 
 use clap::ValueEnum;
+use millrace_client::requests::terminal::escaped;
 use serde::Serialize;
-
-use crate::client::terminal::escaped;
 
 /// Form of what a command prints.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]

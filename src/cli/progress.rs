@@ -3,8 +3,7 @@
 use std::{fmt::Display, time::Duration};
 
 use indicatif::{ProgressBar, ProgressStyle};
-
-use crate::client::{tell, terminal::escaped};
+use millrace_client::requests::{tell, terminal::escaped};
 
 /// How often the line is drawn while the work blocks.
 const TICK: Duration = Duration::from_millis(200);

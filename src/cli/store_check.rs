@@ -4,8 +4,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use futures_lite::future::block_on;
-
-use crate::{
+use millrace_broker::{
     config::{StaticSettings, object_store::URL},
     data_dir::identity,
     host::doctor::{Finding, Level, finding},

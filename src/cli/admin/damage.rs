@@ -2,14 +2,13 @@
 
 use std::thread;
 
-use millrace_net::kafka::messages::{DescribeLogDirsRequest, metadata::MetadataResponseBroker};
-use serde::Serialize;
-
-use crate::{
+use millrace_broker::{
     address,
-    client::{ClientError, Connection, Target},
     kafka::common::core_dirs::{DAMAGED_DIR_SUFFIX, damaged_offsets_of},
 };
+use millrace_client::requests::{ClientError, Connection, Target};
+use millrace_net::kafka::messages::{DescribeLogDirsRequest, metadata::MetadataResponseBroker};
+use serde::Serialize;
 
 /// Ranges of offsets that the text names for one replica.
 const NAMED_MAX: usize = 5;

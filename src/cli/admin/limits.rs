@@ -4,16 +4,8 @@
 use std::{fmt, thread};
 
 use bytestring::ByteString;
-use millrace_net::kafka::messages::{
-    DescribeConfigsRequest, DescribeConfigsResponse, describe_configs::DescribeConfigsResource,
-    metadata::MetadataResponseBroker,
-};
-use serde::{Serialize, de::DeserializeOwned};
-
-use super::damage::UncheckedNode;
-use crate::{
+use millrace_broker::{
     address,
-    client::{ClientError, Connection, Target, terminal::escaped},
     kafka::common::{
         configs::BROKER,
         set_aside::{self, Listing},
@@ -21,6 +13,14 @@ use crate::{
         usage::{CONFIG_KEY, LimitUsage, NearLimit},
     },
 };
+use millrace_client::requests::{ClientError, Connection, Target, terminal::escaped};
+use millrace_net::kafka::messages::{
+    DescribeConfigsRequest, DescribeConfigsResponse, describe_configs::DescribeConfigsResource,
+    metadata::MetadataResponseBroker,
+};
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::damage::UncheckedNode;
 
 /// The limits that the nodes report.
 #[derive(Serialize)]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use indicatif::HumanDuration;
 
 use super::snapshot::listed;
-use crate::cli::progress::Progress;
+use crate::progress::Progress;
 
 /// Time without progress after which it is printed what is waited for.
 pub(super) const STALLED: Duration = Duration::from_secs(10);

@@ -1,6 +1,11 @@
 //! Commands that add, drain, replace and remove nodes. Each returns the text to print.
 
 use bytestring::ByteString;
+use millrace_broker::{
+    kafka::{common::configs::BROKER, service::endpoints::node_of},
+    node::controller::DRAINING,
+};
+use millrace_client::requests::{ClientError, Connection, Target, tell};
 use millrace_cluster::controller::members::REPLACEABLE;
 use millrace_net::kafka::messages::{
     AddRaftVoterRequest, DescribeClusterRequest, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest,
@@ -9,12 +14,7 @@ use millrace_net::kafka::messages::{
 };
 
 use super::{replicas, snapshot::Snapshot};
-use crate::{
-    cli::progress::Progress,
-    client::{ClientError, Connection, Target, tell},
-    kafka::{common::configs::BROKER, service::endpoints::node_of},
-    node::controller::DRAINING,
-};
+use crate::progress::Progress;
 
 /// Time for a new voter to catch up with the metadata log, ms.
 const CATCH_UP_TIMEOUT_MS: i32 = 30_000;

@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytestring::ByteString;
+use millrace_client::requests::{ClientError, Cluster, Connection, Target, tell};
 use millrace_cluster::{
     controller::{
         placement::{self, Place},
@@ -32,7 +33,6 @@ use super::{
     moves::{Moves, STALLED},
     snapshot::{Snapshot, names, nodes},
 };
-use crate::client::{ClientError, Cluster, Connection, Target, tell};
 
 /// How often the replicas that are left are looked at.
 const POLL: Duration = Duration::from_millis(500);
@@ -518,7 +518,7 @@ mod tests {
     use millrace_net::kafka::messages::metadata::{MetadataResponseBroker, MetadataResponseTopic};
 
     use super::*;
-    use crate::cli::admin::snapshot::Quorum;
+    use crate::admin::snapshot::Quorum;
 
     /// What a drain of `node` plans for a partition with these replicas. `running` has the replicas
     /// that it is to have, and those of them that are new.

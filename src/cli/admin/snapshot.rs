@@ -3,6 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
+use millrace_broker::{
+    kafka::{common::configs::BROKER, service::endpoints::node_of},
+    node::controller::DRAINING,
+};
+use millrace_client::requests::{ClientError, Connection};
 use millrace_cluster::{controller::placement::Place, metadata::NodeId};
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -12,12 +17,6 @@ use millrace_net::kafka::{
         describe_quorum::{QuorumPartition, QuorumTopic, ReplicaState},
         metadata::MetadataResponsePartition,
     },
-};
-
-use crate::{
-    client::{ClientError, Connection},
-    kafka::{common::configs::BROKER, service::endpoints::node_of},
-    node::controller::DRAINING,
 };
 
 /// Maximum number of partitions that a message names.

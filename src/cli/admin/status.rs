@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, thread};
 
+use millrace_client::requests::{ClientError, Connection, Target, terminal};
 use millrace_cluster::{
     controller::{racks::Racks, slow_disks::SLOW_DISK},
     metadata::TIERING_LEVEL,
@@ -16,7 +17,6 @@ use super::{
     snapshot::{self, Snapshot},
     upgrade::Step,
 };
-use crate::client::{ClientError, Connection, Target, terminal};
 
 /// Maximum number of partitions that the text names for each kind of problem.
 const NAMED_MAX: usize = 20;

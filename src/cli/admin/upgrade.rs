@@ -3,6 +3,12 @@
 use std::{fmt, thread};
 
 use bytestring::ByteString;
+use millrace_broker::{
+    address,
+    kafka::common::{configs::TOPIC, features::LEVEL},
+    shard::{levels, topics::is_internal},
+};
+use millrace_client::requests::{ClientError, Connection, Target};
 use millrace_cluster::metadata::{COMPACTION_LEVEL, FEATURE_LEVELS};
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -14,12 +20,6 @@ use millrace_net::kafka::{
 use serde::Serialize;
 
 use super::{replicas::ids, snapshot::Snapshot};
-use crate::{
-    address,
-    client::{ClientError, Connection, Target},
-    kafka::common::{configs::TOPIC, features::LEVEL},
-    shard::{levels, topics::is_internal},
-};
 
 /// Topics per DescribeConfigs request. A broker refuses requests whose response needs much memory.
 const TOPICS_AT_ONCE: usize = 50;

@@ -2,6 +2,7 @@
 
 use bytestring::ByteString;
 use clap::Subcommand;
+use millrace_client::requests::{ClientError, Cluster, tell};
 use millrace_cluster::access::acl::{ANY, CLUSTER, Operation, PatternType, Permission, ResourceType};
 use millrace_net::kafka::messages::{
     CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest,
@@ -15,10 +16,7 @@ use super::{
     names::{warn_of_id, warn_of_user},
     text::{client_address, name_or_prefix, user_name},
 };
-use crate::{
-    cli::output::{Output, show, table},
-    client::{ClientError, Cluster, tell},
-};
+use crate::output::{Output, show, table};
 
 /// `millrace acl …`
 #[derive(Subcommand)]

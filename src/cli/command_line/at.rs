@@ -11,13 +11,13 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use millrace_client::requests::{ClientError, Security, Target, tell, terminal::escaped};
 use millrace_net::address;
 
 use super::{
     profile_file::{Profiles, Properties, check_brokers},
     properties,
 };
-use crate::client::{ClientError, Security, Target, tell, terminal::escaped};
 
 /// The variable that names brokers.
 pub const BOOTSTRAP_VARIABLE: &str = "MILLRACE_BOOTSTRAP";

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, thread};
 
-use crate::client::{ClientError, Cluster, Connection, terminal};
+use millrace_client::requests::{ClientError, Cluster, Connection, terminal};
 
 /// Brokers that are asked at the same time.
 const AT_ONCE: usize = 64;

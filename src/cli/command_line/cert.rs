@@ -6,19 +6,17 @@ use std::{
 };
 
 use clap::Subcommand;
+use millrace_broker::peers::{
+    ca::{Ca, NODE_DAYS, Usage},
+    credentials::{CredentialsError, read_part, write_issued},
+};
 use millrace_cluster::access::principal::distinguished_name;
 use millrace_net::certificates::Contents;
 use serde::Serialize;
 use serde_json::{Value, json};
 use x509_parser::parse_x509_certificate;
 
-use crate::{
-    cli::output::{Output, report, show},
-    peers::{
-        ca::{Ca, NODE_DAYS, Usage},
-        credentials::{CredentialsError, read_part, write_issued},
-    },
-};
+use crate::output::{Output, report, show};
 
 /// `millrace cert …`
 #[derive(Subcommand)]

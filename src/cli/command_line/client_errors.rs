@@ -3,9 +3,11 @@
 
 use std::io;
 
-use millrace_client::{Error, ResponseError, consumer::ConsumeError};
-
-use crate::client::{ClientError, error::explain};
+use millrace_client::{
+    Error, ResponseError,
+    consumer::ConsumeError,
+    requests::{ClientError, error::explain},
+};
 
 pub(super) fn explained(error: Error) -> ClientError {
     let copy = |source: &io::Error| io::Error::new(source.kind(), source.to_string());

@@ -7,27 +7,25 @@ use std::{
 };
 
 use clap::Subcommand;
+use millrace_broker::peers::{
+    ca::{Ca, NODE_DAYS},
+    credentials::{CredentialsError, write_issued},
+};
+use millrace_client::requests::{ClientError, Target, tell, terminal};
 use millrace_cluster::metadata::NodeId;
 use rustix::event::{self, PollFd, PollFlags, Timespec};
 use serde_json::json;
 
 use super::{At, cert::written, text::topic_and_partition};
 use crate::{
-    cli::{
-        admin::{
-            nodes,
-            replicas::{self, Rebalanced},
-            status::Status,
-            upgrade::Upgrade,
-        },
-        output::{Output, report, show},
-        progress::Progress,
+    admin::{
+        nodes,
+        replicas::{self, Rebalanced},
+        status::Status,
+        upgrade::Upgrade,
     },
-    client::{ClientError, Target, tell, terminal},
-    peers::{
-        ca::{Ca, NODE_DAYS},
-        credentials::{CredentialsError, write_issued},
-    },
+    output::{Output, report, show},
+    progress::Progress,
 };
 
 /// Exit code of `cluster status` if a node is down, or a partition is offline or damaged.

@@ -8,23 +8,23 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde::de::DeserializeOwned;
-
-use super::At;
-use crate::{
-    cli::{
-        output::{Output, or_dash, show, table},
-        progress::Progress,
-    },
-    client::{
-        ClientError, Cluster,
-        cluster::PATIENCE,
-        terminal::{self, escaped},
-    },
+use millrace_broker::{
     config::units::time_text,
     kafka::handlers::restore::request,
     mirror::api::{Refusal, from_response},
     tiering::restore::api::{Action, Command, Coordinated, Report, State, Waiting},
+};
+use millrace_client::requests::{
+    ClientError, Cluster,
+    cluster::PATIENCE,
+    terminal::{self, escaped},
+};
+use serde::de::DeserializeOwned;
+
+use super::At;
+use crate::{
+    output::{Output, or_dash, show, table},
+    progress::Progress,
 };
 
 /// First and longest time between two attempts.

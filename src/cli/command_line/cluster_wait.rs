@@ -6,17 +6,15 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_broker::config::units::parse_duration;
+use millrace_client::requests::{ClientError, Target, tell};
 use serde::Serialize;
 
 use super::At;
 use crate::{
-    cli::{
-        admin::replicas::in_sync::{self, NotInSync},
-        output::{Output, report},
-        progress::Progress,
-    },
-    client::{ClientError, Target, tell},
-    config::units::parse_duration,
+    admin::replicas::in_sync::{self, NotInSync},
+    output::{Output, report},
+    progress::Progress,
 };
 
 /// Exit code if the cluster is not in sync in time, as that of `cluster status` for a degraded one.

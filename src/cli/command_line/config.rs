@@ -7,6 +7,8 @@ use std::{
 
 use bytestring::ByteString;
 use clap::{Subcommand, ValueEnum};
+use millrace_broker::config::{registry::find_broker_setting, units};
+use millrace_client::requests::{ClientError, Cluster, Connection};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -18,11 +20,7 @@ use millrace_net::kafka::{
 use serde::Serialize;
 
 use super::{At, name_and_value};
-use crate::{
-    cli::output::{Output, or_dash, show, table},
-    client::{ClientError, Cluster, Connection},
-    config::{registry::find_broker_setting, units},
-};
+use crate::output::{Output, or_dash, show, table};
 
 /// The word that replaces a broker id to name the defaults of all brokers.
 const DEFAULT: &str = "default";

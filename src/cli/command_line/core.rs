@@ -9,6 +9,8 @@ use std::{
 
 use bytestring::ByteString;
 use clap::Subcommand;
+use millrace_broker::kafka::common::core_dirs::DAMAGED_DIR_SUFFIX;
+use millrace_client::requests::{ClientError, Cluster, Connection, tell};
 use millrace_net::kafka::messages::{
     AlterReplicaLogDirsRequest, DescribeLogDirsRequest, DescribeLogDirsResponse,
     alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic},
@@ -23,13 +25,9 @@ use super::{
     text::topic_and_partition,
 };
 use crate::{
-    cli::{
-        admin::replicas::ids,
-        output::{Output, report, show, table},
-        progress::Progress,
-    },
-    client::{ClientError, Cluster, Connection, tell},
-    kafka::common::core_dirs::DAMAGED_DIR_SUFFIX,
+    admin::replicas::ids,
+    output::{Output, report, show, table},
+    progress::Progress,
 };
 
 /// How often a move is looked at, and for how long.

@@ -8,6 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use clap::Subcommand;
+use millrace_client::requests::{
+    ClientError, Cluster, assignors,
+    attempts::Attempts,
+    committed,
+    error::explain,
+    offsets::{self, LATEST, Place},
+    terminal::escaped,
+};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{DeleteGroupsRequest, DescribeGroupsRequest, describe_groups::DescribedGroup},
@@ -17,17 +25,7 @@ use serde_json::json;
 
 use self::{modern::SHARE, seek::Destination};
 use super::{At, brokers::complete, partitions::tell_of_missing_offsets, place::place};
-use crate::{
-    cli::output::{Output, or_dash, report, show, table},
-    client::{
-        ClientError, Cluster, assignors,
-        attempts::Attempts,
-        committed,
-        error::explain,
-        offsets::{self, LATEST, Place},
-        terminal::escaped,
-    },
-};
+use crate::output::{Output, or_dash, report, show, table};
 
 /// `millrace group …`
 #[derive(Subcommand)]

@@ -7,7 +7,7 @@ use std::{
 
 use indicatif::HumanCount;
 
-use crate::cli::progress::Progress;
+use crate::progress::Progress;
 
 /// Work that takes less time shows nothing.
 const DELAY: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
 //! The commands that are clients of a running cluster, one file for each group: their options, what
-//! they ask the cluster through [`client`](crate::client), and how they show it.
+//! they ask the cluster through [`client`](millrace_client::requests), and how they show it.
 
 pub use self::at::{At, BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, chosen_cluster};
 pub use super::output::{self, Output};

@@ -1,7 +1,7 @@
 //! Names that are valid, but probably do not match what the user means: lists and patterns where one
 //! exact name is expected.
 
-use crate::client::tell;
+use millrace_client::requests::tell;
 
 /// Warns if the name of a user is probably a mistake.
 pub(super) fn warn_of_user(name: &str) {

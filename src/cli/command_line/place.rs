@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use indicatif::HumanDuration;
-use thiserror::Error;
-
-use crate::{
-    client::{offsets::Place, tell},
+use millrace_broker::{
     config::units::{UnitError, parse_duration},
     host::clock::now_ms,
 };
+use millrace_client::requests::{offsets::Place, tell};
+use thiserror::Error;
 
 /// How far the clock that a time comes from may be ahead of this machine's.
 pub(super) const CLOCK_MARGIN_MS: i64 = 60_000;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use clap::Subcommand;
+use millrace_client::requests::{ClientError, tell, terminal::escaped};
 use millrace_net::{settings::properties, text::Secret};
 use serde::Serialize;
 use serde_json::json;
@@ -16,10 +17,7 @@ use super::{
     profile_file::{BROKERS, ProfileError, Profiles, Properties, check_brokers},
     user::read_password,
 };
-use crate::{
-    cli::output::{Output, or_dash, report, show, table},
-    client::{ClientError, tell, terminal::escaped},
-};
+use crate::output::{Output, or_dash, report, show, table};
 
 /// Longest name of a profile, bytes.
 const NAME_BYTES_MAX: usize = 128;

@@ -13,16 +13,16 @@ use std::{
     time::Duration,
 };
 
+use millrace_broker::{
+    address,
+    peers::credentials::{CredentialsError, replace},
+};
+use millrace_client::requests::{ClientError, Security, attempts::Attempts, terminal::escaped};
 use millrace_net::text;
 use thiserror::Error;
 use toml::{Table, Value};
 
 use super::properties;
-use crate::{
-    address,
-    client::{ClientError, Security, attempts::Attempts, terminal::escaped},
-    peers::credentials::{CredentialsError, replace},
-};
 
 /// The property that every profile has.
 pub(super) const BROKERS: &str = "bootstrap.servers";

@@ -2,10 +2,12 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use millrace_client::{Error, security::check_spelling};
+use millrace_client::{
+    Error,
+    requests::{ClientError, Security, tell},
+    security::check_spelling,
+};
 use millrace_net::settings::properties;
-
-use crate::client::{ClientError, Security, tell};
 
 /// Loads the file of `--command-config`. It is read once, because it may be a pipe.
 pub(super) fn load(path: &Path) -> Result<(Security, BTreeMap<String, String>), ClientError> {

@@ -2,8 +2,9 @@
 
 use std::io::{self, IsTerminal};
 
+use millrace_client::requests::{ClientError, Target, terminal};
+
 use super::chosen_cluster;
-use crate::client::{ClientError, Target, terminal};
 
 /// Whether a user can see a prompt and reply to it. Scripts are not asked.
 pub(super) fn can_ask() -> bool {

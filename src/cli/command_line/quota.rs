@@ -2,6 +2,11 @@
 
 use bytestring::ByteString;
 use clap::Subcommand;
+use millrace_broker::{
+    config::ByteSize,
+    kafka::common::quota_entities::{CLIENT_ID, IP, USER},
+};
+use millrace_client::requests::{ClientError, Cluster};
 use millrace_cluster::access::{acl::canonical_host, quota::QuotaKey};
 use millrace_net::kafka::messages::{
     AlterClientQuotasRequest, DescribeClientQuotasRequest,
@@ -14,12 +19,7 @@ use super::{
     names::{warn_of_id, warn_of_user},
     text::user_name,
 };
-use crate::{
-    cli::output::{Output, or_dash, report, show, table},
-    client::{ClientError, Cluster},
-    config::ByteSize,
-    kafka::common::quota_entities::{CLIENT_ID, IP, USER},
-};
+use crate::output::{Output, or_dash, report, show, table};
 
 /// `millrace quota …`
 #[derive(Subcommand)]

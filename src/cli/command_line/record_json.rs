@@ -4,12 +4,10 @@
 use std::borrow::Cow;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use millrace_client::consumer::Record;
+use millrace_client::{consumer::Record, requests::terminal::escaped};
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use serde_json::error::Category;
 use thiserror::Error;
-
-use crate::client::terminal::escaped;
 
 /// Bytes that an error keeps from each end of the parser's message, which can quote a value.
 const QUOTED_BYTES: usize = 150;

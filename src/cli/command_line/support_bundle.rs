@@ -7,21 +7,17 @@ use std::{
     time::Duration,
 };
 
+use millrace_broker::{config::StaticSettings, host::doctor, kafka::auth::provider_keys::tls_config};
 use serde_json::json;
 use ureq::Agent;
 
 use super::At;
 use crate::{
-    cli::{
-        admin::status::Status,
-        exposure,
-        output::{Output, report},
-        progress::Progress,
-        tune::Tune,
-    },
-    config::StaticSettings,
-    host::doctor,
-    kafka::auth::provider_keys::tls_config,
+    admin::status::Status,
+    exposure,
+    output::{Output, report},
+    progress::Progress,
+    tune::Tune,
 };
 
 /// Time for one page of the broker.

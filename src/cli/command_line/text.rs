@@ -8,9 +8,8 @@ use std::{
 };
 
 use bytes::Bytes;
+use millrace_client::requests::{records::Record, terminal::escaped};
 use thiserror::Error;
-
-use crate::client::{records::Record, terminal::escaped};
 
 /// The name of a user. Kafka's tools have `User:` before it.
 pub(super) fn user_name(text: &str) -> Result<String, Infallible> {

@@ -8,6 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use clap::Subcommand;
+use millrace_broker::{config::StaticSettings, shard::durability::Level};
+use millrace_client::requests::{
+    ClientError, Cluster,
+    attempts::Attempts,
+    offsets::{self, EARLIEST, LATEST, Place},
+    terminal::escaped,
+};
 use millrace_cluster::controller::configs::DURABILITY;
 use millrace_net::kafka::messages::{
     CreatePartitionsRequest, CreateTopicsRequest,
@@ -27,18 +34,8 @@ use super::{
     question,
 };
 use crate::{
-    cli::{
-        admin::replicas::{self, ids},
-        output::{Output, or_dash, report, show, table},
-    },
-    client::{
-        ClientError, Cluster,
-        attempts::Attempts,
-        offsets::{self, EARLIEST, LATEST, Place},
-        terminal::escaped,
-    },
-    config::StaticSettings,
-    shard::durability::Level,
+    admin::replicas::{self, ids},
+    output::{Output, or_dash, report, show, table},
 };
 
 /// How long the controller may take, ms.

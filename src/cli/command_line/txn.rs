@@ -4,20 +4,18 @@ use std::collections::BTreeSet;
 
 use bytestring::ByteString;
 use clap::{Subcommand, builder::PossibleValuesParser};
+use millrace_broker::config::units::time_text;
+use millrace_client::requests::{
+    ClientError, Cluster,
+    terminal::escaped,
+    transactions::{self, Open, TopicPartition},
+};
 use millrace_net::kafka::messages::{ListTransactionsRequest, describe_transactions::TransactionState};
 use serde::Serialize;
 use serde_json::json;
 
 use super::{At, text::topic_and_partition};
-use crate::{
-    cli::output::{Output, or_dash, report, show, table},
-    client::{
-        ClientError, Cluster,
-        terminal::escaped,
-        transactions::{self, Open, TopicPartition},
-    },
-    config::units::time_text,
-};
+use crate::output::{Output, or_dash, report, show, table};
 
 const ONGOING: &str = "Ongoing";
 /// The states of a transactional id, as Kafka calls them.

@@ -7,6 +7,8 @@ use std::{
 
 use bytestring::ByteString;
 use clap::{Subcommand, ValueEnum};
+use millrace_broker::random;
+use millrace_client::requests::{ClientError, Cluster, terminal::escaped};
 use millrace_cluster::access::scram::{ITERATIONS, ScramMechanism, readable};
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -20,11 +22,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{At, names::warn_of_user, text::user_name};
-use crate::{
-    cli::output::{Output, report, show, table},
-    client::{ClientError, Cluster, terminal::escaped},
-    random,
-};
+use crate::output::{Output, report, show, table};
 
 /// `millrace user …`
 #[derive(Subcommand)]

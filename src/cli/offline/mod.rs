@@ -14,6 +14,10 @@ use std::{
 
 use clap::Subcommand;
 use indicatif::HumanBytes;
+use millrace_broker::{
+    data_dir::identity::{self, IdentityError},
+    shard::{self, topics::METADATA_KEY},
+};
 use millrace_cluster::{metadata::Image, raft};
 use millrace_engine::{
     PartitionKey, StorageError,
@@ -32,12 +36,8 @@ use self::{
     unknown_outcomes::{Tracker, UnknownOutcome},
 };
 use crate::{
-    cli::{
-        output::{Output, show, table},
-        progress::Progress,
-    },
-    data_dir::identity::{self, IdentityError},
-    shard::{self, topics::METADATA_KEY},
+    output::{Output, show, table},
+    progress::Progress,
 };
 
 /// Bytes that are read between two updates of the progress.

@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use millrace_broker::shard::set_aside::{Entry, Form};
 use millrace_engine::{
     StorageError,
     disk::linux::LinuxHost,
@@ -19,7 +20,6 @@ use super::{
     Found, OfflineError,
     export::{Files, failed},
 };
-use crate::shard::set_aside::{Entry, Form};
 
 /// Bytes of a file that are read at once, unless a batch is longer.
 const CHUNK_BYTES: usize = 1 << 20;

@@ -16,7 +16,7 @@ use super::{
     spinning,
     tree::Tree,
 };
-use crate::cli::{
+use crate::{
     output::{Output, show},
     progress::Progress,
 };

@@ -2,6 +2,7 @@
 
 use std::{fmt, io, path::Path};
 
+use millrace_broker::host::cpus;
 use serde::Serialize;
 
 use super::{
@@ -11,10 +12,7 @@ use super::{
     spinning::{Candidate, Spinning},
     tree::Tree,
 };
-use crate::{
-    cli::output::{or_dash, table},
-    host::cpus,
-};
+use crate::output::{or_dash, table};
 
 /// What was found of one core.
 #[derive(Debug, Serialize)]

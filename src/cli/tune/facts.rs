@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use millrace_broker::host::{container, cpus};
 use millrace_cluster::metadata::NodeId;
 
 use super::tree::{Tree, Value};
-use crate::host::{container, cpus};
 
 /// Devices below each other (a volume on an array of partitions) that are followed.
 const DEVICE_LEVELS_MAX: usize = 8;

@@ -10,13 +10,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_broker::host::doctor::{Block, O_DIRECT};
 use rustix::{
     event::{EventfdFlags, eventfd},
     thread::sched_setaffinity,
 };
 use serde::Serialize;
-
-use crate::host::doctor::{Block, O_DIRECT};
 
 /// Makes a write return once it is durable, as the journal's do. rustix's `DSYNC` is `O_SYNC`.
 const O_DSYNC: i32 = 0o10000;

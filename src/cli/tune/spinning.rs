@@ -2,9 +2,8 @@
 
 use std::fmt;
 
+use millrace_broker::host::cpus;
 use serde::Serialize;
-
-use crate::host::cpus;
 
 /// Longer than the pauses of a stream of 1,000 records a second, so that nothing sleeps while it
 /// flows, and short enough that an idle host rests.

@@ -1,13 +1,11 @@
 //! Whether a cluster is in sync, so that a node can be stopped.
 
+use millrace_broker::address;
+use millrace_client::requests::{ClientError, Connection, Target};
 use thiserror::Error;
 
 use super::ids;
-use crate::{
-    address,
-    cli::admin::snapshot::{Snapshot, listed, names},
-    client::{ClientError, Connection, Target},
-};
+use crate::admin::snapshot::{Snapshot, listed, names};
 
 /// Why a cluster is not known to be in sync.
 #[derive(Debug, Error)]

@@ -6,17 +6,15 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_broker::schema_registry::Registry;
 use millrace_client::{
     Config,
     consumer::{Record, fetch_description},
+    requests::{ClientError, tell, terminal::escaped},
 };
 use millrace_values::{Cache, Decoder, Framed, Loaded, Part, TypeId};
 
-use crate::{
-    cli::command_line::profile::{REGISTRY_LOGIN, REGISTRY_URL},
-    client::{ClientError, tell, terminal::escaped},
-    schema_registry::Registry,
-};
+use crate::command_line::profile::{REGISTRY_LOGIN, REGISTRY_URL};
 
 /// Bytes of the JSON of one key or value.
 const JSON_BYTES_MAX: usize = 16 << 20;

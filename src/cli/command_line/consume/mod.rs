@@ -21,6 +21,13 @@ use bytestring::ByteString;
 use millrace_client::{
     Config, Consumer, ConsumerConfig, ShareConfig, ShareConsumer,
     consumer::{Seek, TopicPartition},
+    requests::{
+        ClientError, Cluster,
+        cluster::PATIENCE,
+        isolation::Isolation,
+        offsets::{self, Place},
+        tell,
+    },
 };
 
 use self::{
@@ -37,16 +44,7 @@ use super::{
     signals::stop_on_signals,
     text::Format,
 };
-use crate::{
-    cli::output::Output,
-    client::{
-        ClientError, Cluster,
-        cluster::PATIENCE,
-        isolation::Isolation,
-        offsets::{self, Place},
-        tell,
-    },
-};
+use crate::output::Output;
 
 /// Time between looks for new partitions.
 const REFRESH: Duration = Duration::from_secs(30);

@@ -7,7 +7,10 @@ use std::{
     time::Duration,
 };
 
-use millrace_client::consumer::{Offsets, Record};
+use millrace_client::{
+    consumer::{Offsets, Record},
+    requests::ClientError,
+};
 use millrace_values::Part;
 use rustix::{
     event::{self, PollFd, PollFlags, Timespec},
@@ -15,13 +18,10 @@ use rustix::{
 };
 
 use super::decoding::{Decoded, Decoding, Label};
-use crate::{
-    cli::command_line::{
-        meter::Meter,
-        record_json::JsonRecord,
-        text::{Encoding, Fields, Format},
-    },
-    client::ClientError,
+use crate::command_line::{
+    meter::Meter,
+    record_json::JsonRecord,
+    text::{Encoding, Fields, Format},
 };
 
 /// How a record is printed.

@@ -13,13 +13,11 @@ use std::{
 use millrace_client::{
     Consumer,
     consumer::{Batch, Event, Seek, TopicPartition},
+    requests::{ClientError, cluster::PATIENCE},
 };
 
 use super::reading::{LEAVING, TICK};
-use crate::{
-    cli::command_line::client_errors::explained,
-    client::{ClientError, cluster::PATIENCE},
-};
+use crate::command_line::client_errors::explained;
 
 /// How many times wider a window is than the one after it.
 const GROWTH: i64 = 4;

@@ -14,6 +14,7 @@ use bytestring::ByteString;
 use millrace_client::{
     Admin, Config, Error, ResponseError, ShareConsumer,
     consumer::ConsumeError,
+    requests::{ClientError, Cluster, tell},
     share::{Lease, ShareBatch},
 };
 use millrace_net::kafka::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
@@ -22,10 +23,7 @@ use super::{
     printer::{Printer, output_failed},
     reading::{LEAVING, OUTPUT_BYTES, PIECE_BYTES, TICK},
 };
-use crate::{
-    cli::command_line::client_errors::explained,
-    client::{ClientError, Cluster, tell},
-};
+use crate::command_line::client_errors::explained;
 
 /// Most records that are acquired at once.
 const RECORDS_MAX: u64 = 500;

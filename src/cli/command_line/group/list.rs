@@ -3,20 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
+use millrace_broker::shard::topics::OFFSETS_TOPIC;
+use millrace_client::requests::{
+    ClientError, Cluster, Connection,
+    attempts::Attempts,
+    cluster::{PATIENCE, is_coordinator_elsewhere},
+    offsets::ELECTION,
+};
 use millrace_net::kafka::messages::{ListGroupsRequest, ListGroupsResponse};
 use serde::Serialize;
 
 use super::modern::CONSUMER;
-use crate::{
-    cli::{admin::replicas::ids, command_line::brokers::ask_all, output::table},
-    client::{
-        ClientError, Cluster, Connection,
-        attempts::Attempts,
-        cluster::{PATIENCE, is_coordinator_elsewhere},
-        offsets::ELECTION,
-    },
-    shard::topics::OFFSETS_TOPIC,
-};
+use crate::{admin::replicas::ids, command_line::brokers::ask_all, output::table};
 
 /// A line of `group list`.
 #[derive(Serialize)]

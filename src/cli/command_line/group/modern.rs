@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
+use millrace_client::requests::{ClientError, Cluster};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -16,7 +17,6 @@ use millrace_net::kafka::{
 };
 
 use super::{Assigned, ByPartition, Described, Member, Position, assign, committed_positions, partitions};
-use crate::client::{ClientError, Cluster};
 
 pub(super) const CONSUMER: &str = "consumer";
 pub(super) const SHARE: &str = "share";

@@ -8,23 +8,21 @@ use std::{
 };
 
 use bytestring::ByteString;
+use millrace_client::requests::{
+    ClientError, Cluster, Target,
+    committed::{self, code},
+    error::explain,
+    offsets::{self, Place},
+    tell,
+    terminal::escaped,
+};
 use millrace_net::kafka::{errors::ResponseError, messages::OffsetCommitRequest};
 use serde::Serialize;
 
 use super::{ByPartition, Position, committed_positions, describe_classic, list, modern};
 use crate::{
-    cli::{
-        command_line::{names::warn_of_id, partitions::select, place::warn_of_future},
-        output::{or_dash, table},
-    },
-    client::{
-        ClientError, Cluster, Target,
-        committed::{self, code},
-        error::explain,
-        offsets::{self, Place},
-        tell,
-        terminal::escaped,
-    },
+    command_line::{names::warn_of_id, partitions::select, place::warn_of_future},
+    output::{or_dash, table},
 };
 
 /// How long the search for a group with a similar name may delay a command whose work is done.

@@ -3,20 +3,20 @@
 use std::path::Path;
 
 use clap::{ArgGroup, Args};
-
-use super::{Named, session::unless, text};
-use crate::{
-    cli::{
-        command_line::{
-            place::{CLOCK_MARGIN_MS, PlaceError, place},
-            profile_file::check_brokers,
-        },
-        output::show,
-    },
-    client::{ClientError, offsets::Place},
+use millrace_broker::{
     config::{ByteSize, units::parse_duration},
     host::clock::now_ms,
     mirror::api::{Action, Plan, Spec},
+};
+use millrace_client::requests::{ClientError, offsets::Place};
+
+use super::{Named, session::unless, text};
+use crate::{
+    command_line::{
+        place::{CLOCK_MARGIN_MS, PlaceError, place},
+        profile_file::check_brokers,
+    },
+    output::show,
 };
 
 /// The cluster that is copied.

@@ -9,6 +9,11 @@ mod verify;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
+use millrace_broker::{
+    config::units::parse_duration,
+    mirror::api::{Action, Status, Switch},
+};
+use millrace_client::requests::{ClientError, terminal::escaped};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 
@@ -17,12 +22,7 @@ use self::{
     session::Session,
 };
 use super::{At, question};
-use crate::{
-    cli::output::{Output, report, show},
-    client::{ClientError, terminal::escaped},
-    config::units::parse_duration,
-    mirror::api::{Action, Status, Switch},
-};
+use crate::output::{Output, report, show};
 
 /// `millrace mirror …`
 #[derive(Args)]

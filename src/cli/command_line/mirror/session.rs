@@ -6,17 +6,15 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_broker::mirror::api::{self, Action, Command, Refusal};
+use millrace_client::requests::{
+    ClientError, Cluster, Target,
+    cluster::PATIENCE,
+    terminal::{self, escaped},
+};
 use serde::de::DeserializeOwned;
 
-use crate::{
-    cli::progress::Progress,
-    client::{
-        ClientError, Cluster, Target,
-        cluster::PATIENCE,
-        terminal::{self, escaped},
-    },
-    mirror::api::{self, Action, Command, Refusal},
-};
+use crate::progress::Progress;
 
 /// Time between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);

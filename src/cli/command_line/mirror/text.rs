@@ -1,10 +1,9 @@
 //! The responses of mirrors, for people. Their texts may come from the source, so all are escaped.
 
-use crate::{
-    cli::output::{or_dash, table},
-    client::terminal::escaped,
-    mirror::api::{Plan, Status, Switch, TopicEnds, TopicStatus},
-};
+use millrace_broker::mirror::api::{Plan, Status, Switch, TopicEnds, TopicStatus};
+use millrace_client::requests::terminal::escaped;
+
+use crate::output::{or_dash, table};
 
 /// A number with its noun: `1 topic`, `2 topics`.
 pub(super) fn count(number: usize, noun: &str) -> String {

@@ -2,6 +2,8 @@
 
 use std::{collections::VecDeque, fmt};
 
+use millrace_broker::mirror::api::{Action, Compared, Cursor, Status, TopicStatus};
+use millrace_client::requests::{ClientError, terminal::escaped};
 use serde::Serialize;
 
 use super::{
@@ -9,11 +11,7 @@ use super::{
     session::unless,
     text::{count, labelled},
 };
-use crate::{
-    cli::output::show,
-    client::{ClientError, terminal::escaped},
-    mirror::api::{Action, Compared, Cursor, Status, TopicStatus},
-};
+use crate::output::show;
 
 /// Partitions in one request.
 const CURSORS_MAX: usize = 16;

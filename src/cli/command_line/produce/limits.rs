@@ -5,10 +5,9 @@
 
 use std::ops::Range;
 
-use crate::{
-    cli::command_line::config::{self, Kind},
-    client::Cluster,
-};
+use millrace_client::requests::Cluster;
+
+use crate::command_line::config::{self, Kind};
 
 /// Maximum overhead of a batch with one record, beside its key, value and headers, in bytes.
 const BATCH_OVERHEAD: usize = 96;

@@ -20,7 +20,10 @@ use std::{
 
 use bytes::Bytes;
 use clap::{ValueEnum, error::ErrorKind};
-use millrace_client::producer::Compression;
+use millrace_client::{
+    producer::Compression,
+    requests::{ClientError, tell, terminal},
+};
 
 use self::sending::Sending;
 use super::{
@@ -30,10 +33,7 @@ use super::{
     signals::stop_on_signals,
     text::unescape,
 };
-use crate::{
-    cli::output::{Output, show},
-    client::{ClientError, tell, terminal},
-};
+use crate::output::{Output, show};
 
 /// Blocks that are read ahead.
 const BLOCKS: usize = 16;

@@ -11,7 +11,11 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_client::producer::Record;
+use millrace_broker::host::clock::now_ms;
+use millrace_client::{
+    producer::Record,
+    requests::{ClientError, Cluster, Target, tell, terminal::escaped},
+};
 use rustix::fs::{self, FileType};
 
 use super::{
@@ -20,11 +24,7 @@ use super::{
     summary::Summary,
     writing::Writing,
 };
-use crate::{
-    cli::command_line::{lines::Block, meter::Meter, record_json},
-    client::{ClientError, Cluster, Target, tell, terminal::escaped},
-    host::clock::now_ms,
-};
+use crate::command_line::{lines::Block, meter::Meter, record_json};
 
 /// Time between two looks whether a signal has come.
 const LOOK: Duration = Duration::from_millis(100);

@@ -10,14 +10,11 @@ use bytestring::ByteString;
 use millrace_client::{
     Config, Delivery, Error, ProduceError, Producer, ProducerConfig, ResponseError,
     producer::{Compression, Record},
-    requests::{attempts::PAUSE, cluster::PATIENCE, error::explain},
+    requests::{ClientError, Target, attempts::PAUSE, cluster::PATIENCE, error::explain, tell},
 };
 
 use super::summary::Summary;
-use crate::{
-    cli::command_line::client_errors::explained,
-    client::{ClientError, Target, tell},
-};
+use crate::command_line::client_errors::explained;
 
 /// Size at which a batch is full: half of the default `max.message.bytes`.
 const BATCH_BYTES: usize = 512 << 10;

@@ -1,14 +1,12 @@
 //! `millrace topic delete`, with its confirmation for internal topics.
 
 use bytestring::ByteString;
+use millrace_broker::shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use millrace_client::requests::{ClientError, Cluster, Target};
 use millrace_net::kafka::messages::DeleteTopicsRequest;
 
 use super::TIMEOUT_MS;
-use crate::{
-    cli::command_line::question,
-    client::{ClientError, Cluster, Target},
-    shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC},
-};
+use crate::command_line::question;
 
 pub(super) fn delete(target: &Target, name: &str, is_confirmed: bool) -> Result<(), ClientError> {
     let topic = ByteString::from(name);

@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millrace_broker::kafka::common::tier_status::{TierStatus, TieredPartition};
+use millrace_client::requests::{ClientError, Cluster, terminal::escaped};
 use serde::Serialize;
 
-use crate::{
-    cli::output::table,
-    client::{ClientError, Cluster, terminal::escaped},
-    kafka::common::tier_status::{TierStatus, TieredPartition},
-};
+use crate::output::table;
 
 /// Problems that the text names.
 const NAMED_MAX: usize = 20;

@@ -3,6 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
+use millrace_broker::host::clock::now_ms;
+use millrace_client::requests::{
+    ClientError, Cluster, Target,
+    attempts::Attempts,
+    cluster::PATIENCE,
+    error::{explain, is_passing},
+    offsets::{self, Place},
+    tell,
+};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -14,25 +23,14 @@ use serde::Serialize;
 
 use super::TIMEOUT_MS;
 use crate::{
-    cli::{
-        admin::replicas::ids,
-        command_line::{
-            config::{self, Kind},
-            partitions::select,
-            question,
-        },
-        output::table,
-        progress::Progress,
+    admin::replicas::ids,
+    command_line::{
+        config::{self, Kind},
+        partitions::select,
+        question,
     },
-    client::{
-        ClientError, Cluster, Target,
-        attempts::Attempts,
-        cluster::PATIENCE,
-        error::{explain, is_passing},
-        offsets::{self, Place},
-        tell,
-    },
-    host::clock::now_ms,
+    output::table,
+    progress::Progress,
 };
 
 /// Whether records are deleted.

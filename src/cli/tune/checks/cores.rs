@@ -1,11 +1,10 @@
 //! The checks of the cores that shards run on.
 
-use crate::{
-    cli::tune::{
-        facts::{Cores, Facts},
-        finding::{Check, Finding},
-    },
-    host::cpus::format_list,
+use millrace_broker::host::cpus::format_list;
+
+use crate::tune::{
+    facts::{Cores, Facts},
+    finding::{Check, Finding},
 };
 
 /// Longest time to leave an idle state, µs: as much as the kernel needs to wake a thread.

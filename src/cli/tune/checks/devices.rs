@@ -1,13 +1,12 @@
 //! The checks of disks and network cards.
 
+use millrace_broker::host::cpus::{format_list, parse_list};
+
 use super::kernel_cores;
-use crate::{
-    cli::tune::{
-        facts::{Cores, Disk, Facts, Interrupt, NetworkCard},
-        finding::{Check, Finding},
-        tree::Value,
-    },
-    host::cpus::{format_list, parse_list},
+use crate::tune::{
+    facts::{Cores, Disk, Facts, Interrupt, NetworkCard},
+    finding::{Check, Finding},
+    tree::Value,
 };
 
 /// Requests that the queue of a disk should hold: the reads that a shard has in flight at most.

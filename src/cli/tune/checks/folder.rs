@@ -1,6 +1,6 @@
 //! The checks of the file system that the data folder is on.
 
-use crate::cli::tune::{
+use crate::tune::{
     facts::Folder,
     finding::{Check, Finding},
 };

@@ -28,7 +28,7 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::tune::{
+    use crate::tune::{
         facts::{Cores, Disk, Interrupt, NetworkCard},
         finding::State,
         tree::Value,

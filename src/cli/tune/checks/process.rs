@@ -1,14 +1,12 @@
 //! The checks of memory, limits and system calls.
 
+use millrace_broker::host::doctor::OPEN_FILES_WANTED;
 use millrace_net::quic::SOCKET_BUFFER;
 
-use crate::{
-    cli::tune::{
-        facts::Facts,
-        finding::{Check, Finding},
-        tree::Value,
-    },
-    host::doctor::OPEN_FILES_WANTED,
+use crate::tune::{
+    facts::Facts,
+    finding::{Check, Finding},
+    tree::Value,
 };
 
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {

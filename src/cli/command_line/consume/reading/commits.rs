@@ -8,13 +8,11 @@ use std::{
 use millrace_client::{
     Error,
     consumer::{ConsumeError, Event, Offsets, Position, TopicPartition},
+    requests::{ClientError, cluster::PATIENCE, tell},
 };
 
 use super::{COMMIT, Change, LEAVING, Reading, TICK};
-use crate::{
-    cli::command_line::client_errors::explained,
-    client::{ClientError, cluster::PATIENCE, tell},
-};
+use crate::command_line::client_errors::explained;
 
 /// Interval at which a pending commit is polled.
 const COMMIT_TICK: Duration = Duration::from_millis(2);

@@ -16,6 +16,12 @@ use bytestring::ByteString;
 use millrace_client::{
     Consumer, Error, ResponseError,
     consumer::{Cause, CommitId, ConsumeError, Event, Offsets, Seek, TopicPartition},
+    requests::{
+        ClientError, Cluster,
+        cluster::PATIENCE,
+        offsets::{self, Place},
+        tell,
+    },
 };
 use uuid::Uuid;
 
@@ -23,15 +29,7 @@ use super::{
     plan::Plan,
     printer::{Printer, output_failed},
 };
-use crate::{
-    cli::command_line::client_errors::explained,
-    client::{
-        ClientError, Cluster,
-        cluster::PATIENCE,
-        offsets::{self, Place},
-        tell,
-    },
-};
+use crate::command_line::client_errors::explained;
 
 /// Time between commits.
 const COMMIT: Duration = Duration::from_secs(1);
