@@ -11,7 +11,7 @@ tests/compat/upgrade-from. Without arguments it checks every library crate of th
 code is 1 if an item was removed or changed. cargo-semver-checks is compiled into target/test-tools
 if it is missing, which takes some minutes.
 
---freeze writes tests/released_paths.rs instead, which imports every public path of that commit.
+--freeze writes tests/released/paths.rs instead, which imports every public path of that commit.
 HELP
   [[ $1 =~ ^(help|-h|--help)$ ]] || exit 2
   exit
@@ -58,7 +58,7 @@ describe "$WORK/released"
 if [ "$*" = --freeze ]; then
   # These crates are parts of tests.
   rm -f "$WORK"/released/millrace_{fuzz,sim}.json
-  scripts/public-api.py test "$WORK"/released/*.json >tests/released_paths.rs
+  scripts/public-api.py test "$WORK"/released/*.json >tests/released/paths.rs
   exit
 fi
 scripts/test-tools.sh "$TOOLS" api

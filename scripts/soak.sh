@@ -46,7 +46,7 @@ fi
 seeds() { # MINUTES
   local until from
   # More of the first seeds than CI runs.
-  MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace --test simulation
+  MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace-simulation
   # Other seeds in each run.
   from=$(date +%s)
   until=$((SECONDS + $1 * 60))
@@ -55,7 +55,7 @@ seeds() { # MINUTES
     export MILLRACE_SEEDS_FROM=$from
     cargo run --quiet -p millrace-sim -- --seeds 5000 --from "$from"
     cargo test --quiet -p millrace-engine --test it
-    MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace --test simulation
+    MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace-simulation
     MILLRACE_TEST_GROUP_SEEDS=2000 cargo test --quiet -p millrace-cluster --test it histories
     cargo build --quiet
     MILLRACE_SEEDS=5000 cargo test --quiet -p millrace-client --test it -- seeded scripted
@@ -77,7 +77,7 @@ else
     api) scripts/check-api.sh ;;
     client) scripts/check-client.sh package; scripts/check-client.sh portable ;;
     model) scripts/test-tools.sh "${CARGO_TARGET_DIR:-target}/test-tools" model; scripts/check-model.sh large ;;
-    stutters) MILLRACE_STUTTER_SECONDS=3600 cargo test --quiet --release -p millrace --test simulation stutters_for_long ;;
+    stutters) MILLRACE_STUTTER_SECONDS=3600 cargo test --quiet --release -p millrace-simulation stutters_for_long ;;
     *) usage >&2; exit 2 ;;
   esac
 fi

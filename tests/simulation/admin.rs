@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, path::Path, rc::Rc, time::Duration};
 
-use millrace::{config::Alterable, kafka::common::core_dirs::core_dir, node::controller};
+use millrace_broker::{config::Alterable, kafka::common::core_dirs::core_dir, node::controller};
 use millrace_cluster::{
     controller::{
         ControllerError, brokers, members,

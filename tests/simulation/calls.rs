@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_lite::future::{self, BoxedLocal};
-use millrace::{
+use millrace_broker::{
     replication::{
         Replication,
         calls::{self, CallError, CallKind, PAYLOAD_MAX, Refusal, Request, Shards, TIMEOUT},

@@ -7,7 +7,7 @@ use std::{
     rc::{Rc, Weak},
 };
 
-use millrace::{kafka::service::Service, node::Node, server::ServeError};
+use millrace_broker::{kafka::service::Service, node::Node, server::ServeError};
 use millrace_cluster::metadata::{Image, NodeId, tier::Role};
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, ShardId};
 

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures_lite::{AsyncRead, AsyncWrite};
-use millrace::kafka::connection::{self, Entrance};
+use millrace_broker::kafka::connection::{self, Entrance};
 use millrace_engine::{host::Host, sync::WaitList};
 use millrace_net::kafka::{codec, messages::Request};
 

@@ -1,6 +1,6 @@
 //! Faults that aim at the coordinators of internal topics, beside those of `world.rs`.
 
-use millrace::shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use millrace_broker::shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use millrace_cluster::metadata::{ConfigResource, MetadataRecord};
 use millrace_engine::{PartitionKey, host::Host};
 use uuid::Uuid;

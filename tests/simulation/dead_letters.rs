@@ -4,7 +4,7 @@
 use std::{cell::RefCell, rc::Rc};
 
 use bytes::Bytes;
-use millrace::{
+use millrace_broker::{
     replication::{
         calls::{self, CallKind},
         partition_operations::{self, Append, Wait},

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use millrace::shard::topics::OFFSETS_TOPIC;
+use millrace_broker::shard::topics::OFFSETS_TOPIC;
 use millrace_engine::host::Host;
 use millrace_net::kafka::messages::{DeleteGroupsRequest, join_group::*, sync_group::*};
 use uuid::Uuid;

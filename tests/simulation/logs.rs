@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace::{
+use millrace_broker::{
     error::BrokerError,
     replication::partition_operations::{self, Append, Wait},
 };

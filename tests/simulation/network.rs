@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use millrace::replication::services::{Platform, ReceiveFrames, SendFrames};
+use millrace_broker::replication::services::{Platform, ReceiveFrames, SendFrames};
 use millrace_engine::disk::sim::{SimHost, SimRng};
 use millrace_net::quic::{LinkError, PathStats};
 

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use millrace::replication::Replication;
+use millrace_broker::replication::Replication;
 use millrace_cluster::metadata::{ConfigResource, MetadataRecord, PartitionImage};
 use millrace_engine::PartitionKey;
 use uuid::Uuid;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures_lite::future::BoxedLocal;
-use millrace::{
+use millrace_broker::{
     node::{
         Node,
         quorum::QuorumLink,

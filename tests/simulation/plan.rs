@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, path::PathBuf, rc::Rc, sync::atomic::AtomicU64, time::Duration};
 
-use millrace::{
+use millrace_broker::{
     config::{Sources, StaticSettings},
     kafka::service::Buffers,
 };

@@ -3,7 +3,7 @@
 
 use std::{cell::RefCell, rc::Rc};
 
-use millrace::replication::{
+use millrace_broker::replication::{
     calls,
     services::{ReceiveFrames, SendFrames},
 };

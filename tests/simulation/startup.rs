@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use millrace::{
+use millrace_broker::{
     config::StaticSettings,
     data_dir::power_loss::PowerLoss,
     hangups::Hangups,

@@ -29,7 +29,7 @@ use std::{
     rc::Rc,
 };
 
-use millrace::coordinator::groups::partition_of;
+use millrace_broker::coordinator::groups::partition_of;
 use millrace_client::assignors::Assignor;
 use millrace_cluster::group::{classic::Group, modern::GroupType};
 use millrace_engine::{Offset, PartitionKey};

@@ -29,7 +29,7 @@ use std::{
     rc::Rc,
 };
 
-use millrace::{
+use millrace_broker::{
     coordinator::groups::partition_of,
     shard::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC},
 };

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use millrace::shard::topics::OFFSETS_TOPIC;
+use millrace_broker::shard::topics::OFFSETS_TOPIC;
 use millrace_cluster::metadata::MetadataRecord;
 use millrace_engine::{Offset, disk::sim::Fault};
 use millrace_net::kafka::messages::RequestBody;

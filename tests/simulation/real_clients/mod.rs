@@ -25,7 +25,7 @@ use std::{
     time::Duration,
 };
 
-use millrace::shard::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use millrace_broker::shard::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use millrace_client::consumer::Assignor;
 use millrace_cluster::metadata::MetadataRecord;
 use millrace_engine::PartitionKey;

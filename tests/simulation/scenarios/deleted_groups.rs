@@ -1,6 +1,6 @@
 //! The deletion of a group, which the coordinator's log refuses at first.
 
-use millrace::shard::topics::OFFSETS_TOPIC;
+use millrace_broker::shard::topics::OFFSETS_TOPIC;
 use millrace_engine::{Offset, host::Host};
 use millrace_net::kafka::messages::DeleteGroupsRequest;
 

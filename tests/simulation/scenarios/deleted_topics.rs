@@ -1,6 +1,6 @@
 //! A new topic inherits nothing from a deleted one with its name.
 
-use millrace::shard::topics::OFFSETS_TOPIC;
+use millrace_broker::shard::topics::OFFSETS_TOPIC;
 use millrace_cluster::{controller::topics, metadata::MetadataRecord};
 use uuid::Uuid;
 

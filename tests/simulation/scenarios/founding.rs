@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use millrace::shard::topics::OFFSETS_TOPIC;
+use millrace_broker::shard::topics::OFFSETS_TOPIC;
 use millrace_cluster::metadata::Image;
 use millrace_net::kafka::messages::find_coordinator::FindCoordinatorRequest;
 

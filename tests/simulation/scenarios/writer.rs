@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use millrace::shard::topics::TRANSACTIONS_TOPIC;
+use millrace_broker::shard::topics::TRANSACTIONS_TOPIC;
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
     kafka_batch::{self, NewRecord},

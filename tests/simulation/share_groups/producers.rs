@@ -4,7 +4,7 @@ use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use futures_lite::future;
-use millrace::replication::partition_operations;
+use millrace_broker::replication::partition_operations;
 use millrace_engine::{
     PartitionKey,
     host::Host,

@@ -2,7 +2,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use millrace::share::partitions::Fetch;
+use millrace_broker::share::partitions::Fetch;
 use millrace_cluster::{
     controller::reassign::{self, Reassignment},
     group::modern::Heartbeat,

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use millrace::hangups::Hangup;
+use millrace_broker::hangups::Hangup;
 use millrace_client::assignors::{self, Partitions};
 use millrace_cluster::{
     group::{

@@ -1,7 +1,7 @@
 //! The service manager and the operator. They take only steps that the manual or a broker's message names, and
 //! excuse no check.
 
-use millrace::server::ServeError;
+use millrace_broker::server::ServeError;
 use millrace_cluster::metadata::{FEATURE_LEVELS, NodeId};
 use millrace_engine::{PartitionKey, StorageError, shard::Partition};
 

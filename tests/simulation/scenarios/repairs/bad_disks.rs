@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use millrace::shard::topics::OFFSETS_TOPIC;
+use millrace_broker::shard::topics::OFFSETS_TOPIC;
 use millrace_cluster::metadata::ConfigResource;
 use millrace_engine::{Offset, format::layout, host::Host};
 

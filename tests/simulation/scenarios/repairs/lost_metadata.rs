@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use millrace::node::controller;
+use millrace_broker::node::controller;
 use millrace_cluster::{
     controller::topics,
     metadata::{ConfigResource, NodeId},

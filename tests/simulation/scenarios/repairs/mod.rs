@@ -15,7 +15,7 @@ mod topic;
 use std::path::Path;
 
 use futures_lite::future;
-use millrace::{kafka::common::core_dirs::DAMAGED_DIR_SUFFIX, shard::scrubber_stats::ScrubberStats};
+use millrace_broker::{kafka::common::core_dirs::DAMAGED_DIR_SUFFIX, shard::scrubber_stats::ScrubberStats};
 use millrace_engine::host::Host;
 use millrace_net::kafka::messages::{DescribeLogDirsRequest, incremental_alter_configs::*};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use memchr::memmem;
-use millrace::shard::topics::METADATA_KEY;
+use millrace_broker::shard::topics::METADATA_KEY;
 use millrace_cluster::metadata::{ConfigResource, NodeId};
 use millrace_engine::{Offset, disk::sim::Fault, format::layout::BLOCK, host::Host, kafka_batch};
 use millrace_net::kafka::messages::ProduceRequest;
