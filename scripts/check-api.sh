@@ -64,7 +64,7 @@ fi
 scripts/test-tools.sh "$TOOLS" api
 git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | unpack
 parts=()
-[[ " ${crates[*]} " != *" millrace "* ]] || parts=(millrace-broker millrace-cli)
+[[ " ${crates[*]} " != *" millrace "* ]] || parts=(millrace-broker millrace-cli millrace-monitoring)
 describe "$WORK/current" "${parts[@]}"
 # The crate `millrace` re-exports its parts, and cargo-semver-checks does not look into other crates.
 if [ ${#parts[@]} != 0 ]; then

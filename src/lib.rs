@@ -2,7 +2,6 @@
 //! crates of their own. [`server`] runs a broker.
 
 pub mod client;
-pub mod monitoring;
 pub mod server;
 
 pub use millrace_broker::{
@@ -15,13 +14,12 @@ pub use millrace_broker::{
     server::first_user,
     shard, share, store,
 };
-use millrace_broker::{mirror, remote, schema_registry, tiering};
 pub use millrace_cli as cli;
 pub use millrace_cli::{admin, command_line, exposure, offline, tune};
+pub use millrace_monitoring as monitoring;
 
 /// The Kafka protocol: connections, access rules, and one handler for each API.
 pub mod kafka {
     pub use millrace_broker::kafka::*;
-
-    pub use crate::monitoring::browse;
+    pub use millrace_monitoring::browse;
 }

@@ -12,8 +12,7 @@ use millrace_broker::{
     server::{self, Monitoring, MonitoringError},
     shard::context::Shared,
 };
-
-use crate::monitoring::{self, Bound, Monitor};
+use millrace_monitoring::{self as monitoring, Bound, Monitor};
 
 /// The socket of `admin.listen`, from when it is bound until its thread starts.
 struct AdminSocket(Option<Bound>);

@@ -1,12 +1,12 @@
 //! Metrics of compaction, over all shards.
 
+use millrace_broker::shard::cleaner_stats::CleanerStats;
 use prometheus_client::registry::Unit;
 
 use super::{
     metrics::{Reports, one},
     page::Page,
 };
-use crate::shard::cleaner_stats::CleanerStats;
 
 /// Adds the cleaner's metrics. Every shard must have reported, or counters would decrease.
 pub(super) fn add(page: &mut Page, reports: &Reports) {

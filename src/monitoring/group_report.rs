@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use millrace_broker::kafka::service::Service;
 use millrace_cluster::{
     group::{classic::Group, modern::GroupType},
     metadata::{Image, TopicImage},
@@ -17,8 +18,6 @@ use millrace_cluster::{
 };
 use millrace_engine::{Offset, PartitionKey, PartitionMap, host::Host, sync::concurrently};
 use uuid::Uuid;
-
-use crate::kafka::service::Service;
 
 /// Offsets and groups that are visited before other tasks run: each takes some 100 ns.
 const LOOKED_AT_ONCE: usize = 1_000;

@@ -1,7 +1,8 @@
 //! Metrics of the limits that fill up over time.
 
+use millrace_broker::kafka::common::usage::{self, LimitUsage};
+
 use super::{metrics::Reports, page::Page};
-use crate::kafka::common::usage::{self, LimitUsage};
 
 /// Adds the limits' metrics, from the shards that have reported.
 pub(super) fn add(page: &mut Page, reports: &Reports) {

@@ -7,6 +7,7 @@ use std::{
 };
 
 use hdrhistogram::Histogram;
+use millrace_broker::{host::clock::now_ms, kafka::limits::connection_counts::ConnectionCounts, shard::view::View};
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::{PartitionMap, shard::Traffic};
 use millrace_net::{kafka::errors::ResponseError, quic::PathStats};
@@ -22,7 +23,6 @@ use super::{
     report::{CoordinatorReport, PartitionReport, ShardReport},
     scrubber_metrics, shard_metrics, share_metrics, tiering_metrics, transaction_metrics,
 };
-use crate::{host::clock::now_ms, kafka::limits::connection_counts::ConnectionCounts, shard::view::View};
 
 /// Topics that have samples of their own; the first ones by name.
 pub(super) const TOPICS_MAX: usize = 2_000;
@@ -476,7 +476,7 @@ mod tests {
     use millrace_net::kafka::versions::ApiKey;
 
     use super::*;
-    use crate::kafka::{limits::connection_counts::LimitsByAddress, service::api_stats::RequestReport};
+    use millrace_broker::kafka::{limits::connection_counts::LimitsByAddress, service::api_stats::RequestReport};
 
     /// Of a shard that has answered so many Produce requests.
     fn report(requests: u64) -> ShardReport {

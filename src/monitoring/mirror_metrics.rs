@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use millrace_broker::mirror::Stats;
 use prometheus_client::registry::Unit;
 
 use super::page::Page;
-use crate::mirror::Stats;
 
 /// Adds the mirrors' metrics. `shares` must be those of every shard, or counters would decrease.
 pub(super) fn add<'a>(page: &mut Page, shares: impl Iterator<Item = &'a Stats>) {

@@ -6,6 +6,11 @@ use std::{
     time::Duration,
 };
 
+use millrace_broker::{
+    kafka::service::{Clients, Service},
+    router::{Router, Stopping},
+    shard::context::Shared,
+};
 use millrace_engine::sync::concurrently;
 use thiserror::Error;
 
@@ -13,11 +18,6 @@ use super::{
     group_report::{self, Counted, Groups},
     metrics::{self, Reports},
     report,
-};
-use crate::{
-    kafka::service::{Clients, Service},
-    router::{Router, Stopping},
-    shard::context::Shared,
 };
 
 /// Time that a shard has to report.

@@ -4,15 +4,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::{Request, header::AUTHORIZATION};
-use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
-use millrace_net::tls::TlsAcceptor;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-};
-
-use super::monitor::{Monitor, Unavailable};
-use crate::{
+use millrace_broker::{
     config::{AdminProtocol, BrokerSettings, SecurityProtocol},
     kafka::{
         access,
@@ -24,6 +16,14 @@ use crate::{
         limits::connection_counts::RefusalReason,
     },
 };
+use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
+use millrace_net::tls::TlsAcceptor;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
+
+use super::monitor::{Monitor, Unavailable};
 
 /// A connection, encrypted or not.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}

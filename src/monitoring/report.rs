@@ -3,19 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use hdrhistogram::Histogram;
-use millrace_cluster::{controller::slow_disks, metadata::NodeId, transaction::Totals};
-use millrace_engine::{
-    Offset, PartitionKey,
-    delays::Delays,
-    disk::linux::DiskCounts,
-    host::Host,
-    shard::{Partition, PartitionStatus, Traffic},
-    sync::Usage,
-};
-use millrace_net::quic::PathStats;
-
-use super::scrubber_metrics::ScrubberReport;
-use crate::{
+use millrace_broker::{
     kafka::{
         common::{
             set_aside::Listing,
@@ -30,6 +18,18 @@ use crate::{
     share::partitions,
     tiering,
 };
+use millrace_cluster::{controller::slow_disks, metadata::NodeId, transaction::Totals};
+use millrace_engine::{
+    Offset, PartitionKey,
+    delays::Delays,
+    disk::linux::DiskCounts,
+    host::Host,
+    shard::{Partition, PartitionStatus, Traffic},
+    sync::Usage,
+};
+use millrace_net::quic::PathStats;
+
+use super::scrubber_metrics::ScrubberReport;
 
 /// Partitions that are looked at before other tasks run: each takes some 100 ns.
 const LOOKED_AT_ONCE: usize = 128;

@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
+use millrace_broker::shard::{context::Context, scrubber_stats::ScrubberStats, view::View};
 use millrace_engine::{Offset, PartitionKey};
 use prometheus_client::registry::Unit;
 
 use super::{metrics::one, page::Page};
-use crate::shard::{context::Context, scrubber_stats::ScrubberStats, view::View};
 
 /// Damaged replicas of a shard that get a series of their own. All are counted.
 const NAMED_MAX: usize = 100;

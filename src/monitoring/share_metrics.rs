@@ -1,12 +1,12 @@
 //! Metrics of the share partitions that this broker leads, over all shards.
 
+use millrace_broker::share::partitions::Totals;
 use prometheus_client::registry::Unit;
 
 use super::{
     metrics::{Reports, one},
     page::Page,
 };
-use crate::share::partitions::Totals;
 
 /// Name, description, and the value of one shard.
 type Metric = (&'static str, &'static str, fn(&Totals) -> u64);

@@ -11,11 +11,11 @@ use std::{
     time::Duration,
 };
 
+use millrace_broker::kafka::service::Service;
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::{PartitionKey, host::Host, log::retention, sync::concurrently};
 
 use super::{monitor::Monitor, page::Page};
-use crate::kafka::service::Service;
 
 /// The interval between two checks, as a multiple of `replica.lag.time.max.ms`.
 const INTERVAL_LAG_TIMES: u32 = 3;

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use millrace_broker::{
+    remote::Counters,
+    tiering::{PartitionStats, Stats},
+};
 use millrace_cluster::metadata::Image;
 use prometheus_client::registry::Unit;
 
 use super::{
     metrics::{PARTITIONS_MAX, Reports, TOPICS_MAX, one},
     page::Page,
-};
-use crate::{
-    remote::Counters,
-    tiering::{PartitionStats, Stats},
 };
 
 /// Empty on a broker that neither has a store nor needs one.

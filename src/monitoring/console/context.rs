@@ -8,6 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
+use millrace_broker::{kafka::service::Service, mirror::api::Status, replication::calls::CallKind, shard::view::View};
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::sync::{Budget, Permit, concurrently};
 
@@ -33,13 +34,7 @@ use super::{
     transactions::TransactionCopy,
     types::Lookups,
 };
-use crate::{
-    kafka::service::Service,
-    mirror::api::Status,
-    monitoring::monitor::{Monitor, PATIENCE, Unavailable},
-    replication::calls::CallKind,
-    shard::view::View,
-};
+use crate::monitor::{Monitor, PATIENCE, Unavailable};
 
 /// The console uses `memory` divided by this.
 const MEMORY_DIVISOR: u64 = 32;
@@ -54,7 +49,7 @@ const MEMORY_PATIENCE: Duration = Duration::from_secs(2);
 pub(super) type Responder = fn(Rc<Console>, CallKind, Bytes) -> BoxedLocal<Reply>;
 
 /// The console of one node. It lives on the monitoring thread.
-pub(in crate::monitoring) struct Console {
+pub(crate) struct Console {
     /// One report of all shards at a time, for metrics or for `/console/state`.
     pub scraping: Rc<Budget>,
     pub(super) me: NodeId,

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use bytes::Bytes;
+use millrace_broker::{replication::calls::CallKind, shard::view::View};
 use millrace_cluster::metadata::{Image, NodeId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -16,7 +17,6 @@ use super::{
     nodes::{self, Gathered, Unanswered},
     transactions,
 };
-use crate::{replication::calls::CallKind, shard::view::View};
 
 /// What one node asks another. Questions and responses are JSON, and nodes of different versions
 /// exchange them: add variants and optional fields only.

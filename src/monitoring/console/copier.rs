@@ -6,6 +6,7 @@
 use std::{rc::Rc, sync::Arc};
 
 use bytes::Bytes;
+use millrace_broker::kafka::service::Service;
 use millrace_engine::sync::Permit;
 use tokio::sync::Mutex;
 
@@ -14,7 +15,6 @@ use super::{
     http::reply::{Failure, Reply},
     recent::Recent,
 };
-use crate::kafka::service::Service;
 
 /// An encoded response with its memory.
 pub(super) type Answer = Result<(Bytes, Permit), Failure>;

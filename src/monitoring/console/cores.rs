@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use futures_lite::future::zip;
+use millrace_broker::{kafka::service::Service, replication::calls::CallKind};
 use millrace_cluster::metadata::NodeId;
 use millrace_net::kafka::errors::ResponseError;
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,6 @@ use super::{
     state::{Shares, shares},
     viewer::Viewer,
 };
-use crate::{kafka::service::Service, replication::calls::CallKind};
 
 /// Replicas that are shown of one node.
 const REPLICAS_MAX: usize = 3_000;

@@ -47,7 +47,7 @@ const FILES: &[(&str, &str, &str)] = &[
 ];
 
 /// The content type and the content of the file at a URL's path.
-pub(in crate::monitoring) fn find(path: &str) -> Option<(&'static str, &'static str)> {
+pub(crate) fn find(path: &str) -> Option<(&'static str, &'static str)> {
     let (_, content_type, content) = FILES.iter().find(|(known, ..)| *known == path)?;
     Some((content_type, content))
 }

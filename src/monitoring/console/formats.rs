@@ -13,7 +13,7 @@ use super::{
     topic::TopicReplicas,
     topics::TopicSums,
 };
-use crate::monitoring::console::browse::{decoding::DecodingQuestion, messages, outcomes::MarkedAnswer};
+use crate::console::browse::{decoding::DecodingQuestion, messages, outcomes::MarkedAnswer};
 
 /// A kind of question or response in JSON.
 #[derive(Debug)]

@@ -6,6 +6,7 @@
 use std::{borrow::Cow, collections::BTreeSet, rc::Rc, time::Duration};
 
 use bytes::Bytes;
+use millrace_broker::{coordinator::groups::partition_of, kafka::service::Service, shard::topics::OFFSETS_TOPIC};
 use millrace_cluster::{
     group::{
         classic::{Group, GroupState},
@@ -23,12 +24,7 @@ use super::{
     copier::Answer,
     http::reply::{Reply, json},
 };
-use crate::{
-    coordinator::groups::partition_of,
-    kafka::service::Service,
-    monitoring::group_report::{SHARED_MAX, ShareState, share_states},
-    shard::topics::OFFSETS_TOPIC,
-};
+use crate::group_report::{SHARED_MAX, ShareState, share_states};
 
 /// Offsets that are copied before other tasks run: some 20 µs.
 const COPIED_AT_ONCE: usize = 1_024;

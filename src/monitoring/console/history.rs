@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_broker::{host::clock::now_ms, replication::calls::CallKind};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -25,8 +26,6 @@ use super::{
     questions::Question,
     viewer::Viewer,
 };
-use crate::host::clock::now_ms;
-use crate::replication::calls::CallKind;
 
 const STEP_MS: i64 = 5_000;
 /// Points of a chart: 10 minutes.

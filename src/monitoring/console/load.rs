@@ -7,11 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_broker::kafka::service::{Service, api_stats::RequestReport};
 use millrace_net::kafka::{errors::ResponseError, versions::ApiKey};
 use serde::{Deserialize, Serialize};
 
 use super::{buckets::Buckets, context::Console};
-use crate::kafka::service::{Service, api_stats::RequestReport};
 
 /// The error codes in an API's responses with their counts, without those that only tell a client
 /// the next step of a join or a handshake.

@@ -3,6 +3,7 @@
 
 use std::{rc::Rc, time::Duration};
 
+use millrace_broker::mirror::api::{Action, Command, Status, TopicStatus};
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
 use serde::Serialize;
 
@@ -15,7 +16,6 @@ use super::{
     },
     viewer::Viewer,
 };
-use crate::mirror::api::{Action, Command, Status, TopicStatus};
 
 const COLUMNS: &[&str] = &["name", "mirror", "partitions", "lag_records", "lag_ms"];
 /// The status waits for other nodes. A page waits for 20 s.

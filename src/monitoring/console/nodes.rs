@@ -4,6 +4,15 @@ use std::{fmt::Display, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use futures_lite::future;
+use millrace_broker::{
+    host::clock::now_ms,
+    kafka::service::Service,
+    replication::{
+        calls::{CallKind, TIMEOUT},
+        node_calls::call_node,
+    },
+    shard::view::View,
+};
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::sync::{Budget, Permit, concurrently};
 use serde::{Serialize, de::DeserializeOwned};
@@ -12,15 +21,6 @@ use super::{
     context::Console,
     http::reply::{Failure, json},
     parts::{PART_BYTES, Request, Response},
-};
-use crate::{
-    host::clock::now_ms,
-    kafka::service::Service,
-    replication::{
-        calls::{CallKind, TIMEOUT},
-        node_calls::call_node,
-    },
-    shard::view::View,
 };
 
 /// Timeout for a node's response. It is longer than the node waits for its shards, so that one hung

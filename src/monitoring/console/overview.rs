@@ -2,6 +2,16 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
+use millrace_broker::{
+    kafka::{
+        common::{
+            set_aside::Listing,
+            usage::{self, LimitUsage, NearLimit},
+        },
+        service::Service,
+    },
+    replication::calls::CallKind,
+};
 use millrace_cluster::{
     controller::slow_disks,
     metadata::{Broker, NodeId},
@@ -22,17 +32,7 @@ use super::{
     replicas,
     viewer::Viewer,
 };
-use crate::{
-    kafka::{
-        common::{
-            set_aside::Listing,
-            usage::{self, LimitUsage, NearLimit},
-        },
-        service::Service,
-    },
-    monitoring::process,
-    replication::calls::CallKind,
-};
+use crate::process;
 
 /// What a node says about its process.
 #[derive(Serialize, Deserialize)]

@@ -8,6 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_broker::{
+    kafka::service::Service, replication::calls::CallKind, shard::view::View, tiering::PartitionStats,
+};
 use millrace_engine::{
     PartitionKey, PartitionMap, ShardId,
     shard::Traffic,
@@ -23,7 +26,6 @@ use super::{
     questions::Question,
     recent::Recent,
 };
-use crate::{kafka::service::Service, replication::calls::CallKind, shard::view::View, tiering::PartitionStats};
 
 /// Replicas that a shard visits before other tasks run: each takes some 500 ns in a cold cache.
 const LOOKED_AT_ONCE: usize = 64;

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_broker::replication::calls::CallKind;
 use millrace_cluster::metadata::NodeId;
 
 use super::{
@@ -17,7 +18,7 @@ use super::{
     records, replicas, security, state, topic, topics, transactions,
     viewer::{Viewer, Visitor, serves_stranger},
 };
-use crate::{monitoring::monitor::Monitor, replication::calls::CallKind};
+use crate::monitor::Monitor;
 
 /// The calls that [`respond`] handles.
 const KINDS: &[CallKind] = &[
@@ -27,7 +28,7 @@ const KINDS: &[CallKind] = &[
 ];
 
 /// Starts the console's tasks on this thread.
-pub(in crate::monitoring) fn start(monitor: Monitor) -> Rc<Console> {
+pub(crate) fn start(monitor: Monitor) -> Rc<Console> {
     let console = Rc::new(Console::new(monitor, |console, kind, question| {
         Box::pin(respond(console, kind, question))
     }));
@@ -37,7 +38,7 @@ pub(in crate::monitoring) fn start(monitor: Monitor) -> Rc<Console> {
 }
 
 /// Responds to a browser.
-pub(in crate::monitoring) async fn get(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &str) -> Reply {
+pub(crate) async fn get(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &str) -> Reply {
     console.admit(route(console, visitor, path, raw_query).await?)
 }
 

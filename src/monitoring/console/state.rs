@@ -1,5 +1,6 @@
 //! `/console/state`: the counters of this node, with the metadata of its cluster.
 
+use millrace_broker::share::partitions::Totals;
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
 use serde::{Deserialize, Serialize};
 
@@ -11,14 +12,11 @@ use super::{
     viewer::{Viewer, Visitor},
 };
 use crate::{
-    monitoring::{
-        group_report::{Counted, GROUP_ID_MAX, GroupReport, Groups},
-        metrics::{Reports, coordinator},
-        page::{BUCKETS_US, counts},
-        process,
-        report::{CoordinatorReport, ShardReport},
-    },
-    share::partitions::Totals,
+    group_report::{Counted, GROUP_ID_MAX, GroupReport, Groups},
+    metrics::{Reports, coordinator},
+    page::{BUCKETS_US, counts},
+    process,
+    report::{CoordinatorReport, ShardReport},
 };
 
 /// Partitions that are shown, those with the most traffic.

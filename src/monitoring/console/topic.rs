@@ -5,6 +5,12 @@ use std::{
     rc::Rc,
 };
 
+use millrace_broker::{
+    config::units,
+    kafka::common::configs::{self, Effective},
+    replication::calls::CallKind,
+    shard::view::View,
+};
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     controller::leadership::min_insync,
@@ -26,12 +32,6 @@ use super::{
     replicas,
     topics::{self, Sums, Volume},
     viewer::Viewer,
-};
-use crate::{
-    config::units,
-    kafka::common::configs::{self, Effective},
-    replication::calls::CallKind,
-    shard::view::View,
 };
 
 const COLUMNS: &[&str] = &[

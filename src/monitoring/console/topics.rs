@@ -2,6 +2,11 @@
 
 use std::{collections::HashMap, rc::Rc};
 
+use millrace_broker::{
+    replication::calls::CallKind,
+    shard::{topics::is_internal, view::View},
+    tiering::PartitionStats,
+};
 use millrace_cluster::metadata::TopicImage;
 use serde::{Deserialize, Serialize};
 
@@ -17,11 +22,6 @@ use super::{
     questions::Question,
     replicas::{self, Log, Replica},
     viewer::Viewer,
-};
-use crate::{
-    replication::calls::CallKind,
-    shard::{topics::is_internal, view::View},
-    tiering::PartitionStats,
 };
 
 const COLUMNS: &[&str] = &[

@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, cmp::Reverse, rc::Rc};
 
+use millrace_broker::{kafka::service::Service, shard::topics::TRANSACTIONS_TOPIC};
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     transaction::{Transaction, TransactionState},
@@ -22,7 +23,6 @@ use super::{
     nodes::Unanswered,
     viewer::Viewer,
 };
-use crate::{kafka::service::Service, shard::topics::TRANSACTIONS_TOPIC};
 
 const COLUMNS: &[&str] = &[
     "started",

@@ -8,11 +8,12 @@ use std::{
     sync::Arc,
 };
 
+use millrace_broker::{config::StaticSettings, schema_registry::Registry};
 use millrace_engine::sync::Budget;
 use millrace_values::{Decoder, SchemaId, TypeId};
 
 use super::readers::Worker;
-use crate::{config::StaticSettings, monitoring::console::browse::decoding::Types, schema_registry::Registry};
+use crate::console::browse::decoding::Types;
 
 pub(super) struct Lookups {
     pub(super) types: Arc<Types>,

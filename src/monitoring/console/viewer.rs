@@ -6,6 +6,13 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use millrace_broker::{
+    kafka::{
+        auth::authorizer::{ANONYMOUS, Access},
+        service::Clients,
+    },
+    shard::view::View,
+};
 use millrace_cluster::{
     access::acl::{CLUSTER, Operation, ResourceType},
     metadata::{NodeId, TopicImage},
@@ -14,17 +21,10 @@ use millrace_engine::PartitionKey;
 use serde::{Deserialize, Serialize};
 
 use super::{context::Console, http::reply::Failure};
-use crate::{
-    kafka::{
-        auth::authorizer::{ANONYMOUS, Access},
-        service::Clients,
-    },
-    shard::view::View,
-};
 
 /// The sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::monitoring) struct Visitor {
+pub(crate) struct Visitor {
     /// The authenticated user, if `admin.listen` requires a password.
     pub user: Option<String>,
     pub host: IpAddr,

@@ -1,7 +1,7 @@
 //! Calls between nodes: their frames, and the payloads of each kind.
 
 use bytes::Bytes;
-use millrace::compaction::horizon::{Horizon, Report, Standing};
+use millrace_broker::compaction::horizon::{Horizon, Report, Standing};
 use millrace_cluster::{
     metadata::{
         NodeId,

@@ -1,7 +1,7 @@
 //! What the consoles of two nodes exchange: the payloads of their calls, and the JSON in them.
 
 use bytes::Bytes;
-use millrace::monitoring::formats::{FORMATS, rewrite_payload};
+use millrace_monitoring::formats::{FORMATS, rewrite_payload};
 
 pub(crate) fn run(data: &[u8]) {
     for again in rewrite_payload(&Bytes::copy_from_slice(data)).into_iter().flatten() {

@@ -1,13 +1,13 @@
 //! The console's cursors, and the records that it shows and searches.
 
-use millrace::kafka::browse::{
+use millrace_engine::kafka_batch::{self, BATCH_HEADER_LEN};
+use millrace_monitoring::browse::{
     Start,
     batches::{Batches, DECOMPRESSED_USUAL},
     cursor::Cursor,
     merge::{Direction, Merge},
     sinks::{Matches, Newest},
 };
-use millrace_engine::kafka_batch::{self, BATCH_HEADER_LEN};
 use uuid::Uuid;
 
 const TOPIC: Uuid = Uuid::from_u128(5);
@@ -39,7 +39,7 @@ pub(crate) fn run(data: &[u8]) {
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    let record = millrace::client::records::Record {
+    let record = millrace_client::requests::records::Record {
         timestamp: 5,
         key: Some("key".into()),
         value: None,
@@ -48,6 +48,6 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     vec![
         Cursor::new(TOPIC, 0, PARTITIONS, Start::Time(9)).encode().into(),
         vec![1, 2, 0, 1, 2, 3, 4, 5, 6, 7, 8, 0, 200, 1],
-        millrace::client::records::encode(&vec![record; 4], (-1, -1), -1).to_vec(),
+        millrace_client::requests::records::encode(&vec![record; 4], (-1, -1), -1).to_vec(),
     ]
 }

@@ -23,19 +23,7 @@ use std::{net::IpAddr, rc::Rc};
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use millrace_cluster::access::acl::{Operation, ResourceType};
-use millrace_engine::{LeaderEpoch, Offset, log::Aborted};
-use millrace_net::kafka::{
-    errors::ResponseError,
-    messages::{
-        ListOffsetsRequest,
-        list_offsets::{ListOffsetsPartition, ListOffsetsTopic},
-    },
-};
-use serde::{Deserialize, Serialize};
-use uuid::Uuid;
-
-use crate::{
+use millrace_broker::{
     kafka::{
         access,
         errors::Failure,
@@ -48,6 +36,17 @@ use crate::{
     },
     replication::partition_operations::Isolation,
 };
+use millrace_cluster::access::acl::{Operation, ResourceType};
+use millrace_engine::{LeaderEpoch, Offset, log::Aborted};
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{
+        ListOffsetsRequest,
+        list_offsets::{ListOffsetsPartition, ListOffsetsTopic},
+    },
+};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 /// Bytes of batches that are read at most, beyond the first batch.
 const BYTES_MAX: usize = 1 << 20;

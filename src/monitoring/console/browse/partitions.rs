@@ -4,12 +4,7 @@
 use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use millrace_engine::{
-    BatchError, LeaderEpoch, Offset, PartitionKey, ReadError, host::Host, kafka_batch::BatchInfo, shard::RecordTimes,
-};
-
-use super::{batches::Batches, messages::Bounds, outcomes::Uncommitted};
-use crate::{
+use millrace_broker::{
     error::BrokerError,
     kafka::service::Service,
     remote::RemoteError,
@@ -18,6 +13,11 @@ use crate::{
         slot::Slot,
     },
 };
+use millrace_engine::{
+    BatchError, LeaderEpoch, Offset, PartitionKey, ReadError, host::Host, kafka_batch::BatchInfo, shard::RecordTimes,
+};
+
+use super::{batches::Batches, messages::Bounds, outcomes::Uncommitted};
 
 /// Partitions and segments that are visited before other tasks run.
 const TURN: usize = 256;

@@ -3,24 +3,22 @@
 use std::rc::Rc;
 
 use futures_lite::future::zip;
+use millrace_broker::shard::topics::OFFSETS_TOPIC;
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
 use serde::Serialize;
 
 use super::lag::{self, Lag, VisibleTopics};
-use crate::{
-    monitoring::console::{
-        context::Console,
-        coordinators::{Coordinated, Question},
-        http::{
-            list::{Key, List, Page},
-            query::Query,
-            reply::{Failure, Reply, json},
-        },
-        nodes::Unanswered,
-        replicas,
-        viewer::Viewer,
+use crate::console::{
+    context::Console,
+    coordinators::{Coordinated, Question},
+    http::{
+        list::{Key, List, Page},
+        query::Query,
+        reply::{Failure, Reply, json},
     },
-    shard::topics::OFFSETS_TOPIC,
+    nodes::Unanswered,
+    replicas,
+    viewer::Viewer,
 };
 
 const COLUMNS: &[&str] = &["id", "type", "state", "members", "topics", "coordinator", "lag"];
@@ -62,7 +60,7 @@ struct Row<'a> {
     lag: Lag,
 }
 
-pub(in crate::monitoring::console) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
+pub(in crate::console) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
     let list = List::read(&mut query, COLUMNS)?;
     let topic = query.text("topic");
     let (group_type, state) = (query.one_of("type", TYPES)?, query.one_of("state", STATES)?);

@@ -15,7 +15,7 @@ use millrace_cluster::{
 };
 use serde::Serialize;
 
-use crate::monitoring::console::{
+use crate::console::{
     group_copies::{GroupCopy, Position},
     nodes::Unanswered,
     replicas::HighWatermarks,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use futures_lite::future::zip;
+use millrace_broker::{coordinator::groups::partition_of, shard::topics::OFFSETS_TOPIC};
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     group::modern::GroupType,
@@ -11,22 +12,18 @@ use millrace_cluster::{
 use serde::Serialize;
 
 use super::lag::{self, Lag, VisibleTopics};
-use crate::{
-    coordinator::groups::partition_of,
-    monitoring::console::{
-        context::Console,
-        coordinators::{Coordinated, Question, why_unserved},
-        group_copies::{GroupCopy, MemberCopy},
-        http::{
-            list::{Key, List, Page},
-            query::Query,
-            reply::{Failure, Reply, json},
-        },
-        nodes::Unanswered,
-        replicas::{self, HighWatermarks},
-        viewer::Viewer,
+use crate::console::{
+    context::Console,
+    coordinators::{Coordinated, Question, why_unserved},
+    group_copies::{GroupCopy, MemberCopy},
+    http::{
+        list::{Key, List, Page},
+        query::Query,
+        reply::{Failure, Reply, json},
     },
-    shard::topics::OFFSETS_TOPIC,
+    nodes::Unanswered,
+    replicas::{self, HighWatermarks},
+    viewer::Viewer,
 };
 
 const COLUMNS: &[&str] = &["topic", "partition", "committed", "end", "lag", "member"];
@@ -76,11 +73,7 @@ struct Row<'a> {
     client_id: Option<&'a str>,
 }
 
-pub(in crate::monitoring::console) async fn describe(
-    console: &Rc<Console>,
-    viewer: &Viewer,
-    mut query: Query,
-) -> Reply {
+pub(in crate::console) async fn describe(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
     let id = query.required("id")?;
     let list = List::read(&mut query, COLUMNS)?;
     let members_offset = query.parsed("members_offset")?.unwrap_or(0);

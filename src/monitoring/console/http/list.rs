@@ -12,7 +12,7 @@ const LIMIT_MAX: usize = 1_000;
 
 /// The part of a list that a viewer asks for.
 #[derive(Debug)]
-pub(in crate::monitoring::console) struct List {
+pub(in crate::console) struct List {
     /// In lower case.
     filter: String,
     /// The column to sort by.
@@ -24,7 +24,7 @@ pub(in crate::monitoring::console) struct List {
 
 /// The value of a row in the column that is sorted by.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
-pub(in crate::monitoring::console) enum Key<'a> {
+pub(in crate::console) enum Key<'a> {
     Text(&'a str),
     Integer(i64),
     Real(f64),
@@ -63,7 +63,7 @@ impl<T: Into<Self>> From<Option<T>> for Key<'_> {
 
 /// Some rows of a list.
 #[derive(Debug, Serialize)]
-pub(in crate::monitoring::console) struct Page<T> {
+pub(in crate::console) struct Page<T> {
     /// Rows that the viewer may see.
     pub total: usize,
     /// Those of them that pass the filter.
@@ -74,7 +74,7 @@ pub(in crate::monitoring::console) struct Page<T> {
 }
 
 impl<T> Page<T> {
-    pub(in crate::monitoring::console) fn map<U>(self, change: impl FnMut(T) -> U) -> Page<U> {
+    pub(in crate::console) fn map<U>(self, change: impl FnMut(T) -> U) -> Page<U> {
         Page {
             total: self.total,
             matching: self.matching,
@@ -87,7 +87,7 @@ impl<T> Page<T> {
 
 impl List {
     /// Takes a list's parameters from a query. The first of `columns` is the default for `sort`.
-    pub(in crate::monitoring::console) fn read(query: &mut Query, columns: &[&'static str]) -> Result<Self, Failure> {
+    pub(in crate::console) fn read(query: &mut Query, columns: &[&'static str]) -> Result<Self, Failure> {
         let filter = query.text("filter").unwrap_or_default().to_lowercase();
         let sort = match query.text("sort").unwrap_or_default().as_str() {
             "" => columns[0],
@@ -120,13 +120,13 @@ impl List {
     }
 
     /// Whether a text contains the filter, in upper or lower case.
-    pub(in crate::monitoring::console) fn matches(&self, text: &str) -> bool {
+    pub(in crate::console) fn matches(&self, text: &str) -> bool {
         self.filter.is_empty() || text.to_lowercase().contains(&self.filter)
     }
 
     /// The page of the rows to `keep`. `key` gives a row's value in a column. Rows with equal values
     /// stay in their order.
-    pub(in crate::monitoring::console) fn page<T>(
+    pub(in crate::console) fn page<T>(
         &self,
         mut rows: Vec<T>,
         keep: impl Fn(&T) -> bool,

@@ -8,7 +8,7 @@ use super::reply::Failure;
 
 /// Parameters that a route has not read yet, decoded.
 #[derive(Debug)]
-pub(in crate::monitoring::console) struct Query {
+pub(in crate::console) struct Query {
     unread: BTreeMap<String, String>,
     /// The names that the route has asked for, to tell a viewer who uses another.
     known: Vec<&'static str>,
@@ -25,7 +25,7 @@ fn decode(encoded: &str) -> Result<String, Failure> {
 
 impl Query {
     /// Reads what follows the `?` of a URL, as browsers encode forms.
-    pub(in crate::monitoring::console) fn parse(query: &str) -> Result<Self, Failure> {
+    pub(in crate::console) fn parse(query: &str) -> Result<Self, Failure> {
         let mut unread = BTreeMap::new();
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -37,19 +37,16 @@ impl Query {
         Ok(Self { unread, known })
     }
 
-    pub(in crate::monitoring::console) fn text(&mut self, name: &'static str) -> Option<String> {
+    pub(in crate::console) fn text(&mut self, name: &'static str) -> Option<String> {
         self.known.push(name);
         self.unread.remove(name)
     }
 
-    pub(in crate::monitoring::console) fn required(&mut self, name: &'static str) -> Result<String, Failure> {
+    pub(in crate::console) fn required(&mut self, name: &'static str) -> Result<String, Failure> {
         (self.text(name)).ok_or_else(|| Failure::bad_request(format!("the parameter {name} is missing")))
     }
 
-    pub(in crate::monitoring::console) fn parsed<T: FromStr>(
-        &mut self,
-        name: &'static str,
-    ) -> Result<Option<T>, Failure> {
+    pub(in crate::console) fn parsed<T: FromStr>(&mut self, name: &'static str) -> Result<Option<T>, Failure> {
         let parse = |text: String| {
             (text.parse()).map_err(|_| Failure::bad_request(format!("{text:?} is not a valid value for {name}")))
         };
@@ -57,7 +54,7 @@ impl Query {
     }
 
     /// One of `choices`, in upper or lower case. An empty value counts as absent.
-    pub(in crate::monitoring::console) fn one_of(
+    pub(in crate::console) fn one_of(
         &mut self,
         name: &'static str,
         choices: &[&'static str],
@@ -73,7 +70,7 @@ impl Query {
     }
 
     /// Fails if a parameter was not read.
-    pub(in crate::monitoring::console) fn finish(self) -> Result<(), Failure> {
+    pub(in crate::console) fn finish(self) -> Result<(), Failure> {
         let Some(name) = self.unread.keys().next() else {
             return Ok(());
         };

@@ -7,39 +7,39 @@ use hyper::StatusCode;
 use serde::Serialize;
 use thiserror::Error;
 
-use crate::monitoring::monitor::Unavailable;
+use crate::monitor::Unavailable;
 
 /// JSON, or why there is none.
-pub(in crate::monitoring::console) type Reply = Result<Bytes, Failure>;
+pub(in crate::console) type Reply = Result<Bytes, Failure>;
 
 /// Why a request has no result.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{message}")]
-pub(in crate::monitoring) struct Failure {
+pub(crate) struct Failure {
     pub status: StatusCode,
     /// A sentence for the viewer.
     pub message: String,
 }
 
 impl Failure {
-    pub(in crate::monitoring::console) fn new(status: StatusCode, message: impl Display) -> Self {
+    pub(in crate::console) fn new(status: StatusCode, message: impl Display) -> Self {
         let message = message.to_string();
         Self { status, message }
     }
 
-    pub(in crate::monitoring::console) fn bad_request(message: impl Display) -> Self {
+    pub(in crate::console) fn bad_request(message: impl Display) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    pub(in crate::monitoring::console) fn forbidden(message: impl Display) -> Self {
+    pub(in crate::console) fn forbidden(message: impl Display) -> Self {
         Self::new(StatusCode::FORBIDDEN, message)
     }
 
-    pub(in crate::monitoring::console) fn not_found(message: impl Display) -> Self {
+    pub(in crate::console) fn not_found(message: impl Display) -> Self {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
-    pub(in crate::monitoring::console) fn unavailable(message: impl Display) -> Self {
+    pub(in crate::console) fn unavailable(message: impl Display) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 }
@@ -50,7 +50,7 @@ impl From<Unavailable> for Failure {
     }
 }
 
-pub(in crate::monitoring::console) fn json(value: &impl Serialize) -> Reply {
+pub(in crate::console) fn json(value: &impl Serialize) -> Reply {
     let written = serde_json::to_vec(value).map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
     Ok(written.into())
 }

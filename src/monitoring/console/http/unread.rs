@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 /// Bytes of responses that the HTTP server still holds.
 #[derive(Default)]
-pub(in crate::monitoring::console) struct Unread(Arc<AtomicU64>);
+pub(in crate::console) struct Unread(Arc<AtomicU64>);
 
 struct Counted {
     response: Bytes,
@@ -31,7 +31,7 @@ impl Drop for Counted {
 impl Unread {
     /// Counts a response until it is sent or its connection ends. Returns `None` if the total would
     /// exceed `limit`. A single response may have any size.
-    pub(in crate::monitoring::console) fn admit(&self, response: Bytes, limit: u64) -> Option<Bytes> {
+    pub(in crate::console) fn admit(&self, response: Bytes, limit: u64) -> Option<Bytes> {
         let length = response.len() as u64;
         let others = self.0.fetch_add(length, Ordering::Relaxed);
         let total = Arc::clone(&self.0);

@@ -12,6 +12,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use millrace_broker::{
+    kafka::{access, service::Service},
+    router::by_shard,
+    shard::view::View,
+};
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     metadata::{NodeId, RECOVERY_LEVEL, TopicImage},
@@ -25,26 +30,21 @@ use super::{
     lookups,
     reading::{Halt, READ_PATIENCE, Reading},
 };
-use crate::{
-    kafka::{access, service::Service},
-    monitoring::console::{
-        browse::{
-            Start,
-            batches::Sink,
-            decoding::{Decode, Decoding, DecodingQuestion},
-            merge::{Direction, Merge, PAGE_BYTES},
-            messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Span, Task, Walk},
-            outcomes::{self, MarkedAnswer},
-            partitions::{self, Led, Outline},
-            sinks::{Described, Matches, Newest},
-        },
-        context::Console,
-        http::reply::{Failure, Reply, json},
-        nodes,
-        viewer::serves_stranger,
+use crate::console::{
+    browse::{
+        Start,
+        batches::Sink,
+        decoding::{Decode, Decoding, DecodingQuestion},
+        merge::{Direction, Merge, PAGE_BYTES},
+        messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Span, Task, Walk},
+        outcomes::{self, MarkedAnswer},
+        partitions::{self, Led, Outline},
+        sinks::{Described, Matches, Newest},
     },
-    router::by_shard,
-    shard::view::View,
+    context::Console,
+    http::reply::{Failure, Reply, json},
+    nodes,
+    viewer::serves_stranger,
 };
 
 /// Timeout for a shard to report its offsets. If one shard hangs, the others still have time for
@@ -71,8 +71,8 @@ impl Wanted {
     }
 }
 
-/// The handler of [`ConsoleRecords`](crate::replication::calls::CallKind::ConsoleRecords).
-pub(in crate::monitoring::console) async fn respond(console: &Rc<Console>, question: Bytes) -> Reply {
+/// The handler of [`ConsoleRecords`](millrace_broker::replication::calls::CallKind::ConsoleRecords).
+pub(in crate::console) async fn respond(console: &Rc<Console>, question: Bytes) -> Reply {
     let DecodingQuestion { question, decode } = nodes::question(&question)?;
     if question.partitions.len() > PARTITIONS_MAX || question.limit > RECORDS_MAX {
         return Err(Failure::bad_request("too many partitions or records were asked for"));

@@ -7,18 +7,16 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_broker::shard::view::View;
+use millrace_client::requests::isolation::Isolation;
 use millrace_layout::{Description, LayoutId, TOPIC};
 use millrace_values::{Decoder, TypeId};
 
 use super::selection::{Asked, Selection};
-use crate::{
-    client::isolation::Isolation,
-    monitoring::console::{
-        browse::messages::Reader,
-        context::Console,
-        viewer::{Viewer, Visitor},
-    },
-    shard::view::View,
+use crate::console::{
+    browse::messages::Reader,
+    context::Console,
+    viewer::{Viewer, Visitor},
 };
 
 /// Lookups that may be in progress or wait for their turn. Further types are left to later

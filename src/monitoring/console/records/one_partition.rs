@@ -3,22 +3,20 @@
 use std::{num::NonZeroUsize, rc::Rc};
 
 use hyper::StatusCode;
+use millrace_client::requests::isolation::Isolation;
 use serde::Serialize;
 use thiserror::Error;
 
 use super::selection::{Answers, Asked, Origin, Selection};
-use crate::{
-    client::isolation::Isolation,
-    monitoring::console::{
-        browse::{
-            Start,
-            messages::{Bounds, RECORDS_MAX, Task},
-            outcomes::Outcome,
-        },
-        context::Console,
-        http::reply::{Failure, Reply, json},
-        viewer::Viewer,
+use crate::console::{
+    browse::{
+        Start,
+        messages::{Bounds, RECORDS_MAX, Task},
+        outcomes::Outcome,
     },
+    context::Console,
+    http::reply::{Failure, Reply, json},
+    viewer::Viewer,
 };
 
 /// A request for records that cannot be understood.
@@ -94,7 +92,7 @@ fn conflict(failure: Failure) -> Failure {
     }
 }
 
-pub(in crate::monitoring::console) async fn read(console: &Rc<Console>, viewer: &Viewer, query: &str) -> Reply {
+pub(in crate::console) async fn read(console: &Rc<Console>, viewer: &Viewer, query: &str) -> Reply {
     viewer.require_login()?;
     let (asked, start) = wanted(query).map_err(Failure::bad_request)?;
     let selection = Selection::new(console, viewer, &asked).await.map_err(conflict)?;

@@ -8,7 +8,7 @@ use super::{
     selection::{Answers, Asked, Origin, Selection, one_of},
     shown::{Problem, Shown},
 };
-use crate::monitoring::console::{
+use crate::console::{
     browse::{
         Start,
         merge::{Direction, Merge},
@@ -65,7 +65,7 @@ fn origin(query: &mut Query) -> Result<(Task, Origin), Failure> {
     Ok(one_of("from, offset, time, before, after and tail", given)?.unwrap_or_else(newest))
 }
 
-pub(in crate::monitoring::console) async fn browse(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
+pub(in crate::console) async fn browse(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
     let asked = Asked::read(&mut query)?;
     let (task, origin) = origin(&mut query)?;
     query.finish()?;

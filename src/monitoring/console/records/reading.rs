@@ -7,24 +7,22 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_broker::error::BrokerError;
 use millrace_engine::{ReadError, sync::Permit};
 use thiserror::Error;
 
-use crate::{
-    error::BrokerError,
-    monitoring::console::{
-        browse::{
-            Start,
-            batches::{Batches, DECOMPRESSED_MAX, DECOMPRESSED_USUAL, Sink, Stop, Walked},
-            messages::{Bounds, Question, Task},
-            outcomes::Run,
-            partitions::{self, Led},
-            sinks::Before,
-        },
-        context::Console,
-        http::reply::Failure,
-        readers::{Pace, Worker},
+use crate::console::{
+    browse::{
+        Start,
+        batches::{Batches, DECOMPRESSED_MAX, DECOMPRESSED_USUAL, Sink, Stop, Walked},
+        messages::{Bounds, Question, Task},
+        outcomes::Run,
+        partitions::{self, Led},
+        sinks::Before,
     },
+    context::Console,
+    http::reply::Failure,
+    readers::{Pace, Worker},
 };
 
 /// Time after which no further read begins for a page.

@@ -13,7 +13,7 @@ use super::{
     selection::{Answers, Asked, Origin, Selection, one_of},
     shown::{Problem, Shown},
 };
-use crate::monitoring::console::{
+use crate::console::{
     browse::{Start, cursor::Progress, decoding::Undecoded, messages::Task},
     context::Console,
     http::{
@@ -90,7 +90,7 @@ fn origin(query: &mut Query) -> Result<Origin, Failure> {
     Ok(one_of("from, offset, time, last and cursor", given)?.unwrap_or_else(oldest))
 }
 
-pub(in crate::monitoring::console) async fn search(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
+pub(in crate::console) async fn search(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
     let asked = Asked::read(&mut query)?;
     let origin = origin(&mut query)?;
     let text = (query.text("text")).filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len()));

@@ -2,6 +2,12 @@
 
 use std::{collections::BTreeMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
+use millrace_broker::{
+    kafka::{common::topics::catch_up, service::Service},
+    replication::calls::{self, CallKind},
+    shard::view::View,
+};
+use millrace_client::requests::isolation::Isolation;
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     metadata::{NodeId, PartitionImage, RECOVERY_LEVEL, TopicImage},
@@ -13,26 +19,20 @@ use super::{
     reading::READ_PATIENCE,
     shown::{DecodedRecords, Outcomes, Problems},
 };
-use crate::{
-    client::isolation::Isolation,
-    kafka::{common::topics::catch_up, service::Service},
-    monitoring::console::{
-        browse::{
-            Start,
-            cursor::Cursor,
-            decoding::{Decode, DecodingQuestion, Undecoded},
-            messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Task},
-            outcomes::{MarkedAnswer, Outcome},
-        },
-        context::Console,
-        http::{
-            query::Query,
-            reply::{Failure, json},
-        },
-        viewer::Viewer,
+use crate::console::{
+    browse::{
+        Start,
+        cursor::Cursor,
+        decoding::{Decode, DecodingQuestion, Undecoded},
+        messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Task},
+        outcomes::{MarkedAnswer, Outcome},
     },
-    replication::calls::{self, CallKind},
-    shard::view::View,
+    context::Console,
+    http::{
+        query::Query,
+        reply::{Failure, json},
+    },
+    viewer::Viewer,
 };
 
 /// Records in a response unless `limit` says otherwise.

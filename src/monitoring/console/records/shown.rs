@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt::Display, ops::Range};
 
 use serde::Serialize;
 
-use crate::monitoring::console::browse::{decoding::Decoded, messages::Entry, outcomes::Outcome, record::Record};
+use crate::console::browse::{decoding::Decoded, messages::Entry, outcomes::Outcome, record::Record};
 
 /// Numbers that a sentence lists; it counts the others.
 const LISTED_MAX: usize = 10;

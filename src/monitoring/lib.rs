@@ -48,6 +48,17 @@ use hyper::{
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
 pub use millrace_broker::server::MonitoringError;
+use millrace_broker::{
+    address,
+    config::{BrokerSettings, StaticSettings},
+    host::priority,
+    kafka::{
+        limits::connection_counts::{ConnectionCounts, LimitsByAddress, RefusalReason},
+        listen::ListenError,
+        service::Service,
+    },
+    log_rate_limiter::LogRateLimiter,
+};
 use millrace_engine::sync::{Budget, concurrently};
 use rustix::thread::sched_setaffinity;
 
@@ -62,17 +73,6 @@ use self::{
     monitor::{PATIENCE, Unavailable},
     protection::{Protection, Refused},
     stalls::Stalls,
-};
-use crate::{
-    address,
-    config::{BrokerSettings, StaticSettings},
-    host::priority,
-    kafka::{
-        limits::connection_counts::{ConnectionCounts, LimitsByAddress, RefusalReason},
-        listen::ListenError,
-        service::Service,
-    },
-    log_rate_limiter::LogRateLimiter,
 };
 
 /// The thread shares a core with those that wait for the disk, and a page takes it tens of
