@@ -4,8 +4,8 @@ use std::{collections::HashSet, fmt};
 
 use super::{ControllerError, brokers, cluster_defaults, size};
 use crate::metadata::{
-    CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, SHARE_GROUPS_LEVEL,
-    TIERING_LEVEL,
+    CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, NodeState,
+    SHARE_GROUPS_LEVEL, TIERING_LEVEL,
 };
 
 /// The topic setting that says when a record is acknowledged.
@@ -167,6 +167,28 @@ fn check_entries<'a>(
     invalid(format!("Null value not supported for : {}", without_value.join(", ")))
 }
 
+/// Refuses a state as the default of all brokers, and any change to what a node reports about itself.
+fn check_node_states(image: &Image, records: &[MetadataRecord]) -> Result<(), ControllerError> {
+    for record in records {
+        if let MetadataRecord::Config {
+            resource: ConfigResource::Broker(node),
+            name,
+            value,
+        } = record
+            && let Some(state) = NodeState::of_setting(name)
+        {
+            let holds = value.as_deref() == Some("true");
+            if node.map_or(holds, |node| {
+                state == NodeState::SlowDisk && state.holds(image, node) != holds
+            }) {
+                let reason = state.explanation();
+                return Err(ControllerError::InvalidConfig { reason });
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Changes single entries.
 ///
 /// # Errors
@@ -212,11 +234,13 @@ pub fn alter_incrementally(
             .transpose()?;
         records.extend(entry(image, resource, name, value));
     }
+    check_node_states(image, &records)?;
     size::check_configs(image, &records)?;
     Ok(with_consequences(image, resource, records))
 }
 
-/// Replaces all entries of a resource (the older AlterConfigs).
+/// Replaces all entries of a resource (the older AlterConfigs). A node keeps each [`NodeState`] that
+/// `entries` does not name.
 ///
 /// # Errors
 /// [`ControllerError`]; nothing of the resource is changed then.
@@ -232,7 +256,10 @@ pub fn replace(
         without_value.map(|(name, _)| name.as_str()),
     )?;
     check_resource(image, resource)?;
-    let kept: HashSet<&str> = entries.iter().map(|(name, _)| name.as_str()).collect();
+    let mut kept: HashSet<&str> = entries.iter().map(|(name, _)| name.as_str()).collect();
+    if let ConfigResource::Broker(Some(_)) = resource {
+        kept.extend(NodeState::ALL.iter().map(|state| state.setting()));
+    }
     let mut records: Vec<_> = image
         .configs(resource)
         .filter(|(name, _)| !kept.contains(name))
@@ -248,6 +275,7 @@ pub fn replace(
             .transpose()?;
         records.extend(entry(image, resource, name, value));
     }
+    check_node_states(image, &records)?;
     size::check_configs(image, &records)?;
     Ok(with_consequences(image, resource, records))
 }

@@ -3,11 +3,11 @@
 use uuid::Uuid;
 
 use super::{ControllerError, failed_replicas};
-use crate::metadata::{ConfigResource, Image, Member, MetadataRecord, NodeId};
+use crate::metadata::{Image, Member, MetadataRecord, NodeId, NodeState};
 
 /// Setting of a broker whose place another data folder may take, once: the operator's word that the
 /// one it had is out of use.
-pub const REPLACEABLE: &str = "broker.replaceable";
+pub const REPLACEABLE: &str = NodeState::Replaceable.setting();
 
 /// A node that wants to take part.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,7 +29,7 @@ pub struct Joining {
 #[must_use]
 pub fn may_live<'a>(image: &'a Image, joining: &Joining) -> Option<&'a str> {
     let known = (image.member(joining.node)).filter(|m| m.directory != joining.directory)?;
-    let word = image.config(&ConfigResource::Broker(Some(joining.node)), REPLACEABLE) == Some("true");
+    let word = NodeState::Replaceable.holds(image, joining.node);
     (!word && !joining.old_is_gone).then_some(&known.address)
 }
 
@@ -72,8 +72,7 @@ pub fn join(image: &Image, joining: &Joining) -> Result<Vec<MetadataRecord>, Con
                 ),
             });
         } else {
-            let resource = ConfigResource::Broker(Some(joining.node));
-            let has_word = image.config(&resource, REPLACEABLE) == Some("true");
+            let has_word = NodeState::Replaceable.holds(image, joining.node);
             // Its disk may only be missing, and could not come back afterwards.
             let only_copies = failed_replicas::only_copies(image, joining.node);
             if only_copies > 0 && !has_word {
@@ -89,14 +88,7 @@ pub fn join(image: &Image, joining: &Joining) -> Result<Vec<MetadataRecord>, Con
             records.extend(failed_replicas::emptied(image, joining.node));
         }
         // The word counts once, and not any more when the folder that it was about comes back.
-        let resource = ConfigResource::Broker(Some(joining.node));
-        if image.config(&resource, REPLACEABLE).is_some() {
-            records.push(MetadataRecord::Config {
-                resource,
-                name: REPLACEABLE.into(),
-                value: None,
-            });
-        }
+        records.extend(NodeState::Replaceable.change(image, joining.node, false));
         if *known == member {
             return Ok(records);
         }
@@ -207,7 +199,7 @@ mod tests {
             self,
             tests::{cluster, partition, registration},
         },
-        metadata::PartitionImage,
+        metadata::{ConfigResource, PartitionImage},
     };
 
     fn joining(node: i32, directory: u8) -> Joining {

@@ -3,15 +3,15 @@
 //! Invariant: this never takes an ISR below `min.insync.replicas`, and elects only in-sync replicas.
 
 use super::{brokers::changes_of, size};
-use crate::metadata::{ConfigResource, Image, MetadataRecord, NodeId, RECOVERY_LEVEL};
+use crate::metadata::{Image, MetadataRecord, NodeId, NodeState, RECOVERY_LEVEL};
 
 /// The broker setting that is `true` while the broker's disk is slow.
-pub const SLOW_DISK: &str = "broker.slow.disk";
+pub const SLOW_DISK: &str = NodeState::SlowDisk.setting();
 
 /// Whether a broker has reported its disk as slow.
 #[must_use]
 pub fn is_slow(image: &Image, node: NodeId) -> bool {
-    image.config(&ConfigResource::Broker(Some(node)), SLOW_DISK) == Some("true")
+    NodeState::SlowDisk.holds(image, node)
 }
 
 /// The active brokers that have reported a slow disk.
@@ -29,14 +29,8 @@ pub fn is_healthy(image: &Image, node: NodeId) -> bool {
 /// Records the state of a broker's disk, if that has changed and the feature level allows it.
 #[must_use]
 pub fn report(image: &Image, node: NodeId, is_slow_now: bool) -> Vec<MetadataRecord> {
-    if image.feature_level < RECOVERY_LEVEL || is_slow(image, node) == is_slow_now {
-        return Vec::new();
-    }
-    vec![MetadataRecord::Config {
-        resource: ConfigResource::Broker(Some(node)),
-        name: SLOW_DISK.into(),
-        value: is_slow_now.then(|| "true".into()),
-    }]
+    let change = NodeState::SlowDisk.change(image, node, is_slow_now);
+    Vec::from_iter(change.filter(|_| image.feature_level >= RECOVERY_LEVEL))
 }
 
 /// Healthy replicas take over what a slow broker leads, and it leaves each ISR that can do without it.

@@ -9,6 +9,7 @@ pub(crate) mod facts;
 pub mod image;
 pub mod mirror;
 mod node_id;
+mod node_state;
 pub mod record;
 pub(crate) mod skip;
 pub(crate) mod slack;
@@ -19,6 +20,7 @@ pub use delta::Delta;
 pub use facts::Facts;
 pub use image::{Broker, Entries, Image, PartitionOf, SharedMap, TopicImage, entry_bytes};
 pub use node_id::NodeId;
+pub use node_state::NodeState;
 pub use record::{
     Address, ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Proposal, Registration, Snapshot,
 };

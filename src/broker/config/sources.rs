@@ -3,7 +3,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, fmt, path::Path};
 
-use millrace_cluster::controller::leadership::UNCLEAN;
+use millrace_cluster::{controller::leadership::UNCLEAN, metadata::NodeState};
 
 use super::{
     errors::{ConfigError, Origin},
@@ -218,6 +218,10 @@ impl Sources {
         ignored.extend(of_kafka.keys().filter(of_others).cloned());
         let settings = StaticSettings::new(set, ignored, listeners);
         self.invalid.extend(groups::invalid_defaults(&settings));
+        let states = NodeState::ALL
+            .iter()
+            .filter(|state| settings.get(state.setting()) == "true");
+        self.invalid.extend(states.map(|state| state.explanation()));
         let settings = settings.with_invalid(self.invalid);
         check_other_nodes(&settings, &of_kafka)?;
         settings.store_location()?;

@@ -16,7 +16,7 @@ use millrace_cluster::{
         topics::{self, Defaults, NewTopic},
     },
     cores::Homes,
-    metadata::{ConfigResource, Delta, Image, MetadataRecord, NodeId, PROOF_LEVEL, TopicImage},
+    metadata::{Delta, Image, MetadataRecord, NodeId, NodeState, PROOF_LEVEL, TopicImage},
 };
 use millrace_engine::{
     PartitionKey, ShardId,
@@ -43,7 +43,7 @@ use crate::{
 };
 
 /// Broker setting that keeps new replicas away.
-pub const DRAINING: &str = "broker.draining";
+pub const DRAINING: &str = NodeState::Draining.setting();
 
 /// Shortest time between two questions for the commit index.
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
@@ -503,13 +503,12 @@ fn decide_part<I, T, E: From<BrokerError>>(
 #[must_use]
 pub fn defaults<P: NodePlatform>(node: &Node<P>, image: &Image) -> Defaults {
     let settings = node.context.settings();
-    let is_drained = |node: NodeId| image.config(&ConfigResource::Broker(Some(node)), DRAINING) == Some("true");
     let places = image.brokers().map(|b| Place {
         node: b.registration.node,
         rack: b.registration.rack.clone(),
         active: !b.fenced,
     });
-    let (drained, brokers): (Vec<Place>, _) = places.partition(|p| is_drained(p.node));
+    let (drained, brokers): (Vec<Place>, _) = places.partition(|p| NodeState::Draining.holds(image, p.node));
     Defaults {
         brokers,
         draining: drained.iter().map(|p| p.node).collect(),

@@ -5,7 +5,7 @@ use std::{rc::Rc, sync::Arc};
 use bytestring::ByteString;
 use millrace_cluster::{
     controller::{ControllerError, cluster_defaults},
-    metadata::{ConfigResource, Image, MetadataRecord, NodeId},
+    metadata::{ConfigResource, Image, MetadataRecord, NodeId, NodeState},
 };
 use millrace_net::kafka::errors::ResponseError;
 
@@ -212,6 +212,9 @@ pub fn broker_entries(settings: &StaticSettings, image: &Image, node: Option<Nod
             if settings.is_set(entry.name) {
                 synonyms.push((entry.name, settings.get(entry.name).to_owned(), SOURCE_STATIC));
             }
+            if node.is_some() && NodeState::of_setting(entry.name).is_some() {
+                synonyms.retain(|(_, _, source)| *source == SOURCE_DYNAMIC_BROKER);
+            }
             synonyms.push((entry.name, settings.default_of(entry.name).to_owned(), SOURCE_DEFAULT));
             let (_, value, source) = synonyms[0].clone();
             Effective {
@@ -360,6 +363,23 @@ mod tests {
             let all = broker_entries(&StaticSettings::default(), &image, node.map(NodeId));
             let found = all.iter().find(|e| e.entry.name == "logging.level").expect("a setting");
             assert_eq!((found.value.as_str(), found.source), wanted);
+        }
+    }
+
+    #[test]
+    fn no_node_inherits_a_state_that_an_earlier_release_has_stored_as_a_default() {
+        let name = NodeState::Draining.setting();
+        let image = Image::default().apply(&[MetadataRecord::Config {
+            resource: ConfigResource::Broker(None),
+            name: name.into(),
+            value: Some("true".into()),
+        }]);
+        for (node, wanted) in [(None, "true"), (Some(NodeId(1)), "false")] {
+            let all = broker_entries(&StaticSettings::default(), &image, node);
+            assert_eq!(
+                all.iter().find(|e| e.entry.name == name).expect("a setting").value,
+                wanted
+            );
         }
     }
 
