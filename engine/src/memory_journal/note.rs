@@ -34,7 +34,7 @@ pub(crate) struct Note {
     pub(crate) file: String,
     /// Length of that file.
     pub(crate) file_bytes: u64,
-    /// Ids of the topics, sorted. There are none until the file is made.
+    /// Ids of the topics, sorted. There are none until the file is made, and while a clean stop removes it.
     pub(crate) topics: Vec<[u8; 16]>,
 }
 

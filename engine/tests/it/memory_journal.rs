@@ -323,6 +323,30 @@ fn a_clean_stop_flushes_everything_and_leaves_no_file() {
 }
 
 #[test]
+fn a_kill_during_a_clean_stop_leaves_no_file_and_reports_no_loss() {
+    for cut in 0.. {
+        let host = SimHost::new();
+        let closed = host.run(async {
+            let shard = staging_shard(&host).await;
+            append_at_once(&shard, 5).await;
+            host.inject(Fault::CutAfter(cut));
+            future::or(async { shard.close().await.is_ok() }, async {
+                host.sleep(Duration::from_secs(60)).await;
+                false
+            })
+            .await
+        });
+        let disk = host.after_kill();
+        assert_eq!(start(&disk, "killed"), (5, None), "cut {cut}");
+        assert!(disk.memory_files().is_empty(), "cut {cut}");
+        if closed == Some(true) {
+            assert!(cut > 3, "the stop has steps to interrupt");
+            break;
+        }
+    }
+}
+
+#[test]
 fn builds_that_would_not_replay_the_file_refuse_the_folder() {
     let disk = with_five_staged().after_kill();
     let path = Path::new("/data/journal/0000-0000.journal");

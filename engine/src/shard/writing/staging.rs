@@ -321,12 +321,24 @@ impl<H: Host> Shard<H> {
             return Ok(());
         }
         let _turn = staging.turn.acquire(1).await;
+        if let (Some(config), Some(path)) = (staging.config.get(), staging.path.get()) {
+            // A note without topics reports no loss, and after a kill the next start still finds the file by it.
+            match self.store_note(config, path, Uuid::nil(), &FxHashSet::default()).await {
+                Ok(()) => self.remove_memory_file(),
+                Err(error) if error.is_disk_full() => {}
+                Err(error) => return Err(error),
+            }
+        }
         let dir = inner.config.journal_dir();
         let note = note::path(&dir, inner.config.shard, inner.config.incarnation);
         note::remove(&inner.host, &dir, &[note]).await?;
-        if let Some(path) = staging.journal.end() {
-            inner.host.remove_memory_file(&path);
-        }
+        self.remove_memory_file();
         Ok(())
+    }
+
+    fn remove_memory_file(&self) {
+        if let Some(path) = self.0.staging.journal.end() {
+            self.0.host.remove_memory_file(&path);
+        }
     }
 }
