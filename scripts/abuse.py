@@ -20,15 +20,12 @@ import threading
 import time
 import zlib
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT / "tests/compat"))
-
-from confluent_kafka import Consumer, Producer  # noqa: E402
-from confluent_kafka.admin import AdminClient, NewTopic  # noqa: E402
-
-from conftest import clean_environment, free_port  # noqa: E402
-from kafka_messages import random_request, served_apis  # noqa: E402
-from record_batches import crc32c  # noqa: E402
+from measuring import ROOT, is_ready, memory_mib
+from confluent_kafka import Consumer, Producer
+from confluent_kafka.admin import AdminClient, NewTopic
+from conftest import clean_environment, free_port
+from kafka_messages import random_request, served_apis
+from record_batches import crc32c
 
 RECORDS_A_SECOND = 100
 PARTITIONS = 3
@@ -235,11 +232,6 @@ class Steady:
             values[place[0]] = number
 
 
-def status(pid, name):
-    with open(f"/proc/{pid}/status") as lines:
-        return next(int(line.split()[1]) for line in lines if line.startswith(name))
-
-
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--minutes", type=float, default=60, help="how long to run (default: 60)")
@@ -254,7 +246,7 @@ def main():
     command = [options.binary, "serve", "--data-dir", f"{folder}/data", "--kafka-listen", f"127.0.0.1:{port}", "--memory", options.memory]
     with open(log_path, "w") as log:
         broker = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, env=clean_environment())
-    if "ready" not in broker.stdout.readline():
+    if not is_ready(broker):
         sys.exit(log_path.read_text())
     admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{port}"})
     admin.create_topics([NewTopic("steady", PARTITIONS), NewTopic("bombs", 1)])["steady"].result(20)
@@ -279,7 +271,7 @@ def main():
             minute = time.monotonic()
             waits, steady.waits = sorted(steady.waits), []
             share = lambda q: 1e3 * waits[min(len(waits) - 1, int(q * len(waits)))] if waits else float("nan")
-            rss, peak = status(broker.pid, "VmRSS") >> 10, status(broker.pid, "VmHWM") >> 10
+            rss, peak = int(memory_mib(broker.pid, "VmRSS")), int(memory_mib(broker.pid))
             files, lines = len(os.listdir(f"/proc/{broker.pid}/fd")), log_path.read_text().count("\n")
             threads = len(os.listdir(f"/proc/{broker.pid}/task"))
             disk = int(subprocess.run(["du", "-sm", folder], capture_output=True, text=True).stdout.split()[0])

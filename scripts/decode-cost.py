@@ -12,7 +12,6 @@ import itertools
 import json
 import pathlib
 import resource
-import socket
 import statistics
 import subprocess
 import sys
@@ -24,6 +23,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from confluent_kafka.schema_registry import SchemaRegistryClient, topic_subject_name_strategy
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
+from measuring import free_ports, is_ready, running
 
 TOPIC = "orders"
 CONTEXT = SerializationContext(TOPIC, MessageField.VALUE)
@@ -124,19 +124,15 @@ def main() -> None:
     registry = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Registry)
     threading.Thread(target=registry.serve_forever, daemon=True).start()
     url = f"http://127.0.0.1:{registry.server_port}"
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        bootstrap = f"127.0.0.1:{free.getsockname()[1]}"
+    bootstrap = f"127.0.0.1:{free_ports()}"
     with tempfile.TemporaryDirectory(prefix="millrace-decode-") as folder:
         serve = [options.binary, "serve", "--data-dir", f"{folder}/data", "--kafka-listen", bootstrap, "--set", "cores=1",
                  "--set", "admin.listen=", "--set", "num.partitions=1", "--set", "logging.level=error"]
-        with subprocess.Popen(serve, stdout=subprocess.PIPE, text=True) as broker:
-            try:
-                if not broker.stdout or "ready" not in broker.stdout.readline():
-                    sys.exit("the broker did not start")
-                fill(bootstrap, url, options.records)
-                compare(options.binary, bootstrap, url, options.records, options.rounds, pathlib.Path(folder))
-            finally:
-                broker.terminate()
+        with running(serve, stdout=subprocess.PIPE) as broker:
+            if not is_ready(broker):
+                sys.exit("the broker did not start")
+            fill(bootstrap, url, options.records)
+            compare(options.binary, bootstrap, url, options.records, options.rounds, pathlib.Path(folder))
 
 
 if __name__ == "__main__":

@@ -9,22 +9,18 @@ Needs confluent-kafka: scripts/test.sh installs it into target/test-tools/venv.
 import argparse
 import os
 import pathlib
-import subprocess
-import sys
 import threading
 import time
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+from measuring import run
 
 SCRIPT = pathlib.Path(__file__).with_name("cluster-local.sh")
 
 
 def cluster(*arguments):
-    done = subprocess.run([str(SCRIPT), *arguments], capture_output=True, text=True)
-    if done.returncode:
-        sys.exit(f"{' '.join(arguments)}: {done.stderr}")
-    return done.stdout
+    return run([SCRIPT, *arguments], f"{' '.join(arguments)}: ")
 
 
 def main():

@@ -7,15 +7,12 @@ broker's memory. A time per topic that grows from line to line depends on the nu
 import argparse
 import pathlib
 import statistics
-import sys
 import time
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT / "tests/compat"))
-
-import conftest  # noqa: E402
-from frames import answer, connect  # noqa: E402
-from raw_requests import create, delete, metadata  # noqa: E402
+from measuring import ROOT
+import conftest
+from frames import answer, connect
+from raw_requests import create, delete, metadata
 
 AT_ONCE = 1_000
 

@@ -14,51 +14,38 @@ Everything runs on this machine, so it should be quiet. Use the Python and the j
 """
 
 import argparse
-import collections
 import contextlib
 import dataclasses
-import gc
 import json
-import multiprocessing
 import os
 import pathlib
 import random
-import select
 import socket
 import statistics
-import subprocess
-import sys
 import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
-from multiprocessing.connection import Connection
 from typing import Any
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT / "tests/compat"))
-
+import measuring  # First: it finds the modules of tests/compat.
+from measuring import ROOT, Sample, cpu_seconds, memory_mib, spread
 import conftest
 import kafka_cluster
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 from frames import answer
-from kafka.protocol.producer import ProduceRequest
-from transaction_requests import Client, batch, build
+from transaction_requests import Client, batch
 
 # As Kafka's start scripts have it. The JVMs of the tests are made to start soon, and run slowly.
 JVM = ["java", "-Xms1g", "-Xmx1g", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
        "-XX:InitiatingHeapOccupancyPercent=35"]  # fmt: skip
 RECORD_BYTES = 1_000
 RECORDS_PER_BATCH = 100
-PROBES_PER_S = 500
 # Of one request of the producer that a catch-up is compared with.
 BULK_RECORDS = 500
 PATIENCE_S = 120
 POLL_S = 0.1
-
-# When a record was due, and how much later it was acknowledged.
-Sample = tuple[float, float]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -93,15 +80,6 @@ def wait(what: str, holds: Callable[[], object]) -> None:
         if time.monotonic() > until:
             raise SystemExit(f"{what}: not within {PATIENCE_S} s")
         time.sleep(POLL_S)
-
-
-def cpu_seconds(pids: list[int]) -> float:
-    stats = (pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids)
-    return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
-
-
-def peak_mib(pid: int) -> float:
-    return int(pathlib.Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
 
 
 def fill(source: Any, name: str, partitions: int, options: argparse.Namespace) -> Backlog:
@@ -161,21 +139,13 @@ def catch_up(broker: Any, topic: str, backlog: Backlog, pids: list[int], seconds
     return Cost(began, time.monotonic() - began, cpu_seconds(pids) - cpu_before, gigabytes)
 
 
-@contextlib.contextmanager
-def destination(options: argparse.Namespace) -> Iterator[Any]:
-    settings = {"memory": f"{options.memory_mib}MiB", "cores": options.cores, "auto.create.topics.enable": "false"}
-    broker = conftest.Broker(settings, args=["--admin-listen", "127.0.0.1:0"])
-    try:
-        yield broker.start()
-    finally:
-        broker.cleanup()
+def destination(options: argparse.Namespace) -> contextlib.AbstractContextManager[Any]:
+    return measuring.one_node(options.memory_mib, {"cores": options.cores, "auto.create.topics.enable": "false"})
 
 
 def run(broker: Any, *arguments: str) -> None:
     command = [conftest.BINARY, *arguments, "--bootstrap", broker.bootstrap]
-    done = subprocess.run(command, capture_output=True, text=True, env=conftest.clean_environment(), check=False)
-    if done.returncode != 0:
-        raise SystemExit(f"`millrace {' '.join(arguments)}` failed:\n{done.stdout}{done.stderr}")
+    measuring.run(command, f"`millrace {' '.join(arguments)}` failed:\n", env=conftest.clean_environment())
 
 
 def mirror(broker: Any, source: Any, backlog: Backlog, seconds_max: float, *more: str) -> Cost:
@@ -200,9 +170,7 @@ class Connect:
         }  # fmt: skip
         (folder / "worker").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         main = "org.apache.kafka.connect.cli.ConnectStandalone"
-        self.process = subprocess.Popen([*JVM, "-cp", f"{options.jars}/*", main, folder / "worker"])
-        stack.enter_context(self.process)
-        stack.callback(self.process.kill)
+        self.process = stack.enter_context(measuring.running([*JVM, "-cp", f"{options.jars}/*", main, folder / "worker"]))
         wait("Kafka Connect starts", self.is_ready)
 
     def ask(self, method: str, path: str, body: object = None) -> None:
@@ -233,32 +201,8 @@ class Connect:
         return cost
 
 
-def send_probes(port: int, frame: bytes, parent: Connection) -> None:
-    """Sends the request at a fixed rate, also while responses are missing, until `parent` says stop."""
-    # Freeing a client of the parent would wait for threads that a forked process lacks, and crash.
-    gc.disable()
-    samples: list[Sample] = []
-    unanswered: collections.deque[float] = collections.deque()
-    with socket.create_connection(("127.0.0.1", port)) as connection:
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        due, is_stopped = time.monotonic(), False
-        while unanswered or not is_stopped:
-            if is_stopped or select.select([connection], [], [], max(0, due - time.monotonic()))[0]:
-                answer(connection)
-                sent = unanswered.popleft()
-                samples.append((sent, time.monotonic() - sent))
-            else:
-                connection.sendall(frame)
-                unanswered.append(due)
-                due, is_stopped = due + 1 / PROBES_PER_S, parent.poll()
-    parent.send(samples)
-
-
 def produce_frame(topic: str, records: int) -> bytes:
-    data = [{"name": topic, "partition_data": [{"index": 0, "records": batch(["x" * RECORD_BYTES] * records)}]}]
-    request = build(ProduceRequest, {"acks": -1, "timeout_ms": 30_000, "topic_data": data}, version=9)
-    request.with_header(client_id="probe")
-    return bytes(request.encode(header=True, framed=True))
+    return measuring.produce_request(topic, 1, batch(["x" * RECORD_BYTES] * records), "probe", 30_000)
 
 
 def produce_like(broker: Any, frame: bytes, cost: Cost) -> Cost:
@@ -277,21 +221,10 @@ def probe(broker: Any) -> Iterator[list[Sample]]:
     """Produces to a topic of its own, in another process. The list is filled at the end."""
     client = Client(broker.bootstrap)
     topic = client.create(1)
-    frame, (child, parent) = produce_frame(topic, 1), multiprocessing.Pipe()
-    process = multiprocessing.get_context("fork").Process(target=send_probes, args=(broker.port, frame, parent), daemon=True)
-    process.start()
-    parent.close()
-    samples: list[Sample] = []
-    yield samples
-    child.send("stop")
-    samples += child.recv()
-    process.join()
+    with measuring.probing(broker.port, produce_frame(topic, 1)) as samples:
+        yield samples
     if client.offset_at(topic, -1, False) != len(samples):
         raise SystemExit("the broker has refused records of the probe")
-
-
-def spread(values: list[float]) -> str:
-    return f"{statistics.median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
 
 
 def compare_with_connector(source: Any, backlog: Backlog, options: argparse.Namespace) -> list[str]:
@@ -318,10 +251,10 @@ def measure_memory_and_promotion(source: Any, backlog: Backlog, options: argpars
     peaks, promotions = [], []
     for _ in range(options.rounds):
         with destination(options) as broker:
-            idle = peak_mib(broker.pid)
+            idle = memory_mib(broker.pid)
             run(broker, "mirror", "create", "move", "--from", source.bootstrap, "--topic", backlog.name)
             wait_for_records(broker, backlog.name, backlog.partitions, backlog.records)
-            peaks.append(peak_mib(broker.pid) / options.memory_mib)
+            peaks.append(memory_mib(broker.pid) / options.memory_mib)
             began = time.monotonic()
             run(broker, "mirror", "promote", "move", "--quiet-for", "0s")
             promotions.append(time.monotonic() - began)
@@ -334,10 +267,7 @@ def measure_memory_and_promotion(source: Any, backlog: Backlog, options: argpars
 
 
 def measure_other_topic(source: Any, backlog: Backlog, options: argparse.Namespace) -> list[str]:
-    # A real source takes no CPU time from the broker. Threads have a priority each.
-    for thread in os.listdir(f"/proc/{source.node(1).process.pid}/task"):
-        with contextlib.suppress(ProcessLookupError):
-            os.setpriority(os.PRIO_PROCESS, int(thread), 19)
+    measuring.lower_priority(source.node(1).process.pid)
     rounds: dict[tuple[str, ...], list[list[float]]] = {(): [], ("--rate", options.rate): []}
     seconds = options.seconds / 3
     for _ in range(options.rounds):

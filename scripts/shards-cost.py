@@ -14,12 +14,13 @@ import os
 import pathlib
 import re
 import socket
-import statistics
 import struct
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable
+
+from measuring import cpu_seconds, free_ports, is_ready, run, running, spread
 
 TASKS = ("copy", "throttled copy", "compaction")
 THROTTLE = "leader.replication.throttled.rate"
@@ -35,37 +36,15 @@ class Cost:
     cpu_seconds: float
 
 
-def free_ports(count: int, taken: set[int]) -> int:
-    """The first of `count` consecutive ports below the ephemeral range that are free for TCP and UDP."""
-    for first in range(30_000, 32_768 - count):
-        ports = range(first, first + count)
-        if taken.isdisjoint(ports) and all(map(is_free, ports)):
-            taken.update(ports)
-            return first
-    raise SystemExit(f"there are no {count} consecutive free ports")
-
-
-def is_free(port: int) -> bool:
-    with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
-        try:
-            tcp.bind(("127.0.0.1", port))
-            udp.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-    return True
-
-
 class Cluster:
     """Two nodes, which `stack` stops."""
 
-    def __init__(
-        self, options: argparse.Namespace, shards: int, folder: pathlib.Path, taken: set[int], stack: contextlib.ExitStack
-    ) -> None:
+    def __init__(self, options: argparse.Namespace, shards: int, folder: pathlib.Path, stack: contextlib.ExitStack) -> None:
         self.binary = options.binary
         self.environment = {k: v for k, v in os.environ.items() if not k.startswith("MILLRACE_")}
         self.environment["XDG_CONFIG_HOME"] = os.devnull
-        client_ports = [free_ports(1, taken) for _ in range(2)]
-        cluster_ports = [free_ports(shards, taken) for _ in range(2)]
+        client_ports = [free_ports() for _ in range(2)]
+        cluster_ports = [free_ports(shards) for _ in range(2)]
         self.port = client_ports[0]
         self.log = folder / "1.log"
         folder.mkdir()
@@ -82,12 +61,10 @@ class Cluster:
                 "--set", "auto.core.rebalance.enable=false",
             ]  # fmt: skip
             with open(folder / f"{n}.log", "w") as log:
-                node = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, env=self.environment)
-            stack.enter_context(node)
-            stack.callback(node.kill)
+                node = stack.enter_context(running(command, stdout=subprocess.PIPE, stderr=log, env=self.environment))
             self.nodes.append(node)
         for n, node in enumerate(self.nodes, 1):
-            if node.stdout is None or "ready" not in node.stdout.readline():
+            if not is_ready(node):
                 raise SystemExit(f"node {n} did not start:\n{(folder / f'{n}.log').read_text()}")
 
     def command(self, *arguments: str) -> list[str]:
@@ -95,19 +72,12 @@ class Cluster:
 
     def run(self, *arguments: str, lines: pathlib.Path = pathlib.Path(os.devnull)) -> None:
         with open(lines) as stdin:
-            done = subprocess.run(
-                self.command(*arguments), stdin=stdin, capture_output=True, text=True, env=self.environment, check=False
-            )
-        if done.returncode != 0:
-            raise SystemExit(f"`millrace {' '.join(arguments)}` failed:\n{done.stderr}")
-
-    def cpu_seconds(self) -> float:
-        stats = (pathlib.Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split() for node in self.nodes)
-        return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
+            run(self.command(*arguments), f"`millrace {' '.join(arguments)}` failed:\n", stdin=stdin, env=self.environment)
 
     def measure(self, arguments: list[str], is_done: Callable[[], bool]) -> Cost:
         """The cost from the start of a command until `is_done`. The command itself polls too seldom."""
-        began, cpu_before = time.monotonic(), self.cpu_seconds()
+        pids = [node.pid for node in self.nodes]
+        began, cpu_before = time.monotonic(), cpu_seconds(pids)
         with subprocess.Popen(
             self.command(*arguments), stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, env=self.environment
         ) as command:
@@ -116,7 +86,7 @@ class Cluster:
                     command.kill()
                     raise SystemExit(f"`millrace {' '.join(arguments)}` had no effect:\n{command.communicate()[1]}")
                 time.sleep(POLL_S)
-            cost = Cost(time.monotonic() - began, self.cpu_seconds() - cpu_before)
+            cost = Cost(time.monotonic() - began, cpu_seconds(pids) - cpu_before)
             command.communicate()
         return cost
 
@@ -166,7 +136,7 @@ class Cluster:
 def ratios(one: list[float], many: list[float]) -> str:
     # CPU time is counted in ticks, so a tiny run may have used none.
     each = [b / a for a, b in zip(one, many, strict=True) if a > 0]
-    return f"{statistics.median(each):.2f} ({min(each):.2f} to {max(each):.2f})" if each else "too short"
+    return spread(each) if each else "too short"
 
 
 def main() -> None:
@@ -184,9 +154,8 @@ def main() -> None:
         records, lines = 2 * options.keys, folder / "records"
         with open(lines, "w") as file:
             file.writelines(f"{n % options.keys:09}:{n:089}\n" for n in range(records))
-        taken: set[int] = set()
         counts = (1, options.shards)
-        clusters = [Cluster(options, shards, folder / f"cluster-{n}", taken, stack) for n, shards in enumerate(counts)]
+        clusters = [Cluster(options, shards, folder / f"cluster-{n}", stack) for n, shards in enumerate(counts)]
         costs: tuple[list[list[Cost]], list[list[Cost]]] = ([], [])
         for number in range(options.rounds):
             for side in (0, 1) if number % 2 == 0 else (1, 0):

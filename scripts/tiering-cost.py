@@ -19,7 +19,6 @@ import base64
 import concurrent.futures
 import contextlib
 import importlib
-import multiprocessing
 import os
 import pathlib
 import shutil
@@ -35,22 +34,19 @@ import traceback
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NoReturn
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT / "tests/compat"))
-
+import measuring  # First: it finds the modules of tests/compat.
+from measuring import ROOT, connect, one_node, spread
 import conftest
 import s3_servers
 import transaction_requests
 from frames import answer
-from kafka.protocol.producer import ProduceRequest
 from monitoring import samples
 from raw_requests import fetch
 from tiering import EARLIEST_LOCAL, LATEST, LATEST_TIERED, PAUSED, TIERED, Topic
-from transaction_requests import OK, Client, batch, build, wait
+from transaction_requests import OK, Client, batch, wait
 
 # mypy would take this module for the crate of that name.
 cluster: Any = importlib.import_module("cluster")
-mirror_cost = importlib.import_module("mirror-cost")
 
 MIB = 1 << 20
 RECORDS_PER_BATCH = 250
@@ -76,7 +72,7 @@ def say(text: str) -> None:
 
 
 def figure(what: str, ratios: Iterable[float], target: str) -> str:
-    return f"{what}: {mirror_cost.spread(list(ratios))}, target {target}"
+    return f"{what}: {spread(list(ratios))}, target {target}"
 
 
 def timed(work: Callable[..., object], *arguments: object) -> float:
@@ -88,21 +84,6 @@ def timed(work: Callable[..., object], *arguments: object) -> float:
 def metric(port: int, name: str, **labels: str) -> float:
     found = samples(port).items()
     return float(sum(value for (key, *has), value in found if key == name and set(labels.items()) <= set(has)))
-
-
-@contextlib.contextmanager
-def one_node(settings: dict[str, Any]) -> Iterator[Any]:
-    port = conftest.free_port()
-    broker = conftest.Broker({"memory": f"{MEMORY_MIB}MiB", "cores": 1, **settings},
-                             args=["--admin-listen", f"127.0.0.1:{port}"])  # fmt: skip
-    broker.admin_port = port
-    try:
-        yield broker.start()
-    except Exception:
-        say(broker.log_text()[-3000:])
-        raise
-    finally:
-        broker.cleanup()
 
 
 @contextlib.contextmanager
@@ -118,19 +99,8 @@ def three_nodes(settings: dict[str, Any]) -> Iterator[Any]:
         nodes.cleanup()
 
 
-def connect(port: int) -> socket.socket:
-    connection = socket.create_connection(("127.0.0.1", port))
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return connection
-
-
 def produce_frame(topic: Any, records: bytes) -> bytes:
-    """A request with a batch for each partition."""
-    partitions = [{"index": index, "records": records} for index in range(topic.partitions)]
-    data = [{"name": topic.name, "partition_data": partitions}]
-    request = build(ProduceRequest, {"acks": -1, "timeout_ms": 60_000, "topic_data": data}, version=9)
-    request.with_header(client_id="tiering-cost")
-    return bytes(request.encode(header=True, framed=True))
+    return measuring.produce_request(topic.name, topic.partitions, records, "tiering-cost", 60_000)
 
 
 def fill(topic: Any, mib: float, seconds: float = 0) -> int:
@@ -172,36 +142,27 @@ def read(topic: Any, end: int, seconds: float = 0) -> None:
 
 def p99_beside(topic: Any, load: Callable[..., object], *arguments: object) -> float:
     """Of single records to `topic`, which another process sends at a fixed rate."""
-    before, (child, parent) = topic.offset(LATEST), multiprocessing.Pipe()
-    asked = (topic.served.port, produce_frame(topic, SMALL_BATCH), parent)
-    process = multiprocessing.get_context("fork").Process(target=mirror_cost.send_probes, args=asked, daemon=True)
-    process.start()
-    parent.close()
-    time.sleep(0.2)
-    began = time.monotonic()
-    load(*arguments)
-    child.send("stop")
-    probes = child.recv()
-    process.join()
+    before = topic.offset(LATEST)
+    with measuring.probing(topic.served.port, produce_frame(topic, SMALL_BATCH)) as probes:
+        time.sleep(0.2)
+        began = time.monotonic()
+        load(*arguments)
     if topic.offset(LATEST) != before + len(probes):
         raise RuntimeError("the broker has refused records of the probe")
     return float(statistics.quantiles([took for due, took in probes if due >= began], n=100)[98])
 
 
 def latency(server: Any, options: Options) -> Iterator[str]:
-    # A real store takes no CPU time from the broker. Threads have a priority each.
-    for thread in os.listdir(f"/proc/{server.process.pid}/task"):
-        with contextlib.suppress(ProcessLookupError):
-            os.setpriority(os.PRIO_PROCESS, int(thread), 19)
+    measuring.lower_priority(server.process.pid)
     seconds, mib, rounds = options.seconds, options.seconds * options.load_mib, []
     for number in range(options.rounds):
         os.sync()
-        with one_node({}) as broker:
+        with one_node(MEMORY_MIB, {}) as broker:
             probed, bulk = Topic.create(broker, UNTIERED), Topic.create(broker, UNTIERED)
             writes = p99_beside(probed, fill, bulk, mib, seconds)
             reads = p99_beside(probed, read, bulk, bulk.offset(LATEST), seconds)
         os.sync()
-        with one_node(server.settings(f"latency-{number}") | BACKUPS) as broker:
+        with one_node(MEMORY_MIB, server.settings(f"latency-{number}") | BACKUPS) as broker:
             probed, bulk = Topic.create(broker, TIERED), Topic.create(broker, TIERED)
             bulk.configure({"local.retention.bytes": OBJECT_MIB * MIB})
             # The cluster has claimed the store by then.
@@ -285,7 +246,7 @@ def upload(topic: Any) -> None:
 def rates(server: Any, options: Options) -> Iterator[str]:
     rounds, content = [], memoryview(BATCH * (2 * OBJECT_MIB * MIB // len(BATCH)))
     for number in range(options.rounds):
-        with one_node(server.settings(f"rates-{number}") | PROMPT) as broker:
+        with one_node(MEMORY_MIB, server.settings(f"rates-{number}") | PROMPT) as broker:
             topic = Topic.create(broker, TIERED | PAUSED)
             end = fill(topic, options.mib)
             ours_up = timed(upload, topic)
@@ -303,7 +264,7 @@ def rates(server: Any, options: Options) -> Iterator[str]:
         yield figure(f"{what} / boto3", ratios, ">= 0.8")
 
     # A run of its own, because asking for metrics takes CPU time. The partitions compete for the memory.
-    with one_node(server.settings("memory") | PROMPT) as broker:
+    with one_node(MEMORY_MIB, server.settings("memory") | PROMPT) as broker:
         topics = [Topic.create(broker, TIERED | PAUSED) for _ in range(8)]
         ends = [fill(topic, options.mib / len(topics)) for topic in topics]
         before = broker.rss_mib()
@@ -311,7 +272,7 @@ def rates(server: Any, options: Options) -> Iterator[str]:
             side_by_side(len(topics), upload, [(topic,) for topic in topics])
             side_by_side(len(topics), Topic.release, [(topic,) for topic in topics])
             side_by_side(len(topics), read, list(zip(topics, ends, strict=True)))
-        grown = (mirror_cost.peak_mib(broker.pid) - before) / MEMORY_MIB
+        grown = (measuring.memory_mib(broker.pid) - before) / MEMORY_MIB
     uploads, cache = peaks.values()
     yield (f"share of `memory` for uploads {uploads:.4f} and the read cache {cache:.4f}, target <= 0.0625 each; "
            f"resident memory grows by {grown:.3f}")  # fmt: skip
@@ -323,7 +284,7 @@ def first(server: Any, options: Options) -> Iterator[str]:
             pass
 
     ratios = []
-    with one_node(server.settings("first") | PROMPT) as broker:
+    with one_node(MEMORY_MIB, server.settings("first") | PROMPT) as broker:
         topic = Topic.create(broker, TIERED | PAUSED)
         end = fill(topic, options.mib)
         upload(topic)
@@ -375,11 +336,11 @@ def replace(server: Any, options: Options) -> Iterator[str]:
         topic.configure(PAUSED)
         fill(topic, 0.05 * options.node_mib)
         tiered = [replace_disk() for _ in range(options.rounds)]
-        say(f"with 95 % uploaded: {mirror_cost.spread(tiered)} s")
+        say(f"with 95 % uploaded: {spread(tiered)} s")
         topic.configure({"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"})
         wait("tiering ends", lambda: topic.offset(LATEST_TIERED) == -1)
         full = [replace_disk() for _ in range(options.rounds)]
-        say(f"full copy: {mirror_cost.spread(full)} s")
+        say(f"full copy: {spread(full)} s")
     ratios = [took / statistics.median(full) for took in tiered]
     yield figure(f"replacing a node of {options.node_mib} MiB, 95 % uploaded / full copy", ratios, "<= 0.15")
 
@@ -413,7 +374,7 @@ def objects(server: Any, options: Options) -> Iterator[str]:
                 with contextlib.closing(Client(nodes.bootstrap.partition(",")[2], repeats=set())) as client:
                     failovers.append(timed(fail_over, client))
                 starts.append(start())
-            say(f"start {mirror_cost.spread(starts)} s, failover {mirror_cost.spread(failovers)} s")
+            say(f"start {spread(starts)} s, failover {spread(failovers)} s")
             return [starts, failovers]
 
         without = measure()
