@@ -197,7 +197,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         all.map(|d| (now.saturating_sub(d.ended), d.took)).collect()
     };
     let [appends, recent_batches, read_cache] = engine.memory();
-    let has_store = service.context.shared.static_settings.tiering().has_store;
+    let has_store = service.context.added_settings().remote_storage_url.is_some();
     // A broker that lacks the store of its cluster reports that.
     let is_news = |stats: &tiering::Stats| has_store || stats.store_problem.is_some() || !stats.partitions.is_empty();
     ShardReport {

@@ -1,5 +1,5 @@
-//! The table of broker settings. It makes [`BrokerSettings`] and their part of the registry, of
-//! `docs/configuration.md` and of the answers of DescribeConfigs.
+//! The table of broker settings. It makes [`BrokerSettings`], [`AddedSettings`] and their part of
+//! the registry, of `docs/configuration.md` and of the answers of DescribeConfigs.
 //!
 //! Descriptions are for users who know Kafka: what the setting does, and what happens when its
 //! limit is reached. Units, ranges, defaults and other names are added by `reference.rs`.
@@ -492,77 +492,83 @@ define_broker_settings! {
             log_scrubber_interval: Duration = "log.scrubber.interval.ms", Long(100, MAX), "86400000", dynamic;
         }
     }
-    others {
+    /// The settings that [`BrokerSettings`] lacks, because other crates construct that struct and it
+    /// cannot grow. New settings go here.
+    #[doc(hidden)]
+    #[non_exhaustive]
+    pub struct AddedSettings {
         "Slow and silent nodes" {
             /// A broker that has been silent for this long is fenced, unless the cluster is busy with
             /// a large change or the host of the metadata quorum's leader is overloaded. Then
             /// `broker.session.timeout.ms` applies, which is also the upper bound, and the default if
             /// only that is set. Give all nodes the same value.
-            "broker.failover.timeout.ms", Int(100, 600_000), "900";
+            broker_failover_timeout: Duration = "broker.failover.timeout.ms", Int(100, 600_000), "900";
             /// A follower that is behind the other replicas by this time, and by three times their
             /// recent latency, is removed from the ISR. A majority of the replicas and
             /// `min.insync.replicas` always stay.
-            "replica.straggler.time.min.ms", Int(10, 3_600_000), "150";
+            replica_straggler_time_min: Duration = "replica.straggler.time.min.ms", Int(10, 3_600_000), "150";
             /// A broker hands its partitions to others if a journal write takes this long, or if
             /// writes keep taking a quarter of it for five times as long.
-            "broker.slow.disk.timeout.ms", Int(400, 3_600_000), "1000";
-            /// The broker's disk hangs or crawls. The broker sets and clears this itself.
-            "broker.slow.disk", Bool, "false", dynamic;
+            broker_slow_disk_timeout: Duration = "broker.slow.disk.timeout.ms", Int(400, 3_600_000), "1000";
         }
         "Proofs before deletions" {
             /// After a crash, a replica or a voter whose log nobody can confirm leads once it has waited a few
             /// seconds for the nodes that are down. With false it waits until an in-sync or eligible replica,
             /// or enough voters, return. Give all nodes the same value.
-            "unproven.leader.election.enable", Bool, "true";
+            unproven_leader_election_enable: bool = "unproven.leader.election.enable", Bool, "true";
             /// A broker whose clock differs from those of a majority of the voters by more than this does not
             /// start, and stops after 10 s. It warns from a tenth of this on. Retention can delete records
             /// this much too early. Give all nodes the same value.
-            "broker.clock.skew.max.ms", Long(1_000, MAX), "900000";
+            broker_clock_skew_max_ms: i64 = "broker.clock.skew.max.ms", Long(1_000, MAX), "900000";
             /// Disk space for the records that replicas have set aside because their leader lacks them. At
             /// this limit a replica keeps such records in its log, and stays out of the ISR.
-            "set.aside.max.bytes", Long(0, MAX), "10737418240";
+            set_aside_max_bytes: ByteSize = "set.aside.max.bytes", Long(0, MAX), "10737418240";
         }
         "Schema registry" {
             /// URL of a Confluent-compatible schema registry, with which the console shows and
             /// searches Avro, Protobuf and JSON Schema records. Several are separated by commas.
             /// Give all nodes the same value.
-            "schema.registry.url", Text, "";
+            schema_registry_url: Option<String> = "schema.registry.url", Text, "";
             /// USER:PASSWORD for the schema registry (HTTP Basic).
-            "schema.registry.basic.auth.user.info", Password, "";
+            schema_registry_basic_auth_user_info: Option<Secret> = "schema.registry.basic.auth.user.info", Password, "";
         }
         "Tiered storage" {
             /// The object store that holds old records and backups: `file:///PATH`, `s3://BUCKET/PREFIX`,
             /// `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. If empty, topics cannot be tiered. Give all
             /// nodes the same store.
-            "remote.storage.url", Text, "";
+            remote_storage_url: Option<String> = "remote.storage.url", Text, "";
             /// File with the keys of the store: AWS's credentials file, the JSON key of a Google service
             /// account, or Azure's connection string. It is reloaded when it changes. A bucket needs either
             /// this or `remote.storage.credentials.instance`.
-            "remote.storage.credentials.file", Text, "";
+            remote_storage_credentials_file: Option<PathBuf> = "remote.storage.credentials.file", Text, "";
             /// Uses the role or identity of this machine, from the cloud's metadata service.
-            "remote.storage.credentials.instance", Bool, "false";
+            remote_storage_credentials_instance: bool = "remote.storage.credentials.instance", Bool, "false";
             /// URL of the store's server, if it is not the cloud's own: `https://HOST:PORT`. With `http://`,
             /// records are sent in clear text.
-            "remote.storage.endpoint", Text, "";
+            remote_storage_endpoint: Option<String> = "remote.storage.endpoint", Text, "";
             /// Region of an `s3://` bucket.
-            "remote.storage.region", Text, "us-east-1";
+            remote_storage_region: Option<String> = "remote.storage.region", Text, "us-east-1";
             /// Storage account of an `az://` container.
-            "remote.storage.azure.account", Text, "";
+            remote_storage_azure_account: Option<String> = "remote.storage.azure.account", Text, "";
             /// Records of a tiered topic are uploaded after this time at the latest, also from the active
             /// segment, unless `remote.copy.lag.ms` delays them. It bounds what a restore loses. A lower
             /// value makes more and smaller objects.
-            "remote.storage.upload.interval.ms", Long(10, MAX), "300000";
+            upload_interval: Duration = "remote.storage.upload.interval.ms", Long(10, MAX), "300000";
             /// How often the cluster's metadata and the offsets of groups are backed up to the store.
             /// Deleted records leave the store after two or three such intervals.
-            "remote.storage.backup.interval.ms", Long(10, MAX), "60000";
+            backup_interval: Duration = "remote.storage.backup.interval.ms", Long(10, MAX), "60000";
             /// How often leaders look for records to upload, and for local records to delete.
-            "remote.log.manager.task.interval.ms", Long(1, MAX), "1000";
+            tiering_task_interval: Duration = "remote.log.manager.task.interval.ms", Long(1, MAX), "1000";
             /// Maximum rate of this broker's uploads.
-            "remote.log.manager.copy.max.bytes.per.second", Long(1, MAX), "9223372036854775807";
+            upload_rate: u64 = "remote.log.manager.copy.max.bytes.per.second", Long(1, MAX), "9223372036854775807";
             /// Maximum rate at which this broker reads from the store for consumers.
-            "remote.log.manager.fetch.max.bytes.per.second", Long(1, MAX), "9223372036854775807";
+            download_rate: u64 = "remote.log.manager.fetch.max.bytes.per.second", Long(1, MAX), "9223372036854775807";
         }
-        "Set by millrace cluster" {
+    }
+    others {
+        "States of one node" {
+            /// The broker's disk hangs or crawls. The broker sets and clears this itself.
+            "broker.slow.disk", Bool, "false", dynamic;
             /// No new replicas are placed on this broker. `millrace cluster drain` sets it.
             "broker.draining", Bool, "false", dynamic;
             /// A node with an empty data folder may take over the id of this broker, once.

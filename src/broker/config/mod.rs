@@ -51,6 +51,8 @@ pub use choices::{
     SslClientAuth, TimestampType, TlsVersion,
 };
 pub(crate) use dynamic::dynamic_value;
+#[doc(hidden)]
+pub use entries::AddedSettings;
 pub use entries::{BrokerSettings, MEMORY_MIN};
 pub use errors::{ConfigError, Origin};
 pub use files::read_properties;
@@ -60,7 +62,7 @@ pub use millrace_net::settings::stores::StoreError;
 pub use reference::{as_json, as_toml, for_terminal};
 pub use sources::Sources;
 pub use static_settings::StaticSettings;
-pub(crate) use tiering::{TieringSettings, TopicTiering, is_tiered};
+pub(crate) use tiering::{TopicTiering, is_tiered};
 pub(crate) use tiering_rules::{check_mirrored, check_topic};
 pub use topic_entries::TopicSettings;
 pub use value::{ByteSize, Decimal, Kind};

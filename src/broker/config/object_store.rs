@@ -141,15 +141,18 @@ impl StaticSettings {
     /// The URL needs a setting that is missing. [`Sources::finish`](super::Sources::finish) has ruled that out.
     pub(crate) fn store_location(&self) -> Result<Option<StoreLocation>, ConfigError> {
         let refuse = |reason: String| Err(ConfigError::Host { setting: URL, reason });
-        let given = |name| Some(self.get(name)).filter(|value| !value.is_empty());
-        let (cloud, name, prefix) = match given(URL).map(parse) {
+        let given = self.added(|_| None);
+        let (cloud, name, prefix) = match given.remote_storage_url.as_deref().map(parse) {
             None => return Ok(None),
             Some(Err(reason)) => return refuse(reason),
             Some(Ok(Url::Folder(path))) => return Ok(Some(StoreLocation::Folder(path))),
             Some(Ok(Url::Bucket(cloud, name, prefix))) => (cloud, name, prefix),
         };
-        let credentials = match (given(KEY_FILE), self.get(INSTANCE) == "true") {
-            (Some(path), false) => Credentials::File(path.into()),
+        let credentials = match (
+            given.remote_storage_credentials_file,
+            given.remote_storage_credentials_instance,
+        ) {
+            (Some(path), false) => Credentials::File(path),
             (None, true) => Credentials::Instance,
             (Some(_), true) => return refuse(format!("both {KEY_FILE} and {INSTANCE} are set: remove one of them")),
             (None, false) => {
@@ -159,16 +162,16 @@ impl StaticSettings {
                 ));
             }
         };
-        if cloud == Cloud::Azure && given(ACCOUNT).is_none() {
+        if cloud == Cloud::Azure && given.remote_storage_azure_account.is_none() {
             return refuse(format!("az:// needs the name of the storage account: set {ACCOUNT}"));
         }
         Ok(Some(StoreLocation::Bucket(Bucket {
             cloud,
             name: name.to_owned(),
             prefix: prefix.to_owned(),
-            endpoint: given(ENDPOINT).map(str::to_owned),
-            region: given(REGION).unwrap_or_else(|| self.default_of(REGION)).to_owned(),
-            account: self.get(ACCOUNT).to_owned(),
+            endpoint: given.remote_storage_endpoint,
+            region: (given.remote_storage_region).unwrap_or_else(|| self.default_of(REGION).to_owned()),
+            account: given.remote_storage_azure_account.unwrap_or_default(),
             credentials,
         })))
     }

@@ -171,20 +171,22 @@ macro_rules! settings_struct {
     };
 }
 
-/// Makes a struct of broker settings and the registry's part for brokers.
+/// Makes structs of broker settings and the registry's part for brokers.
 ///
 /// Each row is a field: its documentation, which users read too, its type, the setting's name, type
 /// and bounds, and default; `dynamic` if AlterConfigs can change it. The rows under `others` have
 /// no field.
 macro_rules! define_broker_settings {
     (
-        $(#[$attribute:meta])*
-        pub struct $Settings:ident {$(
-            $group:literal {$(
-                $(#[doc = $doc:literal])+
-                $field:ident: $Type:ty = $name:literal, $kind:expr, $default:literal $(, $dynamic:ident)?;
+        $(
+            $(#[$attribute:meta])*
+            pub struct $Settings:ident {$(
+                $group:literal {$(
+                    $(#[doc = $doc:literal])+
+                    $field:ident: $Type:ty = $name:literal, $kind:expr, $default:literal $(, $dynamic:ident)?;
+                )+}
             )+}
-        )+}
+        )+
         others {$(
             $other_group:literal {$(
                 $(#[doc = $other_doc:literal])+
@@ -192,21 +194,21 @@ macro_rules! define_broker_settings {
             )+}
         )+}
     ) => {
-        settings_struct! {
+        $(settings_struct! {
             $(#[$attribute])*
             pub struct $Settings {$($($(#[doc = $doc])+ $field: $Type = $name;)+)+}
-        }
+        })+
 
         /// Broker settings, but for defaults of topic settings.
         pub(super) const BROKER: &[Entry] = &[
-            $($(Entry {
+            $($($(Entry {
                 name: $name,
                 kind: $kind,
                 default: $default,
                 scope: Scope::Broker { dynamic: is_dynamic!($($dynamic)?) },
                 group: $group,
                 doc: concat!($($doc),+).trim_ascii(),
-            },)+)+
+            },)+)+)+
             $($(Entry {
                 name: $other,
                 kind: $other_kind,

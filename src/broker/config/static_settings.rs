@@ -5,24 +5,14 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 
 use super::{
     choices::{AdminProtocol, SecurityProtocol},
-    entries::BrokerSettings,
+    entries::{AddedSettings, BrokerSettings},
     registry::{Entry, Scope, find_broker_setting, find_topic_setting},
     topic_entries::TopicSettings,
-    value,
 };
 
-/// The settings for slow and silent nodes. They are not in [`BrokerSettings`], which other crates construct.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct FaultTimeouts {
-    /// Silence after which a broker of a cluster that is not busy is fenced.
-    pub(crate) failover: Duration,
-    pub(crate) straggler_min: Duration,
-    pub(crate) slow_disk: Duration,
-}
-
 /// Broker settings from file, environment and command line, as checked text. DescribeConfigs
-/// reports it; everything else reads [`BrokerSettings`] and [`TopicSettings`]. Passwords and keys
-/// are exposed only as secrets in those two types, and to the schema registry's client.
+/// reports it; everything else reads typed settings, such as [`BrokerSettings`]. Passwords and keys
+/// are exposed only as secrets in those types.
 #[derive(Clone, Default)]
 pub struct StaticSettings {
     set: BTreeMap<&'static str, String>,
@@ -134,45 +124,12 @@ impl StaticSettings {
         entry(name).kind.shown(self.value(name))
     }
 
-    /// The URLs of the schema registry and its login, if there is a registry.
-    #[doc(hidden)]
-    pub fn schema_registry(&self) -> Option<(&str, Option<&str>)> {
-        let given = |name| Some(self.value(name)).filter(|value| !value.is_empty());
-        Some((
-            given("schema.registry.url")?,
-            given("schema.registry.basic.auth.user.info"),
-        ))
-    }
-
-    pub(crate) fn fault_timeouts(&self) -> FaultTimeouts {
-        const FAILOVER: &str = "broker.failover.timeout.ms";
-        const SESSION: &str = "broker.session.timeout.ms";
-        let read = |name| value::read::<Duration>(name, self.value(name));
-        FaultTimeouts {
-            failover: match self.is_set(SESSION) && !self.is_set(FAILOVER) {
-                true => read(SESSION),
-                false => read(FAILOVER).min(read(SESSION)),
-            },
-            straggler_min: read("replica.straggler.time.min.ms"),
-            slow_disk: read("broker.slow.disk.timeout.ms"),
+    /// Silence after which a broker of a cluster that is not busy is fenced.
+    pub(crate) fn failover_timeout(&self, settings: &BrokerSettings, added: &AddedSettings) -> Duration {
+        match self.is_set("broker.session.timeout.ms") && !self.is_set("broker.failover.timeout.ms") {
+            true => settings.broker_session_timeout,
+            false => added.broker_failover_timeout.min(settings.broker_session_timeout),
         }
-    }
-
-    pub(crate) fn allows_unproven_elections(&self) -> bool {
-        self.read("unproven.leader.election.enable")
-    }
-
-    pub(crate) fn clock_skew_max_ms(&self) -> i64 {
-        self.read("broker.clock.skew.max.ms")
-    }
-
-    pub(crate) fn set_aside_bytes_max(&self) -> u64 {
-        self.read::<value::ByteSize>("set.aside.max.bytes").0
-    }
-
-    /// A setting that [`BrokerSettings`] lacks.
-    fn read<T: value::Value>(&self, name: &str) -> T {
-        value::read(name, self.value(name))
     }
 
     fn value(&self, name: &str) -> &str {
@@ -199,6 +156,13 @@ impl StaticSettings {
     #[must_use]
     pub fn broker<'a>(&'a self, dynamic: impl Fn(&str) -> Option<&'a str>) -> BrokerSettings {
         BrokerSettings::read(|name| self.in_force(name, &dynamic))
+    }
+
+    /// As [`broker`](Self::broker), for the settings that [`BrokerSettings`] lacks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn added<'a>(&'a self, dynamic: impl Fn(&str) -> Option<&'a str>) -> AddedSettings {
+        AddedSettings::read(|name| self.in_force(name, &dynamic))
     }
 
     /// Typed settings of a topic. `configured` gives the values that were set on the topic.
@@ -268,7 +232,8 @@ mod tests {
     fn types_hold_every_value_that_the_registry_allows() {
         for entry in broker_settings() {
             for value in extremes(entry.kind) {
-                let _ = set(&[(entry.name, &value)]).broker(|_| None);
+                let given = set(&[(entry.name, &value)]);
+                let _ = (given.broker(|_| None), given.added(|_| None));
             }
         }
         for entry in topic_settings() {

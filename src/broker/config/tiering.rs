@@ -1,5 +1,4 @@
-//! The settings of tiered storage, of brokers and of topics. They are not in the typed structs, which other
-//! crates construct.
+//! A topic's settings of tiered storage. They are not in the typed struct, which other crates construct.
 
 use std::time::Duration;
 
@@ -7,7 +6,6 @@ use millrace_cluster::metadata::{ConfigResource, Image, NodeId};
 
 use super::{
     dynamic::dynamic_value,
-    object_store::URL,
     registry::{Scope, find_topic_setting},
     static_settings::StaticSettings,
     value,
@@ -19,21 +17,6 @@ pub(super) const ENABLE: &str = "remote.storage.enable";
 pub(super) const AS_TOTAL: i64 = -2;
 /// The value of `remote.copy.lag.*` that stands for the local retention.
 const AS_LOCAL: i64 = -1;
-
-/// The settings of a broker.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
-pub struct TieringSettings {
-    /// Whether `remote.storage.url` is set.
-    pub has_store: bool,
-    pub(crate) upload_interval: Duration,
-    pub(crate) backup_interval: Duration,
-    pub(crate) task_interval: Duration,
-    /// Bytes per second, of all shards together.
-    pub(crate) upload_rate: u64,
-    /// Bytes per second, of all shards together.
-    pub(crate) download_rate: u64,
-}
 
 /// The settings of a topic. `None` is no limit.
 ///
@@ -53,20 +36,6 @@ pub(crate) fn is_tiered(image: &Image, topic: &str) -> bool {
 }
 
 impl StaticSettings {
-    #[doc(hidden)]
-    pub fn tiering(&self) -> TieringSettings {
-        let time = |name| value::read(name, self.get(name));
-        let rate = |name| value::read(name, self.get(name));
-        TieringSettings {
-            has_store: !self.get(URL).is_empty(),
-            upload_interval: time("remote.storage.upload.interval.ms"),
-            backup_interval: time("remote.storage.backup.interval.ms"),
-            task_interval: time("remote.log.manager.task.interval.ms"),
-            upload_rate: rate("remote.log.manager.copy.max.bytes.per.second"),
-            download_rate: rate("remote.log.manager.fetch.max.bytes.per.second"),
-        }
-    }
-
     /// The settings that a topic has on `node`.
     pub(crate) fn topic_tiering(&self, image: &Image, node: NodeId, topic: &str) -> TopicTiering {
         let resource = ConfigResource::Topic(topic.into());

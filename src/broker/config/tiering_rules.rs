@@ -81,7 +81,7 @@ pub(crate) fn check_topic(
     if is_internal {
         return refuse(format!("The internal topic {topic} cannot have {ENABLE}=true"));
     }
-    if !was_tiered && !given.tiering().has_store {
+    if !was_tiered && given.added(|_| None).remote_storage_url.is_none() {
         return refuse(format!(
             "Tiered storage needs an object store: set {URL} on all brokers, and restart them"
         ));

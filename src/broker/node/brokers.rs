@@ -400,7 +400,7 @@ async fn widen<P: NodePlatform>(node: &Rc<Node<P>>, internal: &InternalTopic) {
 /// brokers, restores preferred leaders, and adds missing replicas to internal topics.
 pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration) {
     let settings = node.context.settings();
-    let failover = node.context.shared.static_settings.fault_timeouts().failover;
+    let failover = node.context.failover_timeout();
     let balance_every = settings.leader_imbalance_check_interval;
     let balance = settings.auto_leader_rebalance_enable;
     let me = node.context.shared.node_id;

@@ -43,7 +43,7 @@ fn check<P: NodePlatform>(node: &Node<P>) -> Result<i64, ClockError> {
         return Ok(0);
     }
     let skew_ms = quorum.skew_ms().ok_or(ClockError::Unconfirmed)?;
-    match skew_ms.unsigned_abs() <= node.context.shared.static_settings.clock_skew_max_ms().unsigned_abs() {
+    match skew_ms.unsigned_abs() <= node.context.added_settings().broker_clock_skew_max_ms.unsigned_abs() {
         true => Ok(skew_ms),
         false => Err(ClockError::Skewed { skew_ms }),
     }
@@ -52,7 +52,7 @@ fn check<P: NodePlatform>(node: &Node<P>) -> Result<i64, ClockError> {
 /// Fails unless the time at which this shard started fits `expected_ms`, the present time. Transactions, sessions and
 /// retention count from that start.
 pub(crate) fn check_not_set<P: NodePlatform>(node: &Node<P>, expected_ms: i64) -> Result<(), ClockError> {
-    let skew_max_ms = node.context.shared.static_settings.clock_skew_max_ms().unsigned_abs();
+    let skew_max_ms = node.context.added_settings().broker_clock_skew_max_ms.unsigned_abs();
     match node.peers.members().is_cluster() && node.context.monotonic_ms().abs_diff(expected_ms) > skew_max_ms {
         true => Err(ClockError::SetMeanwhile),
         false => Ok(()),
@@ -87,7 +87,7 @@ impl Failures {
 /// Stops the broker once a majority of the voters agrees on another time than its own.
 pub(super) async fn watch<P: NodePlatform>(node: &Node<P>) {
     let context = &node.context;
-    let warning_ms = context.shared.static_settings.clock_skew_max_ms().unsigned_abs() / WARNING_DIVISOR;
+    let warning_ms = context.added_settings().broker_clock_skew_max_ms.unsigned_abs() / WARNING_DIVISOR;
     let (mut failures, mut has_warned) = (Failures::default(), false);
     while node.coordinator().controller.quorum.failed().is_none() && !context.is_stopping() {
         let (skew_ms, checked) = match check(node) {

@@ -39,7 +39,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
         return;
     }
     let settings = node.context.settings();
-    let failover = node.context.shared.static_settings.fault_timeouts().failover;
+    let failover = node.context.failover_timeout();
     if failover < settings.controller_quorum_election_timeout * ELECTIONS_MIN {
         tracing::warn!(
             target: LOG_TARGET,

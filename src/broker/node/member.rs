@@ -56,13 +56,11 @@ pub fn start<P: NodePlatform>(
         context.start,
     )?);
     let host = context.host.clone();
-    quorum.compare_clocks(context.shared.static_settings.clock_skew_max_ms(), move || {
-        host.now_ms()
-    });
+    quorum.compare_clocks(context.added_settings().broker_clock_skew_max_ms, move || host.now_ms());
     quorum.hold_dropped_changes();
     if node.replication.has_unchecked_logs() {
         quorum.distrust_log(
-            context.shared.static_settings.allows_unproven_elections(),
+            context.added_settings().unproven_leader_election_enable,
             context.wall_ms(),
         );
     }

@@ -39,7 +39,7 @@ pub(crate) fn start<P: NodePlatform>(node: &Rc<Node<P>>) {
 
 async fn watch<P: NodePlatform>(node: &Node<P>) {
     let (context, shard) = (&node.context, node.context.shard);
-    let timeout = context.shared.static_settings.fault_timeouts().slow_disk;
+    let timeout = context.added_settings().broker_slow_disk_timeout;
     let mut watch = DiskWatch::new(timeout.as_millis() as i64, context.monotonic_ms());
     let mut was_slow = false;
     while !context.is_stopping() {

@@ -125,7 +125,7 @@ impl<H: Host> Remote<H> {
             histories: Cell::new(0),
             downloads: RefCell::default(),
             pacer: Pacer::new(&context.pools.download_rate, &context.host, Duration::from_secs(1)),
-            rate: context.shared.static_settings.tiering().download_rate,
+            rate: context.added_settings().download_rate,
             counters: Cell::default(),
             failures: LogRateLimiter::default(),
         })

@@ -115,7 +115,7 @@ impl<P: Platform> Replication<P> {
     #[must_use]
     pub fn new(context: Rc<Context<P::Host>>) -> Rc<Self> {
         let throttle = Throttle::new(&context);
-        let straggler_min = context.shared.static_settings.fault_timeouts().straggler_min;
+        let straggler_min = context.added_settings().replica_straggler_time_min;
         let replication = Rc::new(Self {
             remote: Remote::new(&context),
             context,

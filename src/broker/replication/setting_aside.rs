@@ -99,12 +99,8 @@ pub(super) async fn copy<P: Platform>(
         return Ok(Some(earlier));
     }
     let free = host.free_space(data_dir).map_err(failed(data_dir))?;
-    let room = (context
-        .shared
-        .static_settings
-        .set_aside_bytes_max()
-        .saturating_sub(used))
-    .min(free.saturating_sub(context.settings().disk_free_bytes_min.0));
+    let room = (context.added_settings().set_aside_max_bytes.0.saturating_sub(used))
+        .min(free.saturating_sub(context.settings().disk_free_bytes_min.0));
     // The leader repeats its order, and each attempt would fill the room again.
     if room < slot.set_aside_bytes_min.get() {
         return Err(SetAsideError::Full { room });

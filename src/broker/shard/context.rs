@@ -24,7 +24,7 @@ use super::{
     cleaner_stats::CleanerStats, disk_health::DiskHealth, durability, pools::Pools, scrubber_stats::ScrubberStats,
     settings::KnownGroups, view::View,
 };
-use crate::config::{BrokerSettings, StaticSettings, TopicSettings};
+use crate::config::{AddedSettings, BrokerSettings, StaticSettings, TopicSettings};
 
 /// What all shards of this node share. Only the flags change.
 #[derive(Debug)]
@@ -114,6 +114,7 @@ pub struct Context<H: Host = LinuxHost> {
     pub(super) lease_changed: WaitList,
     /// Broker settings; replaced as a whole when a dynamic one changes.
     pub(super) settings: RefCell<Rc<BrokerSettings>>,
+    pub(super) added_settings: RefCell<Rc<AddedSettings>>,
     /// Settings of the topics that were used since the metadata changed.
     pub(super) topic_settings: RefCell<HashMap<Uuid, Rc<TopicSettings>>>,
     /// Settings of topics without a configuration of their own.
@@ -128,6 +129,7 @@ impl<H: Host> Context<H> {
     pub fn new(shard: usize, shared: Arc<Shared>, engine: Shard<H>, host: H, start: u64) -> Rc<Self> {
         let (started, started_ms) = (host.uptime(), host.now_ms());
         let settings = Rc::new(shared.static_settings.broker(|_| None));
+        let added_settings = Rc::new(shared.static_settings.added(|_| None));
         let topic_defaults = Rc::new(shared.static_settings.topic(|_| None));
         if let Some(config) = durability::memory_journal(&settings, shared.shards) {
             engine.configure_memory_journal(config);
@@ -152,6 +154,7 @@ impl<H: Host> Context<H> {
             lease: Cell::default(),
             lease_changed: WaitList::default(),
             settings: RefCell::new(settings),
+            added_settings: RefCell::new(added_settings),
             topic_settings: RefCell::default(),
             topic_defaults: RefCell::new(topic_defaults),
             group_settings: RefCell::default(),

@@ -19,7 +19,9 @@ use super::{
     durability,
     topics::{InternalTopic, is_internal},
 };
-use crate::config::{BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, dynamic_value, is_tiered};
+use crate::config::{
+    AddedSettings, BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, dynamic_value, is_tiered,
+};
 
 /// Typed settings of groups. Only groups with settings in the metadata have an entry, so the
 /// metadata's limit also bounds this map.
@@ -35,6 +37,18 @@ impl<H: Host> Context<H> {
     #[must_use]
     pub fn settings(&self) -> Rc<BrokerSettings> {
         Rc::clone(&self.settings.borrow())
+    }
+
+    /// As [`settings`](Self::settings), for those that [`BrokerSettings`] lacks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn added_settings(&self) -> Rc<AddedSettings> {
+        Rc::clone(&self.added_settings.borrow())
+    }
+
+    /// Silence after which a broker of a cluster that is not busy is fenced.
+    pub(crate) fn failover_timeout(&self) -> Duration {
+        (self.shared.static_settings).failover_timeout(&self.settings(), &self.added_settings())
     }
 
     /// Settings of a topic.
@@ -158,6 +172,7 @@ impl<H: Host> Context<H> {
         }
         let (given, node) = (&self.shared.static_settings, self.shared.node_id);
         *self.settings.borrow_mut() = Rc::new(given.broker(|name| dynamic_value(new, node, name)));
+        *self.added_settings.borrow_mut() = Rc::new(given.added(|name| dynamic_value(new, node, name)));
         self.group_settings.take();
         let defaults = given.topic_defaults(new, node);
         let has_changed = defaults != **self.topic_defaults.borrow();

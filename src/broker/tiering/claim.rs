@@ -38,7 +38,7 @@ impl<P: NodePlatform> Tiering<P> {
             Ok(()) => self.check_history().await.map(drop),
             failed => failed,
         };
-        let time = self.settings.task_interval * if result.is_ok() { CHECKED_INTERVALS } else { 1 };
+        let time = self.settings.tiering_task_interval * if result.is_ok() { CHECKED_INTERVALS } else { 1 };
         self.checked.replace(Some((result.clone(), host.uptime() + time)));
         match &result {
             // The steward is about to claim it, or the metadata is not known to be the latest.

@@ -122,7 +122,7 @@ type Term = (Kind, u32, LeaderEpoch);
 
 /// Backs up the groups that this node coordinates, until the broker stops. Each shard calls it once.
 pub(super) fn start<P: NodePlatform>(tiering: &Rc<Tiering<P>>) {
-    if tiering.settings.has_store {
+    if tiering.settings.remote_storage_url.is_some() {
         let own = Rc::clone(tiering);
         tiering.context.host.spawn_background(async move { run(&own).await });
     }

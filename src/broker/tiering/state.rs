@@ -18,7 +18,7 @@ use millrace_engine::{
 
 use super::{backup::Stamp, commits::Queue, error::TierError};
 use crate::{
-    config::TieringSettings,
+    config::AddedSettings,
     node::{Node, services::NodePlatform},
     remote::{Counters, MEMORY_DIVISOR, Remote},
     shard::context::Context,
@@ -32,7 +32,7 @@ pub struct Tiering<P: NodePlatform> {
     pub(super) node: Rc<Node<P>>,
     pub(super) context: Rc<Context<P::Host>>,
     pub(super) remote: Rc<Remote<P::Host>>,
-    pub(super) settings: TieringSettings,
+    pub(super) settings: Rc<AddedSettings>,
     /// Most bytes of an object, unless one batch is larger.
     pub(super) object_bytes: u64,
     /// Memory of objects that are being uploaded or read back.
@@ -172,7 +172,7 @@ impl<P: NodePlatform> Tiering<P> {
             node: Rc::clone(node),
             context: Rc::clone(context),
             remote: Rc::clone(&node.replication.remote),
-            settings: context.shared.static_settings.tiering(),
+            settings: context.added_settings(),
             // One object is read from the log while another is uploaded.
             object_bytes: most.min(bytes / 2),
             memory: Budget::new(bytes),

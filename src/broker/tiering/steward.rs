@@ -19,7 +19,7 @@ const RETRY_INTERVALS: u32 = 5;
 
 /// Runs on each node's first shard until the broker stops. All nodes report whether they find the claim.
 pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
-    let (context, settings) = (&tiering.context, tiering.settings);
+    let (context, settings) = (&tiering.context, &tiering.settings);
     let (mut previous, mut sweeper, mut due) = (None, Sweeper::default(), context.host.uptime());
     let mut report_due = due;
     while !context.is_stopping() {
@@ -33,7 +33,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
             match round(&tiering, &mut previous, &mut sweeper).await {
                 Ok(()) => tiering.note_store(Ok(())),
                 Err(error) => {
-                    due = due.min(context.host.uptime() + settings.task_interval * RETRY_INTERVALS);
+                    due = due.min(context.host.uptime() + settings.tiering_task_interval * RETRY_INTERVALS);
                     if !matches!(error, TierError::Superseded | TierError::Starting) {
                         tiering.note_store(Err(error));
                     }
@@ -47,7 +47,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
         }
         drop(view);
         context
-            .sleep(settings.task_interval.min(settings.backup_interval))
+            .sleep(settings.tiering_task_interval.min(settings.backup_interval))
             .await;
     }
 }

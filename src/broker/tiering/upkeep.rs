@@ -46,7 +46,7 @@ pub(super) struct Led<P: NodePlatform> {
 pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
     let context = &tiering.context;
     while !context.is_stopping() {
-        context.sleep(tiering.settings.task_interval).await;
+        context.sleep(tiering.settings.tiering_task_interval).await;
         let (view, mut led, mut roles) = (context.view(), BTreeMap::new(), BTreeMap::new());
         if view.image.feature_level < TIERING_LEVEL {
             continue;
@@ -134,7 +134,8 @@ impl<P: NodePlatform> Led<P> {
             Err(TierError::Superseded | TierError::Starting) => return,
             Err(error) => error,
         };
-        let pause = tiering.settings.task_interval * (RETRY_INTERVALS << progress.wasted.get().min(DOUBLINGS_MAX));
+        let pause =
+            tiering.settings.tiering_task_interval * (RETRY_INTERVALS << progress.wasted.get().min(DOUBLINGS_MAX));
         progress.retry_at.set(tiering.context.host.uptime() + pause);
         let before = progress.problem.replace(Some(error.clone()));
         match &error {

@@ -29,11 +29,15 @@ pub(super) struct Lookups {
 
 impl Lookups {
     pub(super) fn new(settings: &StaticSettings) -> Self {
-        let registry = settings.schema_registry().map(|(urls, login)| {
-            Registry::new(urls, login).map(Arc::new).map_err(|error| {
-                tracing::warn!("the console cannot use schema.registry.url: {error}");
-                error.to_string()
-            })
+        let added = settings.added(|_| None);
+        let login = added.schema_registry_basic_auth_user_info.as_ref();
+        let registry = added.schema_registry_url.map(|urls| {
+            Registry::new(&urls, login.map(|login| login.expose()))
+                .map(Arc::new)
+                .map_err(|error| {
+                    tracing::warn!("the console cannot use schema.registry.url: {error}");
+                    error.to_string()
+                })
         });
         Self {
             types: Arc::default(),
