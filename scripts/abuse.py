@@ -8,6 +8,7 @@ Needs confluent-kafka: scripts/test.sh installs it into target/test-tools/venv.
 """
 
 import argparse
+import atexit
 import os
 import pathlib
 import random
@@ -246,6 +247,7 @@ def main():
     command = [options.binary, "serve", "--data-dir", f"{folder}/data", "--kafka-listen", f"127.0.0.1:{port}", "--memory", options.memory]
     with open(log_path, "w") as log:
         broker = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, env=clean_environment())
+    atexit.register(broker.kill)
     if not is_ready(broker):
         sys.exit(log_path.read_text())
     admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{port}"})

@@ -5,7 +5,7 @@ usage() {
   cat <<'HELP'
 usage: scripts/soak.sh [MINUTES]
        scripts/soak.sh api | client | model | stutters
-       scripts/soak.sh seeds [MINUTES]
+       scripts/soak.sh abuse | seeds [MINUTES]
        scripts/soak.sh programs [ROUNDS [PYTEST ARGUMENTS…]]
 
 The first form runs all parts, and one round of `programs`. Each part also runs alone:
@@ -14,6 +14,8 @@ The first form runs all parts, and one round of `programs`. Each part also runs 
   client     builds the client's packages, and tests its POSIX backend
   model      checks the models of replication with large bounds
   stutters   simulates a disk that stutters for an hour
+  abuse      scripts/abuse.py: malformed, oversized and abandoned requests to a broker of its own on
+             loopback, beside a producer and a consumer. It takes 10 minutes unless stated
   seeds      looks for seeds that fail in the engine's crash tests and in the simulations. It
              begins rounds for 60 minutes unless stated, and runs at least one. A failure names its seed
 
@@ -43,6 +45,13 @@ if [ "${1:-}" = programs ] && [[ ${2:-5} =~ ^[1-9][0-9]*$ ]]; then
   exec scripts/test.sh clients -m soak "${@:3}"
 fi
 
+abuse() { # MINUTES
+  local target=${CARGO_TARGET_DIR:-target}
+  scripts/test-tools.sh "$target/test-tools" python
+  cargo build --quiet --release --bin millrace
+  "$target/test-tools/venv/bin/python" scripts/abuse.py --binary "$target/release/millrace" --minutes "$1"
+}
+
 seeds() { # MINUTES
   local until from
   # More of the first seeds than CI runs.
@@ -65,11 +74,13 @@ seeds() { # MINUTES
 }
 
 if [[ $* =~ ^[0-9]*$ ]]; then
-  for part in api client model stutters; do
+  for part in api client model stutters abuse; do
     scripts/soak.sh "$part"
   done
   scripts/soak.sh programs 1
   seeds "${1:-60}"
+elif [[ $* =~ ^abuse( [1-9][0-9]*)?$ ]]; then
+  abuse "${2:-10}"
 elif [[ $* =~ ^seeds( [0-9]+)?$ ]]; then
   seeds "${2:-60}"
 else
