@@ -2,6 +2,7 @@
 # Installs what scripts/test.sh needs into a folder, or by apt-get. What is there already stays.
 #
 # usage: scripts/test-tools.sh FOLDER [lint] [python] [clients] [release] [api] [model] [s3]
+#        scripts/test-tools.sh FOLDER has:PROGRAM | check:PART_OF_TEST_SH
 set -euo pipefail
 WORK=$(realpath -m "$1")
 shift
@@ -11,16 +12,72 @@ CARGO_DENY=0.19.0
 SEAWEEDFS=4.18
 # Each version reads the rustdoc JSON of only a few versions of Rust. This one reads that of 1.95.
 CARGO_SEMVER_CHECKS=0.51.0
+# Programs and files that the part `clients` installs by apt-get.
+FOR_CLIENTS=(kcat /usr/share/dictd/gcide.dict.dz curl jq faketime openssl /usr/sbin/ip /usr/sbin/nft chromium)
+# Debian's packages, where they are not named like the program.
+declare -A PACKAGE_OF=(
+  [/usr/share/dictd/gcide.dict.dz]=dict-gcide [/usr/sbin/ip]=iproute2 [/usr/sbin/nft]=nftables
+  [cc]="gcc libc6-dev" [c++]=g++ [chrt]=util-linux [go]=golang [javac]=default-jdk-headless [mvn]=maven
+  [promtool]=prometheus [systemd-analyze]=systemd [dpkg-deb]=dpkg
+)
+
+has() { # PROGRAM OR FILE
+  case "$1" in
+    # rustup has programs of these names even without their components.
+    cargo | clippy-driver | rustfmt) "$1" --version ;;
+    # Debian packages ensurepip apart. The version is that which tests/compat/requirements.txt needs.
+    python3) python3 -c 'import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))' ;;
+    /*) [ -e "$1" ] ;;
+    *) command -v "$1" ;;
+  esac >/dev/null 2>&1
+}
+
+# Prints a line for each that is missing, with what to install.
+missing() { # PROGRAMS OR FILES…
+  local program
+  for program in "$@"; do
+    has "$program" || case "$program" in
+      cargo | rustup) echo "  $program: install Rust from https://rustup.rs" ;;
+      clippy-driver | rustfmt) echo "  $program: rustup component add ${program%-driver}" ;;
+      python3) echo "  python3, 3.11 or later, with venv and pip: apt-get install python3-venv" ;;
+      *) echo "  $program: apt-get install ${PACKAGE_OF[$program]:-$program}" ;;
+    esac
+  done | sort -u
+}
+
+# Names all that a part of test.sh lacks and this script cannot install. Fails if the part cannot run.
+check() { # all | quick | lint | rust | clients
+  local needed=(cargo cc) optional=() can_install=false lines
+  if [ "$(id -u)" = 0 ] && has apt-get; then can_install=true; fi
+  # The build of glommio runs git, and that of librdkafka make and a C++ compiler.
+  [ "$1" = quick ] || needed+=(clippy-driver git)
+  [[ $1 =~ quick|lint ]] || needed+=(make c++)
+  [[ ! $1 =~ all|rust ]] || needed+=(rustfmt chrt)
+  if [[ $1 =~ all|lint ]]; then
+    needed+=(rustfmt rustup python3) optional+=(npm)
+    $can_install || needed+=(shellcheck) optional+=(spin)
+  fi
+  if [[ $1 =~ all|clients ]]; then
+    needed+=(python3) optional+=(mvn go npm promtool systemd-analyze dpkg-deb)
+    $can_install || needed+=("${FOR_CLIENTS[@]}")
+    if has mvn; then needed+=(javac); else optional+=(javac); fi
+  fi
+  lines=$(missing "${optional[@]}")
+  [ -z "$lines" ] || printf 'test-tools.sh: some checks are left out without these:\n%s\n' "$lines" >&2
+  lines=$(missing "${needed[@]}")
+  [ -z "$lines" ] || { printf 'test-tools.sh: install these first:\n%s\n' "$lines" >&2; return 1; }
+}
 
 has_package_lists=false
-need_package() { # PACKAGE, ITS PROGRAM OR A FILE OF IT
-  if [ -e "$2" ] || command -v "$2" >/dev/null; then
+need_package() { # PROGRAM OR FILE
+  if has "$1"; then
     return
   fi
-  echo "test-tools.sh: installing $1" >&2
+  local package=${PACKAGE_OF[$1]:-$1}
+  echo "test-tools.sh: installing $package" >&2
   $has_package_lists || apt-get update -q >/dev/null
   has_package_lists=true
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$1" >/dev/null
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$package" >/dev/null
 }
 
 python_packages() { # FOLDER, REQUIREMENTS
@@ -39,9 +96,9 @@ npm_packages() { # FOLDER WITH A package.json, FOLDER TO MAKE
 }
 
 lint() {
-  need_package shellcheck shellcheck
+  need_package shellcheck
   # Without it the check of the model is skipped.
-  need_package spin spin || echo "test-tools.sh: spin could not be installed" >&2
+  need_package spin || echo "test-tools.sh: spin could not be installed" >&2
   if command -v npm >/dev/null; then npm_packages scripts/javascript "$WORK/js-lint"; fi
   if ! cmp -s scripts/lint-requirements.txt "$WORK/lint-requirements.txt"; then
     python_packages "$WORK/lint" scripts/lint-requirements.txt
@@ -143,15 +200,8 @@ previous_release() {
 }
 
 clients() {
-  need_package kcat kcat
-  need_package dict-gcide /usr/share/dictd/gcide.dict.dz
-  need_package curl curl
-  need_package jq jq
-  need_package faketime faketime
-  need_package openssl openssl
-  need_package iproute2 /usr/sbin/ip
-  need_package nftables /usr/sbin/nft
-  need_package chromium chromium
+  local program
+  for program in "${FOR_CLIENTS[@]}"; do need_package "$program"; done
   python_clients
   # Without one of these the tests of its clients are skipped.
   if command -v mvn >/dev/null; then java_clients; fi
@@ -178,8 +228,10 @@ for part in "$@"; do
     clients) clients ;;
     release) previous_release ;;
     api) semver_checks ;;
-    model) need_package spin spin ;;
+    model) need_package spin ;;
     s3) seaweedfs ;;
+    has:*) has "${part#*:}" ;;
+    check:*) check "${part#*:}" ;;
     *) echo "test-tools.sh: there are lint, python, clients, release, api, model and s3, and no $part" >&2; exit 2 ;;
   esac
 done

@@ -7,7 +7,8 @@ usage: scripts/test.sh [all | quick | lint | rust [TARGET [FILTER…]] | clients
 
   all       everything, as CI does (default)
   quick     clippy; the Rust tests with one seed, and the broker's simulation with two of each kind;
-            the Python clients. It needs no root, Java, Go or npm
+            the Python clients. It needs only Rust and a C compiler, and no root. What takes other
+            programs is left out if they are missing, and listed as skipped
   lint      formatting, licences and banned crates; ruff, mypy, shellcheck, ESLint and tsc;
             the client for macOS, and its packages; the model of majority commits
   rust      clippy, docs; unit, property, crash and simulation tests. With a TARGET it builds and
@@ -17,10 +18,11 @@ usage: scripts/test.sh [all | quick | lint | rust [TARGET [FILTER…]] | clients
   clients   real clients and tools against brokers of this checkout. It builds the broker, and
             the other programs that the selected tests run
 
-The packages that the tests need are installed into target/test-tools, or by apt-get. The last
-lines list the slowest client tests and Rust test programs, what failed, and which tests were
-skipped and why. A check or a build that fails counts as a failed test. With CI=true a skipped test
-is a failure, too. Tests that only scripts/soak.sh runs are not selected, and not counted.
+The packages that the tests need are installed into target/test-tools, or by apt-get. Programs that
+are missing and cannot be installed so are named before anything is built. The last lines list the
+slowest client tests and Rust test programs, what failed, and which tests were skipped and why. A
+check or a build that fails counts as a failed test. With CI=true a skipped test is a failure, too.
+Tests that only scripts/soak.sh runs are not selected, and not counted.
 HELP
 }
 what=${1:-all}
@@ -35,7 +37,8 @@ TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 WORK="$TARGET/test-tools"
 mkdir -p "$WORK"
 # With what is not built by default.
-PACKAGES=(--workspace --features "millrace-bench/rdkafka,millrace-compat/clients,millrace-client/tokio,millrace-client/glommio")
+WITHOUT_LIBRDKAFKA=(--workspace --features "millrace-client/tokio,millrace-client/glommio")
+PACKAGES=("${WITHOUT_LIBRDKAFKA[@]}" --features "millrace-bench/rdkafka,millrace-compat/clients")
 # Rust tests whose subject is a time. Client tests of that kind have the marker `alone`.
 RUST_ALONE=(
   a_busy_task_that_yields_holds_up_neither_timers_nor_sockets
@@ -48,7 +51,7 @@ WORKERS=4
 SLOWEST=25
 
 passed=0 failed=0 skipped=0 remarks=() durations=() in_memory='' spare_what='' spare_pid=''
-test_files=(tests/compat)
+test_files=(tests/compat) wrapper=clippy-driver rust_skips=()
 
 step() { # WHAT BEGINS
   printf 'test.sh: %d:%02d %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$1" >&2
@@ -57,6 +60,15 @@ step() { # WHAT BEGINS
 fail() { # WHAT
   failed=$((failed + 1))
   remarks+=("FAILED $1")
+}
+
+skip() { # WHAT AND WHY
+  skipped=$((skipped + 1))
+  remarks+=("SKIPPED $1")
+}
+
+has() { # PROGRAM
+  scripts/test-tools.sh "$WORK" "has:$1"
 }
 
 # Runs a command that is no test. The script goes on if it fails.
@@ -156,7 +168,7 @@ report() {
 
 # Cargo with clippy as the compiler of our crates: they are compiled once, for lints and tests.
 linted() {
-  RUSTC_WORKSPACE_WRAPPER=clippy-driver cargo "$@"
+  RUSTC_WORKSPACE_WRAPPER=$wrapper cargo "$@"
 }
 
 compile_examples() {
@@ -209,20 +221,18 @@ lint() {
   if [ -d "$WORK/js-lint" ]; then
     check "ESLint and tsc" scripts/lint-javascript.sh "$WORK/js-lint"
   else
-    skipped=$((skipped + 1))
-    remarks+=("SKIPPED ESLint and tsc: they need npm")
+    skip "ESLint and tsc: they need npm"
   fi
   if command -v spin >/dev/null; then
     check "the models of replication" scripts/check-model.sh
   else
-    skipped=$((skipped + 1))
-    remarks+=("SKIPPED the model of majority commits: it needs spin")
+    skip "the model of majority commits: it needs spin"
   fi
 }
 
 rust_programs() {
   local test=(linted test "${PACKAGES[@]}" --no-fail-fast)
-  count "Rust tests" "${test[@]}" --tests -- --exact "${RUST_ALONE[@]/#/--skip=}"
+  count "Rust tests" "${test[@]}" --tests -- --exact "${RUST_ALONE[@]/#/--skip=}" "${rust_skips[@]}"
   count "Rust tests of times" "${test[@]}" --tests --quiet -- --exact --test-threads=1 "${RUST_ALONE[@]}"
 }
 
@@ -320,6 +330,38 @@ clients() { # PYTEST ARGUMENTS…
   finish_spare
 }
 
+# With all programs at hand it has the features and the wrapper of the other parts, and shares their build.
+quick() {
+  local tools=python
+  # The build of glommio runs git unless it is told where its own copy of liburing is.
+  has git || export GLOMMIO_LIBURING_DIR=liburing
+  if ! has clippy-driver; then
+    wrapper=
+    skip "clippy: it needs \`rustup component add clippy\`"
+  fi
+  if ! has rustfmt; then
+    rust_skips=(--skip=tests::what_is_committed_is_what_the_table_makes)
+    skip "the test of the generated Kafka messages: it needs \`rustup component add rustfmt\`"
+  fi
+  if ! has make || ! has c++; then
+    PACKAGES=("${WITHOUT_LIBRDKAFKA[@]}")
+    skip "the Rust tests with librdkafka: they need make and c++"
+  fi
+  if ! has python3; then
+    tools=
+    skip "the Python clients: they need python3, 3.11 or later, with venv and pip"
+  elif ! has ip && unshare --net true 2>/dev/null; then
+    # conftest.py sets up a network of its own whenever it may.
+    tools=
+    skip "the Python clients: as root they need ip, of iproute2"
+  fi
+  build "$tools" linted test "${PACKAGES[@]}" --tests --no-run --quiet
+  rust_with_few_seeds
+  test_files=(tests/compat/test_python_clients.py)
+  [ -z "$tools" ] || clients
+}
+
+scripts/test-tools.sh "$WORK" "check:$what"
 trap report EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
@@ -328,11 +370,7 @@ case "$what" in
     in_spare_time "building the last release" scripts/test-tools.sh "$WORK" release
     build "lint clients" compile_everything; lint; rust; clients "$@"
     ;;
-  quick)
-    build python linted test "${PACKAGES[@]}" --tests --no-run --quiet
-    test_files=(tests/compat/test_python_clients.py)
-    rust_with_few_seeds; clients
-    ;;
+  quick) quick ;;
   lint) scripts/test-tools.sh "$WORK" lint; lint ;;
   rust)
     if [ $# = 0 ]; then
