@@ -1,7 +1,7 @@
 """Draining, a slow disk and being replaceable are states of one node, which look like settings."""
 
 import pytest
-from commands import refused, run, shown
+from commands import run, shown
 from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
 
 STATES = ["broker.draining", "broker.slow.disk", "broker.replaceable"]
@@ -16,7 +16,8 @@ def test_a_state_is_no_default_and_no_static_value(make_broker):
     broker = make_broker(settings=dict.fromkeys(STATES, "true"))
     for name in STATES:
         assert f"{name} is a state of one node" in broker.log_text()
-        assert f"{name} is a state of one node" in refused(broker, "config", "set", "broker", "default", f"{name}=true")
+        refusal = run(broker, "config", "set", "broker", "default", f"{name}=true", code=1)
+        assert f"{name} is a state of one node" in refusal
     assert states(broker) == set()
     node, = shown(broker, "cluster", "status")["nodes"]
     assert not node["draining"] and not node["slow_disk"]
@@ -25,7 +26,7 @@ def test_a_state_is_no_default_and_no_static_value(make_broker):
 
 def test_a_client_cannot_report_a_slow_disk(make_broker):
     broker = make_broker()
-    assert "only that node sets" in refused(broker, "config", "set", "broker", 0, "broker.slow.disk=true")
+    assert "only that node sets" in run(broker, "config", "set", "broker", 0, "broker.slow.disk=true", code=1)
     run(broker, "config", "set", "broker", 0, "broker.slow.disk=false")
     assert states(broker) == set()
 
