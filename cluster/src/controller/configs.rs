@@ -239,7 +239,7 @@ pub fn alter_incrementally(
     Ok(with_consequences(image, resource, records))
 }
 
-/// Replaces all entries of a resource (the older AlterConfigs). A node keeps each [`NodeState`] that
+/// Replaces all entries of a resource (the older AlterConfigs). A node keeps each `NodeState` that
 /// `entries` does not name.
 ///
 /// # Errors

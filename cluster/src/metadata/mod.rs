@@ -20,6 +20,7 @@ pub use delta::Delta;
 pub use facts::Facts;
 pub use image::{Broker, Entries, Image, PartitionOf, SharedMap, TopicImage, entry_bytes};
 pub use node_id::NodeId;
+#[doc(hidden)]
 pub use node_state::NodeState;
 pub use record::{
     Address, ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Proposal, Registration, Snapshot,

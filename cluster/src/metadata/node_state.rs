@@ -1,7 +1,7 @@
 //! States of one node, such as being drained.
 //!
-//! Releases store each as a dynamic setting of the node, and their commands read and change it there. Only this
-//! module knows that form.
+//! Releases store each as a dynamic setting of the node, and their commands read and change it there. This module
+//! has their names and values.
 //!
 //! Invariant: a node has a state only by its own entry. A default of all brokers or a static value has no effect.
 
@@ -20,7 +20,7 @@ pub enum NodeState {
 }
 
 impl NodeState {
-    /// All states.
+    /// Every state, for code that must tell their settings from ordinary ones.
     pub const ALL: &[Self] = &[Self::Draining, Self::SlowDisk, Self::Replaceable];
 
     /// The setting as which the state is stored and shown.
