@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use millrace_client::{
     Consumer, Error, Producer, ProducerConfig, Raw,
-    consumer::{ConsumerConfig, Isolation, Lag, Offsets, Position, Seek, TopicPartition},
+    consumer::{Isolation, Lag, Offsets, Position, Seek, TopicPartition},
     producer::Record,
 };
 
@@ -117,6 +117,8 @@ fn the_lag_is_read_from_each_leader_and_from_the_successors_of_a_killed_one() {
 #[test]
 #[cfg(feature = "tokio")]
 fn the_calls_can_be_spawned_and_committed_needs_a_group() {
+    use millrace_client::consumer::ConsumerConfig;
+
     let cluster = Cluster::shared();
     let (topic, config) = (cluster.topic(1), cluster.config());
     write(&producer(&cluster), &topic, 1, 0..2);
