@@ -58,8 +58,8 @@ check() { # all | quick | lint | rust | clients
     $can_install || needed+=(shellcheck) optional+=(spin)
   fi
   if [[ $1 =~ all|clients ]]; then
-    needed+=(python3) optional+=(mvn go npm promtool systemd-analyze dpkg-deb)
-    $can_install || needed+=("${FOR_CLIENTS[@]}")
+    needed+=(python3) optional+=(mvn go npm systemd-analyze dpkg-deb)
+    $can_install || needed+=("${FOR_CLIENTS[@]}") optional+=(promtool)
     if has mvn; then needed+=(javac); else optional+=(javac); fi
   fi
   lines=$(missing "${optional[@]}")
@@ -69,14 +69,18 @@ check() { # all | quick | lint | rust | clients
 }
 
 has_package_lists=false
+need_package_lists() {
+  $has_package_lists || apt-get update -q >/dev/null
+  has_package_lists=true
+}
+
 need_package() { # PROGRAM OR FILE
   if has "$1"; then
     return
   fi
   local package=${PACKAGE_OF[$1]:-$1}
   echo "test-tools.sh: installing $package" >&2
-  $has_package_lists || apt-get update -q >/dev/null
-  has_package_lists=true
+  need_package_lists
   DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$package" >/dev/null
 }
 
@@ -199,9 +203,26 @@ previous_release() {
   rm -rf "$sources"
 }
 
+# The package is only unpacked, because installing it would start a Prometheus server.
+unpack_promtool() {
+  local folder="$WORK/promtool" package=prometheus
+  if has promtool || [ -x "$folder/promtool" ] || [ "$(id -u)" != 0 ] || ! has apt-get; then
+    return
+  fi
+  need_package_lists
+  # Newer distributions package it apart.
+  if [[ $(apt-cache policy promtool) =~ Candidate:\ [0-9] ]]; then package=promtool; fi
+  rm -rf "$folder"
+  mkdir -p "$folder/package"
+  (cd "$folder/package" && apt-get download -q "$package" >/dev/null && dpkg-deb -x ./*.deb .)
+  mv "$folder/package/usr/bin/promtool" "$folder/"
+  rm -r "$folder/package"
+}
+
 clients() {
   local program
   for program in "${FOR_CLIENTS[@]}"; do need_package "$program"; done
+  unpack_promtool
   python_clients
   # Without one of these the tests of its clients are skipped.
   if command -v mvn >/dev/null; then java_clients; fi

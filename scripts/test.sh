@@ -311,6 +311,7 @@ clients() { # PYTEST ARGUMENTS…
   [ ! -d "$WORK/java" ] || export MILLRACE_TEST_JAVA_LIB="$WORK/java"
   [ ! -d "$WORK/go" ] || export MILLRACE_TEST_GO="$WORK/go"
   [ ! -d "$WORK/js/node_modules" ] || export MILLRACE_TEST_JS="$WORK/js"
+  export PATH="$PATH:$WORK/promtool"
   export MILLRACE_TEST_RUST="$TARGET/debug/millrace-compat" MILLRACE_TEST_BINARY="$TARGET/debug/millrace"
   export MILLRACE_TEST_KAFKA_PYTHON="$WORK/suite"
   # Most tests do not need a disk, and would only wait for each other's flushes.
