@@ -292,7 +292,7 @@ def test_alerts_fire_for_faults_that_last(tmp_path):
     }
     assert all(f"| {alert} |" in (ROOT / "docs/operations.md").read_text() for alert in [*cases, "MillraceOldBackup"])
     if not shutil.which("promtool"):
-        return
+        pytest.skip("the rest needs promtool")
 
     def case(alert, series, labels=None, summary=None):
         inputs = [{"series": f'millrace_tiering_{name}{{instance="{node}"}}', "values": values} for name, node, values in series]
