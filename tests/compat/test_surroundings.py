@@ -25,7 +25,8 @@ def write(broker, count, size=0, timeout_ms=10_000):
 
 
 def read(broker, count):
-    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "g"})
+    # Without a disk no commit succeeds, and `close` would wait 45 s for an automatic one.
+    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "g", "enable.auto.commit": False})
     consumer.assign([TopicPartition("t", 0, 0)])
     found = consumer.consume(count, 20)
     consumer.close()
