@@ -150,7 +150,7 @@ def test_a_leader_that_must_have_proof_is_not_confirmed_by_a_replica_that_lags(m
     assert read_to_end(cluster) == written
 
 
-@pytest.mark.parametrize("cores", [1, 2])
+@pytest.mark.parametrize("cores", [pytest.param(1, marks=pytest.mark.soak(only=True)), 2])
 def test_records_that_a_leader_has_lost_are_set_aside_reported_exported_and_dismissed(make_cluster, tmp_path, cores):
     cluster = make_cluster(count=4, cores=cores, settings={"offsets.topic.num.partitions": 1})
     drop_an_acknowledged_write(cluster)

@@ -126,6 +126,7 @@ def cluster(make_cluster):
     return make_cluster(settings={**PROMPT, "leader.imbalance.check.interval.seconds": 1})
 
 
+@pytest.mark.soak(only=True)
 def test_a_replica_that_is_away_does_not_bring_a_deleted_key_back(cluster):
     cluster.create("t", 1, **COMPACT, **{"delete.retention.ms": 100})
     written = write(cluster, "t", [(b"deleted", b"old"), *versions(100)])
