@@ -4,6 +4,7 @@
 
 pub mod codec;
 pub mod compression;
+pub mod envelope;
 pub mod errors;
 pub mod frame;
 pub mod messages;
