@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use millrace_net::kafka::{
-    codec,
+    envelope,
     messages::{
         FetchRequest, ProduceRequest, Request,
         fetch::{FetchPartition, FetchTopic},
@@ -40,11 +40,11 @@ static ALLOCATOR: Counting = Counting;
 
 /// Allocations that decoding a request takes.
 fn allocations<Q: Request>(request: &Q, version: i16) -> usize {
-    let frame = codec::encode_request(request, version, 7, "client")
+    let frame = envelope::encode_request(request, version, 7, "client")
         .expect("encodes")
         .freeze();
     let before = ALLOCATIONS.get();
-    let decoded = codec::check(frame.slice(4..)).and_then(codec::Checked::decode);
+    let decoded = envelope::check(frame.slice(4..)).and_then(envelope::Checked::decode);
     let after = ALLOCATIONS.get();
     decoded.expect("decodes");
     after - before

@@ -1,6 +1,7 @@
 //! Makes the Kafka messages of `millrace-net`, and what else follows from the table of definitions.
 //! Run `cargo run -p millrace-protocol` after a change to `net/protocol/*.txt`.
 
+mod lists;
 mod rust;
 mod table;
 
@@ -64,8 +65,14 @@ fn make(root: &Path) -> Result<BTreeMap<PathBuf, String>, Box<dyn std::error::Er
         let path = source.join(format!("messages/{}.rs", rust::snake(&api.name)));
         files.insert(path, format(&rust::module(api, *versions, table)?)?);
     }
-    files.insert(source.join("messages/mod.rs"), format(&messages(&served)?)?);
-    files.insert(source.join("versions.rs"), format(&versions(&served, of_kafka)?)?);
+    let (kafka, own) = served.split_at(of_kafka);
+    files.insert(source.join("apis.rs"), format(&lists::apis(kafka, own)?)?);
+    files.insert(source.join("messages/mod.rs"), format(&lists::messages(&served)?)?);
+    files.insert(source.join("versions.rs"), format(&lists::released_apis(kafka, own)?)?);
+    files.insert(
+        source.join("messages/released.rs"),
+        format(&lists::released_messages(&served)?)?,
+    );
     files.insert(source.join("errors.rs"), format(&errors()?)?);
 
     let compat = fs::read_to_string(root.join("COMPAT.md"))?;
@@ -116,104 +123,6 @@ fn format(source: &str) -> Result<String, Box<dyn std::error::Error>> {
         return Err(format!("rustfmt refuses:\n{source}").into());
     }
     Ok(String::from_utf8(out.stdout)?)
-}
-
-fn messages(served: &[(&Api, Versions)]) -> Result<String, std::fmt::Error> {
-    let mut out = String::from(
-        "// @generated\n//! Requests and responses of the APIs served. Made from `net/protocol/messages.txt`.\n\n\
-         #![allow(missing_docs, reason = \"Kafka's protocol guide explains fields; docs name their versions\")]\n\n",
-    );
-    for (api, _) in served {
-        writeln!(out, "pub mod {};", rust::snake(&api.name))?;
-    }
-    writeln!(out)?;
-    for (api, _) in served {
-        let name = &api.name;
-        writeln!(out, "pub use {}::{{{name}Request, {name}Response}};", rust::snake(name))?;
-    }
-    writeln!(
-        out,
-        "\nuse super::{{versions::ApiKey, wire::{{ReadError, Reader, Wire}}}};\n\n\
-         /// A request's body, which says what its response's is.\npub trait Request: Wire {{\n/// Its API.\n\
-         const API: ApiKey;\n/// The response's body.\ntype Response: Wire;\n}}\n\n\
-         /// The body of any request served.\n#[derive(Clone, Debug, PartialEq)]\npub enum RequestBody {{"
-    )?;
-    for (api, _) in served {
-        writeln!(out, "{0}({0}Request),", api.name)?;
-    }
-    writeln!(
-        out,
-        "}}\n\nimpl RequestBody {{\n\
-         pub(super) fn read(api: ApiKey, r: &mut Reader<'_>) -> Result<Self, ReadError> {{\nOk(match api {{"
-    )?;
-    for (api, _) in served {
-        writeln!(out, "ApiKey::{0} => Self::{0}(r.read()?),", api.name)?;
-    }
-    writeln!(
-        out,
-        "}})\n}}\n\n/// The request of whichever API.\npub(super) fn message(&self) -> &dyn Wire {{\nmatch self {{"
-    )?;
-    for (api, _) in served {
-        writeln!(out, "Self::{}(r) => r,", api.name)?;
-    }
-    writeln!(out, "}}\n}}\n}}")?;
-    Ok(out)
-}
-
-/// The first `of_kafka` of `served` are Kafka's APIs, and the others are extensions.
-fn versions(served: &[(&Api, Versions)], of_kafka: usize) -> Result<String, std::fmt::Error> {
-    let mut out = String::from(
-        "// @generated\n//! Which APIs are served, in which versions. Made from `net/protocol/messages.txt`.\n\n\
-         /// An API that is served, with its number.\n\
-         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]\n\
-         #[allow(missing_docs, reason = \"they are those of Kafka's protocol guide\")]\npub enum ApiKey {\n",
-    );
-    for (api, _) in served {
-        writeln!(out, "{} = {},", api.name, api.key)?;
-    }
-    writeln!(
-        out,
-        "}}\n\n/// Versions of a served API.\n#[derive(Clone, Copy, Debug)]\npub struct Served {{\n\
-         /// Which API.\npub api: ApiKey,\n\
-         /// Lowest version that ApiVersions names. It may be below `min`: librdkafka enables features by\n\
-         /// its presence.\n\
-         pub offered_from: i16,\n\
-         /// Lowest version served.\npub min: i16,\n\
-         /// Highest version served.\npub max: i16,\n\
-         /// First version with compact lengths and tagged fields.\npub flexible_from: i16,\n}}\n\n\
-         /// Kafka's APIs that are served, in the order of their keys.\n#[rustfmt::skip]\npub const SERVED: &[Served] = &["
-    )?;
-    let (kafka, extensions) = served.split_at(of_kafka);
-    rows(&mut out, kafka)?;
-    writeln!(
-        out,
-        "];\n\n/// Millrace's own APIs, which ApiVersions names only to clients that ask for them.\n\
-         #[rustfmt::skip]\npub const EXTENSIONS: &[Served] = &["
-    )?;
-    rows(&mut out, extensions)?;
-    writeln!(
-        out,
-        "];\n\n/// What is served of an API, if anything.\n#[must_use]\n\
-         pub fn find(key: i16) -> Option<&'static Served> {{\n\
-         SERVED.iter().chain(EXTENSIONS).find(|s| s.api as i16 == key)\n}}"
-    )?;
-    Ok(out)
-}
-
-fn rows(out: &mut String, served: &[(&Api, Versions)]) -> std::fmt::Result {
-    for (api, Versions { first, last }) in served {
-        let flexible = match api.flexible_from {
-            i16::MAX => "i16::MAX".to_owned(),
-            version => version.to_string(),
-        };
-        writeln!(
-            out,
-            "    Served {{ api: ApiKey::{}, offered_from: {}, min: {first}, max: {last}, flexible_from: {flexible} }},",
-            api.name,
-            api.offered.map_or(*first, |o| o.first),
-        )?;
-    }
-    Ok(())
 }
 
 fn errors() -> Result<String, Box<dyn std::error::Error>> {

@@ -4,9 +4,9 @@ use std::collections::HashSet;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use millrace_net::kafka::{
-    codec,
+    apis::{self, Api, SERVED},
+    envelope,
     messages::*,
-    versions::{self, ApiKey, SERVED},
 };
 
 const MESSAGES: &str = include_str!("kafka_messages.txt");
@@ -19,8 +19,8 @@ fn from_hex(text: &str) -> Vec<u8> {
         .collect()
 }
 
-fn request_written_again(api: ApiKey, version: i16, body: &[u8]) -> Bytes {
-    let flexible = version >= versions::find(api as i16).expect("served").flexible_from;
+fn request_written_again(api: Api, version: i16, body: &[u8]) -> Bytes {
+    let flexible = version >= apis::find(api as i16).expect("served").flexible_from;
     let mut frame = BytesMut::new();
     frame.put_i16(api as i16);
     frame.put_i16(version);
@@ -29,21 +29,21 @@ fn request_written_again(api: ApiKey, version: i16, body: &[u8]) -> Bytes {
     frame.put_bytes(0, usize::from(flexible));
     let head = frame.len();
     frame.put_slice(body);
-    let request = codec::check(frame.freeze()).and_then(codec::Checked::decode);
+    let request = envelope::check(frame.freeze()).and_then(envelope::Checked::decode);
     let again = request.unwrap_or_else(|e| panic!("{e}")).encode();
     again.expect("it can be written").freeze().slice(4 + head..)
 }
 
-fn written_again<Q: Request>(version: i16, body: &[u8]) -> Bytes {
-    let flexible = version >= versions::find(Q::API as i16).expect("served").flexible_from;
-    let has_tags = flexible && Q::API != ApiKey::ApiVersions;
+fn written_again<Q: ApiRequest>(version: i16, body: &[u8]) -> Bytes {
+    let flexible = version >= apis::find(Q::KEY as i16).expect("served").flexible_from;
+    let has_tags = flexible && Q::KEY != Api::ApiVersions;
     let mut frame = BytesMut::new();
     frame.put_i32(7);
     frame.put_bytes(0, usize::from(has_tags));
     let head = frame.len();
     frame.put_slice(body);
-    let (id, response) = codec::decode_response::<Q>(&frame.freeze(), version).unwrap_or_else(|e| panic!("{e}"));
-    let mut again = codec::encode::<Q>(&response, version, id)
+    let (id, response) = envelope::decode_response::<Q>(&frame.freeze(), version).unwrap_or_else(|e| panic!("{e}"));
+    let mut again = envelope::encode::<Q>(&response, version, id)
         .expect("it can be written")
         .bytes
         .freeze();
@@ -51,73 +51,73 @@ fn written_again<Q: Request>(version: i16, body: &[u8]) -> Bytes {
     again.slice(head..)
 }
 
-fn response_written_again(api: ApiKey, version: i16, body: &[u8]) -> Bytes {
+fn response_written_again(api: Api, version: i16, body: &[u8]) -> Bytes {
     match api {
-        ApiKey::Produce => written_again::<ProduceRequest>(version, body),
-        ApiKey::AddPartitionsToTxn => written_again::<AddPartitionsToTxnRequest>(version, body),
-        ApiKey::AddOffsetsToTxn => written_again::<AddOffsetsToTxnRequest>(version, body),
-        ApiKey::EndTxn => written_again::<EndTxnRequest>(version, body),
-        ApiKey::WriteTxnMarkers => written_again::<WriteTxnMarkersRequest>(version, body),
-        ApiKey::TxnOffsetCommit => written_again::<TxnOffsetCommitRequest>(version, body),
-        ApiKey::DescribeTransactions => written_again::<DescribeTransactionsRequest>(version, body),
-        ApiKey::ListTransactions => written_again::<ListTransactionsRequest>(version, body),
-        ApiKey::Fetch => written_again::<FetchRequest>(version, body),
-        ApiKey::ListOffsets => written_again::<ListOffsetsRequest>(version, body),
-        ApiKey::Metadata => written_again::<MetadataRequest>(version, body),
-        ApiKey::OffsetCommit => written_again::<OffsetCommitRequest>(version, body),
-        ApiKey::OffsetFetch => written_again::<OffsetFetchRequest>(version, body),
-        ApiKey::FindCoordinator => written_again::<FindCoordinatorRequest>(version, body),
-        ApiKey::JoinGroup => written_again::<JoinGroupRequest>(version, body),
-        ApiKey::Heartbeat => written_again::<HeartbeatRequest>(version, body),
-        ApiKey::LeaveGroup => written_again::<LeaveGroupRequest>(version, body),
-        ApiKey::SyncGroup => written_again::<SyncGroupRequest>(version, body),
-        ApiKey::DescribeGroups => written_again::<DescribeGroupsRequest>(version, body),
-        ApiKey::ListGroups => written_again::<ListGroupsRequest>(version, body),
-        ApiKey::ApiVersions => written_again::<ApiVersionsRequest>(version, body),
-        ApiKey::CreateTopics => written_again::<CreateTopicsRequest>(version, body),
-        ApiKey::DeleteTopics => written_again::<DeleteTopicsRequest>(version, body),
-        ApiKey::DeleteRecords => written_again::<DeleteRecordsRequest>(version, body),
-        ApiKey::InitProducerId => written_again::<InitProducerIdRequest>(version, body),
-        ApiKey::OffsetForLeaderEpoch => written_again::<OffsetForLeaderEpochRequest>(version, body),
-        ApiKey::DescribeAcls => written_again::<DescribeAclsRequest>(version, body),
-        ApiKey::DescribeConfigs => written_again::<DescribeConfigsRequest>(version, body),
-        ApiKey::AlterConfigs => written_again::<AlterConfigsRequest>(version, body),
-        ApiKey::AlterReplicaLogDirs => written_again::<AlterReplicaLogDirsRequest>(version, body),
-        ApiKey::DescribeLogDirs => written_again::<DescribeLogDirsRequest>(version, body),
-        ApiKey::CreatePartitions => written_again::<CreatePartitionsRequest>(version, body),
-        ApiKey::DeleteGroups => written_again::<DeleteGroupsRequest>(version, body),
-        ApiKey::ElectLeaders => written_again::<ElectLeadersRequest>(version, body),
-        ApiKey::IncrementalAlterConfigs => written_again::<IncrementalAlterConfigsRequest>(version, body),
-        ApiKey::AlterPartitionReassignments => written_again::<AlterPartitionReassignmentsRequest>(version, body),
-        ApiKey::ListPartitionReassignments => written_again::<ListPartitionReassignmentsRequest>(version, body),
-        ApiKey::OffsetDelete => written_again::<OffsetDeleteRequest>(version, body),
-        ApiKey::DescribeQuorum => written_again::<DescribeQuorumRequest>(version, body),
-        ApiKey::UpdateFeatures => written_again::<UpdateFeaturesRequest>(version, body),
-        ApiKey::DescribeCluster => written_again::<DescribeClusterRequest>(version, body),
-        ApiKey::DescribeProducers => written_again::<DescribeProducersRequest>(version, body),
-        ApiKey::UnregisterBroker => written_again::<UnregisterBrokerRequest>(version, body),
-        ApiKey::ListConfigResources => written_again::<ListConfigResourcesRequest>(version, body),
-        ApiKey::DescribeTopicPartitions => written_again::<DescribeTopicPartitionsRequest>(version, body),
-        ApiKey::AddRaftVoter => written_again::<AddRaftVoterRequest>(version, body),
-        ApiKey::SaslHandshake => written_again::<SaslHandshakeRequest>(version, body),
-        ApiKey::CreateAcls => written_again::<CreateAclsRequest>(version, body),
-        ApiKey::DeleteAcls => written_again::<DeleteAclsRequest>(version, body),
-        ApiKey::SaslAuthenticate => written_again::<SaslAuthenticateRequest>(version, body),
-        ApiKey::DescribeClientQuotas => written_again::<DescribeClientQuotasRequest>(version, body),
-        ApiKey::AlterClientQuotas => written_again::<AlterClientQuotasRequest>(version, body),
-        ApiKey::DescribeUserScramCredentials => written_again::<DescribeUserScramCredentialsRequest>(version, body),
-        ApiKey::AlterUserScramCredentials => written_again::<AlterUserScramCredentialsRequest>(version, body),
-        ApiKey::RemoveRaftVoter => written_again::<RemoveRaftVoterRequest>(version, body),
-        ApiKey::ConsumerGroupHeartbeat => written_again::<ConsumerGroupHeartbeatRequest>(version, body),
-        ApiKey::ConsumerGroupDescribe => written_again::<ConsumerGroupDescribeRequest>(version, body),
-        ApiKey::ShareGroupHeartbeat => written_again::<ShareGroupHeartbeatRequest>(version, body),
-        ApiKey::ShareGroupDescribe => written_again::<ShareGroupDescribeRequest>(version, body),
-        ApiKey::ShareFetch => written_again::<ShareFetchRequest>(version, body),
-        ApiKey::ShareAcknowledge => written_again::<ShareAcknowledgeRequest>(version, body),
-        ApiKey::DescribeShareGroupOffsets => written_again::<DescribeShareGroupOffsetsRequest>(version, body),
-        ApiKey::AlterShareGroupOffsets => written_again::<AlterShareGroupOffsetsRequest>(version, body),
-        ApiKey::DeleteShareGroupOffsets => written_again::<DeleteShareGroupOffsetsRequest>(version, body),
-        ApiKey::Subscribe | ApiKey::GrantCredit => panic!("Kafka has no {api:?}"),
+        Api::Produce => written_again::<ProduceRequest>(version, body),
+        Api::AddPartitionsToTxn => written_again::<AddPartitionsToTxnRequest>(version, body),
+        Api::AddOffsetsToTxn => written_again::<AddOffsetsToTxnRequest>(version, body),
+        Api::EndTxn => written_again::<EndTxnRequest>(version, body),
+        Api::WriteTxnMarkers => written_again::<WriteTxnMarkersRequest>(version, body),
+        Api::TxnOffsetCommit => written_again::<TxnOffsetCommitRequest>(version, body),
+        Api::DescribeTransactions => written_again::<DescribeTransactionsRequest>(version, body),
+        Api::ListTransactions => written_again::<ListTransactionsRequest>(version, body),
+        Api::Fetch => written_again::<FetchRequest>(version, body),
+        Api::ListOffsets => written_again::<ListOffsetsRequest>(version, body),
+        Api::Metadata => written_again::<MetadataRequest>(version, body),
+        Api::OffsetCommit => written_again::<OffsetCommitRequest>(version, body),
+        Api::OffsetFetch => written_again::<OffsetFetchRequest>(version, body),
+        Api::FindCoordinator => written_again::<FindCoordinatorRequest>(version, body),
+        Api::JoinGroup => written_again::<JoinGroupRequest>(version, body),
+        Api::Heartbeat => written_again::<HeartbeatRequest>(version, body),
+        Api::LeaveGroup => written_again::<LeaveGroupRequest>(version, body),
+        Api::SyncGroup => written_again::<SyncGroupRequest>(version, body),
+        Api::DescribeGroups => written_again::<DescribeGroupsRequest>(version, body),
+        Api::ListGroups => written_again::<ListGroupsRequest>(version, body),
+        Api::ApiVersions => written_again::<ApiVersionsRequest>(version, body),
+        Api::CreateTopics => written_again::<CreateTopicsRequest>(version, body),
+        Api::DeleteTopics => written_again::<DeleteTopicsRequest>(version, body),
+        Api::DeleteRecords => written_again::<DeleteRecordsRequest>(version, body),
+        Api::InitProducerId => written_again::<InitProducerIdRequest>(version, body),
+        Api::OffsetForLeaderEpoch => written_again::<OffsetForLeaderEpochRequest>(version, body),
+        Api::DescribeAcls => written_again::<DescribeAclsRequest>(version, body),
+        Api::DescribeConfigs => written_again::<DescribeConfigsRequest>(version, body),
+        Api::AlterConfigs => written_again::<AlterConfigsRequest>(version, body),
+        Api::AlterReplicaLogDirs => written_again::<AlterReplicaLogDirsRequest>(version, body),
+        Api::DescribeLogDirs => written_again::<DescribeLogDirsRequest>(version, body),
+        Api::CreatePartitions => written_again::<CreatePartitionsRequest>(version, body),
+        Api::DeleteGroups => written_again::<DeleteGroupsRequest>(version, body),
+        Api::ElectLeaders => written_again::<ElectLeadersRequest>(version, body),
+        Api::IncrementalAlterConfigs => written_again::<IncrementalAlterConfigsRequest>(version, body),
+        Api::AlterPartitionReassignments => written_again::<AlterPartitionReassignmentsRequest>(version, body),
+        Api::ListPartitionReassignments => written_again::<ListPartitionReassignmentsRequest>(version, body),
+        Api::OffsetDelete => written_again::<OffsetDeleteRequest>(version, body),
+        Api::DescribeQuorum => written_again::<DescribeQuorumRequest>(version, body),
+        Api::UpdateFeatures => written_again::<UpdateFeaturesRequest>(version, body),
+        Api::DescribeCluster => written_again::<DescribeClusterRequest>(version, body),
+        Api::DescribeProducers => written_again::<DescribeProducersRequest>(version, body),
+        Api::UnregisterBroker => written_again::<UnregisterBrokerRequest>(version, body),
+        Api::ListConfigResources => written_again::<ListConfigResourcesRequest>(version, body),
+        Api::DescribeTopicPartitions => written_again::<DescribeTopicPartitionsRequest>(version, body),
+        Api::AddRaftVoter => written_again::<AddRaftVoterRequest>(version, body),
+        Api::SaslHandshake => written_again::<SaslHandshakeRequest>(version, body),
+        Api::CreateAcls => written_again::<CreateAclsRequest>(version, body),
+        Api::DeleteAcls => written_again::<DeleteAclsRequest>(version, body),
+        Api::SaslAuthenticate => written_again::<SaslAuthenticateRequest>(version, body),
+        Api::DescribeClientQuotas => written_again::<DescribeClientQuotasRequest>(version, body),
+        Api::AlterClientQuotas => written_again::<AlterClientQuotasRequest>(version, body),
+        Api::DescribeUserScramCredentials => written_again::<DescribeUserScramCredentialsRequest>(version, body),
+        Api::AlterUserScramCredentials => written_again::<AlterUserScramCredentialsRequest>(version, body),
+        Api::RemoveRaftVoter => written_again::<RemoveRaftVoterRequest>(version, body),
+        Api::ConsumerGroupHeartbeat => written_again::<ConsumerGroupHeartbeatRequest>(version, body),
+        Api::ConsumerGroupDescribe => written_again::<ConsumerGroupDescribeRequest>(version, body),
+        Api::ShareGroupHeartbeat => written_again::<ShareGroupHeartbeatRequest>(version, body),
+        Api::ShareGroupDescribe => written_again::<ShareGroupDescribeRequest>(version, body),
+        Api::ShareFetch => written_again::<ShareFetchRequest>(version, body),
+        Api::ShareAcknowledge => written_again::<ShareAcknowledgeRequest>(version, body),
+        Api::DescribeShareGroupOffsets => written_again::<DescribeShareGroupOffsetsRequest>(version, body),
+        Api::AlterShareGroupOffsets => written_again::<AlterShareGroupOffsetsRequest>(version, body),
+        Api::DeleteShareGroupOffsets => written_again::<DeleteShareGroupOffsetsRequest>(version, body),
+        _ => panic!("add {api:?} to this list"),
     }
 }
 

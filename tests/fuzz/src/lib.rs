@@ -55,10 +55,10 @@ use millrace_engine::{
 };
 use millrace_net::{
     kafka::{
-        codec, compression,
+        compression, envelope,
         messages::{
-            ApiVersionsRequest, FetchRequest, GrantCreditRequest, JoinGroupRequest, ListOffsetsRequest,
-            MetadataRequest, OffsetCommitRequest, ProduceRequest, Request, SubscribeRequest,
+            ApiRequest, ApiVersionsRequest, FetchRequest, GrantCreditRequest, JoinGroupRequest, ListOffsetsRequest,
+            MetadataRequest, OffsetCommitRequest, ProduceRequest, SubscribeRequest,
             fetch::{FetchPartition, FetchTopic},
             produce::{PartitionProduceData, TopicProduceData},
         },
@@ -246,7 +246,7 @@ fn frames(data: &[u8]) {
 }
 
 fn request(data: &[u8]) {
-    let decode = |frame| codec::check(frame).and_then(codec::Checked::decode);
+    let decode = |frame| envelope::check(frame).and_then(envelope::Checked::decode);
     if let Ok(request) = decode(Bytes::copy_from_slice(data)) {
         let again = request.encode().expect("what was read can be written").freeze();
         let read = decode(again.slice(4..)).expect("what was written can be read");
@@ -576,8 +576,8 @@ fn plain_batch() -> Vec<u8> {
 }
 
 /// A request in a frame without its length.
-fn framed<Q: Request>(version: i16, body: &Q) -> Vec<u8> {
-    codec::encode_request(body, version, 7, "fuzz").expect("encodes")[4..].to_vec()
+fn framed<Q: ApiRequest>(version: i16, body: &Q) -> Vec<u8> {
+    envelope::encode_request(body, version, 7, "fuzz").expect("encodes")[4..].to_vec()
 }
 
 fn request_seeds() -> Vec<Vec<u8>> {

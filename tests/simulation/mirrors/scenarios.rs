@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_broker::shard::topics::OFFSETS_TOPIC;
 use millrace_cluster::metadata::MetadataRecord;
 use millrace_engine::{Offset, disk::sim::Fault};
-use millrace_net::kafka::messages::RequestBody;
+use millrace_net::kafka::messages::Body;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -52,7 +52,7 @@ const FOREIGN: Proxy = Proxy {
 /// Fetches of the fragile partition name no leader epoch, and skip the batch that the mirror wants to compare.
 const FORGETFUL: Proxy = Proxy {
     requests: Some(|request| {
-        let RequestBody::Fetch(fetch) = request else { return };
+        let Body::Fetch(fetch) = request else { return };
         let fragile = fetch
             .topics
             .iter_mut()

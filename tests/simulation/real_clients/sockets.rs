@@ -18,7 +18,7 @@ use millrace_client::{
     network::{Action, ConnectionId, Endpoint, Machine, Network},
 };
 use millrace_engine::disk::sim::SimRng;
-use millrace_net::kafka::{codec, messages::RequestBody};
+use millrace_net::kafka::{envelope, messages::Body};
 
 use crate::{
     cluster::{Cluster, Life, NODES},
@@ -43,7 +43,7 @@ pub(crate) struct Surroundings {
 /// Changes what passes between clients and brokers.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Proxy {
-    pub(crate) requests: Option<fn(&mut RequestBody)>,
+    pub(crate) requests: Option<fn(&mut Body)>,
     /// Gets the bytes of responses as a broker has written them.
     pub(crate) responses: Option<fn(&mut [u8])>,
 }
@@ -172,7 +172,9 @@ impl Socket {
         };
         self.outbound.extend_from_slice(bytes);
         while let Some(frame) = connection::take_frame(&mut self.outbound) {
-            let mut request = codec::check(frame).and_then(codec::Checked::decode).expect("a request");
+            let mut request = envelope::check(frame)
+                .and_then(envelope::Checked::decode)
+                .expect("a request");
             change(&mut request.body);
             self.connection
                 .write(&request.encode().expect("it has the same fields"));

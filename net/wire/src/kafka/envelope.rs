@@ -7,8 +7,8 @@ use bytestring::ByteString;
 use thiserror::Error;
 
 use super::{
-    messages::{Request, RequestBody},
-    versions::{self, ApiKey, Served},
+    apis::{self, Api, Served},
+    messages::{ApiRequest, Body},
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
@@ -19,6 +19,7 @@ pub const PIECE_MIN: usize = 16 << 10;
 /// A request that cannot be served. The connection is closed for all but `UnsupportedVersion` of
 /// ApiVersions, because no response could be understood.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum DecodeError {
     /// Key of no served API.
     #[error("API key {0} is not served")]
@@ -27,7 +28,7 @@ pub enum DecodeError {
     #[error("{api:?} version {version} is not served; ApiVersions says which are")]
     UnsupportedVersion {
         /// The API.
-        api: ApiKey,
+        api: Api,
         /// Version asked for.
         version: i16,
         /// Number that the response repeats.
@@ -40,7 +41,7 @@ pub enum DecodeError {
     #[error("malformed {api:?} v{version}: {reason}")]
     Body {
         /// Which API.
-        api: ApiKey,
+        api: Api,
         /// Its version.
         version: i16,
         /// What is wrong with the body.
@@ -52,9 +53,10 @@ pub enum DecodeError {
 /// that the version does not have.
 #[derive(Debug, Error)]
 #[error("{api:?} version {version} cannot be encoded: {reason}")]
+#[non_exhaustive]
 pub struct EncodeError {
     /// Which API.
-    pub api: ApiKey,
+    pub api: Api,
     /// Version asked for.
     pub version: i16,
     /// What is wrong.
@@ -63,9 +65,10 @@ pub struct EncodeError {
 
 /// A decoded request.
 #[derive(Debug)]
-pub struct ClientRequest {
+#[non_exhaustive]
+pub struct Decoded {
     /// Which API.
-    pub api: ApiKey,
+    pub api: Api,
     /// Version of request and response.
     pub version: i16,
     /// Number that the response repeats.
@@ -75,7 +78,7 @@ pub struct ClientRequest {
     /// Bytes of the frame it came in.
     pub frame_len: usize,
     /// The body.
-    pub body: RequestBody,
+    pub body: Body,
 }
 
 /// A frame that has the form of a request. To decode it may take many times its memory: a structure
@@ -99,7 +102,7 @@ pub fn check(frame: Bytes) -> Result<Checked, DecodeError> {
     let mut number = || header.read::<i16>().map_err(DecodeError::Header);
     let (key, version) = (number()?, number()?);
     let correlation_id = header.read().map_err(DecodeError::Header)?;
-    let api = versions::find(key).ok_or(DecodeError::UnknownApi(key))?;
+    let api = apis::find(key).ok_or(DecodeError::UnknownApi(key))?;
     if !(api.min..=api.max).contains(&version) {
         return Err(DecodeError::UnsupportedVersion {
             api: api.api,
@@ -114,7 +117,7 @@ pub fn check(frame: Bytes) -> Result<Checked, DecodeError> {
     header.skip_tags().map_err(DecodeError::Header)?;
     let body = frame.slice(header.position()..);
     let mut checking = Reader::checking(&body, version, flexible).of_api(api.api);
-    RequestBody::read(api.api, &mut checking).map_err(|reason| malformed(api.api, version, reason))?;
+    Body::read(api.api, &mut checking).map_err(|reason| malformed(api.api, version, reason))?;
     Ok(Checked {
         api,
         version,
@@ -126,11 +129,15 @@ pub fn check(frame: Bytes) -> Result<Checked, DecodeError> {
     })
 }
 
-fn malformed(api: ApiKey, version: i16, reason: ReadError) -> DecodeError {
+fn malformed(api: Api, version: i16, reason: ReadError) -> DecodeError {
     DecodeError::Body { api, version, reason }
 }
 
 impl Checked {
+    pub(super) fn api(&self) -> Api {
+        self.api.api
+    }
+
     /// Elements of all its arrays.
     #[must_use]
     pub fn elements(&self) -> usize {
@@ -142,11 +149,11 @@ impl Checked {
     ///
     /// # Errors
     /// [`DecodeError::Body`].
-    pub fn decode(self) -> Result<ClientRequest, DecodeError> {
+    pub fn decode(self) -> Result<Decoded, DecodeError> {
         let (api, version) = (self.api.api, self.version);
         let mut reader = Reader::new(&self.body, version, version >= self.api.flexible_from).of_api(api);
-        let body = RequestBody::read(api, &mut reader).map_err(|reason| malformed(api, version, reason))?;
-        Ok(ClientRequest {
+        let body = Body::read(api, &mut reader).map_err(|reason| malformed(api, version, reason))?;
+        Ok(Decoded {
             api,
             version,
             correlation_id: self.correlation_id,
@@ -170,12 +177,12 @@ pub struct Encoded<T> {
 ///
 /// # Errors
 /// [`EncodeError`]; the connection is to be closed, as nobody else can be told.
-pub fn encode<Q: Request>(
+pub fn encode<Q: ApiRequest>(
     response: &Q::Response,
     version: i16,
     correlation_id: i32,
 ) -> Result<Encoded<BytesMut>, EncodeError> {
-    let encoded = encode_response(served(Q::API), version, correlation_id, response, usize::MAX)?;
+    let encoded = encode_response(served(Q::KEY), version, correlation_id, response, usize::MAX)?;
     Ok(Encoded {
         bytes: encoded.bytes.1,
         errors: encoded.errors,
@@ -186,12 +193,12 @@ pub fn encode<Q: Request>(
 ///
 /// # Errors
 /// As [`encode`].
-pub fn encode_pieces<Q: Request>(
+pub fn encode_pieces<Q: ApiRequest>(
     response: &Q::Response,
     version: i16,
     correlation_id: i32,
 ) -> Result<Encoded<Vec<Bytes>>, EncodeError> {
-    let encoded = encode_response(served(Q::API), version, correlation_id, response, PIECE_MIN)?;
+    let encoded = encode_response(served(Q::KEY), version, correlation_id, response, PIECE_MIN)?;
     let (mut pieces, last) = encoded.bytes;
     if !last.is_empty() {
         pieces.push(last.freeze());
@@ -206,13 +213,13 @@ pub fn encode_pieces<Q: Request>(
 ///
 /// # Errors
 /// [`EncodeError`].
-pub fn encode_request<Q: Request>(
+pub fn encode_request<Q: ApiRequest>(
     request: &Q,
     version: i16,
     correlation_id: i32,
     client_id: &str,
 ) -> Result<BytesMut, EncodeError> {
-    write_request(served(Q::API), version, correlation_id, Some(client_id), request)
+    write_request(Q::KEY, version, correlation_id, Some(client_id), request)
 }
 
 /// Appends a request to a queue of bytes that consists of `pieces` and then `tail`, and returns its
@@ -220,7 +227,7 @@ pub fn encode_request<Q: Request>(
 ///
 /// # Errors
 /// [`EncodeError`] if the request does not fit the protocol. Nothing is appended then.
-pub fn append_request<Q: Request>(
+pub fn append_request<Q: ApiRequest>(
     request: &Q,
     version: i16,
     correlation_id: i32,
@@ -228,7 +235,7 @@ pub fn append_request<Q: Request>(
     pieces: &mut VecDeque<Bytes>,
     tail: &mut BytesMut,
 ) -> Result<usize, EncodeError> {
-    let api = served(Q::API);
+    let api = served(Q::KEY);
     let write_header = request_header(api, version, correlation_id, Some(client_id));
     let before = tail.len();
     let (new, last) = encode_frame(api, version, write_header, request, PIECE_MIN, tail)?.bytes;
@@ -238,7 +245,7 @@ pub fn append_request<Q: Request>(
     Ok(len)
 }
 
-impl ClientRequest {
+impl Decoded {
     /// Encodes it as a client sends it, with length prefix and header.
     ///
     /// # Errors
@@ -246,7 +253,7 @@ impl ClientRequest {
     pub fn encode(&self) -> Result<BytesMut, EncodeError> {
         let client_id = self.client_id.as_deref();
         write_request(
-            served(self.api),
+            self.api,
             self.version,
             self.correlation_id,
             client_id,
@@ -255,13 +262,14 @@ impl ClientRequest {
     }
 }
 
-fn write_request(
-    api: &Served,
+pub(super) fn write_request(
+    api: Api,
     version: i16,
     correlation_id: i32,
     client_id: Option<&str>,
     body: &dyn Wire,
 ) -> Result<BytesMut, EncodeError> {
+    let api = served(api);
     let write_header = request_header(api, version, correlation_id, client_id);
     let encoded = encode_frame(api, version, write_header, body, usize::MAX, &mut BytesMut::new())?;
     Ok(encoded.bytes.1)
@@ -292,9 +300,9 @@ fn request_header(
 ///
 /// # Errors
 /// [`DecodeError`].
-pub fn decode_response<Q: Request>(frame: &Bytes, version: i16) -> Result<(i32, Q::Response), DecodeError> {
+pub fn decode_response<Q: ApiRequest>(frame: &Bytes, version: i16) -> Result<(i32, Q::Response), DecodeError> {
     let correlation_id = Reader::new(frame, 0, false).read().map_err(DecodeError::Header)?;
-    let body = response_body(frame.clone(), Q::API, version)?;
+    let body = response_body(frame.clone(), Q::KEY, version)?;
     Ok((correlation_id, decode_response_body::<Q>(&body, version)?))
 }
 
@@ -302,7 +310,7 @@ pub fn decode_response<Q: Request>(frame: &Bytes, version: i16) -> Result<(i32, 
 ///
 /// # Errors
 /// [`DecodeError::Header`] if the header is malformed.
-pub fn response_body(mut frame: Bytes, api: ApiKey, version: i16) -> Result<Bytes, DecodeError> {
+pub fn response_body(mut frame: Bytes, api: Api, version: i16) -> Result<Bytes, DecodeError> {
     let has_tags = version >= served(api).flexible_from && has_tags_in_response_header(api);
     let mut header = Reader::new(&frame, 0, has_tags);
     header.read::<i32>().map_err(DecodeError::Header)?;
@@ -316,21 +324,21 @@ pub fn response_body(mut frame: Bytes, api: ApiKey, version: i16) -> Result<Byte
 ///
 /// # Errors
 /// [`DecodeError::Body`].
-pub fn decode_response_body<Q: Request>(body: &Bytes, version: i16) -> Result<Q::Response, DecodeError> {
-    let flexible = version >= served(Q::API).flexible_from;
+pub fn decode_response_body<Q: ApiRequest>(body: &Bytes, version: i16) -> Result<Q::Response, DecodeError> {
+    let flexible = version >= served(Q::KEY).flexible_from;
     let read = |reader: Reader<'_>| reader.of_response().read::<Q::Response>();
     read(Reader::checking(body, version, flexible))
         .and_then(|_| read(Reader::new(body, version, flexible)))
-        .map_err(|reason| malformed(Q::API, version, reason))
+        .map_err(|reason| malformed(Q::KEY, version, reason))
 }
 
-fn served(api: ApiKey) -> &'static Served {
-    versions::find(api as i16).expect("the table has every API")
+fn served(api: Api) -> &'static Served {
+    apis::find(api as i16).expect("the table has every API")
 }
 
 /// A client that asks for an unknown version of ApiVersions must be able to read the answer.
-fn has_tags_in_response_header(api: ApiKey) -> bool {
-    api != ApiKey::ApiVersions
+fn has_tags_in_response_header(api: Api) -> bool {
+    api != Api::ApiVersions
 }
 
 fn encode_response(

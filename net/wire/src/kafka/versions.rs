@@ -1,5 +1,8 @@
 // @generated
-//! Which APIs are served, in which versions. Made from `net/protocol/messages.txt`.
+//! [`apis`](super::apis) without the APIs that came after release 0.2, in exhaustive types. Made
+//! from `net/protocol/messages.txt`.
+
+use super::apis::Api;
 
 /// An API that is served, with its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -169,4 +172,89 @@ pub const EXTENSIONS: &[Served] = &[
 #[must_use]
 pub fn find(key: i16) -> Option<&'static Served> {
     SERVED.iter().chain(EXTENSIONS).find(|s| s.api as i16 == key)
+}
+
+impl ApiKey {
+    pub(super) const fn successor(self) -> Api {
+        match self {
+            Self::Produce => Api::Produce,
+            Self::Fetch => Api::Fetch,
+            Self::ListOffsets => Api::ListOffsets,
+            Self::Metadata => Api::Metadata,
+            Self::OffsetCommit => Api::OffsetCommit,
+            Self::OffsetFetch => Api::OffsetFetch,
+            Self::FindCoordinator => Api::FindCoordinator,
+            Self::JoinGroup => Api::JoinGroup,
+            Self::Heartbeat => Api::Heartbeat,
+            Self::LeaveGroup => Api::LeaveGroup,
+            Self::SyncGroup => Api::SyncGroup,
+            Self::DescribeGroups => Api::DescribeGroups,
+            Self::ListGroups => Api::ListGroups,
+            Self::SaslHandshake => Api::SaslHandshake,
+            Self::ApiVersions => Api::ApiVersions,
+            Self::CreateTopics => Api::CreateTopics,
+            Self::DeleteTopics => Api::DeleteTopics,
+            Self::DeleteRecords => Api::DeleteRecords,
+            Self::InitProducerId => Api::InitProducerId,
+            Self::OffsetForLeaderEpoch => Api::OffsetForLeaderEpoch,
+            Self::AddPartitionsToTxn => Api::AddPartitionsToTxn,
+            Self::AddOffsetsToTxn => Api::AddOffsetsToTxn,
+            Self::EndTxn => Api::EndTxn,
+            Self::WriteTxnMarkers => Api::WriteTxnMarkers,
+            Self::TxnOffsetCommit => Api::TxnOffsetCommit,
+            Self::DescribeAcls => Api::DescribeAcls,
+            Self::CreateAcls => Api::CreateAcls,
+            Self::DeleteAcls => Api::DeleteAcls,
+            Self::DescribeConfigs => Api::DescribeConfigs,
+            Self::AlterConfigs => Api::AlterConfigs,
+            Self::AlterReplicaLogDirs => Api::AlterReplicaLogDirs,
+            Self::DescribeLogDirs => Api::DescribeLogDirs,
+            Self::SaslAuthenticate => Api::SaslAuthenticate,
+            Self::CreatePartitions => Api::CreatePartitions,
+            Self::DeleteGroups => Api::DeleteGroups,
+            Self::ElectLeaders => Api::ElectLeaders,
+            Self::IncrementalAlterConfigs => Api::IncrementalAlterConfigs,
+            Self::AlterPartitionReassignments => Api::AlterPartitionReassignments,
+            Self::ListPartitionReassignments => Api::ListPartitionReassignments,
+            Self::OffsetDelete => Api::OffsetDelete,
+            Self::DescribeClientQuotas => Api::DescribeClientQuotas,
+            Self::AlterClientQuotas => Api::AlterClientQuotas,
+            Self::DescribeUserScramCredentials => Api::DescribeUserScramCredentials,
+            Self::AlterUserScramCredentials => Api::AlterUserScramCredentials,
+            Self::DescribeQuorum => Api::DescribeQuorum,
+            Self::UpdateFeatures => Api::UpdateFeatures,
+            Self::DescribeCluster => Api::DescribeCluster,
+            Self::DescribeProducers => Api::DescribeProducers,
+            Self::UnregisterBroker => Api::UnregisterBroker,
+            Self::DescribeTransactions => Api::DescribeTransactions,
+            Self::ListTransactions => Api::ListTransactions,
+            Self::ConsumerGroupHeartbeat => Api::ConsumerGroupHeartbeat,
+            Self::ConsumerGroupDescribe => Api::ConsumerGroupDescribe,
+            Self::ListConfigResources => Api::ListConfigResources,
+            Self::DescribeTopicPartitions => Api::DescribeTopicPartitions,
+            Self::ShareGroupHeartbeat => Api::ShareGroupHeartbeat,
+            Self::ShareGroupDescribe => Api::ShareGroupDescribe,
+            Self::ShareFetch => Api::ShareFetch,
+            Self::ShareAcknowledge => Api::ShareAcknowledge,
+            Self::AddRaftVoter => Api::AddRaftVoter,
+            Self::RemoveRaftVoter => Api::RemoveRaftVoter,
+            Self::DescribeShareGroupOffsets => Api::DescribeShareGroupOffsets,
+            Self::AlterShareGroupOffsets => Api::AlterShareGroupOffsets,
+            Self::DeleteShareGroupOffsets => Api::DeleteShareGroupOffsets,
+            Self::Subscribe => Api::Subscribe,
+            Self::GrantCredit => Api::GrantCredit,
+        }
+    }
+
+    /// The key of an API, unless that came after release 0.2.
+    #[must_use]
+    pub fn of(api: Api) -> Option<Self> {
+        find(api as i16).map(|served| served.api)
+    }
+}
+
+impl From<ApiKey> for Api {
+    fn from(key: ApiKey) -> Self {
+        key.successor()
+    }
 }

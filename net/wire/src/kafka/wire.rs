@@ -9,7 +9,7 @@ use bytestring::ByteString;
 use thiserror::Error;
 use uuid::Uuid;
 
-use super::versions::ApiKey;
+use super::apis::Api;
 
 /// Bytes of a request's string; Kafka's limit, which only the compact encoding could exceed.
 pub const STRING_MAX: usize = i16::MAX as usize;
@@ -176,8 +176,8 @@ impl<'a> Reader<'a> {
     }
 
     /// With the limits of this API's requests.
-    pub(super) fn of_api(self, api: ApiKey) -> Self {
-        let is_heartbeat = api == ApiKey::ConsumerGroupHeartbeat;
+    pub(super) fn of_api(self, api: Api) -> Self {
+        let is_heartbeat = api == Api::ConsumerGroupHeartbeat;
         Self {
             indexes_left: if is_heartbeat { OWNED_MAX } else { 0 },
             ..self

@@ -59,6 +59,7 @@ pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
+mod released;
 pub mod remove_raft_voter;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
@@ -126,6 +127,7 @@ pub use offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
 pub use offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
 pub use offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 pub use produce::{ProduceRequest, ProduceResponse};
+pub use released::{Request, RequestBody};
 pub use remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 pub use sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 pub use sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
@@ -141,21 +143,22 @@ pub use update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 pub use write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 use super::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire},
 };
 
 /// A request's body, which says what its response's is.
-pub trait Request: Wire {
+pub trait ApiRequest: Wire {
     /// Its API.
-    const API: ApiKey;
+    const KEY: Api;
     /// The response's body.
     type Response: Wire;
 }
 
 /// The body of any request served.
+#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq)]
-pub enum RequestBody {
+pub enum Body {
     Produce(ProduceRequest),
     Fetch(FetchRequest),
     ListOffsets(ListOffsetsRequest),
@@ -224,80 +227,9 @@ pub enum RequestBody {
     GrantCredit(GrantCreditRequest),
 }
 
-impl RequestBody {
-    pub(super) fn read(api: ApiKey, r: &mut Reader<'_>) -> Result<Self, ReadError> {
-        Ok(match api {
-            ApiKey::Produce => Self::Produce(r.read()?),
-            ApiKey::Fetch => Self::Fetch(r.read()?),
-            ApiKey::ListOffsets => Self::ListOffsets(r.read()?),
-            ApiKey::Metadata => Self::Metadata(r.read()?),
-            ApiKey::OffsetCommit => Self::OffsetCommit(r.read()?),
-            ApiKey::OffsetFetch => Self::OffsetFetch(r.read()?),
-            ApiKey::FindCoordinator => Self::FindCoordinator(r.read()?),
-            ApiKey::JoinGroup => Self::JoinGroup(r.read()?),
-            ApiKey::Heartbeat => Self::Heartbeat(r.read()?),
-            ApiKey::LeaveGroup => Self::LeaveGroup(r.read()?),
-            ApiKey::SyncGroup => Self::SyncGroup(r.read()?),
-            ApiKey::DescribeGroups => Self::DescribeGroups(r.read()?),
-            ApiKey::ListGroups => Self::ListGroups(r.read()?),
-            ApiKey::SaslHandshake => Self::SaslHandshake(r.read()?),
-            ApiKey::ApiVersions => Self::ApiVersions(r.read()?),
-            ApiKey::CreateTopics => Self::CreateTopics(r.read()?),
-            ApiKey::DeleteTopics => Self::DeleteTopics(r.read()?),
-            ApiKey::DeleteRecords => Self::DeleteRecords(r.read()?),
-            ApiKey::InitProducerId => Self::InitProducerId(r.read()?),
-            ApiKey::OffsetForLeaderEpoch => Self::OffsetForLeaderEpoch(r.read()?),
-            ApiKey::AddPartitionsToTxn => Self::AddPartitionsToTxn(r.read()?),
-            ApiKey::AddOffsetsToTxn => Self::AddOffsetsToTxn(r.read()?),
-            ApiKey::EndTxn => Self::EndTxn(r.read()?),
-            ApiKey::WriteTxnMarkers => Self::WriteTxnMarkers(r.read()?),
-            ApiKey::TxnOffsetCommit => Self::TxnOffsetCommit(r.read()?),
-            ApiKey::DescribeAcls => Self::DescribeAcls(r.read()?),
-            ApiKey::CreateAcls => Self::CreateAcls(r.read()?),
-            ApiKey::DeleteAcls => Self::DeleteAcls(r.read()?),
-            ApiKey::DescribeConfigs => Self::DescribeConfigs(r.read()?),
-            ApiKey::AlterConfigs => Self::AlterConfigs(r.read()?),
-            ApiKey::AlterReplicaLogDirs => Self::AlterReplicaLogDirs(r.read()?),
-            ApiKey::DescribeLogDirs => Self::DescribeLogDirs(r.read()?),
-            ApiKey::SaslAuthenticate => Self::SaslAuthenticate(r.read()?),
-            ApiKey::CreatePartitions => Self::CreatePartitions(r.read()?),
-            ApiKey::DeleteGroups => Self::DeleteGroups(r.read()?),
-            ApiKey::ElectLeaders => Self::ElectLeaders(r.read()?),
-            ApiKey::IncrementalAlterConfigs => Self::IncrementalAlterConfigs(r.read()?),
-            ApiKey::AlterPartitionReassignments => Self::AlterPartitionReassignments(r.read()?),
-            ApiKey::ListPartitionReassignments => Self::ListPartitionReassignments(r.read()?),
-            ApiKey::OffsetDelete => Self::OffsetDelete(r.read()?),
-            ApiKey::DescribeClientQuotas => Self::DescribeClientQuotas(r.read()?),
-            ApiKey::AlterClientQuotas => Self::AlterClientQuotas(r.read()?),
-            ApiKey::DescribeUserScramCredentials => Self::DescribeUserScramCredentials(r.read()?),
-            ApiKey::AlterUserScramCredentials => Self::AlterUserScramCredentials(r.read()?),
-            ApiKey::DescribeQuorum => Self::DescribeQuorum(r.read()?),
-            ApiKey::UpdateFeatures => Self::UpdateFeatures(r.read()?),
-            ApiKey::DescribeCluster => Self::DescribeCluster(r.read()?),
-            ApiKey::DescribeProducers => Self::DescribeProducers(r.read()?),
-            ApiKey::UnregisterBroker => Self::UnregisterBroker(r.read()?),
-            ApiKey::DescribeTransactions => Self::DescribeTransactions(r.read()?),
-            ApiKey::ListTransactions => Self::ListTransactions(r.read()?),
-            ApiKey::ConsumerGroupHeartbeat => Self::ConsumerGroupHeartbeat(r.read()?),
-            ApiKey::ConsumerGroupDescribe => Self::ConsumerGroupDescribe(r.read()?),
-            ApiKey::ListConfigResources => Self::ListConfigResources(r.read()?),
-            ApiKey::DescribeTopicPartitions => Self::DescribeTopicPartitions(r.read()?),
-            ApiKey::ShareGroupHeartbeat => Self::ShareGroupHeartbeat(r.read()?),
-            ApiKey::ShareGroupDescribe => Self::ShareGroupDescribe(r.read()?),
-            ApiKey::ShareFetch => Self::ShareFetch(r.read()?),
-            ApiKey::ShareAcknowledge => Self::ShareAcknowledge(r.read()?),
-            ApiKey::AddRaftVoter => Self::AddRaftVoter(r.read()?),
-            ApiKey::RemoveRaftVoter => Self::RemoveRaftVoter(r.read()?),
-            ApiKey::DescribeShareGroupOffsets => Self::DescribeShareGroupOffsets(r.read()?),
-            ApiKey::AlterShareGroupOffsets => Self::AlterShareGroupOffsets(r.read()?),
-            ApiKey::DeleteShareGroupOffsets => Self::DeleteShareGroupOffsets(r.read()?),
-            ApiKey::Subscribe => Self::Subscribe(r.read()?),
-            ApiKey::GrantCredit => Self::GrantCredit(r.read()?),
-        })
-    }
-
+impl Body {
     /// The request of whichever API.
-    pub(super) fn message(&self) -> &dyn Wire {
+    pub(in crate::kafka) fn message(&self) -> &dyn Wire {
         match self {
             Self::Produce(r) => r,
             Self::Fetch(r) => r,
@@ -366,5 +298,76 @@ impl RequestBody {
             Self::Subscribe(r) => r,
             Self::GrantCredit(r) => r,
         }
+    }
+
+    pub(super) fn read(api: Api, r: &mut Reader<'_>) -> Result<Self, ReadError> {
+        Ok(match api {
+            Api::Produce => Self::Produce(r.read()?),
+            Api::Fetch => Self::Fetch(r.read()?),
+            Api::ListOffsets => Self::ListOffsets(r.read()?),
+            Api::Metadata => Self::Metadata(r.read()?),
+            Api::OffsetCommit => Self::OffsetCommit(r.read()?),
+            Api::OffsetFetch => Self::OffsetFetch(r.read()?),
+            Api::FindCoordinator => Self::FindCoordinator(r.read()?),
+            Api::JoinGroup => Self::JoinGroup(r.read()?),
+            Api::Heartbeat => Self::Heartbeat(r.read()?),
+            Api::LeaveGroup => Self::LeaveGroup(r.read()?),
+            Api::SyncGroup => Self::SyncGroup(r.read()?),
+            Api::DescribeGroups => Self::DescribeGroups(r.read()?),
+            Api::ListGroups => Self::ListGroups(r.read()?),
+            Api::SaslHandshake => Self::SaslHandshake(r.read()?),
+            Api::ApiVersions => Self::ApiVersions(r.read()?),
+            Api::CreateTopics => Self::CreateTopics(r.read()?),
+            Api::DeleteTopics => Self::DeleteTopics(r.read()?),
+            Api::DeleteRecords => Self::DeleteRecords(r.read()?),
+            Api::InitProducerId => Self::InitProducerId(r.read()?),
+            Api::OffsetForLeaderEpoch => Self::OffsetForLeaderEpoch(r.read()?),
+            Api::AddPartitionsToTxn => Self::AddPartitionsToTxn(r.read()?),
+            Api::AddOffsetsToTxn => Self::AddOffsetsToTxn(r.read()?),
+            Api::EndTxn => Self::EndTxn(r.read()?),
+            Api::WriteTxnMarkers => Self::WriteTxnMarkers(r.read()?),
+            Api::TxnOffsetCommit => Self::TxnOffsetCommit(r.read()?),
+            Api::DescribeAcls => Self::DescribeAcls(r.read()?),
+            Api::CreateAcls => Self::CreateAcls(r.read()?),
+            Api::DeleteAcls => Self::DeleteAcls(r.read()?),
+            Api::DescribeConfigs => Self::DescribeConfigs(r.read()?),
+            Api::AlterConfigs => Self::AlterConfigs(r.read()?),
+            Api::AlterReplicaLogDirs => Self::AlterReplicaLogDirs(r.read()?),
+            Api::DescribeLogDirs => Self::DescribeLogDirs(r.read()?),
+            Api::SaslAuthenticate => Self::SaslAuthenticate(r.read()?),
+            Api::CreatePartitions => Self::CreatePartitions(r.read()?),
+            Api::DeleteGroups => Self::DeleteGroups(r.read()?),
+            Api::ElectLeaders => Self::ElectLeaders(r.read()?),
+            Api::IncrementalAlterConfigs => Self::IncrementalAlterConfigs(r.read()?),
+            Api::AlterPartitionReassignments => Self::AlterPartitionReassignments(r.read()?),
+            Api::ListPartitionReassignments => Self::ListPartitionReassignments(r.read()?),
+            Api::OffsetDelete => Self::OffsetDelete(r.read()?),
+            Api::DescribeClientQuotas => Self::DescribeClientQuotas(r.read()?),
+            Api::AlterClientQuotas => Self::AlterClientQuotas(r.read()?),
+            Api::DescribeUserScramCredentials => Self::DescribeUserScramCredentials(r.read()?),
+            Api::AlterUserScramCredentials => Self::AlterUserScramCredentials(r.read()?),
+            Api::DescribeQuorum => Self::DescribeQuorum(r.read()?),
+            Api::UpdateFeatures => Self::UpdateFeatures(r.read()?),
+            Api::DescribeCluster => Self::DescribeCluster(r.read()?),
+            Api::DescribeProducers => Self::DescribeProducers(r.read()?),
+            Api::UnregisterBroker => Self::UnregisterBroker(r.read()?),
+            Api::DescribeTransactions => Self::DescribeTransactions(r.read()?),
+            Api::ListTransactions => Self::ListTransactions(r.read()?),
+            Api::ConsumerGroupHeartbeat => Self::ConsumerGroupHeartbeat(r.read()?),
+            Api::ConsumerGroupDescribe => Self::ConsumerGroupDescribe(r.read()?),
+            Api::ListConfigResources => Self::ListConfigResources(r.read()?),
+            Api::DescribeTopicPartitions => Self::DescribeTopicPartitions(r.read()?),
+            Api::ShareGroupHeartbeat => Self::ShareGroupHeartbeat(r.read()?),
+            Api::ShareGroupDescribe => Self::ShareGroupDescribe(r.read()?),
+            Api::ShareFetch => Self::ShareFetch(r.read()?),
+            Api::ShareAcknowledge => Self::ShareAcknowledge(r.read()?),
+            Api::AddRaftVoter => Self::AddRaftVoter(r.read()?),
+            Api::RemoveRaftVoter => Self::RemoveRaftVoter(r.read()?),
+            Api::DescribeShareGroupOffsets => Self::DescribeShareGroupOffsets(r.read()?),
+            Api::AlterShareGroupOffsets => Self::AlterShareGroupOffsets(r.read()?),
+            Api::DeleteShareGroupOffsets => Self::DeleteShareGroupOffsets(r.read()?),
+            Api::Subscribe => Self::Subscribe(r.read()?),
+            Api::GrantCredit => Self::GrantCredit(r.read()?),
+        })
     }
 }
