@@ -3,7 +3,7 @@
 
 use std::{sync::mpsc, time::Instant};
 
-use millrace_wire::kafka::messages::{MetadataRequest, Request};
+use millrace_wire::kafka::messages::{ApiRequest, MetadataRequest};
 
 use crate::{
     error::Error,
@@ -169,7 +169,7 @@ impl Calls {
 }
 
 /// Sends a request in the highest common version up to `highest`, if there is a ready route.
-pub(crate) fn send<Q: Request>(
+pub(crate) fn send<Q: ApiRequest>(
     network: &mut Network,
     route: Option<Route>,
     highest: i16,

@@ -8,9 +8,9 @@ use std::{
 
 use bytes::Bytes;
 use millrace_wire::kafka::{
-    codec,
-    messages::{ApiVersionsResponse, Request},
-    versions::{self, ApiKey},
+    apis::{self, Api},
+    envelope,
+    messages::{ApiRequest, ApiVersionsResponse},
 };
 
 use super::{
@@ -58,7 +58,7 @@ pub(super) enum Phase {
 struct Pending {
     owner: Owner,
     correlation_id: i32,
-    api: ApiKey,
+    api: Api,
     version: i16,
     timeout: Duration,
     deadline: Instant,
@@ -122,21 +122,21 @@ impl Connection {
     }
 
     /// The highest version up to `highest` that both sides know.
-    pub(super) fn version(&self, api: ApiKey, highest: i16) -> Result<i16, Error> {
+    pub(super) fn version(&self, api: Api, highest: i16) -> Result<i16, Error> {
         let theirs = self
             .versions
             .api_keys
             .iter()
             .find(|served| served.api_key == api as i16);
-        let common = theirs.zip(versions::find(api as i16)).and_then(|(theirs, ours)| {
+        let common = theirs.zip(apis::find(api as i16)).and_then(|(theirs, ours)| {
             let version = highest.min(theirs.max_version).min(ours.max);
             (version >= theirs.min_version.max(ours.min)).then_some(version)
         });
-        common.ok_or(Error::UnsupportedVersion { api })
+        common.ok_or_else(|| Error::unsupported(api))
     }
 
     /// Queues a request.
-    pub(super) fn send<Q: Request>(
+    pub(super) fn send<Q: ApiRequest>(
         &mut self,
         config: &Config,
         now: Instant,
@@ -147,11 +147,8 @@ impl Connection {
     ) -> Result<(), Error> {
         let correlation_id = self.next_correlation_id;
         let Outbox { pieces, tail, .. } = &mut self.outbox;
-        let bytes = codec::append_request(request, version, correlation_id, &config.client_id, pieces, tail);
-        self.outbox.queued += bytes.map_err(|error| Error::Encode {
-            api: Q::API,
-            reason: error.reason.to_string(),
-        })? as u64;
+        let bytes = envelope::append_request(request, version, correlation_id, &config.client_id, pieces, tail);
+        self.outbox.queued += bytes.map_err(|error| Error::unencodable(Q::KEY, error.reason.to_string()))? as u64;
         // Kafka reserves the highest ids for SASL, and negative ones are best avoided.
         self.next_correlation_id = (correlation_id + 1) % (1 << 30);
         let timeout = match (owner, expect) {
@@ -162,7 +159,7 @@ impl Connection {
         let mut pending = Pending {
             owner,
             correlation_id,
-            api: Q::API,
+            api: Q::KEY,
             version,
             timeout,
             deadline: self.throttled_until.unwrap_or(now) + timeout,
@@ -210,7 +207,7 @@ impl Connection {
         if let Some(stream) = &mut self.stream {
             stream.deadline = now + stream.timeout;
         }
-        match codec::response_body(frame, pending.api, pending.version) {
+        match envelope::response_body(frame, pending.api, pending.version) {
             Ok(body) => Ok(Some((pending.owner, self.response(body, pending.version)))),
             Err(error) => {
                 // The request fails with the connection. A stream does so anyway.
@@ -269,11 +266,7 @@ impl Connection {
     /// The error for a request that has timed out, if there is one.
     pub(super) fn overdue(&self, now: Instant) -> Option<Error> {
         let late = self.oldest().find(|pending| pending.deadline <= now)?;
-        Some(Error::RequestTimedOut {
-            address: self.address.to_string(),
-            api: late.api,
-            after: late.timeout,
-        })
+        Some(Error::unanswered(self.address.to_string(), late.api, late.timeout))
     }
 
     /// The owners of all open requests, oldest first.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_wire::kafka::{
     errors::ResponseError,
-    messages::{ApiVersionsRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest},
+    messages::{ApiRequest, ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest},
 };
 use uuid::Uuid;
 
@@ -91,7 +91,7 @@ impl Handshake<'_> {
         self.send(Phase::Versions, version, &request)
     }
 
-    fn send<Q: Request>(&mut self, phase: Phase, version: i16, request: &Q) -> Result<(), Error> {
+    fn send<Q: ApiRequest>(&mut self, phase: Phase, version: i16, request: &Q) -> Result<(), Error> {
         self.enter(phase, None);
         (self.connection).send(
             self.config,
@@ -192,7 +192,7 @@ impl Handshake<'_> {
         } else if self.admission == Admission::Doubtful
             && self
                 .connection
-                .version(SaslHandshakeRequest::API, 1)
+                .version(SaslHandshakeRequest::KEY, 1)
                 .is_ok_and(|version| version == 1)
         {
             // No listener has a mechanism without a name.
@@ -232,7 +232,7 @@ impl Handshake<'_> {
     }
 
     fn authenticate(&mut self, exchange: Exchange, auth_bytes: Bytes) -> Result<(), Error> {
-        let version = self.connection.version(SaslAuthenticateRequest::API, 2)?;
+        let version = self.connection.version(SaslAuthenticateRequest::KEY, 2)?;
         let request = SaslAuthenticateRequest { auth_bytes };
         self.send(Phase::Authenticating(exchange), version, &request)
     }

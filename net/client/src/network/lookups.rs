@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use millrace_wire::kafka::{
     errors::ResponseError,
-    messages::{FindCoordinatorRequest, MetadataRequest, Request},
+    messages::{ApiRequest, FindCoordinatorRequest, MetadataRequest},
 };
 
 use super::{
@@ -222,7 +222,7 @@ impl Network {
         }
     }
 
-    fn ask<Q: Request>(&mut self, coordinator: Option<usize>, highest: i16, request: &Q) {
+    fn ask<Q: ApiRequest>(&mut self, coordinator: Option<usize>, highest: i16, request: &Q) {
         let Some(route) = self.any_ready() else { return };
         let version = self.version::<Q>(route, highest);
         let sent = version.and_then(|version| self.submit(route, version, request, Expect::Response, Owner::Lookup));

@@ -24,7 +24,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_wire::kafka::messages::{ApiVersionsResponse, Request};
+use millrace_wire::kafka::messages::{ApiRequest, ApiVersionsResponse};
 use uuid::Uuid;
 
 use self::{
@@ -239,11 +239,11 @@ impl Network {
     /// The highest version of `Q`, up to `highest`, that both sides know.
     ///
     /// # Errors
-    /// [`Error::NotConnected`] if the route has no connection; [`Error::UnsupportedVersion`] if
-    /// there is no common version.
-    pub fn version<Q: Request>(&self, route: Route, highest: i16) -> Result<i16, Error> {
+    /// [`Error::NotConnected`] if the route has no connection; [`Error::UnsupportedVersion`] or
+    /// [`Error::ApiUnsupported`] if there is no common version.
+    pub fn version<Q: ApiRequest>(&self, route: Route, highest: i16) -> Result<i16, Error> {
         match self.established(route) {
-            Some(connection) => connection.version(Q::API, highest),
+            Some(connection) => connection.version(Q::KEY, highest),
             None => Err(Error::NotConnected { broker: route.broker }),
         }
     }
@@ -281,16 +281,16 @@ impl Network {
     ///
     /// # Errors
     /// As [`Self::send_as`].
-    pub fn send<Q: Request>(&mut self, route: Route, version: i16, request: &Q) -> Result<RequestId, Error> {
+    pub fn send<Q: ApiRequest>(&mut self, route: Route, version: i16, request: &Q) -> Result<RequestId, Error> {
         self.send_as(route, version, request, Expect::Response)
     }
 
     /// Queues a request on a route that is [ready](Self::ready). Large byte fields are not copied.
     ///
     /// # Errors
-    /// [`Error::NotConnected`] if the route has no connection; [`Error::Encode`] if the request
-    /// does not fit the protocol. Nothing is sent then.
-    pub fn send_as<Q: Request>(
+    /// [`Error::NotConnected`] if the route has no connection; [`Error::Encode`] or
+    /// [`Error::ApiEncode`] if the request does not fit the protocol. Nothing is sent then.
+    pub fn send_as<Q: ApiRequest>(
         &mut self,
         route: Route,
         version: i16,
@@ -300,7 +300,7 @@ impl Network {
         self.submit(route, version, request, expect, Owner::Machine)
     }
 
-    fn submit<Q: Request>(
+    fn submit<Q: ApiRequest>(
         &mut self,
         route: Route,
         version: i16,

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use millrace_wire::kafka::{codec, messages::Request};
+use millrace_wire::kafka::{envelope, messages::ApiRequest};
 
 use super::local::LocalOffer;
 use crate::error::Error;
@@ -88,8 +88,8 @@ impl Response {
     ///
     /// # Errors
     /// [`Error::Protocol`] if the response is malformed.
-    pub fn decode<Q: Request>(&self) -> Result<Q::Response, Error> {
-        codec::decode_response_body::<Q>(&self.body, self.version).map_err(|error| self.invalid(error))
+    pub fn decode<Q: ApiRequest>(&self) -> Result<Q::Response, Error> {
+        envelope::decode_response_body::<Q>(&self.body, self.version).map_err(|error| self.invalid(error))
     }
 
     /// The [`Error::Protocol`] for a response whose contents are invalid.

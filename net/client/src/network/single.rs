@@ -4,7 +4,7 @@
 use std::{collections::VecDeque, io::IoSlice, time::Instant};
 
 use bytes::{Bytes, BytesMut};
-use millrace_wire::kafka::{messages::Request, versions::ApiKey};
+use millrace_wire::kafka::{apis::Api, messages::ApiRequest};
 
 use super::{
     connection::{Connection, Owner, Phase},
@@ -73,13 +73,13 @@ impl Single {
     }
 
     /// The highest version up to `highest` that both sides know.
-    pub(crate) fn version(&self, api: ApiKey, highest: i16) -> Result<i16, Error> {
+    pub(crate) fn version(&self, api: Api, highest: i16) -> Result<i16, Error> {
         self.connection.version(api, highest)
     }
 
     /// Queues a request, and returns its correlation id. Nothing else is kept of the request, because
     /// a Produce without acknowledgements gets no response.
-    pub(crate) fn send<Q: Request>(&mut self, version: i16, request: &Q) -> Result<i32, Error> {
+    pub(crate) fn send<Q: ApiRequest>(&mut self, version: i16, request: &Q) -> Result<i32, Error> {
         let (id, owner) = (self.connection.next_correlation_id, Owner::Machine(RequestId(0)));
         (self.connection).send(&self.config, self.now, owner, version, request, Expect::Nothing)?;
         Ok(id)

@@ -22,7 +22,7 @@ use bytestring::ByteString;
 use millrace_wire::kafka::{
     errors::ResponseError,
     messages::{
-        AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, Request,
+        AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, ApiRequest, EndTxnRequest, InitProducerIdRequest,
         TxnOffsetCommitRequest,
         add_partitions_to_txn::AddPartitionsToTxnTopic,
         txn_offset_commit::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic},
@@ -494,7 +494,7 @@ pub(super) fn wrong_state(call: &'static str, reason: &'static str) -> Error {
     ProduceError::WrongState { call, reason }.into()
 }
 
-fn send<Q: Request>(network: &mut Network, route: Route, highest: i16, request: &Q) -> Result<RequestId, Error> {
+fn send<Q: ApiRequest>(network: &mut Network, route: Route, highest: i16, request: &Q) -> Result<RequestId, Error> {
     let version = network.version::<Q>(route, highest)?;
     network.send(route, version, request)
 }

@@ -13,7 +13,7 @@ use millrace_wire::{
     kafka::{
         errors::ResponseError,
         messages::{
-            FindCoordinatorRequest, MetadataRequest, MetadataResponse, Request,
+            ApiRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
             metadata::{MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic},
         },
     },
@@ -173,7 +173,7 @@ impl Cluster {
     }
 
     /// Asks a broker once. Its connection is closed if that fails.
-    pub(crate) fn call<Q: Request>(
+    pub(crate) fn call<Q: ApiRequest>(
         &mut self,
         broker: i32,
         highest: i16,
@@ -185,7 +185,7 @@ impl Cluster {
 
     /// As [`Self::call`], for several brokers at the same time, so that the waits for those that hang
     /// do not add up.
-    pub(crate) fn call_each<Q: Request<Response: Send> + Send>(
+    pub(crate) fn call_each<Q: ApiRequest<Response: Send> + Send>(
         &mut self,
         highest: i16,
         requests: impl IntoIterator<Item = (i32, Q)>,
@@ -252,7 +252,7 @@ impl Cluster {
     /// # Errors
     /// [`ClientError`]. Error codes of the response are left to the caller, except those that stand
     /// for [`ClientError::NoCoordinator`].
-    pub fn try_coordinator<Q: Request>(
+    pub fn try_coordinator<Q: ApiRequest>(
         &mut self,
         group: &ByteString,
         highest: i16,
@@ -275,7 +275,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Self::try_coordinator`].
-    pub fn ask_coordinator<Q: Request>(
+    pub fn ask_coordinator<Q: ApiRequest>(
         &mut self,
         group: &ByteString,
         highest: i16,
@@ -292,7 +292,7 @@ impl Cluster {
     }
 
     /// As [`Self::ask_coordinator`], for a transactional id.
-    pub(crate) fn ask_transaction_coordinator<Q: Request>(
+    pub(crate) fn ask_transaction_coordinator<Q: ApiRequest>(
         &mut self,
         id: &ByteString,
         highest: i16,

@@ -14,7 +14,7 @@ use std::{
 
 use millrace_wire::{
     address,
-    kafka::{codec, messages::Request, versions::ApiKey},
+    kafka::{apis::Api, envelope, messages::ApiRequest},
 };
 
 use super::error::{ClientError, explain};
@@ -168,7 +168,7 @@ impl Connection {
     ///
     /// # Errors
     /// As [`Self::send`] and [`Self::receive`].
-    pub fn call<Q: Request>(&mut self, highest: i16, request: &Q) -> Result<Q::Response, ClientError> {
+    pub fn call<Q: ApiRequest>(&mut self, highest: i16, request: &Q) -> Result<Q::Response, ClientError> {
         let sent = self.send(highest, request)?;
         self.receive(sent)
     }
@@ -177,11 +177,11 @@ impl Connection {
     ///
     /// # Errors
     /// [`ClientError::Refused`] if no version fits; [`ClientError::Io`].
-    pub fn send<Q: Request>(&mut self, highest: i16, request: &Q) -> Result<Sent<Q>, ClientError> {
-        let version = self.single.version(Q::API, highest).map_err(|e| self.explained(e))?;
+    pub fn send<Q: ApiRequest>(&mut self, highest: i16, request: &Q) -> Result<Sent<Q>, ClientError> {
+        let version = (self.single.version(Q::KEY, highest)).map_err(|_| self.unserved(Q::KEY))?;
         let id = self.single.send(version, request).map_err(|error| match error {
-            Error::Encode { api, reason } => {
-                self.refused(format!("{api:?} version {version} cannot be encoded: {reason}"))
+            Error::Encode { reason, .. } | Error::ApiEncode { reason, .. } => {
+                self.refused(format!("{:?} version {version} cannot be encoded: {reason}", Q::KEY))
             }
             other => self.explained(other),
         })?;
@@ -197,16 +197,16 @@ impl Connection {
     ///
     /// # Errors
     /// [`ClientError::Io`], [`ClientError::Response`].
-    pub fn receive<Q: Request>(&mut self, sent: Sent<Q>) -> Result<Q::Response, ClientError> {
+    pub fn receive<Q: ApiRequest>(&mut self, sent: Sent<Q>) -> Result<Q::Response, ClientError> {
         let too_long = |len| ClientError::Response(format!("it claims to have {len} bytes"));
         let frame = loop {
             if let Some(frame) = self.single.next_frame().map_err(too_long)? {
                 break frame;
             }
-            (self.link.read(&mut self.single, response_timeout(Q::API))).map_err(|e| self.lost(e))?;
+            (self.link.read(&mut self.single, response_timeout(Q::KEY))).map_err(|e| self.lost(e))?;
         };
         let (id, response) =
-            codec::decode_response::<Q>(&frame, sent.version).map_err(|e| ClientError::Response(e.to_string()))?;
+            envelope::decode_response::<Q>(&frame, sent.version).map_err(|e| ClientError::Response(e.to_string()))?;
         if id == sent.id {
             Ok(response)
         } else {
@@ -233,11 +233,13 @@ impl Connection {
     fn explained(&self, error: Error) -> ClientError {
         match error {
             Error::Protocol { reason, .. } => ClientError::Response(reason),
-            Error::UnsupportedVersion { api } => {
-                self.refused(format!("the broker does not serve {api:?} as this program needs it"))
-            }
+            Error::UnsupportedVersion { api } => self.unserved(api.into()),
             other => self.refused(other.to_string()),
         }
+    }
+
+    fn unserved(&self, api: Api) -> ClientError {
+        self.refused(format!("the broker does not serve {api:?} as this program needs it"))
     }
 
     fn refused(&self, reason: String) -> ClientError {
@@ -253,8 +255,8 @@ impl AsFd for Connection {
 }
 
 /// How long a broker may be silent before or within the response to a request.
-fn response_timeout(api: ApiKey) -> Duration {
-    use ApiKey::{
+fn response_timeout(api: Api) -> Duration {
+    use Api::{
         ApiVersions, Fetch, FindCoordinator, Heartbeat, LeaveGroup, ListGroups, ListOffsets, Metadata, OffsetCommit,
         OffsetFetch, Produce,
     };

@@ -1,7 +1,7 @@
 //! The connection to a group's coordinator, which all requests of the group share.
 
 use bytestring::ByteString;
-use millrace_wire::kafka::{errors::ResponseError, messages::Request};
+use millrace_wire::kafka::{errors::ResponseError, messages::ApiRequest};
 
 use crate::{
     error::Error,
@@ -42,7 +42,7 @@ impl Coordinator {
     }
 
     /// Sends the request that `build` makes for the version that both sides know.
-    pub(super) fn send<Q: Request>(
+    pub(super) fn send<Q: ApiRequest>(
         network: &mut Network,
         route: Route,
         (highest, expect): (i16, Expect),
@@ -54,7 +54,7 @@ impl Coordinator {
     }
 
     /// Decodes a response. If the request failed, the coordinator is looked up again.
-    pub(super) fn decode<Q: Request>(
+    pub(super) fn decode<Q: ApiRequest>(
         &self,
         network: &mut Network,
         response: &Result<Response, Error>,
