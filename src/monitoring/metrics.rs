@@ -473,10 +473,10 @@ mod tests {
     use std::time::Duration;
 
     use millrace_engine::{PartitionKey, disk::linux::DiskCounts, sync::Usage};
-    use millrace_net::kafka::versions::ApiKey;
+    use millrace_net::kafka::apis::Api;
 
     use super::*;
-    use millrace_broker::kafka::{limits::connection_counts::LimitsByAddress, service::api_stats::RequestReport};
+    use millrace_broker::kafka::{limits::connection_counts::LimitsByAddress, service::api_stats::ApiReport};
 
     /// Of a shard that has answered so many Produce requests.
     fn report(requests: u64) -> ShardReport {
@@ -506,8 +506,8 @@ mod tests {
             scrubber: Default::default(),
             mirrors: Vec::new(),
             tiering: None,
-            requests: vec![RequestReport {
-                api: ApiKey::Produce,
+            requests: vec![ApiReport {
+                api: Api::Produce,
                 latencies,
                 errors: BTreeMap::new(),
             }],

@@ -9,7 +9,7 @@ use millrace_broker::{
             set_aside::Listing,
             usage::{self, LimitUsage},
         },
-        service::{Service, api_stats::RequestReport, subscriptions::SubscriptionCounts},
+        service::{Service, api_stats::ApiReport, subscriptions::SubscriptionCounts},
     },
     mirror,
     node::Node,
@@ -85,7 +85,7 @@ pub(super) struct ShardReport {
     /// Its uploads and downloads, if the broker has an object store or needs one.
     pub tiering: Option<tiering::Stats>,
     /// Requests by API.
-    pub requests: Vec<RequestReport>,
+    pub requests: Vec<ApiReport>,
     /// Its partitions.
     pub partitions: Vec<PartitionReport>,
     /// Of the first shard only.
@@ -235,7 +235,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         scrubber: ScrubberReport::of(&service.context),
         mirrors: service.mirrors().stats(),
         tiering: Some(service.tiering().stats()).filter(is_news),
-        requests: service.stats.report(),
+        requests: service.stats.by_api(),
         partitions,
         coordinator: service.node.is_coordinator().then(|| of_coordinator(&service.node)),
     }

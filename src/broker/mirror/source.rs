@@ -14,7 +14,7 @@ use std::{
 use millrace_client::{Config, Error, Lane, ResponseError, Route, Transport, network::Network};
 use millrace_engine::{pacer::SharedRate, sync::concurrently};
 use millrace_net::kafka::messages::{
-    ApiVersionsRequest, FetchRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse, Request,
+    ApiRequest, ApiVersionsRequest, FetchRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse,
     fetch::{FetchPartition, FetchTopic, PartitionData},
     list_offsets::{ListOffsetsPartition, ListOffsetsTopic},
     metadata::{MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic},
@@ -147,7 +147,7 @@ impl Source {
     }
 
     /// Sends a request once, in the highest common version of `versions`. No route means any broker.
-    pub(super) async fn ask<Q: Request + Send + 'static>(
+    pub(super) async fn ask<Q: ApiRequest + Send + 'static>(
         &self,
         route: Option<Route>,
         versions: std::ops::RangeInclusive<i16>,
@@ -157,7 +157,7 @@ impl Source {
             Box::new(
                 move |network: &mut Network, route| match network.version::<Q>(route, *versions.end())? {
                     version if versions.contains(&version) => network.send(route, version, &request),
-                    _ => Err(Error::UnsupportedVersion { api: Q::API }),
+                    _ => Err(Error::unsupported(Q::KEY)),
                 },
             );
         let (reply, response) = flume::bounded(1);

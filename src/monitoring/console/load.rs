@@ -7,19 +7,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_broker::kafka::service::{Service, api_stats::RequestReport};
-use millrace_net::kafka::{errors::ResponseError, versions::ApiKey};
+use millrace_broker::kafka::service::{Service, api_stats::ApiReport};
+use millrace_net::kafka::{apis::Api, errors::ResponseError};
 use serde::{Deserialize, Serialize};
 
 use super::{buckets::Buckets, context::Console};
 
 /// The error codes in an API's responses with their counts, without those that only tell a client
 /// the next step of a join or a handshake.
-pub(super) fn errors(report: &RequestReport) -> impl Iterator<Item = (i16, u64)> {
+pub(super) fn errors(report: &ApiReport) -> impl Iterator<Item = (i16, u64)> {
     use ResponseError::{CoordinatorLoadInProgress, MemberIdRequired, RebalanceInProgress, UnsupportedVersion};
     let is_normal = |code: i16| match ResponseError::from_code(code) {
         Some(MemberIdRequired | RebalanceInProgress | CoordinatorLoadInProgress) => true,
-        Some(UnsupportedVersion) => report.api == ApiKey::ApiVersions,
+        Some(UnsupportedVersion) => report.api == Api::ApiVersions,
         _ => false,
     };
     let all = report.errors.iter().map(|(code, count)| (*code, *count));
@@ -28,7 +28,7 @@ pub(super) fn errors(report: &RequestReport) -> impl Iterator<Item = (i16, u64)>
 
 /// The requests of one API.
 pub(super) struct Requests {
-    pub api: ApiKey,
+    pub api: Api,
     pub latencies: Buckets,
     pub errors: BTreeMap<i16, u64>,
 }
@@ -61,9 +61,9 @@ pub(super) async fn sample(console: &Console) -> Sample {
             flushes: Buckets::default(),
             requests: Vec::new(),
         };
-        (numbers, counters.journal_writes.snapshot(), service.stats.report())
+        (numbers, counters.journal_writes.snapshot(), service.stats.by_api())
     };
-    let requests = |report: &RequestReport| Requests {
+    let requests = |report: &ApiReport| Requests {
         api: report.api,
         latencies: Buckets::of(&report.latencies),
         errors: errors(report).collect(),
@@ -119,7 +119,7 @@ impl<'a> Interval<'a> {
         self.later.flushes.since(&self.earlier.flushes)
     }
 
-    pub(super) fn latencies(&self, api: ApiKey) -> Buckets {
+    pub(super) fn latencies(&self, api: Api) -> Buckets {
         let find = |counters: &'a Counters| counters.requests.iter().find(|requests| requests.api == api);
         match (find(self.earlier), find(self.later)) {
             (Some(earlier), Some(later)) => later.latencies.since(&earlier.latencies),
@@ -137,8 +137,8 @@ impl<'a> Interval<'a> {
             bytes_out: self.bytes_out(),
             requests: self.rate(|counters| counters.requests.iter().map(|api| api.latencies.count() as u64).sum()),
             errors: self.rate(|counters| counters.requests.iter().flat_map(|api| api.errors.values()).sum()),
-            produce: self.latencies(ApiKey::Produce),
-            fetch: self.latencies(ApiKey::Fetch),
+            produce: self.latencies(Api::Produce),
+            fetch: self.latencies(Api::Fetch),
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Authorization of requests. [`guard`] removes from a request the resources that its client may
 //! not use, before the handler sees it, and adds their errors to the response.
 //!
-//! Every API has an implementation of [`Guarded`]: [`topics`], [`groups`], `members`,
-//! `transactions` and [`cluster`] have those of their subjects. They require the same permissions
-//! as Kafka.
+//! Every API has an implementation of [`Restricted`], which those of release 0.2 get from
+//! [`Guarded`]: [`topics`], [`groups`], `members`, `transactions` and [`cluster`] have those of their
+//! subjects. They require the same permissions as Kafka.
 //!
 //! Invariant: a handler sees only the resources that its client may use. Unknown topic ids are
 //! removed from the request too. An API without access rules does not compile.
@@ -219,7 +219,38 @@ impl<R> Guard<R> {
     }
 }
 
-/// An API's rights.
+/// The rights that a request needs.
+#[doc(hidden)]
+pub trait Restricted {
+    type Response;
+
+    /// Whether it may change more than data. If not, brokers without ACLs leave it out of the audit log.
+    const IS_ADMINISTRATIVE: bool;
+
+    /// Ids of the topics that the request names; nil for those that have a name there.
+    fn named_ids(&self) -> impl Iterator<Item = Uuid> {
+        std::iter::empty()
+    }
+
+    /// Takes out of the request what the client may not do.
+    fn restrict(&mut self, version: i16, ask: &Ask) -> Guard<Self::Response>;
+}
+
+impl<Q: Guarded> Restricted for Q {
+    type Response = <Q as Request>::Response;
+
+    const IS_ADMINISTRATIVE: bool = is_administrative(Q::API);
+
+    fn named_ids(&self) -> impl Iterator<Item = Uuid> {
+        self.topic_ids()
+    }
+
+    fn restrict(&mut self, version: i16, ask: &Ask) -> Guard<<Q as Request>::Response> {
+        self.guard(version, ask)
+    }
+}
+
+/// The rights of an API that has an [`ApiKey`].
 pub trait Guarded: Request {
     /// Ids of the topics that the request names; nil for those that have a name there.
     fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
@@ -232,7 +263,7 @@ pub trait Guarded: Request {
 
 /// Whether requests of this API change more than data: what they do is in the audit log even if
 /// everybody may do it.
-fn is_administrative(api: ApiKey) -> bool {
+const fn is_administrative(api: ApiKey) -> bool {
     matches!(
         api,
         ApiKey::CreateTopics
@@ -278,22 +309,22 @@ pub fn may(
 }
 
 /// Takes out of the request what its client may not do.
-pub async fn guard<Q: Guarded>(
+pub async fn guard<Q: Restricted>(
     service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     version: i16,
     request: &mut Q,
 ) -> Guard<Q::Response> {
     let is_on = service.clients.authorizer.is_on;
-    if !is_on && !is_administrative(Q::API) && !service.clients.authorizer.notes_data_access {
+    if !is_on && !Q::IS_ADMINISTRATIVE && !service.clients.authorizer.notes_data_access {
         return Guard::Open;
     }
     if is_on {
         // Another node may have just created one of these topics.
-        let ids = request.topic_ids().filter(|id| !id.is_nil());
+        let ids = request.named_ids().filter(|id| !id.is_nil());
         view_for(service, ids.map(|id| ("", id))).await;
     }
-    request.guard(version, &Ask::new(service, peer))
+    request.restrict(version, &Ask::new(service, peer))
 }
 
 /// Removes and returns the items for which `may` is false.

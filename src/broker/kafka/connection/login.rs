@@ -20,12 +20,10 @@ use millrace_cluster::{
 };
 use millrace_engine::host::Host;
 use millrace_net::kafka::{
-    codec::{self, ClientRequest},
+    apis::Api,
+    envelope::{self, Decoded},
     errors::ResponseError,
-    messages::{
-        RequestBody, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
-    },
-    versions::ApiKey,
+    messages::{Body, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse},
 };
 
 use crate::{
@@ -141,28 +139,28 @@ impl Login {
     }
 
     /// Handles requests that log in, and refuses others before that.
-    pub async fn step(
+    pub(crate) async fn screen(
         &mut self,
         service: &Rc<Service<impl NodePlatform>>,
-        request: &ClientRequest,
+        request: &Decoded,
         access: &Access,
     ) -> Step {
         let is_offered = !self.offered.is_empty();
         let (version, id) = (request.version, request.correlation_id);
         match &request.body {
-            RequestBody::SaslHandshake(asked) => {
+            Body::SaslHandshake(asked) => {
                 let response = self.choose(&asked.mechanism);
                 let is_refused = response.error_code != 0;
                 self.has_bare_tokens = version == 0;
-                let encoded = codec::encode::<SaslHandshakeRequest>(&response, version, id);
-                let reply = Reply::of(service, ApiKey::SaslHandshake, encoded, Reply::Bytes);
+                let encoded = envelope::encode::<SaslHandshakeRequest>(&response, version, id);
+                let reply = Reply::encoded(service, Api::SaslHandshake, encoded, Reply::Bytes);
                 if is_refused && is_offered {
                     let name: String = asked.mechanism.chars().take(SHOWN_MAX).collect();
                     return Step::End(reply, format!("SASL mechanism {name:?} is not enabled"));
                 }
                 Step::Answer(reply)
             }
-            RequestBody::SaslAuthenticate(asked) => {
+            Body::SaslAuthenticate(asked) => {
                 let result = self.authenticate(service, asked.auth_bytes.clone(), access).await;
                 let response = match &result {
                     Ok(bytes) => SaslAuthenticateResponse {
@@ -181,14 +179,14 @@ impl Login {
                         ..Default::default()
                     },
                 };
-                let encoded = codec::encode::<SaslAuthenticateRequest>(&response, version, id);
-                let reply = Reply::of(service, ApiKey::SaslAuthenticate, encoded, Reply::Bytes);
+                let encoded = envelope::encode::<SaslAuthenticateRequest>(&response, version, id);
+                let reply = Reply::encoded(service, Api::SaslAuthenticate, encoded, Reply::Bytes);
                 match result {
                     Ok(_) => Step::Answer(reply),
                     Err(refused) => Step::End(reply, refused.to_string()),
                 }
             }
-            RequestBody::ApiVersions(_) => Step::PassOn,
+            Body::ApiVersions(_) => Step::PassOn,
             _ if !is_offered => Step::PassOn,
             _ if self.user.is_none() => Step::End(
                 Reply::Nothing,

@@ -38,9 +38,9 @@ use millrace_engine::{
 };
 use millrace_net::{
     kafka::{
-        codec::{self, ClientRequest, DecodeError},
-        messages::RequestBody,
-        versions::ApiKey,
+        apis::Api,
+        envelope::{self, DecodeError, Decoded},
+        messages::Body,
     },
     listener::{self, FrameReader, Incoming, Writer},
     tls::{self, TlsSession},
@@ -453,10 +453,10 @@ async fn read_requests<R: AsyncRead + Unpin>(
             responses.pushes.allow_until(login.expires());
             continue;
         }
-        let checked = match codec::check(frame) {
+        let checked = match envelope::check(frame) {
             Ok(checked) => checked,
             Err(DecodeError::UnsupportedVersion {
-                api: ApiKey::ApiVersions,
+                api: Api::ApiVersions,
                 correlation_id,
                 ..
             }) => {
@@ -473,7 +473,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
         stages.receive_at(context.now());
         workarounds.note(&request.body, peer);
         let below = match request.api {
-            ApiKey::Produce => in_flight_max,
+            Api::Produce => in_flight_max,
             _ => 1,
         };
         responses
@@ -481,12 +481,12 @@ async fn read_requests<R: AsyncRead + Unpin>(
             .wait(|| (responses.in_flight.get() < below || responses.closed.get()).then_some(()))
             .await;
         let api = request.api;
-        if api == ApiKey::Subscribe {
+        if api == Api::Subscribe {
             // No push of the old subscription may follow the response.
             responses.end_subscription().await;
         }
         let slot = responses.reserve();
-        match login.step(service, &request, &peer.access).await {
+        match login.screen(service, &request, &peer.access).await {
             Step::PassOn => {}
             Step::Answer(reply) => {
                 responses.pushes.allow_until(login.expires());
@@ -498,16 +498,16 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 return refuse(peer, reason);
             }
         }
-        if let Err(over) = peer.quotas.admit(service, peer, &request).await {
+        if let Err(over) = peer.quotas.wait_for_turn(service, peer, &request).await {
             responses.fill(&slot, Reply::Close);
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, over));
         }
         stages.admit_at(context.now());
-        let learns_leaders = matches!(request.api, ApiKey::Produce | ApiKey::Metadata);
+        let learns_leaders = matches!(request.api, Api::Produce | Api::Metadata);
         let (version, id, frame_len) = (request.version, request.correlation_id, request.frame_len);
         match request {
-            ClientRequest {
-                body: RequestBody::Produce(body),
+            Decoded {
+                body: Body::Produce(body),
                 ..
             } => {
                 // Batches are checked one request at a time, so that their order is kept.
@@ -522,18 +522,18 @@ async fn read_requests<R: AsyncRead + Unpin>(
                     let reply = dispatch::produce(&service, version, id, prepared, held).await;
                     responses.in_flight.set(responses.in_flight.get() - 1);
                     service.in_flight.set(service.in_flight.get() - 1);
-                    stages.end(&service, api, address);
+                    stages.finish(&service, api, address);
                     responses.fill(&slot, reply);
                 });
             }
             other => {
                 peer.is_first_contact = first_metadata.is_none_or(|first| context.now() - first < FIRST_CONTACT);
                 let handling = match api {
-                    ApiKey::Subscribe | ApiKey::GrantCredit => pushes::handle(service, responses, other, held, peer),
-                    _ => dispatch::handle(service, other, held, peer),
+                    Api::Subscribe | Api::GrantCredit => pushes::handle(service, responses, other, held, peer),
+                    _ => dispatch::start(service, other, held, peer),
                 };
                 let reply = peer.quotas.timed(service, handling).await;
-                stages.end(service, api, peer.address);
+                stages.finish(service, api, peer.address);
                 responses.fill(&slot, reply);
             }
         }

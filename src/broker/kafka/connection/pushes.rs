@@ -18,10 +18,10 @@ use futures_lite::future;
 use millrace_cluster::access::acl::Operation;
 use millrace_engine::sync::{Budget, concurrently};
 use millrace_net::kafka::{
-    codec::{self, ClientRequest},
+    apis::Api,
+    envelope::{self, Decoded},
     errors::ResponseError,
-    messages::{FetchResponse, GrantCreditRequest, GrantCreditResponse, RequestBody, SubscribeRequest},
-    versions::ApiKey,
+    messages::{Body, FetchResponse, GrantCreditRequest, GrantCreditResponse, SubscribeRequest},
 };
 
 use super::Responses;
@@ -128,7 +128,7 @@ impl Responses {
 pub(super) fn handle<'a>(
     service: &'a Rc<Service<impl NodePlatform>>,
     responses: &'a Rc<Responses>,
-    request: ClientRequest,
+    request: Decoded,
     held: RequestPermit,
     peer: &'a Peer,
 ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
@@ -136,11 +136,11 @@ pub(super) fn handle<'a>(
         let _held = held;
         let (version, correlation_id) = (request.version, request.correlation_id);
         let encoded = match request.body {
-            RequestBody::GrantCredit(asked) => {
+            Body::GrantCredit(asked) => {
                 let response = responses.pushes.grant(asked.credit_bytes);
-                codec::encode::<GrantCreditRequest>(&response, version, correlation_id)
+                envelope::encode::<GrantCreditRequest>(&response, version, correlation_id)
             }
-            RequestBody::Subscribe(asked) => {
+            Body::Subscribe(asked) => {
                 let (response, accepted) = subscribe::handle(service, version, peer, asked).await;
                 if let Some(subscription) = accepted {
                     let pusher = Pusher {
@@ -161,11 +161,11 @@ pub(super) fn handle<'a>(
                         concurrently(usize::MAX, feeds).await;
                     })));
                 }
-                codec::encode::<SubscribeRequest>(&response, version, correlation_id)
+                envelope::encode::<SubscribeRequest>(&response, version, correlation_id)
             }
             _ => unreachable!("{:?} is dispatched", request.api),
         };
-        Reply::of(service, request.api, encoded, Reply::Bytes)
+        Reply::encoded(service, request.api, encoded, Reply::Bytes)
     })
 }
 
@@ -268,10 +268,8 @@ impl<P: NodePlatform> Pusher<P> {
                 responses: push.topics,
                 ..Default::default()
             };
-            let pieces = codec::encode_pieces::<SubscribeRequest>(&response, self.version, self.correlation_id);
-            let reply = Reply::of(service, ApiKey::Subscribe, pieces, |pieces| {
-                Reply::Pieces(pieces, permit)
-            });
+            let pieces = envelope::encode_pieces::<SubscribeRequest>(&response, self.version, self.correlation_id);
+            let reply = Reply::encoded(service, Api::Subscribe, pieces, |pieces| Reply::Pieces(pieces, permit));
             self.responses.queue_push(reply);
         }
         self.take_pause();

@@ -6,7 +6,7 @@ use std::{
 };
 
 use millrace_engine::host::Host;
-use millrace_net::kafka::versions::ApiKey;
+use millrace_net::kafka::apis::Api;
 
 use crate::{kafka::service::Service, node::services::NodePlatform};
 
@@ -57,14 +57,11 @@ impl Stages {
 
     /// The response is ready: notes its latency, and writes a line if the request was slow.
     /// Requests that wait for records or for members of a group are as slow as their clients want.
-    pub fn end(self, service: &Service<impl NodePlatform>, api: ApiKey, peer: SocketAddr) {
+    pub(crate) fn finish(self, service: &Service<impl NodePlatform>, api: Api, peer: SocketAddr) {
         let now = service.context.now();
-        service.stats.note(api, now - self.admitted);
+        service.stats.count(api, now - self.admitted);
         let limit = service.context.settings().slow_request_log;
-        let waits = matches!(
-            api,
-            ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup
-        );
+        let waits = matches!(api, Api::Fetch | Api::ShareFetch | Api::JoinGroup | Api::SyncGroup);
         if limit.is_zero() || now - self.began < limit || waits {
             return;
         }

@@ -18,7 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_net::kafka::messages::RequestBody;
+use millrace_net::kafka::messages::Body;
 
 use crate::{
     coordinator::groups::partition_of,
@@ -67,17 +67,17 @@ impl<'a, P: NodePlatform> Workarounds<'a, P> {
     }
 
     /// Records what the workarounds need to know about a request.
-    pub(super) fn note(&mut self, request: &RequestBody, peer: &Peer) {
+    pub(super) fn note(&mut self, request: &Body, peer: &Peer) {
         if let Some(round_trip) = self.greeted.take().map(|greeted| self.service.context.now() - greeted)
             && round_trip >= ROUND_TRIP_MIN
         {
             (self.service.connections.round_trips.borrow_mut()).insert(self.address, round_trip);
         }
         match request {
-            RequestBody::ApiVersions(request) if is_librdkafka(&request.client_software_name) => {
+            Body::ApiVersions(request) if is_librdkafka(&request.client_software_name) => {
                 (self.is_librdkafka, self.greeted) = (true, Some(self.service.context.now()));
             }
-            RequestBody::AddOffsetsToTxn(request) if self.is_librdkafka => {
+            Body::AddOffsetsToTxn(request) if self.is_librdkafka => {
                 self.added = Some(AddedOffsets {
                     user: peer.access.principal(),
                     transactional_id: Arc::from(&*request.transactional_id),
@@ -86,7 +86,7 @@ impl<'a, P: NodePlatform> Workarounds<'a, P> {
                 });
             }
             // AddPartitionsToTxn may still follow while the producer waits.
-            RequestBody::EndTxn(_) | RequestBody::InitProducerId(_) => self.added = None,
+            Body::EndTxn(_) | Body::InitProducerId(_) => self.added = None,
             _ => {}
         }
     }

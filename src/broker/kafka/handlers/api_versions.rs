@@ -8,12 +8,12 @@ use std::rc::Rc;
 use bytestring::ByteString;
 use millrace_cluster::metadata::FEATURE_LEVELS;
 use millrace_net::kafka::{
+    apis::{EXTENSIONS, SERVED, Served},
     errors::ResponseError,
     messages::{
         ApiVersionsRequest, ApiVersionsResponse,
         api_versions::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey},
     },
-    versions::{EXTENSIONS, SERVED, Served},
 };
 
 use crate::{

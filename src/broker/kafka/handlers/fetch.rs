@@ -13,10 +13,10 @@ use std::{
 use bytestring::ByteString;
 use millrace_engine::{LeaderEpoch, Offset, sync::Permit};
 use millrace_net::kafka::{
-    codec,
+    apis::Api,
+    envelope,
     errors::ResponseError,
     messages::{FetchRequest, FetchResponse, fetch::FetchableTopicResponse},
-    versions::ApiKey,
 };
 use uuid::Uuid;
 
@@ -53,8 +53,8 @@ pub async fn handle(
     let (_, correct) = access::guard(service, peer, version, &mut request).await.parts();
     let owner = Owner::of(service, peer);
     let encode = |response: &FetchResponse, permit: Permit| {
-        let pieces = codec::encode_pieces::<FetchRequest>(response, version, correlation_id);
-        Reply::of(service, ApiKey::Fetch, pieces, |pieces| Reply::Pieces(pieces, permit))
+        let pieces = envelope::encode_pieces::<FetchRequest>(response, version, correlation_id);
+        Reply::encoded(service, Api::Fetch, pieces, |pieces| Reply::Pieces(pieces, permit))
     };
     let by_id = version >= 13;
     let settings = service.context.settings();

@@ -11,12 +11,12 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 use futures_lite::future;
 use millrace_engine::{PartitionKey, sync::Permit};
 use millrace_net::kafka::{
-    codec,
+    apis::Api,
+    envelope,
     messages::{
         ShareFetchRequest, ShareFetchResponse,
         share_fetch::{AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse},
     },
-    versions::ApiKey,
 };
 
 use crate::{
@@ -76,10 +76,8 @@ pub async fn handle(
         (None, _) => serve(service, peer, held, request).await.map_err(refusal),
     };
     let (response, permit) = served.unwrap_or_else(|refused| (refused, service.answers.nothing()));
-    let pieces = codec::encode_pieces::<ShareFetchRequest>(&response, version, correlation_id);
-    Reply::of(service, ApiKey::ShareFetch, pieces, |pieces| {
-        Reply::Pieces(pieces, permit)
-    })
+    let pieces = envelope::encode_pieces::<ShareFetchRequest>(&response, version, correlation_id);
+    Reply::encoded(service, Api::ShareFetch, pieces, |pieces| Reply::Pieces(pieces, permit))
 }
 
 async fn serve(

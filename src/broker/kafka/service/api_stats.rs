@@ -4,12 +4,21 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
 use hdrhistogram::Histogram;
 use millrace_engine::latencies::Latencies;
-use millrace_net::kafka::versions::ApiKey;
+use millrace_net::kafka::{apis::Api, versions::ApiKey};
 
 #[derive(Default)]
 struct Requests {
     latencies: Latencies,
     errors: RefCell<BTreeMap<i16, u64>>,
+}
+
+/// As [`RequestReport`], for any API.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct ApiReport {
+    pub api: Api,
+    pub latencies: Histogram<u64>,
+    pub errors: BTreeMap<i16, u64>,
 }
 
 /// Requests of one API.
@@ -29,17 +38,17 @@ pub struct RequestReport {
 pub struct ApiStats(RefCell<BTreeMap<i16, Rc<Requests>>>);
 
 impl ApiStats {
-    fn of(&self, api: ApiKey) -> Rc<Requests> {
+    fn of(&self, api: Api) -> Rc<Requests> {
         Rc::clone(self.0.borrow_mut().entry(api as i16).or_default())
     }
 
     /// Counts an answered request.
-    pub fn note(&self, api: ApiKey, latency: Duration) {
+    pub(crate) fn count(&self, api: Api, latency: Duration) {
         self.of(api).latencies.note(latency);
     }
 
     /// Counts the errors of a response: their codes, and how often each is there.
-    pub fn note_errors(&self, api: ApiKey, errors: &[(i16, u32)]) {
+    pub(crate) fn count_errors(&self, api: Api, errors: &[(i16, u32)]) {
         if errors.is_empty() {
             return;
         }
@@ -51,12 +60,13 @@ impl ApiStats {
     }
 
     /// All APIs that were asked for.
+    #[doc(hidden)]
     #[must_use]
-    pub fn report(&self) -> Vec<RequestReport> {
+    pub fn by_api(&self) -> Vec<ApiReport> {
         let all = self.0.borrow();
         let reports = all.iter().filter_map(|(key, requests)| {
-            Some(RequestReport {
-                api: millrace_net::kafka::versions::find(*key)?.api,
+            Some(ApiReport {
+                api: millrace_net::kafka::apis::find(*key)?.api,
                 latencies: requests.latencies.snapshot(),
                 errors: requests.errors.borrow().clone(),
             })

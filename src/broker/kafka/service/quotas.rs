@@ -17,7 +17,7 @@ use std::{
 
 use bytestring::ByteString;
 use millrace_cluster::access::quota::{QuotaKey, Quotas};
-use millrace_net::kafka::{codec::ClientRequest, messages::RequestBody, versions::ApiKey};
+use millrace_net::kafka::{apis::Api, envelope::Decoded, messages::Body};
 use thiserror::Error;
 
 use super::{Peer, Service};
@@ -125,11 +125,11 @@ struct Limits {
 
 impl Limits {
     /// The quota for which a request must wait longest, and that time. `None` if it need not wait.
-    fn awaited(&self, service: &Service<impl NodePlatform>, request: &ClientRequest) -> Option<(QuotaKey, Duration)> {
+    fn awaited(&self, service: &Service<impl NodePlatform>, request: &Decoded) -> Option<(QuotaKey, Duration)> {
         let of_api = match (request.api, request.version) {
-            (ApiKey::Produce, _) => Some((QuotaKey::ProducerByteRate, &self.produce)),
+            (Api::Produce, _) => Some((QuotaKey::ProducerByteRate, &self.produce)),
             // Later versions have an error for it (KIP-599).
-            (ApiKey::CreateTopics, ..6) | (ApiKey::DeleteTopics, ..5) | (ApiKey::CreatePartitions, ..3) => {
+            (Api::CreateTopics, ..6) | (Api::DeleteTopics, ..5) | (Api::CreatePartitions, ..3) => {
                 Some((QuotaKey::ControllerMutationRate, &self.changes))
             }
             _ => None,
@@ -215,11 +215,11 @@ impl ClientQuotas {
     /// # Errors
     /// The turn has not come in time, or other requests need the memory. The connection is to be
     /// closed: its client then sends this request and those behind it again, in their order.
-    pub async fn admit(
+    pub(crate) async fn wait_for_turn(
         &self,
         service: &Rc<Service<impl NodePlatform>>,
         peer: &Peer,
-        request: &ClientRequest,
+        request: &Decoded,
     ) -> Result<(), OverQuota> {
         let mut deadline = None;
         loop {
@@ -233,7 +233,7 @@ impl ClientQuotas {
             let deadline = *deadline.get_or_insert_with(latest);
             service.context.sleep(wait.min(HOLD_STEP)).await;
             // A producer with `acks=0` waits for no response, and would not send the request again.
-            let is_unanswered = matches!(&request.body, RequestBody::Produce(produce) if produce.acks == 0);
+            let is_unanswered = matches!(&request.body, Body::Produce(produce) if produce.acks == 0);
             let is_late = now(service) >= deadline && !is_unanswered;
             if wait > HOLD_STEP && (is_late || service.requests.is_waited_for() || service.context.is_stopping()) {
                 let (principal, client_id) = &self.limits.borrow().client;

@@ -3,8 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use millrace_engine::sync::Permit;
 use millrace_net::kafka::{
-    codec::{EncodeError, Encoded},
-    versions::ApiKey,
+    apis::Api,
+    envelope::{EncodeError, Encoded},
 };
 
 use super::Service;
@@ -28,15 +28,15 @@ pub enum Reply {
 impl Reply {
     /// An encoded response to a request of `api`, whose errors are counted. An encoding error
     /// closes the connection, since the request cannot get a response.
-    pub fn of<T>(
+    pub(crate) fn encoded<T>(
         service: &Service<impl NodePlatform>,
-        api: ApiKey,
+        api: Api,
         encoded: Result<Encoded<T>, EncodeError>,
         reply: impl FnOnce(T) -> Self,
     ) -> Self {
         match encoded {
             Ok(encoded) => {
-                service.stats.note_errors(api, &encoded.errors);
+                service.stats.count_errors(api, &encoded.errors);
                 reply(encoded.bytes)
             }
             Err(error) => {

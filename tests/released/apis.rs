@@ -1,0 +1,55 @@
+//! Programs that match all APIs of 0.2, or are generic over its traits, still compile.
+
+use millrace::kafka::{
+    access::{self, Guard, Guarded},
+    service::{Peer, Service},
+};
+use millrace_client::requests::{ClientError, Connection};
+use millrace_wire::kafka::{
+    codec,
+    messages::{MetadataRequest, Request, RequestBody},
+    versions::{ApiKey, EXTENSIONS, SERVED},
+};
+
+macro_rules! apis {
+    ($($name:ident)+) => {
+        fn name(key: ApiKey) -> &'static str {
+            match key { $(ApiKey::$name => stringify!($name),)+ }
+        }
+
+        fn key(body: &RequestBody) -> ApiKey {
+            match body { $(RequestBody::$name(_) => ApiKey::$name,)+ }
+        }
+    };
+}
+
+apis! {
+    Produce Fetch ListOffsets Metadata OffsetCommit OffsetFetch FindCoordinator JoinGroup Heartbeat LeaveGroup
+    SyncGroup DescribeGroups ListGroups SaslHandshake ApiVersions CreateTopics DeleteTopics DeleteRecords
+    InitProducerId OffsetForLeaderEpoch AddPartitionsToTxn AddOffsetsToTxn EndTxn WriteTxnMarkers TxnOffsetCommit
+    DescribeAcls CreateAcls DeleteAcls DescribeConfigs AlterConfigs AlterReplicaLogDirs DescribeLogDirs
+    SaslAuthenticate CreatePartitions DeleteGroups ElectLeaders IncrementalAlterConfigs AlterPartitionReassignments
+    ListPartitionReassignments OffsetDelete DescribeClientQuotas AlterClientQuotas DescribeUserScramCredentials
+    AlterUserScramCredentials DescribeQuorum UpdateFeatures DescribeCluster DescribeProducers UnregisterBroker
+    DescribeTransactions ListTransactions ConsumerGroupHeartbeat ConsumerGroupDescribe ListConfigResources
+    DescribeTopicPartitions ShareGroupHeartbeat ShareGroupDescribe ShareFetch ShareAcknowledge AddRaftVoter
+    RemoveRaftVoter DescribeShareGroupOffsets AlterShareGroupOffsets DeleteShareGroupOffsets Subscribe GrantCredit
+}
+
+fn _call<Q: Request>(connection: &mut Connection, request: &Q) -> Result<Q::Response, ClientError> {
+    connection.call(0, request)
+}
+
+async fn _guard<Q: Guarded>(service: &std::rc::Rc<Service>, peer: &Peer, request: &mut Q) -> Guard<Q::Response> {
+    access::guard(service, peer, Q::API as i16, request).await
+}
+
+#[test]
+fn the_tables_and_the_decoder_keep_their_apis() {
+    assert_eq!(SERVED.len(), 64);
+    let own: Vec<_> = EXTENSIONS.iter().map(|served| name(served.api)).collect();
+    assert_eq!(own, ["Subscribe", "GrantCredit"]);
+    let frame = codec::encode_request(&MetadataRequest::default(), 12, 7, "").expect("encodes");
+    let request = codec::check(frame.freeze().slice(4..)).and_then(codec::Checked::decode);
+    assert_eq!(key(&request.expect("decodes").body), ApiKey::Metadata);
+}
