@@ -4,7 +4,10 @@
 use std::{collections::VecDeque, io::IoSlice, time::Instant};
 
 use bytes::{Bytes, BytesMut};
-use millrace_wire::kafka::{apis::Api, messages::ApiRequest};
+use millrace_wire::kafka::{
+    apis::Api,
+    messages::{ApiRequest, api_versions::ApiVersion},
+};
 
 use super::{
     connection::{Connection, Owner, Phase},
@@ -57,6 +60,11 @@ impl Single {
     /// Whether the broker has named any API.
     pub(crate) fn has_versions(&self) -> bool {
         !self.connection.versions.api_keys.is_empty()
+    }
+
+    /// Adds APIs that the broker has named after the greeting.
+    pub(crate) fn add_apis(&mut self, apis: Vec<ApiVersion>) {
+        self.connection.versions.api_keys.extend(apis);
     }
 
     /// Queues the first request of SASL.

@@ -14,7 +14,11 @@ use std::{
 
 use millrace_wire::{
     address,
-    kafka::{apis::Api, envelope, messages::ApiRequest},
+    kafka::{
+        apis::Api,
+        envelope,
+        messages::{ApiRequest, ApiVersionsRequest},
+    },
 };
 
 use super::error::{ClientError, explain};
@@ -41,6 +45,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Connection {
     link: WaitingLink,
     single: Single,
+    /// The broker was asked for Millrace's own APIs, which the greeting leaves out.
+    knows_extensions: bool,
 }
 
 // The application's token callback runs only in `open`, so no panic leaves a connection half changed.
@@ -111,7 +117,11 @@ impl Connection {
             config = config.client_id(id);
         }
         let single = Single::new(config, address, Instant::now());
-        let mut connection = Self { link, single };
+        let mut connection = Self {
+            link,
+            single,
+            knows_extensions: false,
+        };
         connection.greet(security.has_tls())?;
         if let Some(login) = security.login() {
             connection.log_in(login)?;
@@ -162,6 +172,28 @@ impl Connection {
             self.link.write(&mut self.single, timeout)?;
             self.link.read(&mut self.single, timeout)?;
         }
+    }
+
+    /// Whether the broker serves `Q`, which may be one of Millrace's own APIs. Those can be sent only
+    /// after this call. No other response may be due.
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    #[doc(hidden)]
+    pub fn serves<Q: ApiRequest>(&mut self) -> Result<bool, ClientError> {
+        if !self.knows_extensions {
+            let request = ApiVersionsRequest {
+                client_software_name: env!("CARGO_PKG_NAME").into(),
+                client_software_version: env!("CARGO_PKG_VERSION").into(),
+                wants_extensions: true,
+                ..Default::default()
+            };
+            let response = self.call(3, &request)?;
+            ClientError::check(response.error_code, None)?;
+            self.single.add_apis(response.extension_apis);
+            self.knows_extensions = true;
+        }
+        Ok(self.single.version(Q::KEY, i16::MAX).is_ok())
     }
 
     /// Sends a request and waits for the response.
